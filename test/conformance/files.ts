@@ -1,8 +1,8 @@
-/** What every implementation of `Files` must do; run over the real and the memory files. */
+/** Conformance suite for `Files`. Runs against the real and the in-memory file system. */
 import { describe, expect, it } from 'vitest'
 import type { Files } from '../../runtime/runtime.ts'
 
-/** `create` gives files and an empty directory in them. */
+/** `create` returns a file system and an empty directory in it. */
 export function describeFiles(name: string, create: () => Promise<{ readonly files: Files; readonly directory: string }>): void {
   describe(`${name} as Files`, () => {
     it('writes several buffers back to back at a position and reads them again', async () => {
@@ -27,7 +27,7 @@ export function describeFiles(name: string, create: () => Promise<{ readonly fil
       await handle.close()
     })
 
-    it('reads less than asked for only at the end of the file', async () => {
+    it('returns a short read only at the end of the file', async () => {
       const { files, directory } = await create()
       const handle = await files.open(`${directory}/a`, 'create')
       await handle.write([Buffer.from('abc')], 0)
@@ -37,7 +37,7 @@ export function describeFiles(name: string, create: () => Promise<{ readonly fil
       await handle.close()
     })
 
-    it('cuts and grows a file, the new part zeros', async () => {
+    it('truncates a file, and extends it with zeros', async () => {
       const { files, directory } = await create()
       const handle = await files.open(`${directory}/a`, 'create')
       await handle.write([Buffer.from('abcdef')], 0)
@@ -50,7 +50,7 @@ export function describeFiles(name: string, create: () => Promise<{ readonly fil
       await handle.close()
     })
 
-    it('opens what is there or says ENOENT, and creates only when told', async () => {
+    it('opens an existing file or fails with ENOENT, and creates a file only on request', async () => {
       const { files, directory } = await create()
       await expect(files.open(`${directory}/a`, 'read')).rejects.toMatchObject({ code: 'ENOENT' })
       await expect(files.open(`${directory}/a`, 'readWrite')).rejects.toMatchObject({ code: 'ENOENT' })
@@ -73,7 +73,7 @@ export function describeFiles(name: string, create: () => Promise<{ readonly fil
       await expect(handle.datasync()).rejects.toMatchObject({ code: 'EBADF' })
     })
 
-    it('lists names and tells files from directories', async () => {
+    it('lists names and distinguishes files from directories', async () => {
       const { files, directory } = await create()
       await files.makeDirectory(`${directory}/sub/deeper`)
       await files.makeDirectory(`${directory}/sub/deeper`)
@@ -110,7 +110,7 @@ export function describeFiles(name: string, create: () => Promise<{ readonly fil
       await expect(files.rename(`${directory}/a`, `${directory}/c`)).rejects.toMatchObject({ code: 'ENOENT' })
     })
 
-    it('renames a directory with what it holds', async () => {
+    it('renames a directory with its contents', async () => {
       const { files, directory } = await create()
       await files.makeDirectory(`${directory}/from`)
       await (await files.open(`${directory}/from/a`, 'create')).close()
@@ -119,7 +119,7 @@ export function describeFiles(name: string, create: () => Promise<{ readonly fil
       expect(await files.stat(`${directory}/from`)).toBeUndefined()
     })
 
-    it('removes files and trees, also absent ones', async () => {
+    it('removes files and trees, and ignores missing ones', async () => {
       const { files, directory } = await create()
       await files.makeDirectory(`${directory}/sub/deeper`)
       await (await files.open(`${directory}/a`, 'create')).close()

@@ -1,4 +1,4 @@
-/** What every `RaftStore` must do; run over the one on disk and the one in memory. */
+/** Conformance suite for `RaftStore`. Runs against the on-disk and the in-memory store. */
 import { describe, expect, it } from 'vitest'
 import { snapshotFromBytes } from '../../controller/quorum-codec.ts'
 import type { Entry, HardState, Snapshot } from '../../controller/raft/messages.ts'
@@ -15,7 +15,7 @@ export function snapshotOf(index: number, term: number): Snapshot {
   return snapshotFromBytes(QuorumSnapshot.encode({ index, term, voters: [voter], learners: [], metadata }).finish())
 }
 
-/** Entries as texts that can be compared: `index:term:data`. */
+/** Formats entries for comparison as `index:term:data`. */
 export function textsOf(entries: readonly Entry[]): string[] {
   return entries.map(
     (entry) => `${entry.index}:${entry.term}:${entry.type === 'normal' ? Buffer.from(entry.data).toString() : entry.change.type}`,
@@ -26,7 +26,7 @@ export function stateOf(term: number, vote = 0, commit = 0): HardState {
   return { term, vote, commit }
 }
 
-/** `create` gives a way to open one and the same store, again and again; empty at first. */
+/** `create` returns a function that opens the same store on every call. The store is initially empty. */
 export function describeRaftStore(name: string, create: () => Promise<() => Promise<RaftStore>>): void {
   async function reload(open: () => Promise<RaftStore>): Promise<RaftState> {
     const store = await open()
@@ -46,7 +46,7 @@ export function describeRaftStore(name: string, create: () => Promise<() => Prom
       })
     })
 
-    it('gives back what was saved last, after it was closed and opened again', async () => {
+    it('returns the last saved state after it is reopened', async () => {
       const open = await create()
       const store = await open()
       await store.load()
@@ -58,7 +58,7 @@ export function describeRaftStore(name: string, create: () => Promise<() => Prom
       expect(textsOf(entries)).toEqual(['1:1:entry 1', '2:1:entry 2', '3:3:entry 3'])
     })
 
-    it('discards what was there from the first new entry on', async () => {
+    it('overwrites existing entries from the first new index onwards', async () => {
       const open = await create()
       const store = await open()
       await store.load()
@@ -73,7 +73,7 @@ export function describeRaftStore(name: string, create: () => Promise<() => Prom
       expect(textsOf((await reload(open)).entries).at(-1)).toBe('4:2:entry 4')
     })
 
-    it('keeps more than sixteen entries in order, empty ones, large ones and changes of the members', async () => {
+    it('keeps more than sixteen entries in order, including empty entries, large entries and membership changes', async () => {
       const open = await create()
       const store = await open()
       await store.load()
@@ -85,7 +85,7 @@ export function describeRaftStore(name: string, create: () => Promise<() => Prom
       expect(textsOf((await reload(open)).entries)).toEqual(textsOf(entries))
     })
 
-    it('compacts behind a snapshot of its own and goes on', async () => {
+    it('compacts after a local snapshot and accepts further entries', async () => {
       const open = await create()
       const store = await open()
       await store.load()
@@ -99,7 +99,7 @@ export function describeRaftStore(name: string, create: () => Promise<() => Prom
       expect(textsOf(entries)).toEqual(['3:1:entry 3', '4:1:entry 4', '5:1:entry 5', '6:1:entry 6'])
     })
 
-    it('starts anew from a snapshot of another node', async () => {
+    it('replaces its log with a snapshot from another node', async () => {
       const open = await create()
       const store = await open()
       await store.load()
@@ -113,7 +113,7 @@ export function describeRaftStore(name: string, create: () => Promise<() => Prom
       expect(textsOf(entries)).toEqual(['10:3:entry 10'])
     })
 
-    it('is as new after a reset, but for the generation, which stays', async () => {
+    it('is empty after a reset, except for the generation', async () => {
       const open = await create()
       const store = await open()
       await store.load()

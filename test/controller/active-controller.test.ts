@@ -1,4 +1,4 @@
-/** Whom a node asks for the active controller. */
+/** How a node locates the active controller. */
 import { expect, it } from 'vitest'
 import { ActiveController } from '../../controller/active-controller.ts'
 import { MetadataView } from '../../controller/metadata-view.ts'
@@ -7,7 +7,7 @@ import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { nodeRuntime } from '../../runtime/node.ts'
 import { VirtualTimers } from './fixtures.ts'
 
-/** A node that knows these others, each of which answers with an error, or as the active controller. */
+/** A node with the given contacts. Each contact returns an error or responds as the active controller. */
 function among(answers: Record<string, ErrorCode | 'active'>): ActiveController {
   const call = async ({ host }: PeerAddress) => {
     const answer = answers[host] ?? 'UNAVAILABLE'
@@ -24,21 +24,21 @@ function among(answers: Record<string, ErrorCode | 'active'>): ActiveController 
   })
 }
 
-it('goes on to the next where a node of another cluster has the place of one that it knew', async () => {
+it('tries the next contact if a known address now belongs to a node of another cluster', async () => {
   const active = among({ strayed: 'INCONSISTENT_CLUSTER_ID', leading: 'active' })
   expect(await active.send('readMetadataVersion', {})).toEqual({ metadataVersion: 7 })
 })
 
-it('is of another cluster only when everybody says so', async () => {
+it('reports a cluster id mismatch only if every contact does', async () => {
   await expect(among({ one: 'INCONSISTENT_CLUSTER_ID' }).send('readMetadataVersion', {})).rejects.toMatchObject({
     code: 'INCONSISTENT_CLUSTER_ID',
   })
-  // To be asked again: one of them may lead soon.
+  // The error is retriable, because one of the contacts may become the leader soon.
   const split = among({ strayed: 'INCONSISTENT_CLUSTER_ID', waiting: 'NOT_CONTROLLER' })
   await expect(split.send('readMetadataVersion', {})).rejects.toMatchObject({ code: 'NOT_CONTROLLER' })
 })
 
-it('waits for the end of an election where the asker would not ask again', async () => {
+it('waits for an election to finish if the caller will not retry', async () => {
   const answers: Record<string, ErrorCode | 'active'> = { one: 'NOT_CONTROLLER', two: 'NOT_CONTROLLER' }
   const active = among(answers)
   const asked = active.send('readMetadataVersion', {}, { electionWaitMs: 600_000 })

@@ -44,7 +44,7 @@ function producerIds(firstProducerId: number, nextProducerId: number): MetadataR
 const CLUSTER = clusterOf(2)
 
 describe('applyBatch', () => {
-  it('creates a topic with its partitions and settings and says so', () => {
+  it('creates a topic with its partitions and settings, and reports it in the delta', () => {
     const { image, delta } = applyRecords(
       CLUSTER,
       topic(),
@@ -72,7 +72,7 @@ describe('applyBatch', () => {
     })
   })
 
-  it('leaves the old image as it was', () => {
+  it('does not modify the previous image', () => {
     const before = applyRecords(CLUSTER, topic(), partition(0)).image
     const contents = () => structuredClone({ ...before, topics: [...before.topics], topicNamesById: [...before.topicNamesById] })
     const copy = contents()
@@ -81,7 +81,7 @@ describe('applyBatch', () => {
     expect(contents()).toEqual(copy)
   })
 
-  it('shares what it does not touch', () => {
+  it('shares unchanged parts with the previous image', () => {
     const before = applyRecords(CLUSTER, topic(), partition(0), partition(1), topic('other', idOf(8))).image
     const { image, delta } = applyRecords(before, partition(1, { isr: [1], partitionEpoch: 1 }))
     expect(image.nodes).toBe(before.nodes)
@@ -94,14 +94,14 @@ describe('applyBatch', () => {
     expect(applyRecords(image, producerIds(0, 1000)).image.topics).toBe(image.topics)
   })
 
-  it('sets settings and takes them back to their default', () => {
+  it('sets settings and resets them to their defaults', () => {
     const set = applyRecords(CLUSTER, topic(), partition(0), setting('retention.ms', '1h'), setting('segment.ms', '1d')).image
     const { topics } = applyRecords(set, setting('retention.ms', undefined)).image
     expect(topics.get('orders')?.configs).toEqual({ 'segment.ms': '1d' })
     expect(topics.get('orders')?.config.retentionMs).toBe(7 * 86_400_000)
   })
 
-  it('removes a topic; one of the same name in the same batch is another', () => {
+  it('removes a topic, and treats one recreated in the same batch as a different topic', () => {
     const before = applyRecords(CLUSTER, topic(), partition(0)).image
     const { image, delta } = applyRecords(before, removal(), topic('orders', idOf(9)))
     expect(delta.removedTopics).toEqual([before.topics.get('orders')])
@@ -110,7 +110,7 @@ describe('applyBatch', () => {
     expect([...image.topicNamesById]).toEqual([[idOf(9), 'orders']])
   })
 
-  it('says nothing of a topic that comes and goes in one batch', () => {
+  it('does not report a topic that is created and deleted in one batch', () => {
     const { image, delta } = applyRecords(CLUSTER, topic(), partition(0), removal())
     expect(delta).toEqual({
       changedTopics: [],
@@ -127,7 +127,7 @@ describe('applyBatch', () => {
     expect([...image.removedTopics.versions.values()]).toEqual([version])
   })
 
-  it('takes the newest registration of a node', () => {
+  it('uses the latest registration of a node', () => {
     const { image, delta } = applyRecords(CLUSTER, {
       record: { $case: 'registerNode', value: nodeOf(2, { host: 'moved', nodeEpoch: CLUSTER.version + 1 }) },
     })
@@ -135,7 +135,7 @@ describe('applyBatch', () => {
     expect(delta.changedNodes).toEqual([image.nodes.get(2)])
   })
 
-  it('applies a history at once as it would one by one', () => {
+  it('gives the same result for a history applied at once or incrementally', () => {
     const batches = [[topic(), partition(0)], [topic('other', idOf(8))], [removal()], [topic('orders', idOf(9)), producerIds(0, 1000)]].map(
       (records) => ({ records }),
     )
@@ -146,21 +146,21 @@ describe('applyBatch', () => {
     expect([...atOnce.topics.keys()]).toEqual([...image.topics.keys()])
   })
 
-  it('refuses a batch that is not the next one', () => {
+  it('rejects an out-of-sequence batch', () => {
     for (const offset of [CLUSTER.version - 1, CLUSTER.version + 1]) {
       expect(() => applyBatch(CLUSTER, offset, { records: [] })).toThrow('metadata is applied in order')
     }
   })
 
-  it('refuses a record of a kind that only a newer version knows', () => {
-    // Field 100, length-delimited: a member of the oneof that is not there yet.
+  it('rejects a record type from a newer version', () => {
+    // Field 100, length-delimited: a oneof member that does not exist yet.
     const record = Buffer.from([0xa2, 0x06, 0x01, 0x00])
     const batch = MetadataBatch.decode(Buffer.concat([Buffer.from([0x0a, record.length]), record]))
     expect(batch.records).toHaveLength(1)
     expect(() => applyBatch(CLUSTER, CLUSTER.version, batch)).toThrow('this one was written by a newer version')
   })
 
-  it('refuses a setting that only a newer version knows', () => {
+  it('rejects a setting from a newer version', () => {
     expect(() => applyRecords(CLUSTER, topic(), setting('from.the.future', '1'))).toThrow('from.the.future')
   })
 
@@ -202,7 +202,7 @@ describe('applyBatch', () => {
     expect(image.topics.get('orders')?.partitions[0]?.leader).toBe(-1)
   })
 
-  it('starts from an image without a name', () => {
+  it('starts from an image without a cluster id', () => {
     expect(EMPTY_IMAGE).toMatchObject({ version: 0, clusterId: '', nextProducerId: 0 })
     expect(CLUSTER.clusterId).toBe(idOf(1))
   })

@@ -1,4 +1,4 @@
-/** The controller over a log, with time that passes: who is silent is fenced, who comes is filled, who comes back leads again. */
+/** The controller on a log, with simulated time: it fences silent nodes, fills new nodes and returns leadership to restarted nodes. */
 import { expect, it } from 'vitest'
 import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
 import { Controller } from '../../controller/controller.ts'
@@ -11,7 +11,7 @@ import { WAITING_MAX } from '../../controller/request-queue.ts'
 
 const SESSION_MS = 6000
 
-/** A controller whose clock and rounds are in the hands of the test; nodes beat with every round unless they are silent. */
+/** A controller whose clock and rounds the test drives. Nodes send a heartbeat in every round unless they are silenced. */
 async function start(store: MemoryStore = new MemoryStore()) {
   let nowMs = 0
   let round = (): void => {}
@@ -43,7 +43,7 @@ async function start(store: MemoryStore = new MemoryStore()) {
     const { version } = controller.image
     await controller.heartbeat({ clusterId: '', nodeId, nodeEpoch, metadataVersion: version, wantFence: false, wantShutdown: false })
   }
-  /** Leaders take in whoever is alive. */
+  /** Leaders add every live replica to the ISR. */
   const catchUp = async (): Promise<void> => {
     for (const topic of controller.image.topics.values()) {
       for (const [partition, { leader, leaderEpoch, partitionEpoch, replicas }] of topic.partitions.entries()) {
@@ -61,7 +61,7 @@ async function start(store: MemoryStore = new MemoryStore()) {
       }
     }
   }
-  /** The throttles of all moves that `pass` has seen. */
+  /** The throttles of all reassignments that `pass` has observed. */
   const throttles = new Set<number | undefined>()
   const pass = async (rounds: number, silent: readonly number[] = []): Promise<void> => {
     for (let at = 0; at < rounds; at++) {
@@ -73,7 +73,7 @@ async function start(store: MemoryStore = new MemoryStore()) {
       await catchUp()
     }
   }
-  /** Nobody waits for the answers that nodes get, and the look for silent ones comes first. */
+  /** Runs rounds without awaiting the heartbeat responses. The check for expired sessions runs before the heartbeats. */
   const passUnanswered = async (rounds: number): Promise<Promise<void>[]> => {
     const beats: Promise<void>[] = []
     for (let at = 0; at < rounds; at++) {
@@ -90,10 +90,10 @@ async function start(store: MemoryStore = new MemoryStore()) {
   return { controller, join, pass, passUnanswered, counts, partitions, throttles }
 }
 
-it('throttles every move of a drain and of the following fill, and removes the throttle when the node is filled', async () => {
+it('throttles every reassignment of a drain and of the following fill, and removes the throttle when the node is filled', async () => {
   const { controller, join, pass, counts, throttles } = await start()
   for (const nodeId of [1, 2]) await join(nodeId)
-  // More partitions on each node than are moved at a time.
+  // Each node has more partitions than are reassigned at a time.
   await controller.createTopics({ topics: [{ name: 'orders', partitions: 40, replicas: 1, configs: {} }], validateOnly: false })
   await pass(2)
   await controller.alterNodes({ nodes: [{ nodeId: 2, action: 'drain', throttleBytesPerSecond: 1000 }] })
@@ -110,7 +110,7 @@ it('throttles every move of a drain and of the following fill, and removes the t
   await controller.close()
 })
 
-it('balances leaders over nodes that join, and over those that come back', async () => {
+it('balances leaders across nodes that join or return', async () => {
   const { controller, join, pass, counts } = await start()
   await join(1)
   await controller.createTopics({ topics: [{ name: 'orders', partitions: 12, replicas: 1, configs: {} }], validateOnly: false })
@@ -125,7 +125,7 @@ it('balances leaders over nodes that join, and over those that come back', async
   await controller.close()
 })
 
-it('fences who is silent for a session, and gives leadership back when it is heard of again', async () => {
+it('fences a node whose session expires, and restores its leadership when heartbeats resume', async () => {
   const { controller, join, pass, counts } = await start()
   for (const nodeId of [1, 2, 3]) await join(nodeId)
   await controller.createTopics({ topics: [{ name: 'orders', partitions: 6, replicas: 3, configs: {} }], validateOnly: false })
@@ -139,7 +139,7 @@ it('fences who is silent for a session, and gives leadership back when it is hea
   await controller.close()
 })
 
-it('fences nobody who is heard, however long what clients want takes', async () => {
+it('does not fence a node that sends heartbeats, however long client requests take', async () => {
   const store = new HeldStore()
   const { controller, join, passUnanswered } = await start(store)
   for (const nodeId of [1, 2, 3]) await join(nodeId)
@@ -154,7 +154,7 @@ it('fences nobody who is heard, however long what clients want takes', async () 
   await controller.close()
 })
 
-it('empties a drained node, which can be removed then', async () => {
+it('empties a drained node, which can then be removed', async () => {
   const { controller, join, pass, counts, partitions } = await start()
   for (const nodeId of [1, 2, 3]) await join(nodeId)
   await controller.createTopics({ topics: [{ name: 'orders', partitions: 6, replicas: 2, configs: {} }], validateOnly: false })
@@ -168,7 +168,7 @@ it('empties a drained node, which can be removed then', async () => {
   await controller.close()
 })
 
-it('takes requests for moves and elections', async () => {
+it('accepts reassignment and election requests', async () => {
   const { controller, join, pass, partitions } = await start()
   for (const nodeId of [1, 2]) await join(nodeId)
   await controller.createTopics(createRequest('orders'))

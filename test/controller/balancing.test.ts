@@ -1,4 +1,4 @@
-/** What the active controller does unasked: leaders go back, drained nodes are emptied, new ones filled. */
+/** Background duties of the active controller: restoring preferred leaders, draining nodes and filling new nodes. */
 import { describe, expect, it } from 'vitest'
 import { alterNodes } from '../../controller/metadata/alter-nodes.ts'
 import { alterPartitions } from '../../controller/metadata/alter-partitions.ts'
@@ -34,7 +34,7 @@ function unfence(image: MetadataImage, nodeId: number): MetadataImage {
   return record(image, unfenceNode(image, image.nodes.get(nodeId) as NodeMetadata))
 }
 
-/** Every replica of a live node is in sync: the leaders say so. */
+/** The leaders add every replica on a live node to the ISR. */
 function catchUp(image: MetadataImage): MetadataImage {
   let after = image
   for (const topic of image.topics.values()) {
@@ -65,7 +65,7 @@ function counts(image: MetadataImage, pick: 'replicas' | 'leads'): Record<number
   return Object.fromEntries([...image.nodes.keys()].map((nodeId) => [nodeId, ids.filter((id) => id === nodeId).length]))
 }
 
-/** Rounds of all duties, with replicas catching up in between, until nothing changes. */
+/** Runs rounds of all duties until nothing changes. Replicas catch up between rounds. */
 function settle(start: MetadataImage, filling: number[] = []): { image: MetadataImage; rounds: number } {
   let image = start
   const toFill = new Set(filling)
@@ -88,7 +88,7 @@ function settle(start: MetadataImage, filling: number[] = []): { image: Metadata
 }
 
 describe('preferLeaders', () => {
-  it('gives leadership back to a node that came back, once it is in sync, so many at a time', () => {
+  it('returns leadership to a restarted node once it is in sync, a limited number of partitions at a time', () => {
     const image = withTopic(clusterOf(3), 3 * ELECTIONS_MAX + 30, 3)
     const { 1: led } = counts(image, 'leads')
     const back = unfence(fence(image, 1), 1)
@@ -103,7 +103,7 @@ describe('preferLeaders', () => {
 })
 
 describe('drainReplicas', () => {
-  it('empties a node, a few partitions at a time, onto those that have the least', () => {
+  it('reassigns the replicas of a node to the least loaded nodes, a few partitions at a time', () => {
     const image = withTopic(clusterOf(4), 40, 3)
     const draining = act(image, 2, 'drain')
     expect(drainReplicas(draining)).toHaveLength(REASSIGNMENTS_MAX)
@@ -115,7 +115,7 @@ describe('drainReplicas', () => {
     expect(act(fence(after, 2), 2, 'remove').nodes.has(2)).toBe(false)
   })
 
-  it('looks for another place when the one it chose is gone, and waits for nobody', () => {
+  it('picks another target without waiting when the chosen node is gone', () => {
     const draining = act(withTopic(clusterOf(4), 2, 1), 1, 'drain')
     const begun = record(draining, drainReplicas(draining))
     const [move] = listReassignments(begun).partitions
@@ -126,14 +126,14 @@ describe('drainReplicas', () => {
     expect(again?.adding).not.toContain(place)
   })
 
-  it('moves replicas of a node that is dead', () => {
+  it('reassigns the replicas of a dead node', () => {
     const image = act(fence(withTopic(clusterOf(4), 8, 3), 4), 4, 'drain')
     const { image: after } = settle(image)
     expect(counts(after, 'replicas')[4]).toBe(0)
     expect([...(after.topics.get('orders')?.partitions ?? [])].every(({ isr }) => isr.length === 3)).toBe(true)
   })
 
-  it('leaves what has no other place, and goes on with the rest', () => {
+  it('skips replicas that have no possible target, and continues with the rest', () => {
     const three = act(withTopic(withTopic(clusterOf(4), 4, 3, 'wide'), 4, 1, 'narrow'), 1, 'drain')
     const { image } = settle(fence(three, 2))
     const held = [...image.topics.values()].filter(({ partitions }) => partitions.some(({ replicas }) => replicas.includes(1)))
@@ -161,7 +161,7 @@ describe('fillNodes', () => {
     },
   )
 
-  it('fills two that join together, and one whose drain was called off', () => {
+  it('fills two nodes that join together, and a node whose drain was cancelled', () => {
     const joined = enter(enter(withTopic(clusterOf(3), 30, 3), 4), 5)
     const { image } = settle(joined, [4, 5])
     expect(Object.values(counts(image, 'replicas')).filter((count) => Math.abs(count - 18) > 1)).toEqual([])
@@ -170,7 +170,7 @@ describe('fillNodes', () => {
     expect(counts(settle(act(emptied, 1, 'undrain'), [1]).image, 'replicas')[1]).toBeGreaterThanOrEqual(17)
   })
 
-  it('does not put two replicas on one rack that were on two', () => {
+  it('does not put replicas from two racks on the same rack', () => {
     const racks = ['a', 'b', 'c']
     let image = clusterOf(0)
     for (const [index, rack] of racks.entries()) image = enter(image, index + 1, { rack })
@@ -182,14 +182,14 @@ describe('fillNodes', () => {
     expect(counts(after, 'replicas')[4]).toBeGreaterThan(0)
   })
 
-  it('leaves everything as it is where nodes have their share', () => {
+  it('changes nothing if the nodes are balanced', () => {
     const image = withTopic(clusterOf(3), 7, 2)
     expect(fillNodes(image, [1, 2, 3])).toEqual({ records: [], filled: [1, 2, 3] })
   })
 })
 
 describe('a node whose disk is full', () => {
-  /** As its heartbeat says. */
+  /** Reports the missing disk space in a heartbeat of the node. */
   function lacking(image: MetadataImage, nodeId: number, diskMissingBytes: number | undefined): MetadataImage {
     const nodeEpoch = image.nodes.get(nodeId)?.nodeEpoch ?? 0
     const beat = {
@@ -204,7 +204,7 @@ describe('a node whose disk is full', () => {
     return commit(image, heartbeat(image, beat))
   }
 
-  it('hands over what it leads, and gets it back when there is room', () => {
+  it('gives up leadership, and regains it when space is available', () => {
     const before = withTopic(clusterOf(3), 6, 3)
     expect(counts(before, 'leads')).toEqual({ 1: 2, 2: 2, 3: 2 })
     const full = lacking(before, 3, 5_000_000)
@@ -214,7 +214,7 @@ describe('a node whose disk is full', () => {
     expect(counts(record(roomy, preferLeaders(roomy)), 'leads')).toEqual({ 1: 2, 2: 2, 3: 2 })
   })
 
-  it('is told of again only when much more or much less is missing', () => {
+  it('is recorded again only when the missing space changes substantially', () => {
     const full = lacking(clusterOf(3), 3, 5_000_000)
     expect(full.nodes.get(3)?.diskMissingBytes).toBe(2 ** 23)
     for (const missing of [2 ** 23, 2 ** 21 + 1]) expect(lacking(full, 3, missing)).toBe(full)
@@ -222,7 +222,7 @@ describe('a node whose disk is full', () => {
     expect(lacking(full, 3, 1).nodes.get(3)?.diskMissingBytes).toBe(2 ** 20)
   })
 
-  it('gets replicas only where others do not suffice, and is not in sync then', () => {
+  it('gets replicas only if there are too few other nodes, and then starts outside the ISR', () => {
     const full = lacking(clusterOf(3), 3, 1)
     const topicOf = (image: MetadataImage) => image.topics.get('orders') as TopicMetadata
     for (const { replicas } of topicOf(withTopic(full, 6, 2)).partitions) expect(new Set(replicas)).toEqual(new Set([1, 2]))
@@ -237,7 +237,7 @@ describe('raiseInternal', () => {
   const made = (partitions: number): MetadataImage => withTopic(withTopic(clusterOf(1), partitions, 1, CONSUMER_OFFSETS_TOPIC), 3, 1)
   const topicOf = (image: MetadataImage, name: string) => image.topics.get(name) as TopicMetadata
 
-  it('gives an internal topic that was made on one node three replicas when two more come, so many at a time, and no other topic', () => {
+  it('raises only internal topics from one replica to three when two nodes join, a limited number of partitions at a time', () => {
     const grown = enter(enter(made(REASSIGNMENTS_MAX + 4), 2), 3)
     expect(raiseInternal(grown)).toHaveLength(REASSIGNMENTS_MAX)
     const { image } = settle(grown, [2, 3])
@@ -251,7 +251,7 @@ describe('raiseInternal', () => {
     expect(raiseInternal(image)).toEqual([])
   })
 
-  it('asks for two in sync only once there are three of each partition', () => {
+  it('requires two in-sync replicas only once every partition has three replicas', () => {
     const grown = enter(enter(made(2), 2), 3)
     const moving = record(grown, raiseInternal(grown))
     expect(raiseInternal(moving)).toEqual([])
@@ -260,7 +260,7 @@ describe('raiseInternal', () => {
     expect(topicOf(record(whole, raiseInternal(whole)), CONSUMER_OFFSETS_TOPIC).configs['min.insync.replicas']).toBe('2')
   })
 
-  it('does nothing with two nodes, nor for a node that is drained', () => {
+  it('does nothing with two nodes, and does not count a drained node', () => {
     const two = enter(made(2), 2)
     expect(raiseInternal(two)).toEqual([])
     expect(raiseInternal(act(enter(two, 3), 3, 'drain'))).toEqual([])

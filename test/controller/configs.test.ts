@@ -38,7 +38,7 @@ describe('alterConfigs', () => {
     expect(image.topics.get('a')?.config.retentionMs).toBe(7_200_000)
   })
 
-  it('keeps a setting that only Kafka has in a way that 0.1.0, which would stop at an unknown name, takes for no change', () => {
+  it('stores a Kafka-only setting in a form that 0.1.0 treats as a no-op, because an unknown name would stop that version', () => {
     const { image, records } = alter([change('b', { 'flush.ms': '1000' })])
     expect(records).toEqual([
       {
@@ -53,13 +53,13 @@ describe('alterConfigs', () => {
     expect(alter([change('b', {}, ['flush.ms'])], image).image.topics.get('b')?.configs).toEqual({})
   })
 
-  it('records a reset of what was not set, once: an earlier request to set it comes too late then', () => {
+  it('records the reset of an unset setting once, so that a delayed request to set it is stale', () => {
     const { records, image } = alter([change('b', {}, ['retention.ms', 'retention.ms'])])
     expect(records).toHaveLength(1)
     expect(image.topics.get('b')).toMatchObject({ configs: {}, changedVersion: image.version })
   })
 
-  it('refuses what is wrong, with the reason, and changes the rest', () => {
+  it('rejects invalid changes with a reason, and applies the rest', () => {
     const { image, results } = alter([
       change('unknown', { 'retention.ms': '1h' }),
       change('a', { partitioner: 'murmur2' }),
@@ -89,19 +89,19 @@ describe('alterConfigs', () => {
     ['more replicas in sync than there are, while a node is outdated', { 'min.insync.replicas': '3' }, [], 'UPGRADE_REQUIRED'],
     ['setting and resetting the same', { 'retention.ms': '1h' }, ['retention.ms'], 'INVALID_REQUEST'],
   ]
-  it.each(refusals)('refuses %s, and then makes no change of that topic', (_what, set, reset, code) => {
+  it.each(refusals)('rejects %s, and leaves that topic unchanged', (_what, set, reset, code) => {
     const { records, results } = alter([change('a', { 'index.interval.bytes': '8KiB', ...set }, reset)])
     expect(results[0]?.error?.code).toBe(code)
     expect(records).toEqual([])
   })
 
-  it('refuses a topic that stands in the request more than once', () => {
+  it('rejects a topic that occurs more than once in the request', () => {
     const { records, results } = alter([change('a', { 'retention.ms': '1h' }), change('a', {}, ['retention.ms'])])
     expect(results.map(({ error }) => error?.code)).toEqual(['INVALID_REQUEST', 'INVALID_REQUEST'])
     expect(records).toEqual([])
   })
 
-  it('keeps settings of groups, which need not exist, and knows them again from a snapshot', () => {
+  it('stores settings for groups, which need not exist, and restores them from a snapshot', () => {
     const group = { scope: 'group', name: 'g' } as const
     const limit = 'share.delivery.count.limit'
     const { image, results } = alter([change('', { 'share.auto.offset.reset': 'earliest', [limit]: '3' }, [], group)])
@@ -129,14 +129,14 @@ describe('alterConfigs', () => {
     expect(alter([change('__internal', { 'retention.ms': '1h' })], image).results[0]?.error?.message).toContain('is an internal topic')
   })
 
-  it('changes nothing when told to validate only, but says what is wrong', () => {
+  it('reports errors but changes nothing with validateOnly', () => {
     const resources = [change('a', { 'retention.ms': '5h' }), change('b', { 'min.insync.replicas': '2' })]
     const { records, response } = alterConfigs(IMAGE, { resources, validateOnly: true, asOfVersion: 0 })
     expect(records).toEqual([])
     expect(response.resources.map(({ error }) => error?.code)).toEqual([undefined, 'UPGRADE_REQUIRED'])
   })
 
-  it('has leaders that know the former minimum refused: one would commit alone what a replica that is now eligible does not have', () => {
+  it('rejects leaders that still use the previous minimum, which could commit records that a newly eligible replica lacks', () => {
     const { image: before } = alter([change('a', { 'min.insync.replicas': '1' })])
     const { image } = alter([change('a', { 'min.insync.replicas': '2' })], before)
     const known = before.topics.get('a')?.partitions[0] as PartitionMetadata

@@ -36,7 +36,7 @@ function neverCalled(): never {
 }
 
 describe('openController', () => {
-  it('names a new cluster, and keeps the name', async () => {
+  it('assigns an id to a new cluster, and keeps it', async () => {
     const store = new MemoryStore()
     const first = await openController({ store, ...partsOf() })
     const { clusterId } = first.image
@@ -48,7 +48,7 @@ describe('openController', () => {
     await second.close()
   })
 
-  it('refuses metadata it does not understand, adds nothing to it and closes the store', async () => {
+  it('rejects unsupported metadata, appends nothing and closes the store', async () => {
     const unknown = new HeldStore()
     await unknown.append(0, [Buffer.from([0x0a, 0x04, 0xa2, 0x06, 0x01, 0x00])])
     await expect(openController({ store: unknown, ...partsOf() })).rejects.toMatchObject({
@@ -71,7 +71,7 @@ describe('openController', () => {
     ])
   })
 
-  it('closes the store when a new cluster cannot be named', async () => {
+  it('closes the store if the cluster id cannot be written', async () => {
     const store = new HeldStore()
     store.failure = new Error('the disk is full')
     await expect(openController({ store, ...partsOf() })).rejects.toMatchObject({ code: 'STORAGE_FAILED' })
@@ -80,7 +80,7 @@ describe('openController', () => {
 })
 
 describe('Controller', () => {
-  it('answers once the change is committed and in the image', async () => {
+  it('responds once the change is committed and applied to the image', async () => {
     const store = new HeldStore()
     const controller = await startController(store)
     store.hold()
@@ -97,7 +97,7 @@ describe('Controller', () => {
     await controller.close()
   })
 
-  it('decides each request with those before it in place', async () => {
+  it('evaluates each request against the results of earlier requests', async () => {
     const controller = await startController()
     const answers = await Promise.all([
       controller.createTopics(createRequest('orders')),
@@ -127,7 +127,7 @@ describe('Controller', () => {
     await controller.close()
   })
 
-  it('tells listeners of every change, in order, before the answer, until they stop', async () => {
+  it('notifies listeners of every change, in order and before the response, until they unsubscribe', async () => {
     const controller = await startController()
     const seen: string[] = []
     const note = (_image: unknown, { createdTopics, removedTopics }: MetadataDelta): void => {
@@ -143,7 +143,7 @@ describe('Controller', () => {
     await controller.close()
   })
 
-  it('never gives a producer id twice, not across restarts either', async () => {
+  it('never allocates a producer id twice, even across restarts', async () => {
     const store = new MemoryStore()
     const blocks: ProducerIdBlock[] = []
     for (let start = 0; start < 4; start++) {
@@ -163,7 +163,7 @@ describe('Controller', () => {
     await controller.close()
   })
 
-  it('goes on after a request that failed', async () => {
+  it('continues after a failed request', async () => {
     const controller = await startController()
     await expect(controller.allocateProducerIds(runOf(controller.image, 9))).rejects.toMatchObject({ code: 'FENCED_NODE_EPOCH' })
     expect(await controller.allocateProducerIds(runOf(controller.image))).toMatchObject({ firstProducerId: 0, nextProducerId: 1000 })
@@ -174,7 +174,7 @@ describe('Controller', () => {
     const store = new HeldStore()
     const log = await openSingleVoterLog(store)
     const parts = partsOf()
-    // A generator that repeats itself makes two topics of one id.
+    // A repeating random generator gives two topics the same id.
     const controller = new Controller(log, {
       ...parts,
       runtime: { ...parts.runtime, random: { float: () => 0, bytes: (count) => Buffer.alloc(count, 1) } },
@@ -191,7 +191,7 @@ describe('Controller', () => {
     await controller.close()
   })
 
-  it('refuses requests beyond its queue, those of clients and of nodes by themselves, and takes them again when it has caught up', async () => {
+  it('rejects requests when the queue is full, separately for clients and nodes, and accepts them again after catching up', async () => {
     const store = new HeldStore()
     const controller = await startController(store)
     store.hold()
@@ -208,7 +208,7 @@ describe('Controller', () => {
     await controller.close()
   })
 
-  it('commits together what clients ask for while they wait, each decided with those before it', async () => {
+  it('commits queued client requests together, each evaluated against the earlier ones', async () => {
     const store = new HeldStore()
     const controller = await startController(store)
     store.hold()
@@ -228,7 +228,7 @@ describe('Controller', () => {
     await controller.close()
   })
 
-  it('decides what nodes ask before what clients asked earlier', async () => {
+  it('processes node requests before earlier client requests', async () => {
     const store = new HeldStore()
     const controller = await startController(store)
     store.hold()
@@ -241,7 +241,7 @@ describe('Controller', () => {
     await controller.close()
   })
 
-  it('leaves out whoever has given up before its turn', async () => {
+  it('skips requests that are aborted while queued', async () => {
     const store = new HeldStore()
     const controller = await startController(store)
     store.hold()
@@ -267,7 +267,7 @@ describe('Controller', () => {
     await controller.close()
   })
 
-  it('reports a store that fails, and refuses to work from then on', async () => {
+  it('reports a store failure, and rejects all later requests', async () => {
     const store = new HeldStore()
     const controller = await startController(store)
     const before = controller.image
@@ -285,7 +285,7 @@ describe('Controller', () => {
 })
 
 describe('closing a controller', () => {
-  it('finishes the request in hand, with the image, and refuses those behind it', async () => {
+  it('finishes and applies the current request, and rejects the queued ones', async () => {
     const store = new HeldStore()
     const controller = await startController(store)
     store.hold()
@@ -302,7 +302,7 @@ describe('closing a controller', () => {
     expect([...controller.image.topics.keys()]).toEqual(['a'])
   })
 
-  it('happens once, however often it is asked for', async () => {
+  it('is idempotent', async () => {
     const store = new HeldStore()
     const controller = await startController(store)
     await Promise.all([controller.close(), controller.close()])
@@ -320,7 +320,7 @@ describe('closing a controller', () => {
     expect(store.closeCount).toBe(1)
   })
 
-  it('lets go of those who wait for newer metadata', async () => {
+  it('releases callers that wait for newer metadata', async () => {
     const timers = new VirtualTimers()
     const controller = await startController(new MemoryStore(), timers)
     const waiting = controller.view.waitForVersion(controller.image.version, { timeoutMs: 1000 })
@@ -343,7 +343,7 @@ describe('waiting for newer metadata', () => {
     return { timers, controller, settled, wait, now: controller.image.version }
   }
 
-  it('is over at once when there is newer metadata, or no time', async () => {
+  it('returns immediately if there is newer metadata or the timeout is zero', async () => {
     const { controller, timers, now } = await start()
     await controller.view.waitForVersion(now - 1, { timeoutMs: 1000 })
     await controller.view.waitForVersion(now, { timeoutMs: 0 })
@@ -352,7 +352,7 @@ describe('waiting for newer metadata', () => {
     await controller.close()
   })
 
-  it('wakes exactly those for whom the change is new, and leaves no timer behind', async () => {
+  it('wakes only the waiters for which the change is new, and leaks no timer', async () => {
     const { controller, timers, settled, wait, now } = await start()
     const woken = wait('this change', now)
     const patient = wait('the one after', now + 1)
@@ -365,7 +365,7 @@ describe('waiting for newer metadata', () => {
     await controller.close()
   })
 
-  it('ends when its time is over, not before', async () => {
+  it('ends at its timeout, not before', async () => {
     const { controller, timers, settled, wait, now } = await start()
     const waiting = wait('late', now)
     timers.advance(999)
@@ -376,7 +376,7 @@ describe('waiting for newer metadata', () => {
     await controller.close()
   })
 
-  it('ends when its signal aborts, and leaves no timer behind', async () => {
+  it('ends when its signal aborts, and leaks no timer', async () => {
     const { controller, timers, wait, now } = await start()
     const abort = new AbortController()
     const waiting = wait('aborted', now, abort.signal)
@@ -387,7 +387,7 @@ describe('waiting for newer metadata', () => {
     await controller.close()
   })
 
-  it('is refused when too many wait', async () => {
+  it('is rejected when there are too many waiters', async () => {
     const { controller, timers, wait, now } = await start()
     const waiting = Array.from({ length: WAITERS_MAX }, (_, index) => wait(`${index}`, now))
     await settle()

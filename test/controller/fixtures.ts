@@ -1,4 +1,4 @@
-/** What the tests of the controller share: nodes, ids that can be told apart, time that stands still. */
+/** Shared fixtures for the controller tests: nodes, recognizable ids and a frozen clock. */
 import { Controller, type ControllerParts } from '../../controller/controller.ts'
 import { MemoryStore } from './memory-store.ts'
 import { applyBatch } from '../../controller/metadata/apply.ts'
@@ -15,21 +15,21 @@ import { encodeUuid } from '../../protocol/ids.ts'
 import { silentLog } from '../../runtime/node.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 
-/** The n-th id, in the form of ids. */
+/** The n-th test id, in the standard id format. */
 export function idOf(number: number): string {
   const bytes = Buffer.alloc(16)
   bytes.writeUInt32BE(number, 12)
   return encodeUuid(bytes)
 }
 
-/** Node `nodeId` as it asks for producer ids, if `image` knows it. */
+/** The incarnation with which node `nodeId` requests producer ids, if it is registered in `image`. */
 export function runOf(image: MetadataImage, nodeId = 1): NodeIncarnation {
   return { clusterId: '', nodeId, nodeEpoch: image.nodes.get(nodeId)?.nodeEpoch ?? 0 }
 }
 
 let runs = 0
 
-/** A registration of a node that has just come up, each time as a run of its own. */
+/** The registration request of a node that has just started. Each call uses a new incarnation. */
 export function requestOf(nodeId: number, changes: Partial<RegisterNodeRequest> = {}): RegisterNodeRequest {
   const { nodeEpoch: _epoch, ...registration } = nodeOf(nodeId, { incarnationId: idOf(1_000_000 + runs++) })
   return { ...registration, clusterId: '', cleanShutdownEpoch: 0, imageOf: '', ...changes }
@@ -61,7 +61,7 @@ export function applyRecords(image: MetadataImage, ...records: MetadataRecord[])
   return applyBatch(image, image.version, { records })
 }
 
-/** The node registers and is let in. */
+/** Registers and unfences the node. */
 export function enter(image: MetadataImage, nodeId: number, changes: Partial<RegisterNodeRequest> = {}): MetadataImage {
   const registered = commit(
     image,
@@ -70,7 +70,7 @@ export function enter(image: MetadataImage, nodeId: number, changes: Partial<Reg
   return commit(registered, { records: unfenceNode(registered, registered.nodes.get(nodeId) as NodeMetadata) })
 }
 
-/** A named cluster of nodes 1 to `count`. */
+/** A cluster with an id and nodes 1 to `count`. */
 export function clusterOf(count: number): MetadataImage {
   let image = commit(EMPTY_IMAGE, assignClusterId(EMPTY_IMAGE, idOf(1)))
   for (let nodeId = 1; nodeId <= count; nodeId++) image = enter(image, nodeId)
@@ -82,7 +82,7 @@ export function createContext(defaults: CreateContext['defaults'] = { partitions
   return { defaults, newTopicId: () => idOf(next++) }
 }
 
-/** Timers that run when told to. */
+/** Timers that the test fires manually. */
 export class VirtualTimers {
   #nowMs = 0
   readonly #pending = new Set<{ readonly atMs: number; readonly run: () => void }>()
@@ -93,7 +93,7 @@ export class VirtualTimers {
     return { cancel: () => this.#pending.delete(entry) }
   }
 
-  /** Of sessions: nobody's ends in these tests. */
+  /** Used for session expiry, which does not occur in these tests. */
   every(): Timer {
     return { cancel: () => {} }
   }
@@ -114,7 +114,7 @@ export class VirtualTimers {
   }
 }
 
-/** Bytes that count up: no two draws are alike, every run is. */
+/** A deterministic generator of incrementing bytes, so that every draw is unique. */
 export function countingRandom(start = 0) {
   let next = start
   const bytes = (count: number): Buffer => {
@@ -134,7 +134,7 @@ export function partsOf(timers = new VirtualTimers()): ControllerParts {
   }
 }
 
-/** A controller over a log of its own. Closes the store if that fails, and when it is closed. */
+/** Opens a controller on its own log. The store is closed with the controller, or if opening fails. */
 export async function openController({ store, ...parts }: ControllerParts & { readonly store: MetadataStore }): Promise<Controller> {
   const log = await openSingleVoterLog(store)
   try {
@@ -189,7 +189,7 @@ export function createRequest(...names: string[]) {
   return { topics: names.map((name) => ({ name, configs: {} })), validateOnly: false }
 }
 
-/** Lets everything that is ready run. */
+/** Lets all pending callbacks run. */
 export function settle(): Promise<void> {
   return new Promise((resolve) => {
     setImmediate(resolve)

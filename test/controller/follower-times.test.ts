@@ -4,7 +4,7 @@ import { describeObservers } from '../../controller/quorum-changes.ts'
 import { clusterOf, idOf } from './fixtures.ts'
 import { voter } from './quorum-fixtures.ts'
 
-it('dates when a follower was caught up, also under a log that keeps growing', () => {
+it('records when a follower was last caught up, even while the log keeps growing', () => {
   let nowMs = 0
   const times = new FollowerTimes({ monotonic: () => nowMs })
   const after = (position: number, leaderEnd: number): unknown => {

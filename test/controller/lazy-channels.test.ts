@@ -1,4 +1,4 @@
-/** A node that was alone, and cannot load what it takes to speak to others: an update put other files in their place. */
+/** A formerly standalone node cannot load its peer connection code, because an update has replaced the files. */
 import { expect, it } from 'vitest'
 import { GrpcQuorumTransport } from '../../controller/grpc-quorum-transport.ts'
 import { LazyChannels } from '../../controller/lazy-channels.ts'
@@ -11,7 +11,7 @@ import { senderOf, voter } from './quorum-fixtures.ts'
 
 const GONE = new Error('the files of another version are in their place')
 
-it('connections that could not be loaded are loaded when the next one asks, and the first failure is said', async () => {
+it('retries a failed load of the peer connections on the next request, and logs the first failure', async () => {
   const said: string[] = []
   const present = new PeerChannels(nodeRuntime().clock)
   let failures = 2
@@ -29,7 +29,7 @@ it('connections that could not be loaded are loaded when the next one asks, and 
   await channels.close()
 })
 
-it('who still asks when the node has closed its connections hears that it is shutting down', async () => {
+it('a request after the node has closed its connections fails with a shutdown error', async () => {
   const channels = new PeerChannels(nodeRuntime().clock)
   const ask = () => channels.call({ host: '127.0.0.1', port: 1 }, ClusterService.describeQuorum, {}, { timeoutMs: 5000 })
   await expect(ask()).rejects.toMatchObject({ code: 'UNAVAILABLE' })
@@ -37,7 +37,7 @@ it('who still asks when the node has closed its connections hears that it is shu
   await expect(ask()).rejects.toMatchObject({ code: 'SHUTTING_DOWN', outcome: 'failed' })
 })
 
-it('a controller without connections goes on: what it says is lost, and it tries again', async () => {
+it('a controller without connections keeps running, drops its messages and retries', async () => {
   const lost: number[] = []
   const receiver = { receive() {}, unreachable: (nodeId: number) => lost.push(nodeId), disconnected() {}, snapshotSent() {} }
   let attempts = 0

@@ -1,4 +1,4 @@
-/** A `MetadataStore` that lasts as long as the object: for nodes in memory. Closing keeps the entries, so that a node can be started on it again. */
+/** An in-memory `MetadataStore`. Closing keeps the entries, so that a node can restart on the same store. */
 import { invariant } from '../../runtime/invariant.ts'
 import type { MetadataStore } from './metadata-store.ts'
 

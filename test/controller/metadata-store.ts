@@ -1,10 +1,13 @@
-/** Where a metadata log keeps its entries. One log owns it, and makes one call at a time. */
+/** Storage for the entries of a metadata log. A single log owns the store and makes one call at a time. */
 export interface MetadataStore {
-  /** Every entry, by offset from 0 on, without gaps. Throws `CORRUPT_LOG` when that cannot be shown to be true. Called before the first `append`. */
+  /**
+   * Returns all entries from offset 0, without gaps. Throws `CORRUPT_LOG` if their integrity cannot be verified. Called before the first
+   * `append`.
+   */
   load(): Promise<Buffer[]>
   /**
-   * Adds entries behind those there are, from `offset` on: all or none, durable when it resolves. After a rejection
-   * nobody knows whether they are there, and the store may not be used any more.
+   * Atomically appends entries at `offset`; they are durable when the promise resolves. After a rejection the outcome is unknown and the
+   * store must not be used again.
    */
   append(offset: number, entries: readonly Buffer[]): Promise<void>
   /** May be called more than once. */

@@ -1,4 +1,4 @@
-/** What operators ask for: other leaders, other nodes for replicas, nodes to be emptied. */
+/** Operator requests: leader elections, reassignments and node drains. */
 import { describe, expect, it } from 'vitest'
 import { alterConfigs } from '../../controller/metadata/configs.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata } from '../../controller/metadata/image.ts'
@@ -13,7 +13,7 @@ import type { AlterNode, ElectLeadersRequest } from '../../controller/requests.t
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
 import { clusterOf, commit, createContext, enter } from './fixtures.ts'
 
-/** Nodes 1 to `nodes`; `orders` has its one partition on the first of them, in this order. */
+/** Nodes 1 to `nodes`. The single partition of `orders` has its replicas on the first nodes, in order. */
 function orders(nodes: number, configs: Record<string, string> = {}, replicas = 3): MetadataImage {
   const few = clusterOf(replicas)
   const topic = { name: 'orders', partitions: 1, replicas, configs }
@@ -49,7 +49,7 @@ function refusalOf(image: MetadataImage, replicas: number[]): string | undefined
   return response.partitions[0]?.error?.code
 }
 
-/** The leader says who is in sync. */
+/** The leader sets the ISR. */
 function inSync(image: MetadataImage, isr: number[]): MetadataImage {
   const { leader, leaderEpoch, partitionEpoch } = partitionOf(image)
   const decision = alterPartitions(image, {
@@ -89,7 +89,7 @@ describe('a preferred election', () => {
     expect(partitionOf(elected.image)).toMatchObject({ leader: 1, leaderEpoch: partitionOf(back).leaderEpoch + 1, isr: [2, 3, 1] })
   })
 
-  it('says what it does not do of what was named, and nothing of what was not', () => {
+  it('reports skipped partitions only if they were named in the request', () => {
     const image = orders(3)
     expect(elect(image, 'preferred').partitions[0]?.error?.code).toBe('ELECTION_NOT_NEEDED')
     expect(elect(image, 'preferred', []).partitions).toEqual([])
@@ -110,7 +110,7 @@ describe('a preferred election', () => {
 })
 
 describe('an unclean election', () => {
-  it('is held only where nobody leads, and takes who is alive', () => {
+  it('runs only for leaderless partitions, and elects a live replica', () => {
     const image = orders(3, { 'min.insync.replicas': '1' })
     expect(elect(image, 'unclean').partitions[0]?.error?.code).toBe('ELECTION_NOT_NEEDED')
     const offline = fence(image, 3, 2, 1)
@@ -136,7 +136,7 @@ describe('a change of min.insync.replicas', () => {
       }),
     )
 
-  it('empties the ELR when as many are in sync, and not before: nothing was committed since its members left (K35, rule 10)', () => {
+  it('clears the ELR only once the ISR meets the minimum, because nothing was committed since its members left (K35, rule 10)', () => {
     const image = fence(orders(3, { 'min.insync.replicas': '3' }), 3)
     expect(partitionOf(image)).toMatchObject({ isr: [1, 2], elr: [3] })
     for (const value of ['1', '2']) expect(partitionOf(set(image, value))).toMatchObject({ isr: [1, 2], elr: [] })
@@ -148,14 +148,14 @@ describe('a change of min.insync.replicas', () => {
     expect(partitionOf(set(image, '3'))).toBe(partitionOf(image))
   })
 
-  it('keeps the ELR when it is all that is known of who has everything', () => {
+  it('keeps the ELR if it is the only record of which replicas are complete', () => {
     const image = fence(orders(3), 1, 2, 3)
     const lowered = set(image, '1')
     expect(partitionOf(lowered)).toMatchObject({ leader: -1, isr: [], elr: [1, 2, 3] })
     expect(partitionOf(unfence(lowered, 2))).toMatchObject({ leader: 2, isr: [2], elr: [] })
   })
 
-  it('ends a move that waited for it', () => {
+  it('completes a reassignment that the previous minimum blocked', () => {
     const image = move(fence(orders(4, { 'min.insync.replicas': '3' }), 3), [4, 2, 3])
     const waiting = inSync(image, [1, 2, 4])
     expect(listReassignments(waiting).partitions).toHaveLength(1)
@@ -164,7 +164,7 @@ describe('a change of min.insync.replicas', () => {
 })
 
 describe('a reassignment', () => {
-  it('grows, and shrinks in the change that brings what is new into sync (rule 14)', () => {
+  it('adds replicas, and removes the old ones in the change that adds the new ones to the ISR (rule 14)', () => {
     const image = orders(4)
     const grown = move(image, [4, 2, 3])
     expect(partitionOf(grown)).toMatchObject({ replicas: [4, 2, 3, 1], addingReplicas: [4], removingReplicas: [1], leader: 1 })
@@ -175,13 +175,13 @@ describe('a reassignment', () => {
     expect(done.leaderEpoch).toBe(partitionOf(grown).leaderEpoch + 1)
   })
 
-  it('starts a new leader epoch when a replica goes, also if the leader stays (K34)', () => {
+  it('starts a new leader epoch when a replica is removed, even if the leader is unchanged (K34)', () => {
     const grown = move(orders(4), [1, 2, 4])
     const done = partitionOf(inSync(grown, [1, 2, 3, 4]))
     expect(done).toMatchObject({ leader: 1, leaderEpoch: partitionOf(grown).leaderEpoch + 1, replicas: [1, 2, 4] })
   })
 
-  it('does not end below the minimum in sync (K34)', () => {
+  it('does not complete with an ISR below the minimum (K34)', () => {
     const grown = move(fence(orders(5), 3), [4, 5, 3])
     const half = inSync(grown, [1, 2, 4])
     expect(partitionOf(half).replicas).toEqual([4, 5, 3, 1, 2])
@@ -191,14 +191,14 @@ describe('a reassignment', () => {
     expect(partitionOf(inSync(raised, [1, 2, 4])).replicas, 'only two of three would be in sync').toContain(1)
   })
 
-  it('to fewer replicas, or in another order, is done at once', () => {
+  it('completes immediately if it only removes or reorders replicas', () => {
     const fewer = partitionOf(move(orders(3), [2, 3]))
     expect(fewer).toMatchObject({ replicas: [2, 3], isr: [2, 3], leader: 2 })
     const turned = partitionOf(move(orders(3), [3, 2, 1]))
     expect(turned).toMatchObject({ replicas: [3, 2, 1], leader: 1, leaderEpoch: partitionOf(orders(3)).leaderEpoch })
   })
 
-  it('is given up: what is new goes at once if it is not in sync, and not before it may if it is', () => {
+  it('on cancellation removes new replicas immediately if they are out of sync, and otherwise only when it is safe', () => {
     const image = orders(5)
     const grown = move(image, [4, 5, 3])
     expect(partitionOf(move(grown, []))).toMatchObject({ replicas: [3, 1, 2], addingReplicas: [], removingReplicas: [], leader: 1 })
@@ -209,17 +209,17 @@ describe('a reassignment', () => {
     const waiting = move(few, [])
     expect(partitionOf(waiting)).toMatchObject({ replicas: [3, 1, 2, 4], isr: [1, 4], addingReplicas: [4], removingReplicas: [4] })
     expect(partitionOf(inSync(unfence(waiting, 2), [1, 4, 2]))).toMatchObject({ replicas: [3, 1, 2], isr: [1, 2], removingReplicas: [] })
-    // Given up twice is given up once.
+    // Cancelling is idempotent.
     expect(partitionOf(move(waiting, [])).replicas).toEqual([3, 1, 2, 4])
   })
 
-  it('can be sent elsewhere on its way', () => {
+  it('can be retargeted while in progress', () => {
     const other = move(move(orders(5), [4, 2, 3]), [5, 2, 3])
     expect(partitionOf(other)).toMatchObject({ replicas: [5, 2, 3, 1], addingReplicas: [5], removingReplicas: [1] })
     expect(partitionOf(inSync(other, [1, 2, 3, 5]))).toMatchObject({ replicas: [5, 2, 3], leader: 5 })
   })
 
-  it('survives the failure of the leader, and of who comes', () => {
+  it('survives the failure of the leader and of a new replica', () => {
     const grown = move(orders(4), [4, 2, 3])
     const moved = fence(grown, 1)
     expect(partitionOf(moved)).toMatchObject({ leader: 2, isr: [2, 3], addingReplicas: [4] })
@@ -239,7 +239,7 @@ describe('a reassignment', () => {
     expect(codes).toEqual(['INVALID_REQUEST', 'INVALID_REQUEST'])
   })
 
-  it('leaves no partition with fewer replicas than must be in sync, not by giving a move up either', () => {
+  it('never leaves fewer replicas than min.insync.replicas, even when cancelled', () => {
     const image = orders(3, { 'min.insync.replicas': '2' })
     const errorOf = (before: MetadataImage, replicas: number[]) =>
       reassign(before, { partitions: [{ topic: 'orders', partition: 0, replicas }] }).response.partitions[0]?.error
@@ -265,7 +265,7 @@ describe('a reassignment', () => {
     expect(errorOf(raised, [])?.code).toBe('INVALID_REPLICA_ASSIGNMENT')
   })
 
-  it('keeps the replica count of a topic whose minimum is higher, in new partitions and in moves', () => {
+  it('keeps the replica count of a topic whose minimum is higher, in new partitions and in reassignments', () => {
     const made = orders(3, {}, 1)
     const two = commit(made, growTopics(made, { topics: [{ name: 'orders', partitions: 2 }], validateOnly: false, asOfVersion: 0 }))
     const first = inSync(move(two, [1, 2, 3]), [1, 2, 3])
@@ -284,7 +284,7 @@ describe('a reassignment', () => {
     ).toBeUndefined()
   })
 
-  it('takes copies of an internal topic away, whose minimum follows', () => {
+  it('removes replicas of an internal topic and adjusts its minimum', () => {
     const cluster = clusterOf(3)
     const topics = [{ name: CONSUMER_OFFSETS_TOPIC, partitions: 2, replicas: 3, configs: {} }]
     const image = commit(cluster, createTopics(cluster, { topics, validateOnly: false }, createContext()))
@@ -296,7 +296,7 @@ describe('a reassignment', () => {
     expect(after?.partitions.map((state) => targetReplicas(state))).toEqual([[1], [1]])
   })
 
-  it('does not change how many replicas the topic has for those who add partitions', () => {
+  it('does not change the replication factor used for new partitions', () => {
     const grown = move(orders(5), [4, 5, 3])
     const more = commit(grown, growTopics(grown, { topics: [{ name: 'orders', partitions: 2 }], validateOnly: false, asOfVersion: 0 }))
     expect(more.topics.get('orders')?.partitions[1]?.replicas).toHaveLength(3)
@@ -309,7 +309,7 @@ describe('nodes', () => {
     return { image: commit(image, decision), codes: decision.response.nodes.map(({ error }) => error?.code) }
   }
 
-  it('are drained where there is a place for what they hold', () => {
+  it('can be drained if other nodes can take their replicas', () => {
     expect(act(orders(3), [1, 'drain']).codes).toEqual(['NODE_IN_USE'])
     const { image, codes } = act(orders(4), [1, 'drain'])
     expect(codes).toEqual([undefined])

@@ -5,7 +5,7 @@ import { clusterOf } from './fixtures.ts'
 const NOW = 1_800_000_000_000
 const DAY_MS = 86_400_000
 
-/** The time by nodes whose clocks are so many days ahead; undefined: it has not said. */
+/** The cluster time for nodes whose clocks are ahead by the given days. Undefined means that the node has not reported its time. */
 function timeBy(days: readonly (number | undefined)[]) {
   const clocks = new NodeClocks({ monotonic: () => 5000 })
   days.forEach((ahead, index) => clocks.recordClock(index + 1, ahead === undefined ? undefined : NOW + ahead * DAY_MS))
@@ -13,7 +13,7 @@ function timeBy(days: readonly (number | undefined)[]) {
   return time && [(time.atLeastMs - NOW) / DAY_MS, (time.atMostMs - NOW) / DAY_MS, time.clockCount]
 }
 
-describe('the time of the cluster', () => {
+describe('cluster time', () => {
   it.each([
     ['one clock alone is all there is', [3], [3, 3, 1]],
     ['one of three is ahead', [8, 0, 0], [0, 0, 3]],
@@ -28,7 +28,7 @@ describe('the time of the cluster', () => {
     expect(timeBy(days)).toEqual(expected)
   })
 
-  it('goes on with a node that has fallen silent, and not with one that was removed', () => {
+  it('still counts the clock of a silent node, but not that of a removed node', () => {
     let monotonic = 0
     const clocks = new NodeClocks({ monotonic: () => monotonic })
     for (const [nodeId, clockMs] of [

@@ -13,7 +13,7 @@ function start(lastLeaderId = -1) {
 }
 
 describe('sessions', () => {
-  it('end when a node was silent for their length, and begin anew with every word', () => {
+  it('expire after the session timeout, and are renewed by every heartbeat', () => {
     const { image, sessions, at } = start()
     at(900)
     sessions.renew(1, 2, 5)
@@ -23,7 +23,7 @@ describe('sessions', () => {
     expect(sessions.expired(image)).toEqual([1, 2, 3])
   })
 
-  it('are whole with a new active controller, and half for the one before', () => {
+  it('restart in full under a new active controller, and at half length for the previous controller', () => {
     const { image, sessions, at } = start(2)
     at(501)
     expect(sessions.expired(image)).toEqual([2])
@@ -31,7 +31,7 @@ describe('sessions', () => {
     expect(sessions.expired(image)).toEqual([2])
   })
 
-  it('know who has applied what', () => {
+  it('track the metadata version that each node has applied', () => {
     const { image, sessions } = start()
     sessions.renew(1, 2, 10)
     sessions.renew(2, 3, 9)

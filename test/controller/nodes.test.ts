@@ -7,13 +7,13 @@ import type { RegisterNodeRecord } from '../../protocol/gen/tidemark/v1/metadata
 import { clusterOf, commit, createContext, createRequest, idOf, requestOf, runOf } from './fixtures.ts'
 
 describe('assignClusterId', () => {
-  it('names a cluster once', () => {
+  it('assigns a cluster id once', () => {
     const image = commit(EMPTY_IMAGE, assignClusterId(EMPTY_IMAGE, idOf(5)))
     expect(image).toMatchObject({ clusterId: idOf(5), featureLevel: 1 })
     expect(assignClusterId(image, idOf(6)).records).toEqual([])
   })
 
-  it('does not name one whose metadata lost its beginning', () => {
+  it('does not assign an id if the start of the metadata is missing', () => {
     expect(() => assignClusterId({ ...EMPTY_IMAGE, version: 3 }, idOf(5))).toThrow(expect.objectContaining({ code: 'CORRUPT_LOG' }))
   })
 })
@@ -28,7 +28,7 @@ describe('checkFeatureLevel', () => {
 })
 
 describe('registerNode', () => {
-  it('registers a node, and again when it comes back from elsewhere', () => {
+  it('registers a node, and registers it again when it returns with another address', () => {
     const image = clusterOf(1)
     const back = requestOf(1, { incarnationId: idOf(3), host: 'elsewhere', port: 9000 })
     const epoch = image.version + 1
@@ -46,7 +46,7 @@ describe('registerNode', () => {
     })
   })
 
-  it('gives a run of a node one epoch, however often and late it is asked', () => {
+  it('assigns one epoch per incarnation, even for repeated or delayed requests', () => {
     const request = requestOf(1, { starts: 2 })
     const register = (image: MetadataImage) => registerNode(image, request, () => true)
     const registered = commit(clusterOf(1), register(clusterOf(1)))
@@ -59,7 +59,7 @@ describe('registerNode', () => {
     expect(entered.nodes.get(1)).toMatchObject({ nodeEpoch, fenced: false })
   })
 
-  it('refuses a node that comes with another data directory when it alone had records', () => {
+  it('rejects a node with a different data directory if it held the only copy of some records', () => {
     const image = commit(clusterOf(1), createTopics(clusterOf(1), createRequest('orders'), createContext()))
     const wiped = requestOf(1, { directoryId: idOf(4) })
     expect(() => registerNode(image, wiped, () => false)).toThrow(
@@ -90,7 +90,7 @@ describe('registerNode', () => {
 })
 
 describe('allocateProducerIds', () => {
-  it('gives blocks that follow on each other', () => {
+  it('allocates consecutive blocks', () => {
     let image = clusterOf(2)
     const blocks = [1, 2, 1].map((nodeId) => {
       const decision = allocateProducerIds(image, runOf(image, nodeId))
@@ -106,7 +106,7 @@ describe('allocateProducerIds', () => {
     )
   })
 
-  it('refuses a node it does not know, and ends before numbers do', () => {
+  it('rejects an unknown node, and stops before the ids overflow', () => {
     expect(() => allocateProducerIds(clusterOf(1), runOf(clusterOf(1), 2))).toThrow(expect.objectContaining({ code: 'FENCED_NODE_EPOCH' }))
     expect(() => allocateProducerIds({ ...clusterOf(1), nextProducerId: Number.MAX_SAFE_INTEGER - 5 }, runOf(clusterOf(1)))).toThrow(
       expect.objectContaining({ code: 'LIMIT_EXCEEDED' }),

@@ -1,4 +1,4 @@
-/** Tables of how epochs and the ELR follow a change, after the cases of Kafka's PartitionChangeBuilderTest. */
+/** Table tests for epochs and the ELR after a partition change, based on the cases of Kafka's PartitionChangeBuilderTest. */
 import { describe, expect, it } from 'vitest'
 import type { PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
 import { changePartition, type PartitionUpdate } from '../../controller/metadata/partition-change.ts'
@@ -24,7 +24,7 @@ interface Nodes {
   readonly full?: readonly number[]
 }
 
-/** The partition after the change; as it was when there is nothing to record. */
+/** Returns the partition after the change, or unchanged if the change produces no record. */
 function change(
   wanted: PartitionUpdate,
   before: Partial<PartitionMetadata> = {},
@@ -130,7 +130,7 @@ describe('a leader whose disk is full', () => {
 })
 
 describe('the last known leader', () => {
-  it('is known while nobody leads, and is who leads uncleanly if it can', () => {
+  it('is set while the partition is leaderless, and is preferred in an unclean election', () => {
     const gone = change({ isr: [] }, { isr: [2], leader: 2 }, 1, { fenced: [1, 2, 3] })
     expect(gone).toMatchObject({ leader: -1, lastKnownLeader: 2 })
     const lost = { isr: [], elr: [], leader: -1, lastKnownLeader: 2 }
@@ -138,13 +138,13 @@ describe('the last known leader', () => {
     expect(change({ election: 'unclean' }, lost, 2, { fenced: [2] })).toMatchObject({ leader: 1, isr: [1] })
   })
 
-  it('stays while everyone comes and goes', () => {
+  it('is kept while all replicas are fenced', () => {
     expect(change({}, { isr: [], elr: [3], leader: -1, lastKnownLeader: 2 }, 2, { fenced: [2, 3] })).toMatchObject({ lastKnownLeader: 2 })
   })
 })
 
-describe('a move', () => {
-  it('does not end while nobody in sync could lead then: who leads goes on', () => {
+describe('a reassignment', () => {
+  it('does not complete while no remaining in-sync replica could lead, and keeps the current leader', () => {
     const before = { replicas: [2, 1, 3], isr: [3, 2], leader: 3, removingReplicas: [3] }
     const retiring = change({ isr: [2, 3] }, before, 1, { retiring: [2, 3] })
     expect(retiring).toMatchObject({ leader: 3, leaderEpoch: 100, isr: [2, 3], removingReplicas: [3] })

@@ -1,4 +1,4 @@
-/** Who is in sync and who leads, through everything that happens to nodes. The ids K… and the rule numbers are those of the design. */
+/** ISR and leader changes across node lifecycle events. The K… ids and rule numbers refer to the design. */
 import { describe, expect, it } from 'vitest'
 import { alterPartitions } from '../../controller/metadata/alter-partitions.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
@@ -51,7 +51,7 @@ function restart(image: MetadataImage, nodeId: number, changes: Parameters<typeo
   )
 }
 
-/** The leader asks for this ISR, with the present epochs of everything. */
+/** The leader requests this ISR, with all epochs current. */
 function alter(
   image: MetadataImage,
   isr: readonly number[],
@@ -77,19 +77,19 @@ function alter(
 }
 
 describe('a topic of three replicas', () => {
-  it('asks for two in sync unless its creator says otherwise', () => {
+  it('requires two in-sync replicas by default', () => {
     expect(ordersOf(threeReplicas()).config.minInsyncReplicas).toBe(2)
     expect(ordersOf(threeReplicas({ 'min.insync.replicas': '1' })).config.minInsyncReplicas).toBe(1)
   })
 
-  it('is led by another replica in sync when its leader is fenced, in the order of the replicas', () => {
+  it('fails over to the next in-sync replica, in replica order, when its leader is fenced', () => {
     const image = threeReplicas()
     const { leader, replicas, leaderEpoch } = partitionOf(image)
     const after = partitionOf(fence(image, leader))
     expect(after).toMatchObject({ leader: replicas[1], leaderEpoch: leaderEpoch + 1, isr: replicas.slice(1), elr: [] })
   })
 
-  it('keeps who leaves an ISR below the minimum as eligible, and lets it lead alone (K12, rule 10)', () => {
+  it('keeps a replica eligible if it leaves an ISR below the minimum, and lets it lead alone (K12, rule 10)', () => {
     const image = threeReplicas()
     const [first, second, third] = partitionOf(image).replicas as [number, number, number]
     const one = fence(image, first, second)
@@ -100,19 +100,19 @@ describe('a topic of three replicas', () => {
     expect(partitionOf(back)).toMatchObject({ leader: second, isr: [second], elr: [first, third], lastKnownLeader: -1 })
   })
 
-  it('stays without a leader while nobody who has everything is alive (K15)', () => {
+  it('stays leaderless while no complete replica is alive (K15)', () => {
     const image = threeReplicas()
     const [first, second, third] = partitionOf(image).replicas as [number, number, number]
     const shrunk = alter(alter(image, [first, second]).image, [first, second])
     expect(shrunk.result.error).toBeUndefined()
-    // The third left while two were in sync: it may lack what they committed since.
+    // The third replica left while two were in sync, so it may lack records committed since.
     const offline = fence(shrunk.image, first, second)
     expect(partitionOf(offline)).toMatchObject({ leader: -1, isr: [], elr: [first, second] })
     expect(partitionOf(unfence(fence(offline, third), third)).leader).toBe(-1)
     expect(partitionOf(unfence(offline, first)).leader).toBe(first)
   })
 
-  it('is led uncleanly only when asked, by who led last', () => {
+  it('has an unclean election only on request, which elects the last leader', () => {
     const image = threeReplicas({ 'min.insync.replicas': '1' })
     const [first, second, third] = partitionOf(image).replicas as [number, number, number]
     const offline = fence(alter(fence(image, second, third), [first]).image, first)
@@ -122,7 +122,7 @@ describe('a topic of three replicas', () => {
     expect(record?.record?.value).toMatchObject({ leader: third, isr: [third], elr: [] })
   })
 
-  it('empties the ELR when enough are in sync again', () => {
+  it('clears the ELR when the ISR meets the minimum again', () => {
     const image = threeReplicas()
     const [first, second, third] = partitionOf(image).replicas as [number, number, number]
     const one = fence(image, second, third)
@@ -130,7 +130,7 @@ describe('a topic of three replicas', () => {
     expect(partitionOf(grown.image)).toMatchObject({ isr: [first, second], elr: [] })
   })
 
-  it('moves away from a node that shuts down, which leads to the end what nobody can take over (rule 13)', () => {
+  it('moves leadership off a node that shuts down, unless no other replica can take over (rule 13)', () => {
     const image = threeReplicas()
     const [first, second] = partitionOf(image).replicas as [number, number]
     const retired = commit(image, { records: startControlledShutdown(image, nodeOf(image, first)) })
@@ -143,11 +143,11 @@ describe('a topic of three replicas', () => {
   })
 })
 
-describe('changes of the ISR', () => {
+describe('ISR changes', () => {
   const image = threeReplicas()
   const [first, second, third] = partitionOf(image).replicas as [number, number, number]
 
-  it('are refused in an old leader epoch, an old partition epoch and from who does not lead (K09)', () => {
+  it('are rejected for a stale leader epoch, a stale partition epoch or a non-leader (K09)', () => {
     const shrunk = alter(image, [first, second]).image
     expect(alter(shrunk, [first], { partitionEpoch: 0 }).result.error?.code).toBe('INVALID_UPDATE_VERSION')
     const moved = fence(shrunk, first)
@@ -155,11 +155,11 @@ describe('changes of the ISR', () => {
     expect(alter(shrunk, [second, first], { nodeId: second }).result.error?.code).toBe('FENCED_LEADER_EPOCH')
   })
 
-  it('of a newer epoch than this controller knows are for another one', () => {
+  it('with an epoch newer than this controller has must go to another controller', () => {
     expect(alter(image, [first], { leaderEpoch: 9 }).result.error?.code).toBe('NOT_CONTROLLER')
   })
 
-  it('do not let in who is fenced, shuts down or was restarted since (K10, K11)', () => {
+  it('do not add a replica that is fenced, is shutting down or has restarted since (K10, K11)', () => {
     const shrunk = alter(image, [first, second]).image
     expect(alter(fence(shrunk, third), [first, second, third]).result.error?.code).toBe('INELIGIBLE_REPLICA')
     const retired = commit(shrunk, { records: startControlledShutdown(shrunk, nodeOf(shrunk, third)) })
@@ -170,7 +170,7 @@ describe('changes of the ISR', () => {
     expect(alter(again, [first, second, third]).result.error).toBeUndefined()
   })
 
-  it('name replicas of the partition, each once, and the leader', () => {
+  it('must list only replicas of the partition, each once, including the leader', () => {
     for (const isr of [[second], [first, first], [first, 1234], []]) {
       const wanted = isr.map((nodeId) => ({ nodeId, nodeEpoch: 0 }))
       const { leaderEpoch, partitionEpoch } = partitionOf(image)
@@ -181,7 +181,7 @@ describe('changes of the ISR', () => {
   })
 })
 
-describe('a copy that is damaged or incomplete', () => {
+describe('a corrupt or incomplete replica', () => {
   const image = threeReplicas()
   const [first, second, third] = partitionOf(image).replicas as [number, number, number]
 
@@ -194,7 +194,7 @@ describe('a copy that is damaged or incomplete', () => {
     return { image: commit(before, decision), code: decision.response.replicas[0]?.error?.code }
   }
 
-  it('is counted on by nobody, and another one leads (K31)', () => {
+  it('is no longer trusted, and another replica leads (K31)', () => {
     const leaders = partitionOf(distrust(image, first).image)
     expect(leaders).toMatchObject({ leader: second, isr: [second, third], elr: [] })
     const eligible = fence(image, second, third)
@@ -202,12 +202,12 @@ describe('a copy that is damaged or incomplete', () => {
     expect(partitionOf(distrust(eligible, second).image)).toMatchObject({ leader: first, isr: [first], elr: [third] })
   })
 
-  it('begins anew in a leader epoch of its own, so that what it said before counts no more (K32)', () => {
+  it('restarts in a new leader epoch, which invalidates its earlier reports (K32)', () => {
     const { leaderEpoch } = partitionOf(image)
     expect(partitionOf(distrust(image, third).image)).toMatchObject({ leader: first, isr: [first, second], leaderEpoch: leaderEpoch + 1 })
   })
 
-  it('stays when nobody else who has everything is alive', () => {
+  it('is kept if no other complete replica is alive', () => {
     const alone = fence(image, second, third)
     const { code, image: after } = distrust(alone, first)
     expect(code).toBe('ELIGIBLE_LEADERS_NOT_AVAILABLE')
@@ -215,7 +215,7 @@ describe('a copy that is damaged or incomplete', () => {
     expect(distrust(unfence(alone, third), first)).toMatchObject({ code: undefined })
   })
 
-  it('is named by its own node, or by the leader of the present epoch (K24)', () => {
+  it('can be reported by its own node, or by the leader of the current epoch (K24)', () => {
     const eligible = fence(image, second, third)
     expect(distrust(eligible, second, { nodeId: first }).code).toBeUndefined()
     expect(distrust(eligible, second, { nodeId: third }).code).toBe('FENCED_LEADER_EPOCH')
@@ -225,7 +225,7 @@ describe('a copy that is damaged or incomplete', () => {
     )
   })
 
-  it('that nobody counts on is not let in by what it said before: another epoch begins, once', () => {
+  it('that is already untrusted starts a new epoch once, so that its earlier reports cannot add it to the ISR', () => {
     const shrunk = alter(image, [first, second]).image
     const { leaderEpoch } = partitionOf(shrunk)
     const { code, image: after } = distrust(shrunk, third)
@@ -236,8 +236,8 @@ describe('a copy that is damaged or incomplete', () => {
   })
 })
 
-describe('a node that comes back', () => {
-  it('is not taken for its former self with another disk, and loses no records that others have', () => {
+describe('a restarted node', () => {
+  it('with a different disk is not trusted as before, and no records on other replicas are lost', () => {
     const image = threeReplicas()
     const [first, second, third] = partitionOf(image).replicas as [number, number, number]
     const after = partitionOf(restart(fence(image, second, third), third, { directoryId: idOf(5) }))
@@ -249,12 +249,12 @@ describe('a node that comes back', () => {
     )
   })
 
-  it('is not taken for its former self with an older image of its disk, and no records are lost with it (K24)', () => {
+  it('with an older disk image is not trusted as before, and no records are lost (K24)', () => {
     const counted = (image: MetadataImage, nodeId: number, starts: number, run: number, changes: object = {}): MetadataImage =>
       restart(image, nodeId, { starts, incarnationId: idOf(100 * nodeId + run), ...changes })
     const made = threeReplicas()
     const [first, second, third] = partitionOf(made).replicas as [number, number, number]
-    // Started for the third time, and again after a crash in the middle of that.
+    // The node starts for the third time, and again after a crash during that start.
     let image = counted(fence(made, second, third), second, 3, 3)
     expect(nodeOf(image, second).starts).toBe(3)
     expect(() => counted(image, second, 3, 3), 'its answer was lost, it asks again').not.toThrow()
@@ -263,14 +263,14 @@ describe('a node that comes back', () => {
     for (const starts of [1, 3, 4])
       expect(() => counted(image, second, starts, 9)).toThrow(expect.objectContaining({ code: 'DATA_DIR_OUTDATED', retriable: false }))
     expect(() => counted(image, second, 0, 9), 'one that does not count').not.toThrow()
-    // It comes again as a disk of its own: in no ISR and no ELR, while its former self is not let in any more either.
+    // The node returns with a new directory id. It is in no ISR or ELR, and its previous identity is rejected.
     const renewed = counted(image, second, 5, 9, { directoryId: idOf(77), imageOf: nodeOf(image, second).directoryId })
     expect(partitionOf(renewed)).toMatchObject({ leader: first, isr: [first], elr: [third] })
     const former = counted(renewed, second, 5, 10, { directoryId: nodeOf(image, second).directoryId })
     expect(partitionOf(former).elr).toEqual([third])
   })
 
-  it('with an older image of the only copy leaves its partition without a leader until somebody decides (K24)', () => {
+  it('with an older image of the only replica leaves the partition leaderless until an operator intervenes (K24)', () => {
     const image = unfence(restart(clusterOf(1), 1, { starts: 4, incarnationId: idOf(4) }), 1)
     const created = commit(image, createTopics(image, createRequest('orders'), createContext()))
     expect(partitionOf(created).leader).toBe(1)
@@ -282,7 +282,7 @@ describe('a node that comes back', () => {
     expect(() => restart(fence(created, 1), 1, { directoryId: idOf(78) })).toThrow(expect.objectContaining({ code: 'DATA_DIR_INVALID' }))
   })
 
-  it('after an unclean stop stays eligible only where nothing was left to the page cache (K14)', () => {
+  it('after an unclean shutdown stays eligible only where no data depended on the page cache (K14)', () => {
     for (const [durability, elr] of [
       ['fsync', 2],
       ['replicated', 1],
@@ -295,7 +295,7 @@ describe('a node that comes back', () => {
     }
   })
 
-  it('with another disk waits while the old one may be alive', () => {
+  it('with a different disk waits while the previous incarnation may be alive', () => {
     const image = clusterOf(1)
     expect(() => registerNode(image, requestOf(1, { directoryId: idOf(5) }), () => true)).toThrow(
       expect.objectContaining({ code: 'DUPLICATE_NODE', retriable: true }),
@@ -303,7 +303,7 @@ describe('a node that comes back', () => {
     expect(() => registerNode(image, requestOf(1), () => true)).not.toThrow()
   })
 
-  it('with a sole replica leads it again once it is let in', () => {
+  it('with the only replica leads again once it is unfenced', () => {
     const image = clusterOf(1)
     const created = commit(image, createTopics(image, createRequest('orders'), createContext()))
     const registered = restart(created, 1)

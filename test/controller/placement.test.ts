@@ -6,14 +6,14 @@ function nodesOf(racks: readonly string[]) {
   return racks.map((rack, index) => ({ nodeId: index + 1, rack }))
 }
 
-/** Most minus fewest. */
+/** The difference between the highest and the lowest count per node. */
 function spread(nodeIds: readonly number[], nodeCount: number): number {
   const counts = Array.from({ length: nodeCount }, (_, index) => nodeIds.filter((nodeId) => nodeId === index + 1).length)
   return Math.max(...counts) - Math.min(...counts)
 }
 
 describe('placeReplicas', () => {
-  it('spreads leaders and replicas evenly within one, each partition on different nodes, wherever it starts', () => {
+  it('spreads leaders and replicas evenly within one, with each partition on distinct nodes, from any start position', () => {
     const cases = fc
       .integer({ min: 1, max: 12 })
       .chain((nodeCount) =>
@@ -57,7 +57,7 @@ describe('placeReplicas', () => {
     )
   })
 
-  it('keeps replicas even within two over racks of one size', () => {
+  it('keeps replica counts within two across equally sized racks', () => {
     const cases = fc
       .tuple(fc.integer({ min: 1, max: 4 }), fc.integer({ min: 1, max: 4 }))
       .chain(([rackCount, rackSize]) =>
@@ -81,12 +81,12 @@ describe('placeReplicas', () => {
     expect(placeReplicas([...nodes].reverse(), 7, 3, 2)).toEqual(placeReplicas(nodes, 7, 3, 2))
   })
 
-  it('starts on another node for another start', () => {
+  it('starts on a different node for a different start position', () => {
     const nodes = nodesOf(['', '', ''])
     expect([0, 1, 2, 3].map((start) => placeReplicas(nodes, 1, 1, start)[0]?.[0])).toEqual([1, 2, 3, 1])
   })
 
-  it('takes more replicas than nodes for a mistake of its caller', () => {
+  it('treats more replicas than nodes as a caller bug', () => {
     expect(() => placeReplicas(nodesOf(['']), 1, 2, 0)).toThrow('there are at least as many nodes as replicas')
     expect(() => placeReplicas([], 1, 1, 0)).toThrow('there are at least as many nodes as replicas')
   })

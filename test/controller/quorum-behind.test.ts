@@ -1,4 +1,4 @@
-/** Controllers that are behind, and what others say that are. */
+/** Lagging controllers, and messages from them. */
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { Controller } from '../../controller/controller.ts'
 import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
@@ -11,11 +11,11 @@ import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import { idOf, partsOf, requestOf } from './fixtures.ts'
 import { activeOf, batchOf, followNames, Hub, senderOf, start, voter } from './quorum-fixtures.ts'
 
-/** A disk that may take long. */
+/** A store whose writes can be stalled. */
 class SlowStore extends MemoryRaftStore {
   #stall: Deferred<void> | undefined
 
-  /** Until the function that is returned is called, nothing is written. */
+  /** Blocks writes until the returned function is called. */
   stall(): () => void {
     const stall = createDeferred<void>()
     this.#stall = stall
@@ -28,7 +28,7 @@ class SlowStore extends MemoryRaftStore {
   }
 }
 
-/** A snapshot at an entry, of as many topics. */
+/** A snapshot at `index`, with that many topics. */
 function snapshotOf(index: number): Message {
   const records = Array.from({ length: index }, (_, at) => batchOf(`t${at}`).records).flat()
   const data = QuorumSnapshot.encode({
@@ -41,8 +41,8 @@ function snapshotOf(index: number): Message {
   return makeMessage({ type: 'snapshot', from: 1, to: 4, term: 3, snapshot: snapshotFromBytes(data) })
 }
 
-describe('a controller that is behind', () => {
-  it('J25 takes two snapshots back to back, and is where the later one is', async () => {
+describe('a lagging controller', () => {
+  it('J25 installs two snapshots back to back, and ends at the later one', async () => {
     const store = new MemoryRaftStore()
     const log = await start(new Hub(), 4, { store, contacts: [voter(1)] })
     const names = followNames(log)
@@ -55,7 +55,7 @@ describe('a controller that is behind', () => {
     expect(followNames(again).names).toHaveLength(8)
   })
 
-  it('refuses no node for good unless it still leads: its successor may have let it in', async () => {
+  it('rejects a node permanently only while it still leads, because its successor may have registered the node', async () => {
     const hub = new Hub()
     const three = [voter(1), voter(2), voter(3)]
     const logs = await Promise.all([1, 2, 3].map((id) => start(hub, id, { firstVoters: three })))
@@ -68,7 +68,7 @@ describe('a controller that is behind', () => {
     await expect(controller.heartbeat(unknown)).rejects.toMatchObject({ code: 'NOT_CONTROLLER' })
   })
 
-  it('is the active one no more when another was elected while it waits for its disk, and says so at once', async () => {
+  it('reports immediately that it is no longer active when another controller is elected during a stalled write', async () => {
     const hub = new Hub()
     const three = [voter(1), voter(2), voter(3)]
     const stores = three.map(() => new SlowStore())
@@ -96,7 +96,7 @@ describe('a controller that is behind', () => {
     expect(await waiting).toMatchObject({ code: 'NOT_CONTROLLER' })
   })
 
-  it('is the active one no more when its disk has failed', async () => {
+  it('is no longer active after its disk has failed', async () => {
     const store = new MemoryRaftStore()
     const log = await start(new Hub(), 1, { store, firstVoters: [voter(1)] })
     await activeOf([log])
@@ -105,7 +105,7 @@ describe('a controller that is behind', () => {
     expect(log.leadership.isActive).toBe(false)
   })
 
-  it('says of no controller that it votes unless it still leads, and lets one go while just a majority is there', async () => {
+  it('reports a controller as a voter only while it still leads, and removes one with only a bare majority up', async () => {
     const hub = new Hub()
     const three = [voter(1), voter(2), voter(3)]
     const logs = await Promise.all([1, 2, 3].map((id) => start(hub, id, { firstVoters: three })))
@@ -121,7 +121,7 @@ describe('a controller that is behind', () => {
     await expect(controller.alterQuorum({ action: 'add', ...voter(left) })).rejects.toMatchObject({ code: 'NOT_CONTROLLER' })
   })
 
-  it('does not end one that was let in with a new disk, though it takes it for the one before', async () => {
+  it('does not stop a controller that rejoined with a new disk, although it still expects the old disk', async () => {
     const hub = new Hub()
     const three = [voter(1), voter(2), voter(3)]
     const logs = await Promise.all([1, 2, 3].map((id) => start(hub, id, { firstVoters: three })))
@@ -137,7 +137,7 @@ describe('a controller that is behind', () => {
     await active.propose(batchOf('a'))
     await followNames(replaced).reaches(1)
     await replaced.close()
-    // Started from now on as the others are.
+    // From now on it starts with the same configuration as the others.
     const again = await start(hub, replacedId, { ...disk, firstVoters: three })
     const names = followNames(again)
     const { directoryId } = voter(3)

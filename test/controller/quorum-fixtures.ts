@@ -1,4 +1,4 @@
-/** Controllers in one process, with a network between them that can be cut. */
+/** Controllers in one process, connected by a network that can be partitioned. */
 import { onTestFinished } from 'vitest'
 import type { LogFollower } from '../../controller/metadata-log.ts'
 import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
@@ -19,11 +19,11 @@ const HEARTBEAT_INTERVAL_MS = 15
 export class Hub {
   readonly #receivers = new Map<number, QuorumReceiver>()
   readonly refusals: { readonly nodeId: number; readonly error: Error }[] = []
-  /** Nodes that nothing reaches and nothing leaves. */
+  /** Isolated nodes, which neither send nor receive. */
   readonly cut: Set<number> = new Set()
   #awaited: { readonly nodeId: number; readonly type: MessageType; readonly resolve: () => void } | undefined
 
-  /** Resolves when a message of that type has been taken by `nodeId`. */
+  /** Resolves when `nodeId` has received a message of that type. */
   delivered(nodeId: number, type: MessageType): Promise<void> {
     return new Promise((resolve) => {
       this.#awaited = { nodeId, type, resolve }
@@ -43,7 +43,7 @@ export class Hub {
                 this.#awaited.resolve()
             } catch (error) {
               this.refusals.push({ nodeId, error: error as Error })
-              // As a stream does that the other end closed with an error.
+              // Simulates a stream that the peer closed with an error.
               if (TidemarkError.is(error) && error.code === 'QUORUM_REPLACED') receiver.disconnected(to.nodeId, error)
             }
             if (target === undefined) receiver.unreachable(to.nodeId)
@@ -68,7 +68,7 @@ export function senderOf(changes: Partial<QuorumSender> = {}): QuorumSender {
   return { clusterId: '', directoryId, toDirectoryId: '', starts: 0, incarnationId: '', host, port, generation: 0, ...changes }
 }
 
-/** Closed after the test. */
+/** Starts a log that is closed after the test. */
 export async function start(
   hub: Hub,
   nodeId: number,
@@ -100,7 +100,7 @@ export async function start(
   return log
 }
 
-/** The log that is active, once one of them is. */
+/** Waits until one of the logs is active, and returns it. */
 export async function activeOf(logs: readonly RaftLog[]): Promise<RaftLog> {
   const active = logs.find(({ leadership }) => leadership.isActive)
   if (active !== undefined) return active
@@ -111,7 +111,7 @@ export async function activeOf(logs: readonly RaftLog[]): Promise<RaftLog> {
   return found
 }
 
-/** A batch that can be told from others. */
+/** A batch that is identified by `name`. */
 export function batchOf(name: string): MetadataBatch {
   return { records: [{ record: { $case: 'topic', value: { name, topicId: '', internal: false, changedVersion: 0 } } }] }
 }
@@ -121,7 +121,7 @@ function nameOf(batch: MetadataBatch): string {
   return record?.$case === 'topic' ? record.value.name : ''
 }
 
-/** Follows a log and keeps the names of its batches; offers them as a snapshot. */
+/** Follows a log, collects the names of its batches and provides them as a snapshot. */
 export class Names implements LogFollower {
   names: string[] = []
   #wake = Promise.withResolvers<void>()

@@ -1,4 +1,4 @@
-/** On which disks the controllers vote. */
+/** The data directories to which the votes of controllers are bound. */
 import { describe, expect, it } from 'vitest'
 import { QuorumMembers } from '../../controller/quorum-members.ts'
 import { idOf } from './fixtures.ts'
@@ -7,7 +7,7 @@ import { voter } from './quorum-fixtures.ts'
 const nothing = new Uint8Array(0)
 
 describe('R-id the members of a quorum', () => {
-  it('speak from the disk they were let in with, and from no other', () => {
+  it('are accepted only with the directory they joined with', () => {
     const members = new QuorumMembers([])
     members.replaceAll([voter(1), voter(2)])
     expect(members.admits(2, idOf(2002))).toBe(true)
@@ -15,7 +15,7 @@ describe('R-id the members of a quorum', () => {
     expect(members.admits(2, idOf(2002))).toBe(true)
   })
 
-  it('may come with another disk once they were removed', () => {
+  it('may rejoin with another directory after they were removed', () => {
     const members = new QuorumMembers([])
     members.replaceAll([voter(1), voter(2)])
     members.apply({ type: 'remove', nodeId: 2, context: nothing }, 5)
@@ -23,7 +23,7 @@ describe('R-id the members of a quorum', () => {
     expect(members.admits(2, idOf(9))).toBe(true)
   })
 
-  it('are reached, until the log speaks of them, where they are said to be, on a disk that nobody knows', () => {
+  it('have their configured address and an unknown directory until the log records them', () => {
     const members = new QuorumMembers([voter(2)])
     expect(members.get(2)).toEqual(voter(2, ''))
     expect(members.directoryOf(2)).toBe('')

@@ -1,4 +1,4 @@
-/** Where messages to other controllers go. */
+/** Address selection for messages to other controllers. */
 import { expect, it } from 'vitest'
 import { QuorumMembers } from '../../controller/quorum-members.ts'
 import { makeMessage, type MessageType } from '../../controller/raft/messages.ts'
@@ -14,7 +14,7 @@ function addressesOf(): { addresses: MemberAddresses; hostFor: (type: MessageTyp
   return { addresses, hostFor: (type) => addresses.receiverOf(makeMessage({ type, from: 1, to: 2, term: 1 }))?.host }
 }
 
-it('a controller that is not reached is looked for in turns where it registered and where the configuration has it', () => {
+it('an unreachable controller is tried alternately at its registered and its configured address', () => {
   const { addresses, hostFor } = addressesOf()
   const hosts = [0, 1, 2].map(() => {
     const host = hostFor('vote')
@@ -24,7 +24,7 @@ it('a controller that is not reached is looked for in turns where it registered 
   expect(hosts).toEqual(['registered', 'configured', 'registered'])
 })
 
-it('a controller is asked where it last spoke from, and where it registered once it is not reached there', () => {
+it('a controller is contacted at its last sender address, and at its registered address if that fails', () => {
   const { addresses, hostFor } = addressesOf()
   addresses.recordSender(2, senderOf({ directoryId: voter(2).directoryId, host: 'moved' }))
   expect(hostFor('vote')).toBe('moved')
@@ -32,7 +32,7 @@ it('a controller is asked where it last spoke from, and where it registered once
   expect(hostFor('vote')).toBe('registered')
 })
 
-it('who speaks for a controller from another disk is answered, and asked nothing', () => {
+it('a sender with the id of a controller but another directory receives responses, but no requests', () => {
   const { addresses, hostFor } = addressesOf()
   addresses.recordSender(2, senderOf({ directoryId: idOf(9), host: 'elsewhere' }))
   expect([hostFor('voteResponse'), hostFor('vote')]).toEqual(['elsewhere', 'registered'])

@@ -6,7 +6,7 @@ import { idOf } from './fixtures.ts'
 import { activeOf, batchOf, followNames, Hub, start, voter } from './quorum-fixtures.ts'
 
 describe('a quorum of one', () => {
-  it('leads at once and commits in the order of the proposals', async () => {
+  it('leads immediately and commits in proposal order', async () => {
     const log = await start(new Hub(), 1, { firstVoters: [voter(1)] })
     const names = followNames(log)
     await activeOf([log])
@@ -15,7 +15,7 @@ describe('a quorum of one', () => {
     await log.readBarrier()
   })
 
-  it('has everything again after a restart, from a snapshot and the entries behind it', async () => {
+  it('recovers its state after a restart, from a snapshot and the entries after it', async () => {
     const store = new MemoryRaftStore()
     const log = await start(new Hub(), 1, { store, firstVoters: [voter(1)] })
     followNames(log)
@@ -35,7 +35,7 @@ describe('a quorum of one', () => {
 })
 
 describe('a controller without a free file descriptor', () => {
-  it('E03 goes on, and makes its snapshot later', async () => {
+  it('E03 keeps running, and takes its snapshot later', async () => {
     const store = new MemoryRaftStore()
     const save = store.saveSnapshot.bind(store)
     let failureCount = 0
@@ -61,7 +61,7 @@ describe('a controller without a free file descriptor', () => {
 })
 
 describe('a log of large batches', () => {
-  it('is replaced by a snapshot after so many bytes, and keeps few of them', async () => {
+  it('is compacted into a snapshot at a byte threshold, and retains few bytes', async () => {
     const store = new MemoryRaftStore()
     const log = await start(new Hub(), 1, { store, firstVoters: [voter(1)] })
     followNames(log)
@@ -76,7 +76,7 @@ describe('a log of large batches', () => {
 describe('a quorum of three', () => {
   const three = [voter(1), voter(2), voter(3)]
 
-  it('elects one of them, which commits, and the others follow', async () => {
+  it('elects a leader, which commits, and the others follow', async () => {
     const hub = new Hub()
     const logs = await Promise.all([1, 2, 3].map((id) => start(hub, id, { firstVoters: three })))
     const followers = logs.map(followNames)
@@ -87,7 +87,7 @@ describe('a quorum of three', () => {
       await expect(log.propose(batchOf('b'))).rejects.toMatchObject({ code: 'NOT_CONTROLLER', outcome: 'failed' })
   })
 
-  it('says where its leader is, not where it was when the quorum let it in', async () => {
+  it('reports the current address of its leader, not the address it joined with', async () => {
     const hub = new Hub()
     const addressOf = (nodeId: number) => ({ host: 'moved', port: nodeId })
     const logs = await Promise.all([1, 2, 3].map((id) => start(hub, id, { firstVoters: three, addressOf })))
@@ -96,7 +96,7 @@ describe('a quorum of three', () => {
     expect(logs[nodeId % 3]?.notController().leader).toMatchObject({ nodeId, host: 'moved', port: nodeId })
   })
 
-  it('begins when all of its first voters are there, with the disks they come with in the end', async () => {
+  it('starts when all initial voters are present, with the directories they last reported', async () => {
     const hub = new Hub()
     const unnamed = [1, 2, 3].map((id) => voter(id, ''))
     const first = await start(hub, 1, { firstVoters: unnamed })
@@ -115,7 +115,7 @@ describe('a quorum of three', () => {
     for (const { members } of logs) expect([1, 2, 3].map((id) => members.directoryOf(id))).toEqual([idOf(2001), idOf(9), idOf(10)])
   })
 
-  it('goes on without its leader, and the leader follows when it is back', async () => {
+  it('fails over, and the former leader follows when it returns', async () => {
     const hub = new Hub()
     const logs = await Promise.all([1, 2, 3].map((id) => start(hub, id, { firstVoters: three })))
     const followers = logs.map(followNames)
@@ -141,7 +141,7 @@ describe('a quorum of three', () => {
     ])
   })
 
-  it('lets a fourth in, which starts from a snapshot, and lets its leader go', async () => {
+  it('adds a fourth member, which starts from a snapshot, and removes its leader', async () => {
     const hub = new Hub()
     const logs = await Promise.all([1, 2, 3].map((id) => start(hub, id, { firstVoters: three })))
     logs.forEach(followNames)
@@ -160,7 +160,7 @@ describe('a quorum of three', () => {
     await names.reaches(2)
   })
 
-  it('R-id tells a voter that lost its disk that it is not the one that voted', async () => {
+  it('R-id notifies a voter that lost its disk that it is no longer the same voter', async () => {
     const hub = new Hub()
     const stores = [1, 2, 3].map(() => new MemoryRaftStore())
     const logs = await Promise.all(stores.map((store, at) => start(hub, at + 1, { store, firstVoters: three })))
@@ -174,7 +174,7 @@ describe('a quorum of three', () => {
     expect(await wiped.failed).toMatchObject({ code: 'DATA_DIR_INVALID' })
   })
 
-  it('R-id elects nobody with the voice of a disk that took the place of a voter, also where that voter was never heard', async () => {
+  it('R-id does not count the vote of a replaced disk, even if the original voter was never seen', async () => {
     const hub = new Hub()
     const unnamed = [1, 2, 3].map((id) => voter(id, ''))
     const logs = await Promise.all([1, 2, 3].map((id) => start(hub, id, { firstVoters: unnamed })))
@@ -185,7 +185,7 @@ describe('a quorum of three', () => {
     const [replacedId, behindId] = [1, 2, 3].filter((id) => logs[id - 1] !== leader) as [number, number]
     hub.cut.add(behindId)
     await leader.propose(batchOf('kept by the two others'))
-    // What the leader has under way is lost with it.
+    // The leader's in-flight messages are lost with it.
     hub.cut.add(logs.indexOf(leader) + 1)
     await Promise.all([leader.close(), logs[replacedId - 1]?.close()])
     hub.cut.delete(behindId)
@@ -195,7 +195,7 @@ describe('a quorum of three', () => {
     expect(outcome).toMatchObject({ code: 'DATA_DIR_INVALID' })
   })
 
-  it('R-id gives a voter that was removed and comes back with an empty disk no vote before it lets it in again', async () => {
+  it('R-id gives a removed voter that returns with an empty disk no vote until it is added again', async () => {
     const hub = new Hub()
     const logs = await Promise.all([1, 2, 3].map((id) => start(hub, id, { firstVoters: three })))
     logs.forEach(followNames)
@@ -206,7 +206,7 @@ describe('a quorum of three', () => {
     await active.changeMembers('remove', voter(blankId))
     const blank = await start(hub, blankId, { contacts: three, directoryId: idOf(9) })
     const names = followNames(blank)
-    // Under its old name it would make a majority with the leader, which is alone now.
+    // With its old identity it would form a majority with the leader, which is now alone.
     hub.cut.add(otherId)
     await expect(active.propose(batchOf('lost'))).rejects.toMatchObject({ code: 'NOT_CONTROLLER', outcome: 'indeterminate' })
     hub.cut.clear()
@@ -214,7 +214,7 @@ describe('a quorum of three', () => {
     for (const kind of ['addLearner', 'addVoter'] as const) await next.changeMembers(kind, voter(blankId, idOf(9)))
     hub.cut.add(next === active ? otherId : logs.indexOf(active) + 1)
     await next.propose(batchOf('b'))
-    // What was lost may have been found again.
+    // The lost entry may have been committed after all.
     for (let count = 2; names.names.at(-1) !== 'b'; count++) await names.reaches(count)
   })
 })

@@ -46,7 +46,7 @@ async function load(): Promise<string[]> {
   }
 }
 
-/** Changes a database behind the store's back. */
+/** Modifies the database directly, bypassing the store. */
 async function tamper(change: (database: Level<string, Buffer>) => Promise<unknown>, where = 'log'): Promise<void> {
   const database = new Level<string, Buffer>(join(path, where), { keyEncoding: 'utf8', valueEncoding: 'buffer' })
   await database.open()
@@ -85,7 +85,7 @@ describe('LevelRaftStore', () => {
     }
   })
 
-  it('refuses an entry that is sound in itself but not the one that was written there', async () => {
+  it('rejects a well-formed entry that is not the one written at that index', async () => {
     await write(1, 3)
     const forged = Buffer.alloc(8 + 3)
     forged.writeUInt32BE(12345, 4)
@@ -112,7 +112,7 @@ describe('LevelRaftStore', () => {
     await expect(load()).rejects.toEqual(refusal(/its state is missing/))
   })
 
-  it('keeps a save whose process died before it was witnessed', async () => {
+  it('keeps a save if the process died before updating log.end', async () => {
     await write(1, 1)
     await cp(join(path, 'log.end'), join(path, 'before'), { recursive: true })
     await write(2, 1)
@@ -123,7 +123,7 @@ describe('LevelRaftStore', () => {
     expect(await load()).toHaveLength(3)
   })
 
-  it('refuses when the snapshot that stands for the first entries is missing or damaged', async () => {
+  it('fails if the snapshot that replaces the first entries is missing or corrupt', async () => {
     await write(1, 5)
     const store = await open()
     await store.load()
@@ -140,7 +140,7 @@ describe('LevelRaftStore', () => {
   })
 
   it.each(['open', 'syncDirectory', 'list'] as const)(
-    'E03 is as good as before when a snapshot finds no file descriptor (%s)',
+    'E03 stays usable when no file descriptor is available for a snapshot (%s)',
     async (operation) => {
       await write(1, 5)
       let isOut = false
@@ -162,7 +162,7 @@ describe('LevelRaftStore', () => {
     },
   )
 
-  it('has a save out of the cache of the drive before it counts as done, and before its number is written', async () => {
+  it('flushes the drive cache before a save completes, and before its sequence number is written', async () => {
     let flush = Promise.withResolvers<void>()
     let asked = Promise.withResolvers<string>()
     let isGated = false
@@ -184,7 +184,7 @@ describe('LevelRaftStore', () => {
       let isDone = false
       const saved = change().then(() => (isDone = true))
       expect(await asked.promise).toBe(path)
-      // Whatever does not wait for the flush has had its time by then.
+      // Gives any work that does not wait for the flush time to finish.
       await nodeFiles.syncDirectory(path)
       expect(isDone).toBe(false)
       flush.resolve()
@@ -197,7 +197,10 @@ describe('LevelRaftStore', () => {
 
   const WRITTEN = Array.from({ length: 20 }, (_, at) => `${at + 1}:1:entry ${at + 1}`)
 
-  /** Flips a bit of every `step`th byte of the largest file of a database that is named so, each time in a fresh copy; what became of each opening. */
+  /**
+   * Flips a bit in every `step`th byte of the largest database file that matches `name`, each time in a fresh copy. Returns the outcome of
+   * opening each copy.
+   */
   async function flipEvery(where: string, name: RegExp, step: number): Promise<('refused' | 'intact' | 'wrong')[]> {
     const pristine = join(path, 'pristine')
     for (const database of ['log', 'log.end']) await cp(join(path, database), join(pristine, database), { recursive: true })
@@ -236,7 +239,7 @@ describe('LevelRaftStore', () => {
     ["of the witness' write-ahead log", 'log.end', /\.log$/, 1],
     ["of the witness' table", 'log.end', /\.ldb$/, 7],
     ["of the witness' list of files", 'log.end', /MANIFEST/, 3],
-  ])('refuses or reads right when any byte %s is flipped', async (_, where, name, step) => {
+  ])('fails or reads correct data when any byte %s is flipped', async (_, where, name, step) => {
     await write(1, WRITTEN.length - 1)
     // Opening moves everything from the write-ahead log into a table.
     await write(WRITTEN.length, 1)
@@ -245,7 +248,7 @@ describe('LevelRaftStore', () => {
     expect(outcomes).not.toContain('wrong')
   })
 
-  it('begins anew what was never finished, and nothing else: LevelDB cannot open what a crash leaves of a database that is being made', async () => {
+  it('recreates a database only if its creation was interrupted, because LevelDB cannot open a partly created database', async () => {
     await mkdir(join(path, 'log'), { recursive: true })
     await writeFile(join(path, 'log', 'CURRENT'), 'MANIFEST-000001\n')
     await writeFile(join(path, 'log', 'MANIFEST-000001'), Buffer.alloc(50))
@@ -257,14 +260,14 @@ describe('LevelRaftStore', () => {
     expect(await load()).toHaveLength(2)
   })
 
-  it('says so when another process, or another store, has it open', async () => {
+  it('reports that another process or store has it open', async () => {
     const store = await open()
     await expect(open()).rejects.toMatchObject({ code: 'DATA_DIR_LOCKED', message: expect.stringContaining(path) })
     await store.close()
     expect(await load()).toEqual([])
   })
 
-  it('says so when the place cannot be used', async () => {
+  it('reports an unusable path', async () => {
     await writeFile(join(path, 'log'), 'a file')
     await expect(open()).rejects.toMatchObject({ code: 'DATA_DIR_INVALID' })
   })

@@ -1,6 +1,6 @@
 /**
- * Whatever happens to a cluster: after every batch leaders, ISR and ELR are in order, and whoever may lead has everything that was
- * committed. Beside the image runs a model of the logs: how many records each replica has.
+ * Random cluster histories. After every batch, leaders, ISR and ELR must be consistent, and every replica that may lead must have all
+ * committed records. A model of the logs tracks the record count of each replica alongside the image.
  */
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
@@ -74,7 +74,7 @@ class World {
   readonly #nodeCount: number
   #disks = 0
   #isDistrusting = false
-  /** Partitions of which nobody has everything any more. */
+  /** Partitions without any complete replica. */
   readonly #lost = new Set<number>()
   /** Records that were acknowledged, by partition. */
   readonly #committed = Array<number>(PARTITIONS).fill(0)
@@ -100,7 +100,7 @@ class World {
     return this.image.nodes.get(nodeId)
   }
 
-  /** One batch, or none when there is nothing to record or the request is refused. */
+  /** Commits one batch, unless there are no records or the request is rejected. */
   commit(decide: () => readonly MetadataRecord[]): void {
     let records: readonly MetadataRecord[]
     try {
@@ -164,7 +164,7 @@ class World {
     this.commit(() => fillNodes(this.image, filling).records)
   }
 
-  /** Every replica alive catches up, and the leader says so. */
+  /** Every live replica catches up, and the leader reports it. */
   catchUp(): void {
     for (let number = 0; number < PARTITIONS; number++) this.#changeIsr(number, [...this.partition(number).replicas], false)
   }
@@ -179,17 +179,17 @@ class World {
     const mayLose = !isClean && this.topic.config.durability !== 'fsync'
     const lengths = this.#lengths.map((replicas) => replicas.get(nodeId) ?? 0)
     const complete = this.topic.partitions.map(({ isr, elr }) => [...isr, ...elr])
-    // The disk is as it is before anybody is told.
+    // The disk changes before the controller is notified.
     for (const [number, replicas] of this.#lengths.entries()) {
       const isLast = complete[number]?.every((id) => id === nodeId) ?? false
-      // Who is the last to have anything is kept, whatever is left of it; what it lost is lost.
+      // The last complete replica is kept with whatever data remains; the records it lost are gone.
       if (disk === 'wiped' || (mayLose && !isLast)) replicas.set(nodeId, 0)
       else if (disk === 'older') replicas.set(nodeId, Math.floor((replicas.get(nodeId) ?? 0) / 2))
-      // Only an operator can say that this shall do.
+      // Only an operator can accept this data loss.
       if (disk === 'older' && isLast && before !== undefined) this.#lost.add(number)
     }
     this.commit(() => registerNode(this.image, request, () => false).records)
-    // Refused: the old disk is put back.
+    // The registration was rejected, so restore the old disk.
     if (this.image.version === version) for (const [number, replicas] of this.#lengths.entries()) replicas.set(nodeId, lengths[number] ?? 0)
   }
 
@@ -210,7 +210,7 @@ class World {
     this.commit(() => alterPartitions(this.image, { clusterId: '', nodeId: leader, nodeEpoch, partitions: [change] }).records)
   }
 
-  /** A copy turns out to be worth nothing; unless nobody else alive has everything, it begins anew. */
+  /** A replica is found corrupt. It is rebuilt unless no other live replica is complete. */
   #damage({ node: replicaId, partition: number, isFoundByLeader }: Extract<Step, { what: 'damage' }>): void {
     const { leader, leaderEpoch, isr, elr, replicas } = this.partition(number)
     const senderId = isFoundByLeader ? leader : replicaId
@@ -234,7 +234,7 @@ class World {
     if (!isRefused) invariant(!after.isr.includes(replicaId) && !after.elr.includes(replicaId), 'nobody counts on it any more')
   }
 
-  /** A record is committed once all in sync have it, if they are enough; the others do not get it. */
+  /** A record is committed once the whole ISR has it, if the ISR meets the minimum. Other replicas do not receive it. */
   #write(number: number): void {
     const { leader, isr, replicas } = this.partition(number)
     if (leader < 0 || isr.length < minInsyncOf(this.topic.config, replicas.length)) return
@@ -244,7 +244,7 @@ class World {
 
   #electUnclean(): void {
     const offline = this.topic.partitions.map(({ leader }) => leader < 0)
-    // What the new leader lacks is lost: the operator said so.
+    // The operator accepts the loss of records that the new leader lacks.
     const decision = electLeaders(this.image, { type: 'unclean', topics: [] })
     for (const { partition: number, leader } of decision.response.partitions) {
       expect(offline[number]).toBe(true)
@@ -278,13 +278,13 @@ class World {
     const mustStartAnew = leader !== before.leader || gone.length > 0 || this.#isDistrusting
     invariant(leaderEpoch - before.leaderEpoch === (mustStartAnew ? 1 : 0), 'another leader or a replica less is another leader epoch')
     if (gone.some((id) => before.isr.includes(id))) invariant(isEnough, 'no move ends with too few in sync')
-    // A copy that is not a replica any more is deleted.
+    // The log of a removed replica is deleted.
     for (const id of gone) this.#lengths[number]?.delete(id)
   }
 }
 
-describe('a cluster to which anything happens', () => {
-  it('lets nobody lead who lacks committed records, and ends every move once all are back (rules 2, 3, 4, 9, 10, 13, 14)', () => {
+describe('a cluster under random events', () => {
+  it('never elects a replica that lacks committed records, and completes every reassignment once all nodes are back (rules 2, 3, 4, 9, 10, 13, 14)', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 5 }),

@@ -1,4 +1,4 @@
-/** A quorum made anew from one controller that was left, and the lost ones that come back. */
+/** Recovering a quorum from one surviving controller, and the return of the lost controllers. */
 import { expect, it, onTestFinished } from 'vitest'
 import { Controller } from '../../controller/controller.ts'
 import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
@@ -23,7 +23,7 @@ function controllerOf(log: RaftLog): Controller {
   return controller
 }
 
-/** The stores of three controllers that had a topic, stopped; the first of them is the whole quorum from its next start on. */
+/** The stores of three stopped controllers that had a topic. The first forms the whole quorum from its next start. */
 async function recovered(): Promise<{ readonly stores: readonly MemoryRaftStore[]; readonly before: MetadataImage }> {
   const hub = new Hub()
   const stores = THREE.map(() => new MemoryRaftStore())
@@ -45,7 +45,7 @@ async function recovered(): Promise<{ readonly stores: readonly MemoryRaftStore[
   return { stores, before: quorum.image }
 }
 
-it('leaves everything to the one that is left, with every count far ahead of what the lost ones may have reached', async () => {
+it('gives everything to the survivor, with every counter far ahead of any value the lost controllers may have reached', async () => {
   const { stores, before } = await recovered()
   const { voters, learners, image } = await storedIn(stores[0] as MemoryRaftStore)
   expect({ voters, learners }).toEqual({ voters: [voter(1)], learners: [] })
@@ -58,14 +58,14 @@ it('leaves everything to the one that is left, with every count far ahead of wha
   expect(image.topics.get('orders')).toEqual({ ...topic, partitions: expect.anything() })
   for (const [number, partition] of (topic?.partitions ?? []).entries()) {
     const after = image.topics.get('orders')?.partitions[number]
-    // The others have everything as well, should they come back with their disks.
+    // The other replicas are complete too, if they return with their disks.
     expect(after).toMatchObject({ replicas: partition.replicas, leader: 1, isr: [1], elr: partition.replicas.filter((id) => id !== 1) })
     expect(after?.leaderEpoch).toBeGreaterThanOrEqual(partition.leaderEpoch + AHEAD)
     expect(after?.partitionEpoch).toBeGreaterThan(partition.partitionEpoch + AHEAD)
   }
 })
 
-it('turns the lost ones away for good, two of them at once too, and lets them in as new ones', async () => {
+it('permanently rejects the lost controllers, even two at once, and admits them as new members', async () => {
   const { stores } = await recovered()
   const hub = new Hub()
   const log = await start(hub, 1, { store: stores[0] as MemoryRaftStore })
@@ -89,7 +89,7 @@ it('turns the lost ones away for good, two of them at once too, and lets them in
   expect((await (old[0] as MemoryRaftStore).load()).generation).toBe(1)
 })
 
-it('is not undone by one lost controller and one that has given up, which nobody else reaches', async () => {
+it('is not undone by one lost controller and one that has abandoned its state, when both are isolated from the rest', async () => {
   const { stores } = await recovered()
   const hub = new Hub()
   const [, second, third] = stores as [MemoryRaftStore, MemoryRaftStore, MemoryRaftStore]

@@ -50,7 +50,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   fc.constant<Step>((controller) => controller.allocateProducerIds(runOf(controller.image))),
 )
 
-/** Keeps topics by the deltas alone, as a broker does. */
+/** Tracks topics from deltas only, as a broker does. */
 class Shadow {
   readonly topics = new Map<string, TopicMetadata>()
 
@@ -66,7 +66,7 @@ async function run(steps: readonly Step[]): Promise<{ store: MemoryStore; image:
   const store = new MemoryStore()
   const controller = await openController({ store, ...partsOf() })
   const shadow = new Shadow()
-  // What is thrown here fails the log, and with it the test.
+  // An exception here fails the log, and therefore the test.
   controller.view.subscribe((image, delta) => {
     shadow.apply(delta)
     invariant(isDeepStrictEqual(shadow.topics, new Map(image.topics)), 'the deltas add up to the image')
@@ -77,7 +77,7 @@ async function run(steps: readonly Step[]): Promise<{ store: MemoryStore; image:
   })
   const failures: Error[] = []
   void controller.failed.then((error) => failures.push(error))
-  // Started together: their order is the order of the calls. Those that are refused as a whole change nothing.
+  // The steps start together and run in call order. A step that is rejected as a whole changes nothing.
   await Promise.allSettled(steps.map((act) => act(controller)))
   await controller.close()
   if (failures[0] !== undefined) throw failures[0]
@@ -100,7 +100,7 @@ describe('the metadata of a cluster', () => {
     )
   })
 
-  it('depends on nothing but the requests and the randomness handed in', async () => {
+  it('depends only on the requests and the injected randomness', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(step, { maxLength: 12 }), async (steps) => {
         const [one, two] = [await run(steps), await run(steps)]

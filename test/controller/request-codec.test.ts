@@ -1,4 +1,4 @@
-/** Whatever the controller is asked and answers crosses the wire as it is. */
+/** Controller requests and responses survive a round trip through the wire format. */
 import { describe, expect, it } from 'vitest'
 import { CODECS, methodOf } from '../../controller/request-codec.ts'
 import type { ControllerCall } from '../../controller/requests.ts'
@@ -10,7 +10,7 @@ const CALLS = Object.keys(CODECS) as ControllerCall[]
 const SAMPLES = 50
 const WORDS = { texts: ['orders', '1', 'AAAAAAAAAAAAAAAAAAAAAA'], bytes: [Buffer.alloc(16, 7)] }
 
-/** Messages of the requests or the answers of a call, as they come from the wire; each field is set, and says what this version knows. */
+/** Decoded request or response messages for a call. Every field is set to a value that this version supports. */
 function messagesOf(call: ControllerCall, side: 'request' | 'response'): object[] {
   const method = methodOf(call)
   const [service = '', name = ''] = method.path.slice(1).split('/')
@@ -33,13 +33,13 @@ function withoutErrors<Value>(value: Value): Value {
 describe.each(CALLS)('%s', (call) => {
   const { encodeRequest, decodeRequest, encodeResponse, decodeResponse } = CODECS[call]
 
-  it('is passed on as it came', () => {
+  it('is forwarded unchanged', () => {
     const { requestDeserialize } = methodOf(call)
     const messages = [requestDeserialize(Buffer.alloc(0)), ...messagesOf(call, 'request')]
     for (const message of messages) expect(encodeRequest(decodeRequest(message as never) as never)).toEqual(message)
   })
 
-  it('is answered as the active controller does', () => {
+  it('returns the response of the active controller unchanged', () => {
     const { responseDeserialize } = methodOf(call)
     const messages = [responseDeserialize(Buffer.alloc(0)), ...messagesOf(call, 'response').map(withoutErrors)]
     for (const message of messages) expect(encodeResponse(decodeResponse(message as never) as never)).toEqual(message)
@@ -49,7 +49,7 @@ describe.each(CALLS)('%s', (call) => {
 describe('an error', () => {
   const detail = { code: 'NOT_CONTROLLER', message: 'node 2 is', retriable: false, retryAfterMs: 70, leader: undefined }
 
-  it('of one entry stays with it', () => {
+  it('of one entry stays attached to that entry', () => {
     const refused = { name: 'orders', error: detail, topicId: Buffer.alloc(0), partitions: 0, replicas: 0 }
     const { topics } = CODECS.createTopics.decodeResponse({ topics: [refused] })
     expect(topics[0]?.error).toBeInstanceOf(TidemarkError)
@@ -63,7 +63,7 @@ describe('an error', () => {
   })
 })
 
-it('knows a name that only a newer version has as none', () => {
+it('decodes an enum value from a newer version as undefined', () => {
   const { decodeRequest, encodeRequest } = CODECS.alterConfigs
   const wanted = { resource: { scope: 7 as never, name: 'orders' }, set: {}, reset: [] }
   const request = decodeRequest({ resources: [wanted], validateOnly: false, asOfVersion: 0 })

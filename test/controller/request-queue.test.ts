@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { RequestQueue } from '../../controller/request-queue.ts'
 
-it('nodes go first, and yet clients have a turn while nodes ask all the time', async () => {
+it('node requests have priority, but do not starve client requests', async () => {
   const queue = new RequestQueue()
   const order: string[] = []
   const note = (who: string) => async (): Promise<void> => void order.push(who)

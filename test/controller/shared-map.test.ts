@@ -6,7 +6,7 @@ const key = fc.oneof(fc.constantFrom('a', 'b', 'c'), fc.string())
 const change = fc.record({ removed: fc.array(key, { maxLength: 3 }), set: fc.array(fc.tuple(key, fc.nat()), { maxLength: 5 }) })
 
 describe('SharedMap', () => {
-  it('is a map, change by change, and every map before stays as it was', () => {
+  it('behaves like a Map after every change, and leaves earlier versions unchanged', () => {
     fc.assert(
       fc.property(fc.array(change, { maxLength: 10 }), fc.array(key), (changes, probes) => {
         let map = SharedMap.empty<number>()
@@ -47,7 +47,7 @@ describe('SharedMap', () => {
     expect([map.size, ...map]).toEqual([0])
   })
 
-  it('is itself when nothing changes', () => {
+  it('returns the same instance when nothing changes', () => {
     const map = SharedMap.empty<number>().with([], [['a', 1]])
     expect(map.with([], [])).toBe(map)
   })

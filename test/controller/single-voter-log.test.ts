@@ -5,7 +5,7 @@ import { BATCH_BYTES_MAX, openSingleVoterLog, PROPOSALS_MAX } from './single-vot
 import type { MetadataBatch } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { HeldStore } from './fixtures.ts'
 
-/** A batch that can be told from others. */
+/** A batch that is identified by `name`. */
 function batchOf(name: string): MetadataBatch {
   return { records: [{ record: { $case: 'topic', value: { name, topicId: '', internal: false, changedVersion: 0 } } }] }
 }
@@ -56,7 +56,7 @@ describe('SingleVoterLog', () => {
     await log.close()
   })
 
-  it('delivers history first, from the offset asked for, then what comes', async () => {
+  it('delivers history from the requested offset, then new batches', async () => {
     const store = new MemoryStore()
     const first = await openSingleVoterLog(store)
     for (const name of ['a', 'b', 'c']) await first.propose(batchOf(name))
@@ -87,7 +87,7 @@ describe('SingleVoterLog', () => {
     await log.close()
   })
 
-  it('delivers nothing to who stopped following, even during a delivery', async () => {
+  it('delivers nothing to a follower that has unsubscribed, even during a delivery', async () => {
     const log = await openSingleVoterLog(new MemoryStore())
     const { seen, apply } = collect()
     log.follow(
@@ -101,7 +101,7 @@ describe('SingleVoterLog', () => {
     await log.close()
   })
 
-  it('writes all proposals that wait in one go', async () => {
+  it('writes all pending proposals in one append', async () => {
     const store = new HeldStore()
     const log = await openSingleVoterLog(store)
     store.hold()
@@ -112,7 +112,7 @@ describe('SingleVoterLog', () => {
     await log.close()
   })
 
-  it('refuses a batch that is too large, naming both sizes, and goes on', async () => {
+  it('rejects an oversized batch, reports both sizes and continues', async () => {
     const log = await openSingleVoterLog(new MemoryStore())
     const error = await log.propose(batchOf('x'.repeat(BATCH_BYTES_MAX))).catch((caught: unknown) => caught)
     expect(error).toMatchObject({ code: 'LIMIT_EXCEEDED', message: expect.stringContaining(`${BATCH_BYTES_MAX}`) })
@@ -120,7 +120,7 @@ describe('SingleVoterLog', () => {
     await log.close()
   })
 
-  it('refuses proposals beyond its queue', async () => {
+  it('rejects proposals when its queue is full', async () => {
     const store = new HeldStore()
     const log = await openSingleVoterLog(store)
     store.hold()
@@ -131,7 +131,7 @@ describe('SingleVoterLog', () => {
     await log.close()
   })
 
-  it('fails for good when the store does: what was being written is indeterminate, the rest was not written', async () => {
+  it('fails permanently with the store, reporting the current write as indeterminate and the rest as not written', async () => {
     const store = new HeldStore()
     const log = await openSingleVoterLog(store)
     store.hold()
@@ -148,7 +148,7 @@ describe('SingleVoterLog', () => {
     await log.close()
   })
 
-  it('fails for good, and leaves nobody waiting, when a follower cannot apply a batch', async () => {
+  it('fails permanently and rejects all pending proposals when a follower cannot apply a batch', async () => {
     const log = await openSingleVoterLog(new MemoryStore())
     log.follow(
       0,
@@ -165,7 +165,7 @@ describe('SingleVoterLog', () => {
     await log.close()
   })
 
-  it('finishes what it has in hand when closed, refuses what comes after, closes its store once', async () => {
+  it('on close finishes pending work, rejects new proposals and closes its store once', async () => {
     const store = new HeldStore()
     const log = await openSingleVoterLog(store)
     store.hold()

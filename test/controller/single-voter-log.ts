@@ -1,7 +1,7 @@
 /**
- * A metadata log that is always active: committed is what its store has written. Lets tests hold a write back, or fail it.
+ * A metadata log that is always active, and commits a batch once its store has written it. Tests can delay or fail a write.
  *
- * Proposals that come while a write runs share the next one.
+ * Proposals that arrive during a write share the next write.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { MetadataBatch } from '../../protocol/gen/tidemark/v1/metadata.ts'
@@ -9,10 +9,10 @@ import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Leadership, LogFollower, MetadataLog, Unfollow } from '../../controller/metadata-log.ts'
 import type { MetadataStore } from './metadata-store.ts'
 
-/** One batch. The largest we make, a topic of 10,000 partitions, has under 2 MiB. */
+/** Maximum size of a batch. The largest real batch, a topic with 10,000 partitions, is under 2 MiB. */
 export const BATCH_BYTES_MAX = 16 * 1024 * 1024
 
-/** Proposals that may wait for the write under way. */
+/** Maximum number of proposals queued behind the current write. */
 export const PROPOSALS_MAX = 1024
 
 const ALWAYS_ACTIVE: Leadership = { leaderId: 0, epoch: 1, isActive: true }
@@ -23,7 +23,7 @@ interface Proposal {
   readonly committed: Deferred<number>
 }
 
-/** Takes the store over: from here on the log closes it. */
+/** Takes ownership of the store, which the log closes. */
 export async function openSingleVoterLog(store: MetadataStore): Promise<MetadataLog> {
   try {
     const entries = await store.load()
@@ -32,7 +32,7 @@ export async function openSingleVoterLog(store: MetadataStore): Promise<Metadata
       entries.map((entry) => MetadataBatch.decode(entry)),
     )
   } catch (error) {
-    // Why it cannot be opened matters, not what closing it makes of that.
+    // Report the error from opening, not a secondary error from closing.
     await store.close().catch(() => {})
     throw error
   }
@@ -40,14 +40,14 @@ export async function openSingleVoterLog(store: MetadataStore): Promise<Metadata
 
 class SingleVoterLog implements MetadataLog {
   readonly #store: MetadataStore
-  /** By offset. Durable, and delivered to every follower but for the batch that is being delivered. */
+  /** Batches by offset. All are durable, and all but the one in delivery have reached every follower. */
   readonly #committed: MetadataBatch[]
   readonly #followers = new Set<LogFollower>()
   readonly #failed = createDeferred<Error>()
   #waiting: Proposal[] = []
-  /** Present while a write runs. Whoever proposes then is taken by it, so it must be gone when the last look at the queue was taken. */
+  /** Set while the write loop runs. The loop picks up new proposals, so this must be cleared together with its last check of the queue. */
   #writing: Promise<void> | undefined
-  /** Why nothing more is accepted. */
+  /** The reason why the log accepts no more proposals. */
   #end: TidemarkError | undefined
   #closing: Promise<void> | undefined
 
@@ -103,7 +103,7 @@ class SingleVoterLog implements MetadataLog {
   }
 
   follow(fromOffset: number, { apply, load }: LogFollower): Unfollow {
-    // An object of our own, so that the same follower may follow twice.
+    // A new object, so that the same follower can subscribe twice.
     const follower: LogFollower = { apply, load }
     this.#committed.slice(fromOffset).forEach((batch, index) => follower.apply(fromOffset + index, batch))
     this.#followers.add(follower)
@@ -139,7 +139,7 @@ class SingleVoterLog implements MetadataLog {
   }
 
   #commit({ batch, committed }: Proposal): void {
-    // Before the batch is added: who begins to follow during the delivery gets it as history.
+    // Copied before the batch is added: a follower that subscribes during the delivery receives the batch as history.
     const followers = [...this.#followers]
     const offset = this.#committed.push(batch) - 1
     for (const follower of followers) {
@@ -148,14 +148,14 @@ class SingleVoterLog implements MetadataLog {
     committed.resolve(offset)
   }
 
-  /** Whether the entries are there is unknown now, or someone could not follow them; so nothing more may be decided. */
+  /** The outcome of the write is unknown, or a follower could not apply it, so the log must accept nothing more. */
   #fail(cause: unknown, group: readonly Proposal[]): void {
     const message = `the metadata could not be written: ${cause instanceof Error ? cause.message : String(cause)}`
     const unwritten = this.#waiting
     this.#waiting = []
     this.#end = new TidemarkError('STORAGE_FAILED', message, { cause, outcome: 'failed' })
     const unknown = new TidemarkError('STORAGE_FAILED', message, { cause, outcome: 'indeterminate' })
-    // Those of the group that were delivered already have their offset; rejecting them does nothing.
+    // Proposals that were already delivered have resolved, so rejecting them is a no-op.
     for (const { committed } of group) committed.reject(unknown)
     for (const { committed } of unwritten) committed.reject(this.#end)
     this.#failed.resolve(this.#end)

@@ -38,7 +38,7 @@ function rates(image: MetadataImage): (number | undefined)[] {
   return listReassignments(image).partitions.map(({ throttleBytesPerSecond }) => throttleBytesPerSecond)
 }
 
-it('a repeated move keeps, changes or removes its throttle, and a cancelled move leaves none behind', () => {
+it('a repeated reassignment keeps, changes or removes its throttle, and a cancelled one leaves no throttle', () => {
   const moving = move(twoNodes(), [2], 1000)
   expect([undefined, 5, 0].map((throttle) => rates(move(moving, [2], throttle)))).toEqual([[1000], [5], [undefined]])
   expect(rates(move(move(moving, []), [2]))).toEqual([undefined])

@@ -130,7 +130,7 @@ describe('the implicit min.insync.replicas', () => {
     expect(orders(alter(reset, ofCluster({ [MIN_ISR]: '1' }))).config.minInsyncReplicas).toBe(1)
   })
 
-  // Earlier versions stored it like an explicit value, and their snapshots turn an implicit one into that.
+  // Earlier versions stored the minimum as an explicit value, and their snapshots convert an implicit value to an explicit one.
   const stored = applyRecords(IMAGE, {
     record: { $case: 'topicConfig', value: { topicId: orders(IMAGE).topicId, key: MIN_ISR, value: '2' } },
   }).image
@@ -180,7 +180,7 @@ describe('feature levels', () => {
     expect(alter(IMAGE, resource).featureLevel).toBe(level)
   })
 
-  it('do not hold back what an older node can approximate', () => {
+  it('do not block changes that an older node can approximate', () => {
     const image = alter(mixed, ofOrders({ 'compression.type': 'lz4', 'retention.ms': '0' }), ofCluster({}, [RATE], '1'))
     expect([image.featureLevel, orders(image).config.retentionMs]).toEqual([1, 0])
   })

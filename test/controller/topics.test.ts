@@ -24,7 +24,7 @@ function codes(results: readonly { readonly error: { readonly code: string } | u
 }
 
 describe('createTopics', () => {
-  it('creates topics as asked for, and with the defaults where nothing is asked', () => {
+  it('creates topics as requested, with defaults for omitted values', () => {
     const { image, results } = create(
       clusterOf(3),
       [{ name: 'a', partitions: 4, replicas: 2, configs: { 'retention.ms': '1h' } }, { name: 'b' }],
@@ -52,7 +52,7 @@ describe('createTopics', () => {
     }
   })
 
-  it('makes the topics tidemark keeps for itself internal, with settings of their own', () => {
+  it('marks the topics that tidemark uses itself as internal, with their own settings', () => {
     const { image, results } = create(clusterOf(3), [{ name: '__consumer_offsets', partitions: 12, replicas: 3 }])
     expect(codes(results)).toEqual([undefined])
     expect(image.topics.get('__consumer_offsets')).toMatchObject({
@@ -69,7 +69,7 @@ describe('createTopics', () => {
     ).toEqual(['INVALID_REQUEST'])
   })
 
-  it('puts replicas where the request wants them, and only there', () => {
+  it('follows an explicit replica assignment exactly', () => {
     const places = [
       [3, 1],
       [2, 3],
@@ -91,7 +91,7 @@ describe('createTopics', () => {
     expect(codes(create(clusterOf(3), [topic]).results)).toEqual([code])
   })
 
-  it('does not put a partition on nodes that are all away', () => {
+  it('does not place a partition only on nodes that are down', () => {
     const image = clusterOf(3)
     const away = commit(image, { records: fenceNodes(image, [3]) })
     expect(codes(create(away, [{ places: [[3]] }, { name: 'b', places: [[3, 1]] }]).results)).toEqual([
@@ -119,7 +119,7 @@ describe('createTopics', () => {
     expect(codes(results)).toEqual([undefined, 'INVALID_REPLICATION_FACTOR'])
   })
 
-  it('refuses what is wrong entry by entry and creates the rest', () => {
+  it('rejects invalid entries individually and creates the rest', () => {
     const { image } = create(clusterOf(2), [{ name: 'present' }, { name: 'my.topic' }])
     const { results, image: after } = create(image, [
       { name: 'fine' },
@@ -156,7 +156,7 @@ describe('createTopics', () => {
     expect(new Set(after.topics.keys())).toEqual(new Set(['present', 'my.topic', 'fine', 'new_one']))
   })
 
-  it('names the values in its refusals', () => {
+  it('includes the offending values in its errors', () => {
     const { image } = create(clusterOf(1), [{ name: 'my.topic' }])
     const { results } = create(image, [
       { name: 'my_topic' },
@@ -174,7 +174,7 @@ describe('createTopics', () => {
     ])
   })
 
-  it('accepts the largest topic and refuses what goes beyond the cluster', () => {
+  it('accepts the largest topic and rejects one that exceeds the cluster limit', () => {
     const wide = Array.from({ length: 11 }, (_, index) => ({ name: `wide-${index}`, partitions: PARTITIONS_MAX }))
     const { results, image } = create(clusterOf(1), wide)
     expect(codes(results)).toEqual([...Array(10).fill(undefined), 'INVALID_PARTITIONS'])
@@ -182,13 +182,13 @@ describe('createTopics', () => {
     expect(codes(create(image, [{ name: 'one' }]).results)).toEqual(['INVALID_PARTITIONS'])
   })
 
-  it('checks everything and makes nothing when told to validate only', () => {
+  it('validates everything and creates nothing with validateOnly', () => {
     const { records, results } = create(clusterOf(1), [{ name: 'fine', partitions: 3 }, { name: '..' }], true)
     expect(records).toEqual([])
     expect(results).toMatchObject([{ error: undefined, partitions: 3, replicas: 1 }, { error: { code: 'INVALID_TOPIC_NAME' } }])
   })
 
-  it('gives a topic a replica on a node that is away, where it is needed, and has it led by others until it is back', () => {
+  it('places a replica on a node that is down if necessary, and uses other leaders until the node returns', () => {
     const three = clusterOf(3)
     const image = commit(three, { records: fenceNodes(three, [2]) })
     const { image: after, results } = create(image, [{ partitions: 6 }, { name: 'few', partitions: 6, replicas: 2 }], false, {
@@ -210,11 +210,11 @@ describe('createTopics', () => {
   })
 })
 
-describe('a request about topics that were changed since', () => {
+describe('a request based on stale topic metadata', () => {
   const { image: created } = create(clusterOf(3), [{ name: 'a' }, { name: 'b' }])
   const grown = commit(created, growTopics(created, { topics: [{ name: 'a', partitions: 2 }], validateOnly: false, asOfVersion: 0 }))
 
-  it('is refused for them, and does what it says for the others', () => {
+  it('is rejected for the changed topics, and applied to the others', () => {
     const deletion = deleteTopics(grown, { names: ['a', 'b'], asOfVersion: created.version })
     expect(codes(deletion.response.topics)).toEqual(['INVALID_UPDATE_VERSION', undefined])
     const topics = ['a', 'b'].map((name) => ({ name, partitions: 3 }))
@@ -225,7 +225,7 @@ describe('a request about topics that were changed since', () => {
     expect(codes(change.response.resources)).toEqual(['INVALID_UPDATE_VERSION', undefined])
   })
 
-  it('is done when it knows of the last change, also where that is known from a snapshot', () => {
+  it('is applied if it includes the last change, even after a restore from a snapshot', () => {
     const restored = imageFromSnapshot(imageToSnapshot(grown))
     for (const [image, asOfVersion, code] of [
       [grown, grown.version, undefined],
@@ -235,7 +235,7 @@ describe('a request about topics that were changed since', () => {
       expect(codes(deleteTopics(image, { names: ['a'], asOfVersion }).response.topics)).toEqual([code])
   })
 
-  it('is done when only leaders and replicas in sync have changed', () => {
+  it('is applied if only leaders and ISRs have changed', () => {
     const fenced = commit(grown, { records: fenceNodes(grown, [1]) })
     expect(fenced.topics.get('a')).not.toBe(grown.topics.get('a'))
     expect(codes(deleteTopics(fenced, { names: ['a', 'b'], asOfVersion: grown.version }).response.topics)).toEqual([undefined, undefined])
@@ -247,13 +247,13 @@ describe('deleteTopics', () => {
     record: { $case: 'topic', value: { name: '__internal', topicId: idOf(99), internal: true, changedVersion: 0 } },
   }).image
 
-  it('deletes what exists and says what does not', () => {
+  it('deletes existing topics and reports unknown ones', () => {
     const decision = deleteTopics(image, { names: ['a', 'unknown', '__internal', 'b', 'b'], asOfVersion: 0 })
     expect(codes(decision.response.topics)).toEqual([undefined, 'UNKNOWN_TOPIC', 'INVALID_REQUEST', 'INVALID_REQUEST', 'INVALID_REQUEST'])
     expect(new Set(commit(image, decision).topics.keys())).toEqual(new Set(['b', '__internal']))
   })
 
-  it('makes room for a topic of the same name with another id', () => {
+  it('allows a new topic with the same name and a different id', () => {
     const gone = commit(image, deleteTopics(image, { names: ['a'], asOfVersion: 0 }))
     const context = { ...createContext(), newTopicId: () => idOf(77) }
     const again = commit(gone, createTopics(gone, createRequest('a'), context))
@@ -267,14 +267,14 @@ describe('growTopics', () => {
   const grow = (topics: readonly { name: string; partitions: number }[], validateOnly = false) =>
     growTopics(image, { topics: [...topics], validateOnly, asOfVersion: 0 })
 
-  it('adds partitions with the replicas of the topic, and leaves those there are', () => {
+  it('adds partitions with the replication factor of the topic, and leaves existing ones unchanged', () => {
     const decision = grow([{ name: 'a', partitions: 5 }])
     const partitions = commit(image, decision).topics.get('a')?.partitions ?? []
     expect(partitions.slice(0, 3)).toEqual(image.topics.get('a')?.partitions)
     expect(partitions.map(({ replicas }) => replicas.length)).toEqual([2, 2, 2, 2, 2])
   })
 
-  it('refuses to shrink or stay, naming both numbers', () => {
+  it('rejects a count that is not higher, and reports both counts', () => {
     const { response, records } = grow([
       { name: 'a', partitions: 3 },
       { name: 'b', partitions: 0 },
@@ -301,7 +301,7 @@ describe('growTopics', () => {
     expect(codes(repeated.response.topics)).toEqual(['INVALID_REQUEST', 'INVALID_REQUEST'])
   })
 
-  it('counts what the entries before it add against the limit of the cluster', () => {
+  it('counts the partitions added by earlier entries against the cluster limit', () => {
     const full = create(
       clusterOf(1),
       Array.from({ length: 11 }, (_, index) => ({ name: `t${index}`, partitions: index < 9 ? PARTITIONS_MAX : 1 })),
@@ -317,19 +317,19 @@ describe('growTopics', () => {
     expect(codes(response.topics)).toEqual([undefined, 'INVALID_PARTITIONS'])
   })
 
-  it('changes nothing when told to validate only', () => {
+  it('changes nothing with validateOnly', () => {
     expect(grow([{ name: 'a', partitions: 9 }], true)).toEqual({ records: [], response: { topics: [{ name: 'a', error: undefined }] } })
   })
 })
 
-describe('a topic that was deleted', () => {
+describe('a deleted topic', () => {
   const createAt = (image: MetadataImage, name: string, asOfVersion: number) => {
     const topics = [{ name, partitions: 1, replicas: 1, configs: {} }]
     return codes(createTopics(image, { topics, validateOnly: false, asOfVersion }, createContext()).response.topics)
   }
   const remove = (image: MetadataImage, ...names: string[]) => commit(image, deleteTopics(image, { names, asOfVersion: 0 }))
 
-  it('is not brought back by who does not know that it was, on a controller that has it from a snapshot either', () => {
+  it('is not recreated by a request that predates the deletion, even after a restore from a snapshot', () => {
     const { image } = create(clusterOf(1), [{ name: 'a' }, { name: 'b' }])
     const removed = remove(image, 'a')
     for (const present of [removed, imageFromSnapshot(imageToSnapshot(removed))]) {
@@ -340,7 +340,7 @@ describe('a topic that was deleted', () => {
     }
   })
 
-  it('may be any, where it is not known any more which were: who knows no more than that looks again', () => {
+  it('could have had any name once the deletion history is trimmed, so an older request must refresh its metadata', () => {
     const names = Array.from({ length: REMOVED_MAX + 1 }, (_, number) => `t${number}`)
     const { image } = create(
       clusterOf(1),

@@ -1,4 +1,4 @@
-/** Push subscriptions in the metadata. */
+/** Webhooks in the metadata. */
 import { expect, it } from 'vitest'
 import { applyBatch } from '../../controller/metadata/apply.ts'
 import { EMPTY_IMAGE, type MetadataImage } from '../../controller/metadata/image.ts'
@@ -28,14 +28,14 @@ function altered(image: MetadataImage, request: Omit<AlterPushRequest, 'name'>):
   return applyBatch(image, image.version, { records: [...alterPush(image, { name: 'billing', ...request }).records] }).image
 }
 
-it('a subscription is kept until it is removed, and known again from a snapshot', () => {
+it('a webhook is stored until it is removed, and is restored from a snapshot', () => {
   const made = altered(EMPTY_IMAGE, { before: undefined, after: BILLING })
   expect([...made.pushes]).toEqual([['billing', BILLING]])
   expect([...imageFromSnapshot(imageToSnapshot(made)).pushes]).toEqual([['billing', BILLING]])
   expect(altered(made, { before: BILLING, after: undefined }).pushes.size).toBe(0)
 })
 
-it('a change that was worked out from what is out of date is refused, and one that comes twice is made once', () => {
+it('a change based on stale metadata is rejected, and a duplicate change is applied once', () => {
   const made = altered(EMPTY_IMAGE, { before: undefined, after: BILLING })
   const changed = { ...BILLING, concurrency: 1 }
   const later = altered(made, { before: BILLING, after: changed })

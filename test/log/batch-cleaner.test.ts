@@ -36,7 +36,7 @@ async function batchAt(offset: number, ...records: readonly KeyedRecord[]): Prom
 }
 
 describe('cleaning a batch', () => {
-  it('gives back the batch itself when all of it stays, and nothing when nothing does', async () => {
+  it('returns the same batch if all records are kept, and nothing if none are', async () => {
     const batch = await batchAt(10, ['a', '1'], ['b', '1'])
     expect(await cleanBatch(batch, rulesOf({ a: 10, c: 40 }), countsOf())).toBe(batch)
     const counts = countsOf()
@@ -45,7 +45,7 @@ describe('cleaning a batch', () => {
     expect(await cleanBatch(batch, rulesOf({ a: 12, b: 13 }, { isNeeded: () => true }), countsOf())).toHaveLength(61)
   })
 
-  it('takes nothing at or beyond the end, and gives a tombstone there no time yet', async () => {
+  it('removes nothing at or beyond the end offset, and sets no delete horizon there', async () => {
     const batch = await batchAt(10, ['a', '1'], ['b', '1'], ['a', null])
     const cleaned = (await cleanBatch(batch, rulesOf({ a: 11 }, { endOffset: 12 }), countsOf())) as Buffer
     expect((await readRecords(cleaned)).map(({ offset }) => offset)).toEqual([11, 12])
@@ -55,7 +55,7 @@ describe('cleaning a batch', () => {
     expect((await readRecords(later)).map(({ timestampMs }) => timestampMs)).toEqual([NOW + 1, NOW + 2])
   })
 
-  it('says until when tombstones stay, and takes them from then on', async () => {
+  it('sets the delete horizon for tombstones, and removes them once it is reached', async () => {
     const batch = await batchAt(10, ['a', null], ['b', '1'])
     const counts = countsOf()
     const marked = (await cleanBatch(batch, rulesOf({}), counts)) as Buffer
@@ -65,7 +65,7 @@ describe('cleaning a batch', () => {
     expect((await readRecords(cleaned)).map(({ offset, timestampMs }) => [offset, timestampMs])).toEqual([[11, NOW + 1]])
   })
 
-  it('leaves tombstones that not every replica has, and looks again later', async () => {
+  it('keeps tombstones that some replica lacks, and checks again later', async () => {
     const batch = await batchAt(10, ['a', null], ['b', '1'], ['c', null])
     const marked = (await cleanBatch(batch, rulesOf({}), countsOf())) as Buffer
     const counts = countsOf()
@@ -93,7 +93,7 @@ describe('cleaning a batch', () => {
     expect((await readRecords(cleaned)).map((record) => [record.offset, String(record.value)])).toEqual([[1, value]])
   })
 
-  it('leaves what nobody can read, and what is not records at all', async () => {
+  it('keeps undecodable batches and batches that hold no data records', async () => {
     const lies = await batchAt(10, ['a', '1'])
     lies.writeInt16BE(readAttributes(lies) | 3, AT.attributes)
     updateChecksum(lies, 0)

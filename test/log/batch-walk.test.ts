@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { stepAt } from '../../log/batch-walk.ts'
 import { batchOf } from './support.ts'
 
-it('a batch that claims more than its file has is damage: no reader makes room for it', () => {
+it('a batch length that exceeds the file is corruption, and no buffer is allocated for it', () => {
   const batch = batchOf(['a value'])
   const fileBytes = batch.length
   expect(stepAt(batch, 0, fileBytes, 0, true)).toEqual({ kind: 'batch', sizeBytes: fileBytes })

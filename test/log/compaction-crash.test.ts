@@ -1,4 +1,4 @@
-/** The power goes at every single call of a compaction, and again at every call of the recovery from that. */
+/** Power loss at every file system call of a compaction, and again at every call of the subsequent recovery. */
 import { describe, expect, it } from 'vitest'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { verifyPartition } from '../../log/verify.ts'
@@ -8,26 +8,26 @@ import { coin, createWorld, ManualTime, openDir, openOrders, PARTITION, type Tes
 
 const config = compactedConfig({ deleteRetentionMs: 0, segmentBytes: 500 })
 
-/** Everything takes minutes: by default every so many of the second kind. */
+/** The full run takes minutes, so by default crashes during recovery are only sampled. */
 const IS_ALL = process.env.TIDEMARK_TEST_RUNS !== undefined
 const CHANCES = IS_ALL ? [11, 222, 3333] : [11]
 
-/** What of the unsynced a crash keeps, asked for each piece. */
+/** Decides for each piece of unsynced data whether it survives a crash. */
 type Keep = () => boolean
 
-/** Nothing, all, or what chance says. */
+/** Unsynced data is lost entirely, kept entirely or kept at random. */
 const LOSSES: readonly { readonly name: string; readonly keepOf: () => Keep }[] = [
   { name: 'nothing unsynced is kept', keepOf: () => () => false },
   { name: 'everything is kept', keepOf: () => () => true },
   ...CHANCES.map((seed) => ({ name: `chance decides, seed ${seed}`, keepOf: () => coin(seed) })),
 ]
 
-/** Of these crashes every call of the recovery has another one. */
+/** Sampling interval for the first crashes whose recovery is then crashed at every call. */
 const FIRST_CRASH_STEP = IS_ALL ? 1 : 11
 
 /**
- * Pulls the plug of a world so many calls of its files after `work` has begun. Resolves with what is found afterwards, for each way to lose the
- * unsynced; undefined: the work ended before.
+ * Cuts the power a given number of file system calls after `work` starts. Resolves with the resulting state for each way of losing unsynced
+ * data, or undefined if the work finished first.
  */
 type PullPlug = (
   world: TestWorld,
@@ -74,12 +74,12 @@ async function filled(): Promise<{ readonly world: TestWorld; readonly log: Part
   return { world, log, pull }
 }
 
-/** Whoever starts again has a clock of its own, and hears no timers of others. */
+/** A restarted process has its own clock and none of the earlier timers. */
 function laterWorld({ time }: TestWorld, files: MemoryFiles): TestWorld {
   return createWorld(files, new ManualTime(time.nowMs))
 }
 
-/** The worlds after the power went at call `at` of a compaction; undefined when it ended before. */
+/** The states after a power loss at call `at` of a compaction, or undefined if the compaction finished first. */
 async function interrupted(
   at: number,
   keeps: readonly Keep[],
@@ -89,10 +89,10 @@ async function interrupted(
   return worlds && { worlds, pull }
 }
 
-/** What is left in the end, when the tombstone has gone too. */
+/** The final content, after the tombstone has been removed too. */
 const EXPECTED = ['0 stays0', '1 stays1', '2 stays2', '13 b', '15 c', '16 a', '17 d', '18 stays3', '20 a']
 
-/** Every batch, byte by byte: two logs of the same content are the same text. */
+/** Serializes the bytes of every batch, so that logs with equal content give equal strings. */
 async function contentOf(log: PartitionLog): Promise<string> {
   return Buffer.concat(await batchesOf(log)).toString('base64')
 }
@@ -100,18 +100,18 @@ async function contentOf(log: PartitionLog): Promise<string> {
 async function expectSound(world: TestWorld, log: PartitionLog): Promise<void> {
   expect(log.logEndOffset).toBe(21)
   expect((await verifyPartition(world.files, PARTITION)).findings.filter(({ severity }) => severity === 'damage')).toEqual([])
-  // Nothing is left of what was interrupted.
+  // The interrupted compaction leaves no files behind.
   const names = await world.files.list(PARTITION)
   expect(names.filter((name) => name.endsWith('.cleaned'))).toEqual([])
   expect(names.filter((name) => name.endsWith('.log')).length).toBe(log.describe().segmentCount)
 }
 
 describe('a crash at any call of a compaction', () => {
-  it('leaves each group of segments as it was or as it was to be, and the next compaction ends the work', {
+  it('leaves each group of segments in its old or its new state, and the next compaction finishes the work', {
     timeout: 240_000,
   }, async () => {
     const crashes: (readonly TestWorld[])[] = []
-    // What the log may hold, from the old content to the new one, each a group of segments further.
+    // The valid log contents from old to new, each with one more group of segments replaced.
     const contents: string[] = []
     for (let at = 0; ; at++) {
       const cut = await interrupted(at, [() => true, ...LOSSES.map(({ keepOf }) => keepOf())])
@@ -121,7 +121,7 @@ describe('a crash at any call of a compaction', () => {
       if (content !== contents.at(-1)) contents.push(content)
       crashes.push(worlds)
     }
-    // The old log, one for each group that was replaced, among them one of which nothing is left.
+    // The old log plus one state per replaced group, including a group that is removed entirely.
     expect(contents.length).toBeGreaterThanOrEqual(5)
     expect(crashes.length).toBeGreaterThan(60)
     for (const [at, worlds] of crashes.entries()) {
@@ -131,7 +131,7 @@ describe('a crash at any call of a compaction', () => {
         expect(contents, place).toContain(await contentOf(log))
         await expectSound(world, log)
         await compact(log, world)
-        // Now the tombstone may go.
+        // Now the tombstone can be removed.
         world.time.advance(1)
         await compact(log, world)
         const left = (await recordsOf(log)).map(({ offset, key }) => `${offset} ${key}`)
@@ -140,7 +140,7 @@ describe('a crash at any call of a compaction', () => {
     }
   })
 
-  it('loses nothing though the checkpoint was moved away before', { timeout: 240_000 }, async () => {
+  it('loses nothing even if the checkpoint was removed beforehand', { timeout: 240_000 }, async () => {
     for (let at = 0; ; at += IS_ALL ? 1 : 3) {
       const { world, pull } = await filled()
       const killed = createWorld(world.files.kill(), world.time)
@@ -162,7 +162,7 @@ describe('a crash at any call of a compaction', () => {
     }
   })
 
-  it('and again at any call of the recovery from it, changes nothing more', { timeout: 240_000 }, async () => {
+  it('followed by a crash at any call of the recovery causes no further change', { timeout: 240_000 }, async () => {
     let recoveryCount = 0
     for (let at = 0; ; at += FIRST_CRASH_STEP) {
       const cut = await interrupted(at, [coin(77 * at + 1)])

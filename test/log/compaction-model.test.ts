@@ -12,7 +12,7 @@ import { coin, createWorld, crashed, ManualTime, NOW, openDir, openOrders, PARTI
 
 const TOMBSTONES_MS = 20_000
 
-/** Everything that was ever appended, and what may be missing of it by now. */
+/** All records ever appended, and which of them may have been removed. */
 interface Model {
   records: LeftRecord[]
   start: number
@@ -20,11 +20,11 @@ interface Model {
   durable: number
   epoch: number
   epochs: LeaderEpochEntry[]
-  /** Compaction may have looked at what lies below. */
+  /** Compaction may have processed the offsets below this one. */
   touchedBelow: number
-  /** Below, exactly the newest of each key is left. */
+  /** Below this offset, exactly the latest record of each key remains. */
   cleanBelow: number
-  /** When compaction may have seen a tombstone first, by offset. */
+  /** The time at which compaction may first have seen each tombstone, by offset. */
   readonly seenMs: Map<number, number>
   sent: { readonly baseSequence: number; readonly baseOffset: number; readonly batch: Buffer }[]
   nextSequence: number
@@ -102,7 +102,7 @@ class Rig {
   }
   readonly #tailCacheBytes: number
   #valueCount = 0
-  /** Called at every call of a file. */
+  /** Called on every file system call. */
   #onCall: () => void = () => {}
 
   constructor(tailCacheBytes: number) {
@@ -143,7 +143,7 @@ class Rig {
     model.nextSequence += records.length
   }
 
-  /** What may be compacted from here on may be missing. */
+  /** Marks the records that are now eligible for compaction as possibly removed. */
   #noteTouched(highWatermark: number): void {
     const { model, world } = this
     const end = Math.min(highWatermark, this.log.flushedOffset)
@@ -158,7 +158,9 @@ class Rig {
     this.model.cleanBelow = Math.max(this.model.cleanBelow, await this.#sealedBelow(highWatermark))
   }
 
-  /** Where the last sealed segment below an offset ends, by the names of the files: what compaction had to look at. */
+  /**
+   * The end of the last sealed segment below an offset, derived from the file names. Compaction must have processed everything before it.
+   */
   async #sealedBelow(highWatermark: number): Promise<number> {
     const names = await this.world.files.list(PARTITION)
     const bases = names.flatMap((name) => (/^\d+(\.\d+)?\.log$/.test(name) ? [Number(name.slice(0, 20))] : []))
@@ -198,7 +200,7 @@ class Rig {
     model.durable = logEndOffset
   }
 
-  /** The last batches of the producer are known. */
+  /** The log recognizes retries of the producer's last batches. */
   retry(): void {
     for (const { batch, baseOffset } of this.model.sent.slice(-5))
       expect(this.log.append(Buffer.from(batch), { leaderEpoch: this.model.epoch })).toMatchObject({ duplicate: true, baseOffset })
@@ -220,7 +222,7 @@ class Rig {
     const { model } = this
     const byOffset = new Map(live.map((record) => [record.offset, record]))
     const leftOffsets = new Set(left.map(({ offset }) => offset))
-    // Nothing that was not written, and nothing twice or out of order.
+    // Every remaining record was written, and none is duplicated or out of order.
     for (const record of left) expect(record).toEqual(byOffset.get(record.offset))
     expect([...leftOffsets]).toEqual([...leftOffsets].sort((a, b) => a - b))
     const newest = new Map<string | null, LeftRecord>()
@@ -231,12 +233,12 @@ class Rig {
     }
     for (const { offset, key, value } of newest.values()) {
       if (leftOffsets.has(offset)) continue
-      // Only a tombstone may be gone, when its time is over; and then nothing of what it deleted may be there.
+      // Only an expired tombstone may be missing, and then no earlier record of its key may remain.
       expect([offset, value]).toEqual([offset, null])
       expect(nowMs).toBeGreaterThanOrEqual((model.seenMs.get(offset) ?? Number.POSITIVE_INFINITY) + TOMBSTONES_MS)
       expect(left.filter((other) => other.key === key)).toEqual([])
     }
-    // Beyond what compaction was given nothing is missing; of what it has worked off, nothing but the newest is left.
+    // No record beyond the compactable range is missing. In the compacted range, only the latest records remain.
     for (const { offset } of live) if (offset >= model.touchedBelow) expect(leftOffsets).toContain(offset)
     for (const { offset, key } of left) if (offset < model.cleanBelow) expect(newestClean.get(key)?.offset).toBe(offset)
   }
@@ -293,12 +295,12 @@ class Rig {
       case 'reopen':
       case 'forgetState':
         await this.dir.close()
-        // Producers and epochs are then read from the log, of which much is gone.
+        // Producer state and epochs are then rebuilt from the heavily compacted log.
         if (one.kind === 'forgetState')
           for (const name of await world.files.list(PARTITION))
             if (/snapshot|leader-epoch/.test(name)) await world.files.remove(`${PARTITION}/${name}`)
         await this.open()
-        // What is made again from the log knows nothing of what was deleted from it.
+        // State that is rebuilt from the log does not include deleted batches.
         if (one.kind !== 'reopen') model.sent = model.sent.filter(({ baseOffset }) => baseOffset >= model.start)
         return this.retry()
       case 'kill':
@@ -311,10 +313,10 @@ class Rig {
   }
 }
 
-/** More is a matter of patience. */
+/** More runs only take longer. */
 const RUNS = Number(process.env.TIDEMARK_TEST_RUNS ?? 60)
 
-/** What producers have sent is made again from the log, of which some is deleted before the process is killed. */
+/** Producer state is rebuilt from the log, part of which is deleted before the process is killed. */
 const STATE_OF_THE_DELETED: Step[] = [
   { kind: 'append', keys: [0], bytes: 0, isIdempotent: true, compression: 'none' },
   { kind: 'append', keys: [0, 0, 0], bytes: 151, isIdempotent: false, compression: 'none' },
@@ -325,8 +327,8 @@ const STATE_OF_THE_DELETED: Step[] = [
   { kind: 'retry' },
 ]
 
-describe('a log under random work, compactions, deletions and crashes', () => {
-  it('keeps the newest record of each key, at its offset, and all that compaction was not given', {
+describe('a log under random operations, compactions, deletions and crashes', () => {
+  it('keeps the latest record of each key at its offset, and all records outside the compactable range', {
     timeout: 20_000 + RUNS * 500,
   }, async () => {
     await fc.assert(

@@ -4,8 +4,8 @@ import { createWorld } from './support.ts'
 
 const running = new AbortController().signal
 
-describe('the pace of compaction', () => {
-  it('lets so many bytes a second pass, and no more', async () => {
+describe('compaction throttling', () => {
+  it('limits the bytes per second', async () => {
     const { runtime, time } = createWorld()
     const pace = new CompactionPace(runtime, 1000)
     const startMs = time.nowMs
@@ -18,7 +18,7 @@ describe('the pace of compaction', () => {
     expect(time.nowMs - startMs).toBeLessThanOrEqual(5100)
   })
 
-  it('does not save up what was not used', async () => {
+  it('does not accumulate unused quota', async () => {
     const { runtime, time } = createWorld()
     const pace = new CompactionPace(runtime, 1000)
     time.advance(60_000)
@@ -29,13 +29,13 @@ describe('the pace of compaction', () => {
     await wait
   })
 
-  it('with 0 waits for nothing', async () => {
+  it('never waits with a rate of 0', async () => {
     const { runtime, time } = createWorld()
     await new CompactionPace(runtime, 0).spend(1e12, running)
     expect(time.timerCount).toBe(0)
   })
 
-  it('says when others should have their turn, and gives it to them', async () => {
+  it('reports when to yield to other work, and yields', async () => {
     const { runtime, time } = createWorld()
     const pace = new CompactionPace(runtime, 0)
     await pace.pause(running)
@@ -50,7 +50,7 @@ describe('the pace of compaction', () => {
     expect([hadTurn, pace.shouldYield]).toEqual([true, false])
   })
 
-  it('ends a wait at once, with its timer, when it is told to stop', async () => {
+  it('ends a wait and cancels its timer immediately when stopped', async () => {
     const { runtime, time } = createWorld()
     const stop = new AbortController()
     const wait = new CompactionPace(runtime, 1).spend(1000, stop.signal)

@@ -1,4 +1,4 @@
-/** Logs of keyed records, and what is left of them. */
+/** Helpers that write keyed records and read those that survive compaction. */
 import { CompactionPace } from '../../log/compaction-pace.ts'
 import type { CompactionResult } from '../../log/compaction.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
@@ -9,7 +9,7 @@ import type { CompressionName } from '../../protocol/compression.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import { configOf, NOW, type TestWorld } from './support.ts'
 
-/** Small segments, compacted as soon as anything is dirty, tombstones for a minute. */
+/** Small segments, compacted as soon as anything is dirty, with tombstones retained for a minute. */
 export function compactedConfig(changes: Partial<TopicConfig> = {}): TopicConfig {
   return configOf({
     cleanupPolicy: 'compact',
@@ -23,7 +23,6 @@ export function compactedConfig(changes: Partial<TopicConfig> = {}): TopicConfig
   })
 }
 
-/** `[key, value]`; null: none. */
 export type KeyedRecord = readonly [key: string | null, value: string | null]
 
 export interface KeyedOptions {
@@ -56,7 +55,7 @@ export async function putAll(log: PartitionLog, ...texts: readonly string[]): Pr
   }
 }
 
-/** Every batch from `offset` on. */
+/** Every batch from `offset` onwards. */
 export async function batchesOf(
   log: PartitionLog,
   offset: number = log.logStartOffset,
@@ -109,7 +108,7 @@ export function compact(
   return log.compactor.run(highWatermark, { pace: new CompactionPace(world.runtime, 0), memoryBytes })
 }
 
-/** Begins a new segment, so that everything so far may be compacted. Time passes, and no timer notices. */
+/** Rolls a new segment, so that all earlier records can be compacted. Advances the clock without firing timers. */
 export async function roll(log: PartitionLog, world: TestWorld): Promise<void> {
   world.time.nowMs += log.config.segmentMs + 1
   await log.applyRetention(log.flushedOffset)

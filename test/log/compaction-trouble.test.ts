@@ -1,4 +1,4 @@
-/** What meets compaction on its way: damage, retention, failing disks, readers. */
+/** Compaction combined with corruption, retention, disk failures and concurrent readers. */
 import { describe, expect, it } from 'vitest'
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
@@ -15,8 +15,8 @@ async function openFresh(config = compactedConfig(), world: TestWorld = createWo
 
 const namesIn = async (world: TestWorld): Promise<string[]> => (await world.files.list(PARTITION)).filter((name) => /^\d/.test(name)).sort()
 
-describe('what meets compaction on its way', () => {
-  it('damage stops it, is reported, and stays where it is', async () => {
+describe('interference with compaction', () => {
+  it('corruption stops compaction, is reported and is left in place', async () => {
     const { log, world } = await openFresh(compactedConfig({ segmentBytes: 300 }))
     await putAll(log, `a=${BIG}`, `a=${BIG}`, `b=${BIG}`, `a=${BIG}`)
     await roll(log, world)
@@ -32,7 +32,7 @@ describe('what meets compaction on its way', () => {
     expect((await namesIn(world)).filter((name) => name.endsWith('.cleaned'))).toEqual([])
   })
 
-  it('retention that removes what is being compacted ends the pass, and the next one is whole', async () => {
+  it('retention of the segments being compacted aborts the pass, and the next pass completes', async () => {
     const { log, world } = await openFresh()
     for (let n = 0; n < 20; n++) await putKeyed(log, [[`k${n % 3}`, `${n}${BIG}`]])
     await roll(log, world)
@@ -42,7 +42,7 @@ describe('what meets compaction on its way', () => {
     expect((await recordsOf(log)).map(({ offset }) => offset)).toEqual([17, 18, 19])
   })
 
-  it('a log that is closed or deleted meanwhile ends it, with no file left open or behind', async () => {
+  it('closing or deleting the log aborts compaction, and leaves no open or temporary files', async () => {
     for (const end of ['close', 'delete'] as const) {
       const { log, world, dir } = await openFresh()
       for (let n = 0; n < 20; n++) await putKeyed(log, [[`k${n % 3}`, `${n}${BIG}`]])
@@ -57,7 +57,7 @@ describe('what meets compaction on its way', () => {
     }
   })
 
-  it('a disk without room for the copy keeps the log as it is', async () => {
+  it('a disk without space for the copy leaves the log unchanged', async () => {
     const { log, world } = await openFresh()
     for (let n = 0; n < 20; n++) await putKeyed(log, [[`k${n % 3}`, `${n}${BIG}`]])
     await roll(log, world)
@@ -96,7 +96,7 @@ describe('what meets compaction on its way', () => {
     expect((await recordsOf(again)).map(({ offset }) => offset)).toEqual([17, 18, 19, 20])
   })
 
-  it('readers go on, whatever of the log they hold', async () => {
+  it('readers continue, whichever part of the log they hold', async () => {
     let isSlow = false
     const files = new MemoryFiles({
       pause: async (operation) => {
@@ -104,7 +104,7 @@ describe('what meets compaction on its way', () => {
       },
     })
     const world = createWorld(files)
-    // So few that they are opened again and again.
+    // A limit this low forces files to be reopened repeatedly.
     const log = await openOrders(await openDir(world, { openFilesMax: 2 }), compactedConfig())
     for (let n = 0; n < 40; n++) await putKeyed(log, [[`k${n % 3}`, `${n}${BIG}`]])
     await roll(log, world)
@@ -122,7 +122,7 @@ describe('what meets compaction on its way', () => {
 })
 
 describe('a log with gaps', () => {
-  it('that is cut is compacted again from there on', async () => {
+  it('is compacted again from the truncation point after a truncation', async () => {
     const { log, world, dir } = await openFresh()
     for (const text of ['a=1', 'b=1', 'a=2', 'c=1', 'b=2']) await putAll(log, text)
     await roll(log, world)
@@ -135,7 +135,7 @@ describe('a log with gaps', () => {
     expect(await textsOf(cut)).toEqual(['4 a=3', '5 c=2', '6 d=1'])
   })
 
-  it('is read right though its indexes are of another log', async () => {
+  it('is read correctly with the indexes of another log', async () => {
     const { log, world, dir } = await openFresh(compactedConfig({ segmentBytes: 4096 }))
     for (let n = 0; n < 24; n++) await putKeyed(log, [[`k${n < 8 || n % 5 === 0 ? n : 'x'}`, `${n}`]])
     await roll(log, world)
@@ -145,7 +145,7 @@ describe('a log with gaps', () => {
     await dir.close()
     const index = `${PARTITION}/00000000000000000000.1.index`
     const content = await readWhole(world.files, index)
-    // Offsets a little smaller than they are: each entry leads too far.
+    // Lower the offsets slightly, so that each index entry points too far ahead.
     for (let at = 0; at < content.length; at += 8) content.writeInt32BE(Math.max(at / 8, content.readInt32BE(at) - 3), at)
     await overwrite(world.files, index, content)
     const again = await openFresh(compactedConfig(), world)
@@ -158,7 +158,7 @@ describe('a log that is not compacted', () => {
   it.each([
     ['first', 0, 6],
     ['last of a segment, which is read along with those before', 2, 7],
-  ])('has no gaps, and one that appears is damage: at the %s', async (_which, at, byte) => {
+  ])('treats a gap as corruption: at the %s', async (_which, at, byte) => {
     const world = createWorld()
     const dir = await openDir(world)
     const log = await openOrders(dir, compactedConfig({ cleanupPolicy: 'delete', segmentBytes: 4096 }))
@@ -167,7 +167,7 @@ describe('a log that is not compacted', () => {
     await roll(log, world)
     for (let n = 3; n < 6; n++) await put(log, `${n}${BIG}`)
     await dir.close()
-    // The offset of a batch lies outside its checksum.
+    // The checksum of a batch does not cover its offset.
     const path = `${PARTITION}/00000000000000000000.log`
     const { length } = await readWhole(world.files, path)
     await flipBit(world.files, path, (length / 3) * at + byte)

@@ -14,7 +14,7 @@ async function openFresh(config = compactedConfig(), world: TestWorld = createWo
   return { world, dir, log }
 }
 
-/** A log with these records, each in a batch, all sealed. */
+/** A log with one batch per record, all in sealed segments. */
 async function filled(...texts: readonly string[]) {
   const opened = await openFresh()
   await putAll(opened.log, ...texts)
@@ -35,7 +35,7 @@ describe('compaction', () => {
     expect(findings.filter(({ severity }) => severity === 'damage')).toEqual([])
   })
 
-  it('finds the next record for an offset that is gone, by offset and by time', async () => {
+  it('finds the next record after a removed one, by offset and by time', async () => {
     const { log, world } = await openFresh()
     for (let n = 0; n < 8; n++) await putKeyed(log, [[n === 4 ? 'x' : 'a', `${n}`]], { timestampMs: 1000 * n })
     await roll(log, world)
@@ -48,7 +48,7 @@ describe('compaction', () => {
     expect(await log.offsetForTimestamp(7001, 8)).toBeUndefined()
   })
 
-  it('keeps records of a batch in their places, with times, headers and producer', async () => {
+  it('preserves the offsets, timestamps, headers and producer of the records in a batch', async () => {
     const { log, world } = await openFresh()
     const producer = { id: 9, epoch: 1, baseSequence: 0 }
     await putKeyed(
@@ -90,7 +90,7 @@ describe('compaction', () => {
     ])
   })
 
-  it.each(COMPRESSIONS)('leaves batches compressed with %s compressed so', async (compression) => {
+  it.each(COMPRESSIONS)('preserves %s compression', async (compression) => {
     const { log, world } = await openFresh()
     for (let n = 0; n < 4; n++)
       await putKeyed(
@@ -110,7 +110,7 @@ describe('compaction', () => {
       if (readRecordCount(batch) > 0) expect(COMPRESSIONS[codecOf(readAttributes(batch))]).toBe(compression)
   })
 
-  it('keeps records that have no key, from when the topic was not compacted', async () => {
+  it('keeps keyless records written before the topic was compacted', async () => {
     const { log, world } = await openFresh(compactedConfig({ cleanupPolicy: 'delete' }))
     await putKeyed(log, [
       [null, 'free'],
@@ -126,7 +126,7 @@ describe('compaction', () => {
     expect(await textsOf(log)).toEqual(['0 =free', '2 a=2', '3 =also free'])
   })
 
-  it('touches nothing at or above the high watermark, nor what is younger than the lag', async () => {
+  it('skips records at or above the high watermark, and records younger than the compaction lag', async () => {
     const { log, world } = await openFresh(compactedConfig({ segmentBytes: 300, minCompactionLagMs: 5000 }))
     const start = world.time.nowMs
     for (let n = 0; n < 12; n++) await putKeyed(log, [['a', `${n}${BIG}`]], { timestampMs: start + n * 1000 })
@@ -150,7 +150,7 @@ describe('compaction', () => {
     expect(await recordsOf(log)).toHaveLength(2)
   })
 
-  it('merges what is left of small segments into larger ones', async () => {
+  it('merges small compacted segments into larger ones', async () => {
     const { log, world } = await openFresh()
     for (let n = 0; n < 30; n++) await putKeyed(log, [[`k${n % 4}`, `${n}${'x'.repeat(100)}`]])
     await roll(log, world)
@@ -193,7 +193,7 @@ describe('compaction', () => {
     )
   })
 
-  it('goes on where it ended: only what was written since is looked through for newer keys', async () => {
+  it('resumes where it stopped, scanning only newer records for keys', async () => {
     const { log, world, dir } = await filled('a=1', 'b=1', 'a=2')
     await compact(log, world)
     expect(await log.compactor.dirtyRatioIfDue(log.flushedOffset)).toBeUndefined()
@@ -208,8 +208,8 @@ describe('compaction', () => {
   })
 })
 
-describe('what has to stay of batches without records', () => {
-  it('is the last one, so that the log ends where it did', async () => {
+describe('an empty batch is retained', () => {
+  it('if it is the last batch, to preserve the log end offset', async () => {
     const { log, world } = await openFresh()
     await putKeyed(log, [['a', '1']])
     await putKeyed(log, [['a', null]])
@@ -224,7 +224,7 @@ describe('what has to stay of batches without records', () => {
     expect((await batchesOf(again)).length).toBeGreaterThan(0)
   })
 
-  it('is what a producer may send again: sequences are known after everything was read from the log anew', async () => {
+  it('if its producer may retry it, so that sequences survive a rebuild from the log', async () => {
     const { log, world, dir } = await openFresh()
     const batchAt = (n: number): Promise<Buffer> => keyedBatch([['a', `${n}`]], { producer: { id: 5, epoch: 0, baseSequence: n } })
     for (let n = 0; n < 9; n++) log.append(await batchAt(n), { leaderEpoch: 0 })
@@ -240,7 +240,7 @@ describe('what has to stay of batches without records', () => {
     expect(again.log.append(await batchAt(9), { leaderEpoch: 0 })).toMatchObject({ duplicate: false, baseOffset: 9 })
   })
 
-  it('is the first of each leader epoch, so that logs still part where they did', async () => {
+  it('if it is the first of a leader epoch, to preserve divergence points', async () => {
     const { log, world, dir } = await openFresh()
     for (const epoch of [1, 1, 1, 4, 4, 6, 6, 6]) log.append(await keyedBatch([['a', `${epoch}`]]), { leaderEpoch: epoch })
     await log.flush()
@@ -256,8 +256,8 @@ describe('what has to stay of batches without records', () => {
   })
 })
 
-describe('a record without a value', () => {
-  it('deletes its key, stays for delete.retention.ms from its first compaction on, and then goes', async () => {
+describe('a tombstone', () => {
+  it('deletes its key, and is removed delete.retention.ms after its first compaction', async () => {
     const { log, world } = await filled('a=1', 'b=1', 'a', 'c=1')
     await compact(log, world)
     const horizonMs = world.time.nowMs + 60_000
@@ -273,13 +273,13 @@ describe('a record without a value', () => {
     expect(await log.compactor.dirtyRatioIfDue(4)).toBeUndefined()
   })
 
-  it('is no longer needed when the key comes back', async () => {
+  it('is removed when the key is written again', async () => {
     const { log, world } = await filled('a=1', 'a', 'a=2')
     await compact(log, world)
     expect(await textsOf(log)).toEqual(['2 a=2'])
   })
 
-  it('outlives what it deletes, even where memory for one key makes each record a pass', async () => {
+  it('outlives the records it deletes, even if memory allows only one key per pass', async () => {
     const { log, world } = await filled('a=1', 'b=1', 'c=1', 'b', 'a', 'd=1')
     log.configure(compactedConfig({ deleteRetentionMs: 0 }))
     await compact(log, world, { memoryBytes: 48 })
@@ -290,7 +290,7 @@ describe('a record without a value', () => {
     expect(await textsOf(log)).toEqual(['2 c=1', '5 d=1'])
   })
 
-  it('keeps its time when its batch is compressed or loses other records', async () => {
+  it('keeps its delete horizon when its batch is compressed or loses other records', async () => {
     const { log, world } = await openFresh()
     await putKeyed(
       log,
@@ -343,7 +343,7 @@ describe('a compacted topic', () => {
     expect(log.append(sound, { leaderEpoch: 0 })).toMatchObject({ baseOffset: 0 })
   })
 
-  it('refuses what only claims to be compressed', async () => {
+  it('rejects a batch that falsely claims to be compressed', async () => {
     const { log } = await openFresh()
     const batch = await keyedBatch([['a', BIG]], { compression: 'gzip' })
     const lies = Buffer.from(batch)
@@ -353,7 +353,7 @@ describe('a compacted topic', () => {
     expect(() => log.append(lies, { leaderEpoch: 0 })).toThrow(expect.objectContaining({ code: 'CORRUPT_BATCH' }))
   })
 
-  it('with policy compact loses nothing by age or size, with delete,compact it does', async () => {
+  it('applies time and size retention with policy delete,compact but not with compact', async () => {
     const { log, world } = await openFresh(compactedConfig({ retentionMs: 1000, retentionBytes: 400 }))
     for (let n = 0; n < 6; n++) await putKeyed(log, [[`k${n}`, BIG]])
     world.time.advance(10_000)
@@ -378,7 +378,7 @@ describe('a compacted topic', () => {
     expect(await log.compactor.dirtyRatioIfDue(9)).toBeGreaterThan(0)
   })
 
-  it('closes its active segment when the lag says so', async () => {
+  it('rolls its active segment when the compaction lag requires it', async () => {
     const { log, world } = await openFresh(compactedConfig({ maxCompactionLagMs: 5000 }))
     await putAll(log, 'a=1')
     world.time.advance(5001)

@@ -1,4 +1,4 @@
-/** More logs at work than files may be open: each gets one in the end, whatever the others do, and when they have stopped. */
+/** More active logs than the open file limit. Each log eventually gets a file, whether the others are busy or idle. */
 import { describe, expect, it } from 'vitest'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
@@ -15,13 +15,13 @@ async function crowd(count: number, openFilesMax: number, config: (partition: nu
   return { world, dir, logs: await Promise.all(Array.from({ length: count }, (_, partition) => open(partition))) }
 }
 
-/** Gives them many more turns than they need: who is not done by then waits for ever. */
+/** Runs many more event loop turns than needed. A log that is not done by then is stuck. */
 async function untilStill(logs: readonly PartitionLog[], isDone: (log: PartitionLog) => boolean): Promise<void> {
   for (let turn = 0; turn < 20_000 && !logs.every(isDone); turn++) await new Promise(setImmediate)
 }
 
 describe('more logs than open files', () => {
-  it.each(DURABILITIES)('are all written once the load has stopped, without the clock (%s)', async (durability) => {
+  it.each(DURABILITIES)('are all written once the load stops, without relying on timers (%s)', async (durability) => {
     const { logs } = await crowd(20, 4, () => ({ durability }))
     for (let round = 0; round < 20; round++) {
       for (const log of logs) log.append(batchOf(['x']), { leaderEpoch: 0 })
@@ -32,7 +32,7 @@ describe('more logs than open files', () => {
     expect(logs.filter((log) => !isWritten(log))).toEqual([])
   })
 
-  it.each(Array.from({ length: 30 }, (_, at) => at + 1))('are all durable in the end, whatever is done to them (%d)', async (seed) => {
+  it.each(Array.from({ length: 30 }, (_, at) => at + 1))('are all durable in the end, under random operations (%d)', async (seed) => {
     const toss = coin(seed * 7919)
     const upTo = (count: number): number => {
       let value = 0
@@ -69,7 +69,7 @@ describe('more logs than open files', () => {
     expect(world.files.openHandleCount).toBe(0)
   })
 
-  it('can all be closed, whatever they have not written yet', async () => {
+  it('can all be closed, even with pending writes', async () => {
     const { dir, logs } = await crowd(80, 4, () => ({ durability: 'none' }))
     for (let round = 0; round < 3; round++) {
       for (const log of logs) log.append(batchOf(['x']), { leaderEpoch: 0 })
@@ -79,7 +79,7 @@ describe('more logs than open files', () => {
     expect(logs.map((log) => log.flushedOffset)).toEqual(logs.map(() => 3))
   })
 
-  it('can be read when the disk has failed, although some had a file with what is lost', async () => {
+  it('can be read after a disk failure, although some logs held a file with lost writes', async () => {
     const { world, dir, logs } = await crowd(3, 2, () => ({ durability: 'replicated' }))
     const [first, second, third] = logs as [PartitionLog, PartitionLog, PartitionLog]
     for (const value of ['a', 'b']) await put(third, value)

@@ -24,7 +24,7 @@ import {
 const CLUSTER = 'CCCCCCCCCCCCCCCCCCCCCC'
 
 describe('a data directory', () => {
-  it('is new without an identity, and keeps the one it is given and the cluster it joins', async () => {
+  it('starts without an identity, and persists its assigned identity and cluster', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     expect([dir.owner.identity, dir.owner.wasCleanShutdown]).toEqual([undefined, false])
@@ -40,7 +40,7 @@ describe('a data directory', () => {
     expect(joined.owner.identity).toEqual({ ...claimed, clusterId: CLUSTER, starts: expect.any(Number) })
   })
 
-  it('remembers who else has its node, until it belongs to no cluster any more', async () => {
+  it('records that another directory has its node id, until it leaves the cluster', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const claimed = await dir.owner.claim(1)
@@ -51,7 +51,7 @@ describe('a data directory', () => {
     expect(await again.owner.leaveCluster()).toEqual({ ...claimed, starts: 2 })
   })
 
-  it('takes two changes at once, as when it joins a cluster while another one claims its node', async () => {
+  it('handles concurrent updates, such as joining a cluster while another directory claims its node id', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const claimed = await dir.owner.claim(1)
@@ -60,7 +60,7 @@ describe('a data directory', () => {
     expect(again.owner.identity).toEqual({ ...claimed, clusterId: CLUSTER, claimedBy: 'n2:9092' })
   })
 
-  it('K24 counts its starts, each before anybody hears of it, and becomes another one when it is found to be older than it should be', async () => {
+  it('K24 persists its start count before reporting it, and takes a new identity when it is found to be stale', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const { directoryId } = await dir.owner.claim(1)
@@ -73,7 +73,7 @@ describe('a data directory', () => {
     expect(starts).toEqual([2, 3, 4])
     const old = await openDir(after)
     await old.owner.claim(1)
-    // Chance begins anew with each of these worlds.
+    // Each of these worlds restarts the random sequence.
     after.runtime.random.bytes(1)
     await old.owner.renew()
     const renewed = await (await openDir(crashed(after))).owner.claim(1)
@@ -81,7 +81,7 @@ describe('a data directory', () => {
     expect(renewed.directoryId).not.toBe(directoryId)
   })
 
-  it('that was left uncleanly stays so until its logs have been opened', async () => {
+  it('stays marked unclean until its logs have been opened', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     await dir.owner.claim(1)
@@ -104,7 +104,7 @@ describe('a data directory', () => {
     await expect(dir.owner.joinCluster('DDDDDDDDDDDDDDDDDDDDDD')).rejects.toMatchObject({ code: 'DATA_DIR_INVALID' })
   })
 
-  it('says under which node epoch it was closed cleanly, and nothing after a crash', async () => {
+  it('reports the node epoch of a clean shutdown, and none after a crash', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     await dir.owner.claim(1)
@@ -116,7 +116,7 @@ describe('a data directory', () => {
     expect([afterCrash.owner.wasCleanShutdown, afterCrash.owner.cleanShutdownEpoch]).toEqual([false, 0])
   })
 
-  it('E15 keeps the mark of a clean shutdown through starts that came to nothing', async () => {
+  it('E15 keeps the clean shutdown marker across failed starts', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     await dir.owner.claim(1)
@@ -174,14 +174,14 @@ describe('a data directory', () => {
     }
   })
 
-  it('says that the disk is full when there is no room to note that it was started', async () => {
+  it('reports a full disk if it cannot record the start', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     world.files.inject({ operation: 'write', code: 'ENOSPC', pathEnd: 'meta.properties.json.tmp' })
     await expect(dir.owner.claim(1)).rejects.toMatchObject({ code: 'DISK_FULL' })
   })
 
-  it('says that its path is a file, or not writable', async () => {
+  it('reports that its path is a file or is not writable', async () => {
     const world = createWorld()
     await world.files.makeDirectory('/')
     await overwrite(world.files, DATA, Buffer.from('x'))
@@ -191,7 +191,7 @@ describe('a data directory', () => {
     await expect(openDir(other)).rejects.toMatchObject({ code: 'DATA_DIR_INVALID', message: expect.stringContaining('EACCES') })
   })
 
-  it('knows a clean stop from a crash, and a mark counts once', async () => {
+  it('distinguishes a clean shutdown from a crash, and consumes the marker', async () => {
     const world = createWorld()
     await (await openDir(world)).close()
     const clean = await openDir(world)
@@ -200,7 +200,7 @@ describe('a data directory', () => {
     expect(unclean.owner.wasCleanShutdown).toBe(false)
   })
 
-  it('leaves the mark last: a crash while closing is not a clean stop', async () => {
+  it('writes the marker last, so that a crash while closing is not a clean shutdown', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     await put(await openOrders(dir), 'a')
@@ -211,7 +211,7 @@ describe('a data directory', () => {
     expect(await contentOf(await openOrders(again))).toEqual([[0, 'a']])
   })
 
-  it('survives the loss of power right after the first acknowledgement, its own name included', async () => {
+  it('survives a power loss right after the first acknowledgement, including its own directory entry', async () => {
     const world = createWorld()
     await put(await openOrders(await openDir(world)), 'a')
     expect(await contentOf(await openOrders(await openDir(crashed(world))))).toEqual([[0, 'a']])
@@ -232,7 +232,7 @@ describe('the logs of a data directory', () => {
     ])
   })
 
-  it('make room for another topic of the same name, and are kept', async () => {
+  it('are moved aside and kept when another topic takes the same name', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     await put(await openOrders(dir), 'a')
@@ -275,7 +275,7 @@ describe('the logs of a data directory', () => {
     await expect(openOrders(dir)).rejects.toThrow('a log is not opened twice')
   })
 
-  it('are out of the way at once when deleted, durably, and gone after the delay', async () => {
+  it('are renamed immediately and durably on deletion, and removed after the delay', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     await put(await openOrders(dir), 'a')
@@ -291,7 +291,7 @@ describe('the logs of a data directory', () => {
     expect(await next.presentLogs()).toEqual([{ topic: 'orders', partition: 0, topicId: TOPIC_ID }])
   })
 
-  it('with the longest of names can be deleted', async () => {
+  it('can be deleted even with the longest name', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     await dir.openLog({ topic: 'n'.repeat(249), topicId: TOPIC_ID, partition: 9999, config: configOf() })

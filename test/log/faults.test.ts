@@ -4,7 +4,7 @@ import { batchOf, configOf, contentOf, createWorld, crashed, flipBit, openDir, o
 
 const BIG = 'x'.repeat(700)
 const LOG = '/00000000000000000000.log'
-/** In a batch. */
+/** A byte position within a batch. */
 const LAST_BYTE_OF_OFFSET = 7
 
 async function openFresh(config = configOf(), options = {}) {
@@ -18,19 +18,19 @@ async function openFresh(config = configOf(), options = {}) {
 
 type World = Awaited<ReturnType<typeof openFresh>>
 
-/** Lets the look at the free space that an append starts come to its end. */
+/** Waits for the free space check that an append triggers. */
 async function lookAtSpace(world: World): Promise<void> {
   world.time.advance(1001)
   try {
     world.log.append(Buffer.alloc(0), { leaderEpoch: 0 })
   } catch {
-    // Refused in any case.
+    // The append is expected to fail.
   }
   await new Promise(setImmediate)
 }
 
 describe('E01 a full disk', () => {
-  it('takes back what did not fit, torn bytes included, and resumes by itself when there is space', async () => {
+  it('rolls back appends that did not fit, including torn bytes, and resumes automatically when space is available', async () => {
     const world = await openFresh()
     const { log, files, undone } = world
     await put(log, 'kept')
@@ -58,7 +58,7 @@ describe('E01 a full disk', () => {
   })
 
   it.each(['.log', '.index', '.timeindex', '.snapshot.tmp', 'leader-epoch-checkpoint.tmp', 'checkpoint.json.tmp'])(
-    'at a roll, met by %s, loses nothing that was acknowledged',
+    'during a roll, hit by %s, loses no acknowledged records',
     async (pathEnd) => {
       const world = await openFresh()
       const { log, files } = world
@@ -85,7 +85,7 @@ describe('E01 a full disk', () => {
     },
   )
 
-  it('can still delete: retention and DeleteRecords need no free byte', async () => {
+  it('allows deletion, because retention and DeleteRecords need no free space', async () => {
     const world = await openFresh(configOf({ segmentBytes: 16_384, retentionBytes: 40_000 }))
     for (let i = 0; i < 80; i++) await put(world.log, BIG)
     world.files.capacityBytes = world.files.usedBytes
@@ -101,7 +101,7 @@ describe('E01 a full disk', () => {
     expect(log.describe()).toMatchObject({ logStartOffset: 50, logEndOffset: 80 })
   })
 
-  it('keeps a reserve: below limits.disk_min_free nothing is appended', async () => {
+  it('rejects appends below the limits.disk_min_free reserve', async () => {
     const world = await openFresh(configOf(), { diskMinFreeBytes: 10_000_000 })
     world.files.capacityBytes = 1_000_000
     await lookAtSpace(world)
@@ -114,7 +114,7 @@ describe('E01 a full disk', () => {
     expect(world.files.counts.get('freeBytes')).toBe(2)
   })
 
-  it('met while closing leaves no mark of a clean stop, and the next start loses nothing', async () => {
+  it('during close leaves no clean shutdown marker, and the next start loses nothing', async () => {
     const world = await openFresh()
     await put(world.log, 'kept')
     world.files.inject({ operation: 'write', code: 'ENOSPC', pathEnd: 'checkpoint.json.tmp' })
@@ -127,7 +127,7 @@ describe('E01 a full disk', () => {
 
 describe('E02 a failing disk', () => {
   it.each(['.log', '.index.tmp', 'checkpoint.json.tmp'])(
-    'that has no room when %s is to be synced has failed, and is not full',
+    'that runs out of space during the fsync of %s counts as failed, not as full',
     async (pathEnd) => {
       const { log, dir, files } = await openFresh()
       await put(log, 'kept')
@@ -138,7 +138,7 @@ describe('E02 a failing disk', () => {
     },
   )
 
-  it.each(['write', 'datasync'] as const)('a failed %s takes the whole directory out of service for good', async (operation) => {
+  it.each(['write', 'datasync'] as const)('a failed %s permanently takes the whole directory out of service', async (operation) => {
     const { log, dir, files, undone } = await openFresh()
     const other = await dir.openLog({ topic: 'other', topicId: 'BBBBBBBBBBBBBBBBBBBBBB', partition: 3, config: configOf() })
     await put(log, 'kept')
@@ -163,7 +163,7 @@ describe('E02 a failing disk', () => {
     expect(dir.failure).toMatchObject({ code: 'STORAGE_FAILED' })
   })
 
-  it('never asks for a failed sync a second time', async () => {
+  it('never retries a failed fsync', async () => {
     const { log, dir, files } = await openFresh()
     await put(log, 'kept')
     files.inject({ operation: 'datasync', code: 'EIO', pathEnd: LOG })
@@ -176,7 +176,7 @@ describe('E02 a failing disk', () => {
     expect(files.openHandleCount).toBe(0)
   })
 
-  it('leaves no mark of a clean stop, and the next start finds what was acknowledged', async () => {
+  it('leaves no clean shutdown marker, and the next start recovers the acknowledged records', async () => {
     const world = await openFresh()
     await put(world.log, 'kept')
     world.files.inject({ operation: 'datasync', code: 'EIO', pathEnd: LOG })
@@ -192,7 +192,7 @@ describe('E02 a failing disk', () => {
     ['write', LOG],
     ['datasync', LOG],
     ['datasync', 'checkpoint.json.tmp'],
-  ] as const)('that a %s of %s meets while closing is as one that failed before: all is let go', async (operation, pathEnd) => {
+  ] as const)('that fails a %s of %s during close releases everything, like an earlier failure', async (operation, pathEnd) => {
     const world = await openFresh()
     await put(world.log, 'kept')
     world.log.append(batchOf(['lost']), { leaderEpoch: 0 })
@@ -205,13 +205,13 @@ describe('E02 a failing disk', () => {
     expect((await contentOf(await openOrders(dir)))[0]).toEqual([0, 'kept'])
   })
 
-  it('does not take for durable what a sync failed on before the process was started again', async () => {
+  it('does not treat data as durable if its fsync failed before a process restart', async () => {
     const world = await openFresh()
     await put(world.log, 'kept')
     world.files.inject({ operation: 'datasync', code: 'EIO', pathEnd: LOG })
     world.log.append(batchOf(['in the page cache only']), { leaderEpoch: 0 })
     await world.log.flush().catch(() => {})
-    // The kernel still has it, and takes it for clean: to sync it once more would write nothing.
+    // The page cache still has the data and marks it clean, so another fsync would write nothing.
     const next = createWorld(world.files.kill(), world.time)
     const log = await openOrders(await openDir(next))
     const claimed = await contentOf(log, 0, log.flushedOffset)
@@ -231,7 +231,7 @@ describe('E02 a failing disk', () => {
 })
 
 describe('deleting a log', () => {
-  it('while it is being written to takes back what was not durable and leaves nothing open', async () => {
+  it('during writes rolls back non-durable appends and leaves no file open', async () => {
     const { log, dir, files, undone } = await openFresh()
     await put(log, 'a')
     log.append(batchOf(['b']), { leaderEpoch: 0 })
@@ -243,13 +243,13 @@ describe('deleting a log', () => {
   })
 })
 
-describe('a log whose end is damaged', () => {
-  it('takes nothing more and says so, and the others of its directory go on', async () => {
+describe('a log with a corrupt tail', () => {
+  it('rejects appends with an error, and does not affect other logs in its directory', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     await put(await openOrders(dir), 'a'.repeat(100))
     await dir.close()
-    // Nobody looks at a segment after a clean stop, until something is to be written behind it.
+    // After a clean shutdown, a segment is not checked until the next append.
     await flipBit(world.files, `${PARTITION}${LOG}`, LAST_BYTE_OF_OFFSET)
     const damaged: string[] = []
     const again = await openDir(world, { damaged: (log, { code }) => void damaged.push(`${log.directory} ${code}`) })

@@ -11,7 +11,7 @@ async function createPool(openMax: number) {
 }
 
 describe('the pool of open files', () => {
-  it('opens a file once for all who use it and keeps it open', async () => {
+  it('opens a file once for all its users and keeps it open', async () => {
     const { files, log } = await createPool(2)
     const [first, second] = await Promise.all([log.lease('/d/a', 'create'), log.lease('/d/a', 'create')])
     expect(first.handle).toBe(second.handle)
@@ -21,7 +21,7 @@ describe('the pool of open files', () => {
     expect(files.counts.get('open')).toBe(1)
   })
 
-  it('closes the file that was not used for longest when it needs the place, never a leased one', async () => {
+  it('evicts the least recently used file, but never a leased one', async () => {
     const { files, log } = await createPool(2)
     const held = await log.lease('/d/a', 'create')
     for (const name of ['b', 'c', 'd']) (await log.lease(`/d/${name}`, 'create')).release()
@@ -31,7 +31,7 @@ describe('the pool of open files', () => {
     held.release()
   })
 
-  it('makes the next wait when all are leased, and serves in order', async () => {
+  it('queues requests when all files are leased, and serves them in order', async () => {
     const { log } = await createPool(1)
     const held = await log.lease('/d/a', 'create')
     const served: string[] = []
@@ -47,7 +47,7 @@ describe('the pool of open files', () => {
     expect(served).toEqual(['b', 'c'])
   })
 
-  it('asks for leases that are kept, one for each that waits, and for those kept while somebody waits', async () => {
+  it('reclaims one retained lease per waiter, including leases retained while a request waits', async () => {
     const { log } = await createPool(3)
     const asked: string[] = []
     const [a, b, c] = await Promise.all(['a', 'b', 'c'].map((name) => log.lease(`/d/${name}`, 'create')))
@@ -69,7 +69,7 @@ describe('the pool of open files', () => {
     first.release()
   })
 
-  it('does not strand those in line when one of them finds its file open', async () => {
+  it('does not strand queued requests when one of them finds its file already open', async () => {
     const { log } = await createPool(1)
     const held = await log.lease('/d/a', 'create')
     const leases = ['b', 'b', 'c', 'b', 'c'].map(async (name) => (await log.lease(`/d/${name}`, 'create')).release())
@@ -78,7 +78,7 @@ describe('the pool of open files', () => {
     await Promise.all(leases)
   })
 
-  it('gives the place back when a file cannot be opened', async () => {
+  it('frees the slot when a file cannot be opened', async () => {
     const { files, pool, log } = await createPool(1)
     files.inject({ operation: 'open', code: 'EMFILE', times: 1 })
     const [failed, next] = await Promise.allSettled([log.lease('/d/a', 'create'), log.lease('/d/b', 'create')])
@@ -86,7 +86,7 @@ describe('the pool of open files', () => {
     expect(pool.openCount).toBe(1)
   })
 
-  it('closes files that nobody uses when the process can open no more, half of them at a time', async () => {
+  it('closes idle files, half at a time, when the process runs out of descriptors', async () => {
     const { files, pool, log } = await createPool(10)
     const held = await log.lease('/d/held', 'create')
     for (const name of ['a', 'b', 'c', 'd']) (await log.lease(`/d/${name}`, 'create')).release()
@@ -99,7 +99,7 @@ describe('the pool of open files', () => {
     for (const lease of [held, next]) lease.release()
   })
 
-  it('takes at most half of what the system lets the process open', async () => {
+  it('uses at most half of the descriptor limit of the process', async () => {
     const files = new MemoryFiles()
     expect(await openMaxOf(files, 4096)).toBe(4096)
     await files.makeDirectory('/proc/self')
@@ -119,7 +119,7 @@ describe('the pool of open files', () => {
     expect(files.openHandleCount).toBe(0)
   })
 
-  it('gives nobody the file of another, and opens nothing for whoever has ended', async () => {
+  it('does not share files between logs, and opens nothing for a log that has ended', async () => {
     const { files, pool, log } = await createPool(4)
     const other = new LogFiles(pool)
     const [own, others] = [await log.lease('/d/a', 'create'), await other.lease('/d/a')]

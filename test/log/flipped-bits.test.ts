@@ -1,6 +1,6 @@
 /**
- * Every bit of every small file of a data directory flips, one at a time. Whoever opens it gets the right answers, or is told that something is
- * damaged; never a wrong one. Indexes, epochs and producers are made again from the log: those files keep nobody from opening it.
+ * Flips every bit of every small file in a data directory, one at a time. Reads must return correct results or report corruption, never
+ * wrong results. Indexes, epochs and producer state are rebuilt from the log, so their corruption does not prevent opening.
  */
 import { describe, expect, it } from 'vitest'
 import { readIdentity } from '../../log/directory-owner.ts'
@@ -28,7 +28,7 @@ const BATCHES = 14
 const DAY_MS = 86_400_000
 const config = configOf({ segmentBytes: 1600, retentionMs: DAY_MS })
 
-/** When the batch of offset `at` was sent: a day is over for the first five when the answers are asked for. Every third is late. */
+/** The timestamp of the batch at offset `at`. The first five are over a day old at query time, and every third is out of order. */
 const timeOf = (at: number): number => NOW - DAY_MS + 1000 * (at - 5) - (at % 3 === 2 ? 3000 : 0)
 const producerOf = (at: number): { id: number; epoch: number; baseSequence: number } => ({ id: 5, epoch: 0, baseSequence: at })
 const batchAt = (at: number): Buffer => batchOf([`${at} ${PAD}`], { timestampMs: timeOf(at), producer: producerOf(at) })
@@ -47,13 +47,13 @@ async function filled(): Promise<MemoryFiles> {
   return world.files
 }
 
-/** All that somebody may ask of the log. */
+/** The results of all queries that the log supports. */
 async function answersOf(log: PartitionLog): Promise<unknown[]> {
   const end = log.logEndOffset
   const times = [0, ...Array.from({ length: BATCHES }, (_, at) => timeOf(at)), NOW]
   const answers: unknown[] = [log.logStartOffset, end, log.flushedOffset, log.leaderEpochs.entries]
   answers.push(await contentOf(log))
-  // Backwards: whoever reads on from where a read ended needs no index.
+  // Read backwards, because sequential reads do not use the index.
   for (let offset = end - 1; offset >= log.logStartOffset; offset--) answers.push(await contentOf(log, offset, offset + 1))
   for (const time of times) answers.push(await log.offsetForTimestamp(time, end))
   answers.push(await log.offsetOfMaxTimestamp(end))
@@ -71,7 +71,7 @@ async function ask(files: MemoryFiles): Promise<unknown[]> {
 }
 
 const REBUILT = /leader-epoch-checkpoint$|snapshot$|index$/
-/** Of which run a node had stopped cleanly: of none is what an unclean stop says, and then its copies do not count as complete. */
+/** Records which run shut down cleanly. If it names none, the shutdown counts as unclean and the node's replicas as incomplete. */
 const CLEAN_SHUTDOWN = `${DATA}/clean-shutdown`
 
 async function namesOf(files: MemoryFiles): Promise<string[]> {
@@ -87,8 +87,8 @@ const FILES = await filled()
 const NAMES = (await namesOf(FILES)).map((path) => path.slice(DATA.length + 1))
 const RIGHT = await ask(FILES.imageAfterCrash({ keep: () => true }))
 
-describe('a bit that flips', () => {
-  it.each(NAMES)('in %s leads to no wrong answer', async (name) => {
+describe('a flipped bit', () => {
+  it.each(NAMES)('in %s causes no wrong result', async (name) => {
     const path = `${DATA}/${name}`
     const content = await readWhole(FILES, path)
     const counts = { right: 0, refused: 0 }
@@ -110,8 +110,8 @@ describe('a bit that flips', () => {
   })
 })
 
-describe('files of before they had a checksum', () => {
-  it('are read, and have one as soon as they are written again', async () => {
+describe('files from before checksums were added', () => {
+  it('are readable, and get a checksum when they are rewritten', async () => {
     const files = FILES.imageAfterCrash({ keep: () => true })
     for (const name of NAMES.filter((one) => /json$|clean-shutdown$/.test(one)).map((one) => `${DATA}/${one}`)) {
       const { crc, ...fields } = JSON.parse(String(await readWhole(files, name))) as Record<string, unknown>

@@ -1,4 +1,4 @@
-/** A file of more has one bit of each byte flipped, another one in each. */
+/** In larger files only one bit per byte is flipped, at a varying position. */
 const WHOLE_BYTES_MAX = 300
 
 /** Contents that differ from a given one in a single bit. */

@@ -1,4 +1,4 @@
-/** What a replica does that follows: takes batches as they are, cuts off what its leader has not, begins anew. */
+/** Log operations of a follower: appending replicated batches unchanged, truncating divergent records and resetting. */
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import type { DataDir } from '../../log/data-dir.ts'
@@ -30,8 +30,8 @@ async function open(dir: DataDir): Promise<PartitionLog> {
   return openOrders(dir, SMALL)
 }
 
-describe('a log that follows', () => {
-  it('takes batches with the offsets and epochs they have', async () => {
+describe('a follower log', () => {
+  it('preserves the offsets and epochs of replicated batches', async () => {
     const log = await open(await openDir(createWorld()))
     await follow(log, 0, 5, 2)
     await follow(log, 5, 8, 4)
@@ -48,7 +48,7 @@ describe('a log that follows', () => {
     ])
   })
 
-  it('refuses a batch that does not follow, is of an older epoch or was changed on the way', async () => {
+  it('rejects a batch that is not contiguous, has an older epoch or was corrupted in transit', async () => {
     const log = await open(await openDir(createWorld()))
     await follow(log, 0, 3, 2)
     expect(() => log.appendAsFollower(replica(4, 2), 9)).toThrow(expect.objectContaining({ code: 'OFFSET_OUT_OF_RANGE' }))
@@ -60,7 +60,7 @@ describe('a log that follows', () => {
     expect(log.logEndOffset).toBe(3)
   })
 
-  it('remembers the producers of what it took, and forgets them with what it cuts off', async () => {
+  it('tracks the producer state of replicated batches, and rolls it back on truncation', async () => {
     const dir = await openDir(createWorld())
     const log = await open(dir)
     for (const sequence of [0, 1, 2]) {
@@ -80,7 +80,7 @@ describe('a log that follows', () => {
     })
   })
 
-  it('begins anew at another offset', async () => {
+  it('can be reset to another offset', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const log = await open(dir)
@@ -92,7 +92,7 @@ describe('a log that follows', () => {
     expect(await valuesOf(again)).toEqual(['3:100', '3:101', '3:102'])
   })
 
-  it('takes a batch behind a gap only where the log of its leader has gaps', async () => {
+  it('accepts a batch after a gap only if the log of the leader has gaps', async () => {
     const log = await open(await openDir(createWorld()))
     await follow(log, 0, 3, 2)
     const isRefused = expect.objectContaining({ code: 'OFFSET_OUT_OF_RANGE' })
@@ -105,7 +105,7 @@ describe('a log that follows', () => {
     expect((await recordsOf(log)).map(({ offset }) => offset)).toEqual([0, 1, 2, 6])
   })
 
-  it('refuses a batch whose offsets end beyond the last one, or before they begin', async () => {
+  it('rejects a batch whose last offset is out of range or below its base offset', async () => {
     const log = await open(await openDir(createWorld()))
     await follow(log, 0, 3, 2)
     const isRefused = expect.objectContaining({ code: 'CORRUPT_BATCH' })
@@ -117,7 +117,7 @@ describe('a log that follows', () => {
     expect(log.logEndOffset).toBe(3)
   })
 
-  it('has its gaps after a crash, wherever that comes', async () => {
+  it('keeps its gaps after a crash at any point', async () => {
     for (let calls = 0; calls < 40; calls++) {
       let left = Number.POSITIVE_INFINITY
       const power = Promise.withResolvers<TestWorld>()
@@ -146,7 +146,7 @@ describe('a log that follows', () => {
     }
   })
 
-  it('spans gaps wider than a segment can, from its beginning on', async () => {
+  it('supports gaps wider than a segment can span, even at the log start', async () => {
     const world = createWorld()
     const log = await open(await openDir(world))
     const offsets = [5e9, 5e9 + 1, 5e9 + 2 ** 31 + 7, 9e12, 9e12 + 1]
@@ -169,7 +169,7 @@ describe('a log that follows', () => {
     expect(cut.logEndOffset).toBe(5e9 + 2 ** 31 + 9)
   })
 
-  it('is cut in front of everything it has', async () => {
+  it('can be truncated to before its first record', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const log = await open(dir)
@@ -187,7 +187,7 @@ describe('a log that follows', () => {
     ])
   })
 
-  it('gives up an empty segment that was begun behind a gap, when the gap was not to be', async () => {
+  it('removes an empty segment that was rolled after a gap, if the gap is later filled', async () => {
     const world = createWorld()
     const log = await open(await openDir(world))
     await follow(log, 0, 2, 1)
@@ -195,14 +195,14 @@ describe('a log that follows', () => {
     log.appendAsFollower(replica(5e9, 1), 9, 5e9)
     await expect(log.flush()).rejects.toMatchObject({ code: 'DISK_FULL' })
     expect(log.logEndOffset).toBe(2)
-    // The next leader has never had the gap.
+    // The next leader's log never had the gap.
     world.time.advance(2000)
     for (let tries = 0; tries < 50 && log.logEndOffset === 2; tries++) {
       await new Promise(setImmediate)
       try {
         log.appendAsFollower(replica(2, 3), 9)
       } catch {
-        // Still looking whether there is room again.
+        // The free space check is still running.
       }
     }
     await log.flush()
@@ -210,7 +210,7 @@ describe('a log that follows', () => {
     expect(await valuesOf(await open(await openDir(crashed(world))))).toEqual(['1:0', '1:1', '3:2'])
   })
 
-  it('is cut within a gap, even one it begins with', async () => {
+  it('can be truncated within a gap, including a leading gap', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const log = await open(dir)
@@ -219,7 +219,7 @@ describe('a log that follows', () => {
     const { log: shorter } = await dir.truncateLog(log, 20)
     expect([shorter.logEndOffset, (await recordsOf(shorter)).map(({ offset }) => offset)]).toEqual([12, [10, 11]])
     const { log: empty } = await dir.truncateLog(shorter, 5)
-    // Nothing lay between 0 and 10.
+    // There were no records between 0 and 10.
     expect([empty.logStartOffset, empty.logEndOffset]).toEqual([0, 0])
     empty.appendAsFollower(replica(5, 3), 9, 9)
     empty.appendAsFollower(replica(9, 3), 9, 9)
@@ -228,7 +228,7 @@ describe('a log that follows', () => {
     expect((await recordsOf(again)).map(({ offset }) => offset)).toEqual([5, 9])
   })
 
-  it('is cut anywhere, across segments, goes on from there and comes back the same after a crash', async () => {
+  it('can be truncated anywhere, across segments, then continues and recovers the same state after a crash', async () => {
     await fc.assert(
       fc.asyncProperty(fc.integer({ min: 1, max: 40 }), fc.nat(45), fc.nat(45), fc.boolean(), async (count, first, second, isCrash) => {
         const world = createWorld()
@@ -259,7 +259,7 @@ describe('a log that follows', () => {
     )
   })
 
-  it('opens after a crash at any step of being cut, with nothing gone but from the end', async () => {
+  it('opens after a crash at any step of a truncation, having lost only a suffix', async () => {
     for (let step = 0; step < 60; step++) {
       let calls: number | undefined
       let survivor: MemoryFiles | undefined
@@ -276,7 +276,7 @@ describe('a log that follows', () => {
       const log = await open(dir)
       await follow(log, 0, 30, 1)
       calls = 0
-      // After the crash nothing more comes of it.
+      // The truncation never completes after the crash.
       await Promise.race([dir.truncateLog(log, 4).catch(() => {}), power.promise])
       const again = await open(await openDir(createWorld(survivor ?? files.crash())))
       const values = await valuesOf(again)

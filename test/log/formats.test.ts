@@ -9,7 +9,7 @@ import { flipsOf } from './flips.ts'
 const hex = (bytes: Buffer): string => bytes.toString('hex')
 
 describe('the offset index', () => {
-  it('has these bytes', () => {
+  it('has the expected bytes', () => {
     const index = new OffsetIndex()
     index.append(5, 0)
     index.append(0x01020304, 0x7fffffff)
@@ -23,11 +23,11 @@ describe('the offset index', () => {
     ['with a position that does not grow', '00000005000000020000000600000002'],
     ['with a negative offset', 'ffffffff00000001'],
     ['of zeros', '00000000000000000000000000000000'],
-  ])('is not taken from bytes %s', (_, bytes) => {
+  ])('rejects bytes %s', (_, bytes) => {
     expect(OffsetIndex.parse(Buffer.from(bytes, 'hex'), 2 ** 31)).toBeUndefined()
   })
 
-  it('is taken without the entries beyond the log', () => {
+  it('drops entries beyond the log end when loaded', () => {
     expect(OffsetIndex.parse(Buffer.from('00000005000000010000000600000064', 'hex'), 100)?.entryCount).toBe(1)
   })
 
@@ -58,7 +58,7 @@ describe('the offset index', () => {
 })
 
 describe('the time index', () => {
-  it('has these bytes', () => {
+  it('has the expected bytes', () => {
     const index = new TimeIndex()
     index.append(0x0102030405, 7)
     index.append(0x0102030405, 8)
@@ -78,13 +78,13 @@ describe('the time index', () => {
     ['with a timestamp that does not grow', '000000010203040500000007000000010203040500000008'],
     ['with an offset that falls', '000000010203040500000007000000010203040600000006'],
     ['with a negative timestamp', 'ffffffffffffffff00000001'],
-  ])('is not taken from bytes %s', (_, bytes) => {
+  ])('rejects bytes %s', (_, bytes) => {
     expect(TimeIndex.parse(Buffer.from(bytes, 'hex'))).toBeUndefined()
   })
 })
 
 describe('the leader epochs', () => {
-  it('have this text', () => {
+  it('have the expected text', () => {
     const epochs = new LeaderEpochs()
     for (const [epoch, offset] of [
       [1, 0],
@@ -97,7 +97,7 @@ describe('the leader epochs', () => {
     expect(LeaderEpochs.parse(epochs.serialize())?.entries).toEqual(epochs.entries)
   })
 
-  it('of the first version, which is the one of Kafka, had no checksum', () => {
+  it('have no checksum in the first version, which is the Kafka format', () => {
     const entries = [
       { epoch: 1, startOffset: 0 },
       { epoch: 4, startOffset: 9 },
@@ -105,7 +105,7 @@ describe('the leader epochs', () => {
     expect(LeaderEpochs.parse(Buffer.from('0\n2\n1 0\n4 9\n'))?.entries).toEqual(entries)
   })
 
-  it('are not taken when any bit of the file has flipped', () => {
+  it('are rejected if any bit of the file is flipped', () => {
     const content = new LeaderEpochs([
       { epoch: 1, startOffset: 0 },
       { epoch: 4, startOffset: 9 },
@@ -114,7 +114,7 @@ describe('the leader epochs', () => {
     for (const { flipped, place } of flipsOf(content)) expect(LeaderEpochs.parse(flipped), place).toBeUndefined()
   })
 
-  it('are cut at both ends as Kafka does', () => {
+  it('are truncated at both ends as in Kafka', () => {
     const entries = [
       { epoch: 1, startOffset: 0 },
       { epoch: 4, startOffset: 9 },
@@ -131,7 +131,7 @@ describe('the leader epochs', () => {
     ])
   })
 
-  it('forget an epoch in which nothing was written when the next begins at the same offset', () => {
+  it('drop an empty epoch when the next one starts at the same offset', () => {
     const epochs = new LeaderEpochs()
     epochs.assign(1, 5)
     epochs.assign(2, 5)
@@ -149,7 +149,7 @@ describe('the leader epochs', () => {
     '0\n2\n4 0\n1 5\n',
     '0\n1\nx 0\n',
     '0\n1\n99999999999999999999 0\n',
-  ])('are not taken from %j', (text) => {
+  ])('reject %j', (text) => {
     expect(LeaderEpochs.parse(Buffer.from(text))).toBeUndefined()
   })
 })
@@ -166,7 +166,7 @@ describe('the checkpoint', () => {
     compaction: { cleanOffset: 9, sparseBelow: 12, tombstonesUntilMs: 1_800_000_086_400 },
   }
 
-  it('has this text', () => {
+  it('has the expected text', () => {
     const text =
       '{"version":2,"logStartOffset":3,"recoveryOffset":20,"activeSinceMs":1800000000000,"segments":[[0,900,2],[12,100]],' +
       '"compaction":{"cleanOffset":9,"sparseBelow":12,"tombstonesUntilMs":1800000086400},"crc":2338298898}\n'
@@ -174,7 +174,7 @@ describe('the checkpoint', () => {
     expect(parseCheckpoint(Buffer.from(text), 'x')).toEqual(checkpoint)
   })
 
-  it('of a log that was never compacted does not mention it', () => {
+  it('omits compaction state if the log was never compacted', () => {
     const text = '{"version":2,"logStartOffset":3,"recoveryOffset":20,"activeSinceMs":7,"segments":[[0,900],[12,100]],"crc":1577481341}\n'
     const parsed = parseCheckpoint(Buffer.from(text), 'x')
     expect(parsed.compaction).toEqual({ cleanOffset: 0, sparseBelow: 0, tombstonesUntilMs: 0 })
@@ -182,12 +182,12 @@ describe('the checkpoint', () => {
     expect(String(serializeCheckpoint(parsed))).toBe(text)
   })
 
-  it('of the first version had no checksum', () => {
+  it('has no checksum in the first version', () => {
     const text = '{"version":1,"logStartOffset":3,"recoveryOffset":20,"activeSinceMs":7,"segments":[[0,900],[12,100]]}\n'
     expect(parseCheckpoint(Buffer.from(text), 'x')).toMatchObject({ logStartOffset: 3, recoveryOffset: 20 })
   })
 
-  it('is not taken when any bit of it has flipped, unless it is the same all the same', () => {
+  it('is rejected if any bit is flipped, unless its meaning is unchanged', () => {
     const content = serializeCheckpoint(checkpoint)
     for (let bit = 0; bit < 8 * content.length; bit++) {
       const flipped = Buffer.from(content)
@@ -214,7 +214,7 @@ describe('the checkpoint', () => {
     '{"version":1,"logStartOffset":3,"recoveryOffset":20,"activeSinceMs":0,"segments":[[5,1],[5,1]]}',
     '{"version":1,"logStartOffset":3,"recoveryOffset":20,"activeSinceMs":0,"segments":[[50,1]]}',
     '{"version":1,"logStartOffset":3,"recoveryOffset":20,"activeSinceMs":0,"segments":[[5]]}',
-  ])('is not taken from %j', (text) => {
+  ])('rejects %j', (text) => {
     expect(() => parseCheckpoint(Buffer.from(text), '/data/x')).toThrow(
       expect.objectContaining({ code: 'CORRUPT_LOG', message: expect.stringContaining('/data/x') }),
     )

@@ -30,7 +30,7 @@ describe('the hash of a key', () => {
     ).toBe(expected)
   })
 
-  it('depends on its bytes and not on where they lie', () => {
+  it('depends on its bytes and not on their position in the buffer', () => {
     fc.assert(
       fc.property(
         fc.uint8Array({ maxLength: 40 }),
@@ -45,10 +45,10 @@ describe('the hash of a key', () => {
   })
 })
 
-describe('the newest offsets of keys', () => {
+describe('the latest offsets of keys', () => {
   const key = (n: number): Buffer => Buffer.from(`key ${n}`)
 
-  it('are those of a map, up to as many keys as there is room for', () => {
+  it('match those of a Map, up to the capacity', () => {
     fc.assert(
       fc.property(fc.array(fc.nat(60), { maxLength: 200 }), fc.integer({ min: 0, max: 70 }), (keys, room) => {
         const noted = new KeyOffsets(1000, room * 24, random)

@@ -1,4 +1,4 @@
-/** A topic that was deleted and made anew under its name: the new log has the paths of the old one. */
+/** A topic is deleted and recreated with the same name, so the new log reuses the paths of the old one. */
 import { expect, it } from 'vitest'
 import type { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
@@ -11,7 +11,7 @@ function open(dir: DataDir, topicId: string, topic = 'orders'): Promise<Partitio
   return dir.openLog({ topic, topicId, partition: 0, config: configOf() })
 }
 
-it('keeps its records apart from a log that was being read while it went', async () => {
+it('keeps its records separate from an old log that was being read during deletion', async () => {
   let renaming = async (): Promise<void> => {}
   const world = createWorld(new MemoryFiles({ pause: (operation) => (operation === 'rename' ? renaming() : Promise.resolve()) }))
   const first = await openDir(world)
@@ -34,10 +34,10 @@ it('keeps its records apart from a log that was being read while it went', async
   expect(await contentOf(after)).toEqual([[0, 'new']])
 })
 
-it('gets no checkpoint of the log before', async () => {
+it('does not receive a checkpoint of the previous log', async () => {
   const world = createWorld()
   const dir = await openDir(world)
-  // As many before it as are written at the same time.
+  // Fill all concurrent checkpoint slots with other logs first.
   for (const topic of ['a', 'b', 'c', 'd']) await put(await open(dir, OLD, topic), 'other')
   const old = await open(dir, OLD)
   for (const value of ['0', '1', '2']) await put(old, value)

@@ -19,13 +19,13 @@ import {
   type TestWorld,
 } from './support.ts'
 
-/** What a log must hold: every record with its offset, and which of them may not be lost any more. */
+/** The expected content of the log: every record with its offset, and which records are durable. */
 interface Model {
   records: { readonly offset: number; readonly value: string; readonly timestampMs: number }[]
   start: number
   end: number
   durable: number
-  /** Of producer 1: next sequence, and the batches it sent, oldest first. */
+  /** The next sequence of producer 1 and the batches it sent, oldest first. */
   nextSequence: number
   sent: { readonly baseSequence: number; readonly values: readonly string[]; readonly baseOffset: number; readonly timestampMs: number }[]
 }
@@ -104,7 +104,7 @@ class Rig {
     const { log, world } = this
     log.setListener({
       advanced: () => {
-        // What a killed process still hears does not count.
+        // Ignore notifications to a killed process.
         if (this.world === world) this.model.durable = Math.max(this.model.durable, log.flushedOffset)
       },
       undone: (fromOffset) => this.#cut(fromOffset),
@@ -140,7 +140,7 @@ class Rig {
     }
   }
 
-  /** Every batch of the producer's window is known, and the next in sequence is expected. */
+  /** The log recognizes every batch in the producer's window, and expects the next sequence. */
   retry(): void {
     for (const { values, baseSequence, baseOffset, timestampMs } of this.model.sent.slice(-DUPLICATE_WINDOW)) {
       try {
@@ -164,7 +164,7 @@ class Rig {
     try {
       this.log.append(Buffer.alloc(0), { leaderEpoch: 3 })
     } catch {
-      // Looks at the free space in passing.
+      // The append also triggers a free space check.
     }
     for (let i = 0; i < 12; i++) await new Promise(setImmediate)
   }
@@ -260,9 +260,9 @@ class Rig {
   }
 }
 
-describe('a log under random work, restarts, crashes and full disks', () => {
+describe('a log under random operations, restarts, crashes and full disks', () => {
   it.each(['fsync', 'replicated', 'none'] as const)(
-    'with durability %s keeps what was flushed, has no gaps, and knows its producers',
+    'with durability %s keeps flushed records, has no gaps and preserves producer state',
     async (durability) => {
       await fc.assert(
         fc.asyncProperty(

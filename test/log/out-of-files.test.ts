@@ -1,4 +1,4 @@
-/** A process that may open no more files just now: its disk is as good as before. */
+/** Running out of file descriptors is temporary and is not a disk failure. */
 import { describe, expect, it } from 'vitest'
 import { compact, compactedConfig, putKeyed, recordsOf, roll } from './compaction-support.ts'
 import { batchOf, configOf, contentOf, createWorld, crashed, openDir, openOrders, PARTITION, put } from './support.ts'
@@ -8,13 +8,13 @@ const OTHER = { topic: 'other', topicId: 'BBBBBBBBBBBBBBBBBBBBBB', partition: 0,
 
 describe('E03 without a free file descriptor', () => {
   it.each(['EMFILE', 'ENFILE'])(
-    'an append whose file cannot be opened (%s) is taken back, and its log rests for a second',
+    'an append whose file cannot be opened (%s) is rolled back, and its log backs off for a second',
     async (code) => {
       const world = createWorld()
       const dir = await openDir(world)
       const [log, other] = [await openOrders(dir), await dir.openLog(OTHER)]
       await put(log, 'kept')
-      // Also not when the file of the first has been closed for it.
+      // Opening also fails after the first log's file has been closed to free a descriptor.
       world.files.inject({ operation: 'open', code, pathEnd: 'other-0/00000000000000000000.log', times: 2 })
       other.append(batchOf(['lost']), { leaderEpoch: 0 })
       await expect(other.flush()).rejects.toMatchObject({ code: 'BUSY', retriable: true, outcome: 'failed', retryAfterMs: 1000 })
@@ -34,14 +34,14 @@ describe('E03 without a free file descriptor', () => {
     ['open', '.snapshot.tmp'],
     ['open', 'checkpoint.json.tmp'],
     ['syncDirectory', PARTITION],
-  ] as const)('a roll that meets it (%s %s) loses nothing that was acknowledged', async (operation, pathEnd) => {
+  ] as const)('a failing roll (%s %s) loses no acknowledged records', async (operation, pathEnd) => {
     const world = createWorld()
     const dir = await openDir(world)
     const log = await openOrders(dir)
     const written: string[] = []
     let refusedCount = 0
     for (let i = 0; i < 12; i++) {
-      // A segment is tried again once the files that nobody uses are closed.
+      // Opening a segment is retried after idle files are closed.
       const times = pathEnd === '.log' ? 2 : 1
       if (i === 4) for (const after of [0, 1]) world.files.inject({ operation, code: 'EMFILE', pathEnd, after, times })
       try {
@@ -60,7 +60,7 @@ describe('E03 without a free file descriptor', () => {
     expect(await contentOf(await openOrders(await openDir(crashed(world))))).toEqual(expected)
   })
 
-  it('closes files that nobody uses for whatever else could not be opened', async () => {
+  it('closes idle files when any other file cannot be opened', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const log = await openOrders(dir)
@@ -75,12 +75,12 @@ describe('E03 without a free file descriptor', () => {
     }
   })
 
-  it('a full disk is no broken one: where nothing was written there is nothing to cut off', async () => {
+  it('a full disk is not treated as failed if nothing was written that needs truncating', async () => {
     const world = createWorld()
     const dir = await openDir(world, { openFilesMax: 1 })
     const log = await openOrders(dir)
     for (let i = 0; i < 5; i++) await put(log, BIG)
-    // Takes the place of the other's file.
+    // Evicts the file of the first log.
     await put(await dir.openLog(OTHER), 'x')
     world.files.inject({ operation: 'write', code: 'ENOSPC', pathEnd: 'checkpoint.json.tmp' })
     world.files.inject({ operation: 'open', code: 'EMFILE', pathEnd: '.log' })
@@ -90,7 +90,7 @@ describe('E03 without a free file descriptor', () => {
     expect(dir.failure).toBeUndefined()
   })
 
-  it('compaction gives its copy up, and waits where a checkpoint has been decided on', async () => {
+  it('compaction discards its copy, or waits once it is committed to a checkpoint', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const log = await openOrders(dir, compactedConfig())
@@ -101,7 +101,7 @@ describe('E03 without a free file descriptor', () => {
       await expect(compact(log, world)).rejects.toMatchObject({ code: 'BUSY' })
     }
     expect((await world.files.list(PARTITION)).filter((name) => name.endsWith('.cleaned'))).toEqual([])
-    // The first sync of names is that of the copy.
+    // The first directory fsync belongs to the copy.
     world.files.inject({ operation: 'syncDirectory', code: 'EMFILE', pathEnd: PARTITION, after: 1 })
     const { timerCount } = world.time
     const compacting = compact(log, world)
@@ -112,7 +112,7 @@ describe('E03 without a free file descriptor', () => {
     expect((await recordsOf(log)).map(({ offset }) => offset)).toEqual([17, 18, 19])
   })
 
-  it('a log cannot be opened, and can later', async () => {
+  it('opening a log fails, and succeeds later', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     world.files.inject({ operation: 'open', code: 'EMFILE', pathEnd: 'partition.json' })
@@ -120,7 +120,7 @@ describe('E03 without a free file descriptor', () => {
     expect(await put(await openOrders(dir), 'a')).toBe(0)
   })
 
-  it('a log that was cut and cannot be opened again, or that was to be deleted, can be opened later', async () => {
+  it('a log can be opened later after a failed reopen following truncation, or a failed deletion', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const log = await openOrders(dir)

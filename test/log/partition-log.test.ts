@@ -15,7 +15,7 @@ async function openFresh(config = configOf(), options = {}) {
 }
 
 describe('appending', () => {
-  it('assigns offsets and the leader epoch in the bytes of the batch, at once', async () => {
+  it('assigns offsets and the leader epoch immediately, in the bytes of the batch', async () => {
     const { log } = await openFresh()
     const first = batchOf(['a', 'b', 'c'])
     const second = batchOf(['d'])
@@ -35,7 +35,7 @@ describe('appending', () => {
     expect(await readWhole(files, `${PARTITION}/00000000000000000000.log`)).toEqual(Buffer.concat(batches))
   })
 
-  it('takes all appends of a turn with one write and one sync', async () => {
+  it('handles all appends of an event loop turn with one write and one fsync', async () => {
     const { log, files } = await openFresh()
     await put(log, 'first')
     const before = [files.counts.get('write') ?? 0, files.counts.get('datasync') ?? 0]
@@ -46,7 +46,7 @@ describe('appending', () => {
     )
   })
 
-  it('tells its listener of every step, written before flushed', async () => {
+  it('notifies its listener of every step, written before flushed', async () => {
     const { log } = await openFresh()
     const steps: number[][] = []
     log.setListener({ advanced: () => void steps.push([log.writtenOffset, log.flushedOffset]), undone() {} })
@@ -79,7 +79,7 @@ describe('appending', () => {
       NOW + 8 * 86_400_000,
       /^timestamp 20.*Z is 8 days ahead of the node's clock \(20.*Z\), and orders accepts at most 1h/,
     ],
-  ])('refuses %s for a timestamp, in words, unless it stamps its own', async (_what, timestampMs, message) => {
+  ])('rejects %s as a timestamp with a clear message, unless the topic uses log append time', async (_what, timestampMs, message) => {
     const { log } = await openFresh()
     expect(() => log.append(batchOf(['a'], { timestampMs }), { leaderEpoch: 0 })).toThrow(
       expect.objectContaining({ code: 'INVALID_TIMESTAMP', outcome: 'failed', message: expect.stringMatching(message) }),
@@ -88,7 +88,7 @@ describe('appending', () => {
     expect(log.append(batchOf(['a'], { timestampMs }), { leaderEpoch: 0 })).toMatchObject({ baseOffset: 0 })
   })
 
-  it('stamps its own time where the topic says so, and readers see it', async () => {
+  it('sets the log append time if the topic is configured for it, and readers see it', async () => {
     const { log, time } = await openFresh(configOf({ timestampType: 'append' }))
     time.nowMs = NOW + 5
     expect(log.append(batchOf(['a'], { timestampMs: 1 }), { leaderEpoch: 0 })).toMatchObject({ appendTimeMs: NOW + 5 })
@@ -98,7 +98,7 @@ describe('appending', () => {
     expect(await contentOf(log)).toEqual([[0, 'a']])
   })
 
-  it('answers a repeated batch of an idempotent producer with the first offsets and appends nothing', async () => {
+  it('returns the original offsets for a duplicate batch of an idempotent producer, and appends nothing', async () => {
     const { log } = await openFresh()
     const producer = { id: 9, epoch: 0, baseSequence: 0 }
     await put(log, 'before')
@@ -127,7 +127,7 @@ describe('appending', () => {
   })
 })
 
-it('a log that is closed is not trimmed any more: its files may be those of another by now', async () => {
+it('a closed log no longer applies retention, because its files may belong to another log', async () => {
   const { log, dir, time } = await openFresh(configOf({ segmentMs: 1000 }))
   await put(log, 'a')
   await dir.close()
@@ -137,7 +137,7 @@ it('a log that is closed is not trimmed any more: its files may be those of anot
 })
 
 describe('durability', () => {
-  it('replicated: is written at once and synced by the clock', async () => {
+  it('replicated: writes immediately and syncs on a timer', async () => {
     const { log, time, files } = await openFresh(configOf({ durability: 'replicated' }))
     const written = new Promise<void>((resolve) => log.setListener({ advanced: resolve, undone() {} }))
     log.append(batchOf(['a']), { leaderEpoch: 0 })
@@ -149,7 +149,7 @@ describe('durability', () => {
     expect(log.flushedOffset).toBe(1)
   })
 
-  it('none: readers get from memory what is not written yet', async () => {
+  it('none: serves unwritten records from memory', async () => {
     const { log } = await openFresh(configOf({ durability: 'none' }), { tailCacheBytes: 1 })
     const batch = batchOf(['a'])
     log.append(batch, { leaderEpoch: 0 })
@@ -158,7 +158,7 @@ describe('durability', () => {
     expect(await log.offsetForTimestamp(NOW, 1)).toEqual({ offset: 0, timestampMs: NOW })
   })
 
-  it('keeps no timer for logs that nothing is written to', async () => {
+  it('keeps no timer for idle logs', async () => {
     const { log, time, dir } = await openFresh(configOf({ durability: 'replicated' }))
     expect(time.timerCount).toBe(0)
     await put(log, 'a')
@@ -166,7 +166,7 @@ describe('durability', () => {
     expect(time.timerCount).toBe(0)
   })
 
-  it('a stronger setting syncs what is still in the kernel', async () => {
+  it('a stronger setting syncs the data that is still in the page cache', async () => {
     const { log } = await openFresh(configOf({ durability: 'none' }))
     await new Promise<void>((resolve) => {
       log.setListener({ advanced: resolve, undone() {} })
@@ -179,7 +179,7 @@ describe('durability', () => {
     expect(log.flushedOffset).toBe(1)
   })
 
-  it('what was written while a sync ran is synced by the clock when syncs are not made at once any more', async () => {
+  it('data written during an fsync is synced by the timer after a switch to deferred syncing', async () => {
     let syncing = Promise.resolve()
     const world = createWorld(new MemoryFiles({ pause: (operation) => (operation === 'datasync' ? syncing : Promise.resolve()) }))
     const log = await openOrders(await openDir(world))
@@ -223,7 +223,7 @@ describe.each([
     }
   })
 
-  it('gives one batch even when it is larger than asked for, and no batch beyond what was asked for', async () => {
+  it('returns at least one batch, and otherwise stays within the byte limit', async () => {
     const { log } = await openFilled()
     const sizeBytes = ((await log.read(0, 1, 15))[0] as Buffer).length
     const countFor = async (maxBytes: number): Promise<number> => (await log.read(0, maxBytes, 15)).flatMap(splitBatches).length
@@ -233,7 +233,7 @@ describe.each([
     expect(await countFor(3 * sizeBytes + 1)).toBe(3)
   })
 
-  it('gives no batch that reaches the end offset', async () => {
+  it('returns no batch that reaches the end offset', async () => {
     const { log } = await openFilled()
     expect((await log.read(0, 1e6, 6)).flatMap(splitBatches).map((batch) => readBaseOffset(batch))).toEqual([0, 3])
     expect((await log.read(0, 1e6, 8)).flatMap(splitBatches).map((batch) => readBaseOffset(batch))).toEqual([0, 3])
@@ -241,7 +241,7 @@ describe.each([
     expect(await log.read(6, 1e6, 6)).toEqual([])
   })
 
-  it('is empty at the end and refused outside of the log', async () => {
+  it('is empty at the log end and fails out of range', async () => {
     const { log } = await openFilled()
     expect(await log.read(15, 100, 15)).toEqual([])
     await expect(log.read(16, 100, 20)).rejects.toMatchObject({ code: 'OFFSET_OUT_OF_RANGE' })
@@ -260,7 +260,7 @@ describe('rolling', () => {
     expect((await contentOf(log)).map(([offset]) => offset)).toEqual(Array.from({ length: 12 }, (_, i) => i))
   })
 
-  it('rolls in the middle of what one turn appended', async () => {
+  it('rolls between the appends of one event loop turn', async () => {
     const { log } = await openFresh()
     for (let i = 0; i < 12; i++) log.append(batchOf([BIG]), { leaderEpoch: 0 })
     await log.flush()
@@ -268,14 +268,14 @@ describe('rolling', () => {
     expect(await contentOf(log)).toHaveLength(12)
   })
 
-  it('lets a batch larger than a segment have one of its own', async () => {
+  it('gives an oversized batch its own segment', async () => {
     const { log } = await openFresh()
     for (const value of ['small', 'x'.repeat(9000), 'small']) await put(log, value)
     expect(log.describe().segmentCount).toBe(3)
     expect((await contentOf(log)).map(([, value]) => value.length)).toEqual([5, 9000, 5])
   })
 
-  it('rolls by age, counted from the first batch, also over a restart', async () => {
+  it('rolls by age, counted from the first batch, even across a restart', async () => {
     const world = await openFresh(configOf({ segmentMs: 1000 }))
     await put(world.log, 'a')
     world.time.nowMs += 600
@@ -287,7 +287,7 @@ describe('rolling', () => {
     expect(log.describe().segmentCount).toBe(2)
   })
 
-  it('writes the old segment, its indexes and the producers before it begins the next', async () => {
+  it('writes the old segment, its indexes and the producer snapshot before it starts the next', async () => {
     const { log, files } = await openFresh()
     for (let i = 0; i < 6; i++) await put(log, BIG, { producer: { id: 1, epoch: 0, baseSequence: i } })
     expect((await files.list(PARTITION)).sort()).toEqual([
@@ -304,7 +304,7 @@ describe('rolling', () => {
 })
 
 describe('a checkpoint', () => {
-  it('syncs what there is to sync: no index without entries, no leader epochs that are as they were', async () => {
+  it('skips the fsync of empty indexes and unchanged leader epochs', async () => {
     const { log, files } = await openFresh()
     const syncs = async (leaderEpoch: number): Promise<(number | undefined)[]> => {
       log.append(batchOf(['v']), { leaderEpoch })
@@ -332,7 +332,7 @@ describe('times', () => {
     return world
   }
 
-  it('finds the first record that is as young as asked for, exactly', async () => {
+  it('finds exactly the first record at or after a timestamp', async () => {
     const { log } = await openTimed()
     expect(await log.offsetForTimestamp(0, 90)).toEqual({ offset: 0, timestampMs: NOW })
     expect(await log.offsetForTimestamp(NOW + 1, 90)).toEqual({ offset: 1, timestampMs: NOW + 1 })
@@ -342,7 +342,7 @@ describe('times', () => {
     expect(await log.offsetForTimestamp(NOW + 280, 84)).toBeUndefined()
   })
 
-  it('agrees with a look at every record', async () => {
+  it('agrees with a full scan', async () => {
     const { log } = await openTimed()
     const times = Array.from({ length: 90 }, (_, offset) => {
       const i = Math.floor(offset / 3)
@@ -363,7 +363,7 @@ describe('times', () => {
 })
 
 describe('deleting records', () => {
-  it('moves the log start, removes whole segments, and holds after a restart', async () => {
+  it('advances the log start offset, removes whole segments and survives a restart', async () => {
     const world = await openFresh()
     for (let i = 0; i < 12; i++) await put(world.log, BIG)
     expect(await world.log.deleteRecordsBefore(7)).toBe(7)
@@ -375,7 +375,7 @@ describe('deleting records', () => {
     expect(log.describe()).toMatchObject({ logStartOffset: 7, logEndOffset: 12, segmentCount: 2 })
   })
 
-  it('may empty the log, and appending goes on where it was', async () => {
+  it('may empty the log, and appends continue at the same offset', async () => {
     const world = await openFresh()
     for (let i = 0; i < 7; i++) await put(world.log, BIG)
     expect(await world.log.deleteRecordsBefore(99)).toBe(7)
@@ -398,7 +398,7 @@ describe('deleting records', () => {
 })
 
 describe('retention', () => {
-  it('removes segments whose youngest record is too old, the active one included, and nothing above the high watermark', async () => {
+  it('removes segments whose newest record has expired, including the active one, but nothing above the high watermark', async () => {
     const { log, time } = await openFresh(configOf({ retentionMs: 1000 }))
     for (let i = 0; i < 12; i++) await put(log, BIG, { timestampMs: NOW + i * 100 })
     time.nowMs = NOW + 400 + 1001
@@ -412,7 +412,7 @@ describe('retention', () => {
     expect(await put(log, 'next')).toBe(12)
   })
 
-  it('keeps records that were old when they came as long as others, also after a restart', async () => {
+  it('retains records that arrive with old timestamps as long as others, even after a restart', async () => {
     const config = configOf({ retentionMs: 100_000 })
     const world = createWorld()
     const { time } = world
@@ -456,7 +456,7 @@ describe('retention', () => {
     expect(await log.applyRetention(1)).toBe(goneCount)
   })
 
-  it('removes the oldest segments while the partition is larger than it may be', async () => {
+  it('removes the oldest segments while the partition exceeds its size limit', async () => {
     const { log } = await openFresh(configOf({ retentionBytes: 8000 }))
     for (let i = 0; i < 22; i++) await put(log, BIG)
     expect(log.describe().segmentCount).toBe(5)
@@ -465,7 +465,7 @@ describe('retention', () => {
     expect(await log.applyRetention(22)).toBe(0)
   })
 
-  it('does not count what is not committed: cut off again, it would leave less than was promised', async () => {
+  it('does not count uncommitted bytes, whose truncation would leave less than the configured size', async () => {
     const { log } = await openFresh(configOf({ retentionBytes: 8000 }))
     for (let i = 0; i < 22; i++) await put(log, BIG)
     expect(await log.applyRetention(12)).toBe(0)
@@ -473,7 +473,7 @@ describe('retention', () => {
     expect(await log.applyRetention(22)).toBe(1)
   })
 
-  it('rolls a segment that is old enough, though nothing is appended', async () => {
+  it('rolls an expired segment without an append', async () => {
     const { log, time } = await openFresh(configOf({ segmentMs: 1000 }))
     await put(log, 'a')
     time.nowMs += 1001

@@ -5,7 +5,7 @@ import { PRODUCER_EXPIRY_MS, PRODUCERS_MAX, ProducerState } from '../../log/prod
 
 const INT31_MAX = 0x7fffffff
 
-/** A state and the offset it has come to. */
+/** A producer state and its current offset. */
 function createRig() {
   const state = new ProducerState()
   let offset = 0
@@ -21,7 +21,7 @@ function createRig() {
 }
 
 describe('the state of idempotent producers', () => {
-  it('takes the next sequence and refuses a gap or a step back', () => {
+  it('accepts the next sequence and rejects a gap or an earlier sequence', () => {
     const { append } = createRig()
     append(0, 3)
     append(3, 2)
@@ -30,7 +30,7 @@ describe('the state of idempotent producers', () => {
     expect(append(5)).toBeUndefined()
   })
 
-  it('answers each batch of its window with its offsets, and no older one', () => {
+  it('returns the offsets of each batch in its window, but not of older batches', () => {
     const { append } = createRig()
     for (let i = 0; i <= DUPLICATE_WINDOW; i++) append(i * 2, 2)
     for (let i = 1; i <= DUPLICATE_WINDOW; i++) expect(append(i * 2, 2)).toMatchObject({ baseOffset: i * 2, lastOffset: i * 2 + 1 })
@@ -49,7 +49,7 @@ describe('the state of idempotent producers', () => {
     expect(within.append(INT31_MAX, 3)).toMatchObject({ baseOffset: 0, lastOffset: 2 })
   })
 
-  it('takes a new epoch from sequence 0 only, and then refuses the old one', () => {
+  it('accepts a new epoch only at sequence 0, and then rejects the old epoch', () => {
     const { append } = createRig()
     append(0)
     expect(() => append(1, 1, 1)).toThrow(expect.objectContaining({ code: 'OUT_OF_ORDER_SEQUENCE' }))
@@ -58,7 +58,7 @@ describe('the state of idempotent producers', () => {
     expect(append(0, 1, 1)).toMatchObject({ baseOffset: 1 })
   })
 
-  it('takes any sequence of a producer it does not know', () => {
+  it('accepts any sequence from an unknown producer', () => {
     const { append, state } = createRig()
     expect(append(500)).toBeUndefined()
     state.expire(PRODUCER_EXPIRY_MS)
@@ -68,7 +68,7 @@ describe('the state of idempotent producers', () => {
     expect(append(9)).toBeUndefined()
   })
 
-  it('forgets the one silent for longest when there are too many', () => {
+  it('evicts the longest idle producer when there are too many', () => {
     const { append, state } = createRig()
     for (let id = 0; id < PRODUCERS_MAX; id++) append(0, 1, 0, id)
     append(1, 1, 0, 0)
@@ -78,7 +78,7 @@ describe('the state of idempotent producers', () => {
     expect(append(700, 1, 0, 1)).toBeUndefined()
   })
 
-  it('takes back what was not written, with the window as it was before', () => {
+  it('rolls back unwritten batches and restores the previous window', () => {
     const state = new ProducerState()
     for (let i = 0; i < 12; i++) state.update({ producerId: 7, epoch: 0, baseSequence: i, recordCount: 1 }, i, 0, Math.min(i, 6))
     state.truncate(6)
@@ -89,7 +89,7 @@ describe('the state of idempotent producers', () => {
     expect(state.producerCount).toBe(0)
   })
 
-  it('has these bytes in a snapshot, which leaves out what lies at or beyond its offset', () => {
+  it('has the expected snapshot bytes, excluding batches at or beyond the snapshot offset', () => {
     const { state, append } = createRig()
     append(3, 2, 1, 0x0102, 0x0a0b)
     append(5, 1, 1, 0x0102, 0x0a0c)
@@ -111,7 +111,7 @@ describe('the state of idempotent producers', () => {
     expect(back?.serialize(2)).toEqual(snapshot)
   })
 
-  it.each([10, 18, 40, 48])('takes no snapshot with more than a number can hold, at byte %i', (at) => {
+  it.each([10, 18, 40, 48])('rejects a snapshot with an unsafe integer at byte %i', (at) => {
     const { state, append } = createRig()
     append(0, 3)
     const snapshot = state.serialize(3)
@@ -120,7 +120,7 @@ describe('the state of idempotent producers', () => {
     expect(ProducerState.parse(snapshot)).toBeUndefined()
   })
 
-  it('takes no snapshot that is cut, longer, changed in any bit, or of another version', () => {
+  it('rejects a snapshot that is truncated, too long, has a flipped bit or has another version', () => {
     const { state, append } = createRig()
     append(0, 3)
     const snapshot = state.serialize(3)

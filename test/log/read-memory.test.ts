@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { freeRead } from '../../log/read-memory.ts'
 import { openDir, createWorld, configOf, put, TOPIC_ID } from './support.ts'
 
-it('memory of what was read from files can be freed, and that of cached batches stays whoever asks', async () => {
+it('buffers read from files can be freed, and cached batches are never freed by a reader', async () => {
   const dir = await openDir(createWorld(), { tailCacheBytes: 2000 })
   const log = await dir.openLog({ topic: 't', topicId: TOPIC_ID, partition: 0, config: configOf() })
   for (let at = 0; at < 10; at++) await put(log, String(at).repeat(400))

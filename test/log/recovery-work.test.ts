@@ -1,11 +1,11 @@
-/** What recovery costs, counted in bytes that it reads: how long they take is up to the disk. */
+/** The cost of recovery, measured in bytes read because the duration depends on the disk. */
 import { describe, expect, it } from 'vitest'
 import { batchOf, configOf, crashed, createWorld, openDir, openOrders, put } from './support.ts'
 
 const BIG = 'x'.repeat(700)
 
-describe('the start after a crash', () => {
-  /** Bytes that the start after a crash reads, of segments and of all else: `sealed` records that a checkpoint covers, then `tail` more. */
+describe('startup after a crash', () => {
+  /** Bytes read during recovery, from segments and from other files, for `sealed` checkpointed records followed by `tail` more. */
   async function readAtStart(sealed: number, tail: number, config = configOf()): Promise<{ readonly log: number; readonly rest: number }> {
     const world = createWorld()
     const log = await openOrders(await openDir(world), config)
@@ -31,8 +31,8 @@ describe('the start after a crash', () => {
     return bytes
   }
 
-  it('reads as much of the log, and a line more of the checkpoint for each segment, when four and sixteen times as much is sealed', async () => {
-    // Five to a segment: the tail begins a new one each time.
+  it('reads the same log bytes with 4 and 16 times the sealed data, plus one checkpoint line per segment', async () => {
+    // A segment holds five records, so the tail always starts a new segment.
     const [one, four, sixteen] = [await readAtStart(50, 3), await readAtStart(200, 3), await readAtStart(800, 3)]
     expect(one.log).toBeGreaterThan(3 * BIG.length)
     expect([four.log, sixteen.log]).toEqual([one.log, one.log])
@@ -40,8 +40,8 @@ describe('the start after a crash', () => {
     expect(sixteen.rest - one.rest).toBeLessThan(150 * 20)
   })
 
-  it('reads more of the log by what more is beyond the checkpoint, and no more than that', async () => {
-    // All in one segment: a new one begins with a checkpoint.
+  it('reads additional log bytes only for data beyond the checkpoint', async () => {
+    // Keep everything in one segment, because a roll writes a checkpoint.
     const large = configOf({ segmentBytes: 1 << 20 })
     const [few, many] = [await readAtStart(50, 3, large), await readAtStart(50, 48, large)]
     const batchBytes = batchOf([BIG]).length

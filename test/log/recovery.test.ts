@@ -20,7 +20,7 @@ import {
 const BIG = 'x'.repeat(700)
 const FIRST = `${PARTITION}/00000000000000000000.log`
 
-/** A partition with `count` records; `isClean` with a checkpoint at its end. */
+/** A partition with `count` records. With `isClean`, it has a checkpoint at its end. */
 async function filled(count: number, isClean: boolean, value = BIG): Promise<TestWorld> {
   const world = createWorld()
   const dir = await openDir(world)
@@ -38,7 +38,7 @@ async function reopen(world: TestWorld) {
 const sizeOf = async (world: TestWorld, path: string): Promise<number> => (await world.files.stat(path))?.sizeBytes ?? -1
 
 describe('the tail beyond the checkpoint', () => {
-  it('ends, of a segment with one behind it, where that begins: the disk may give back what was cut off before', async () => {
+  it('ends where the next segment starts, because truncated bytes may reappear after a crash', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const log = await openOrders(dir)
@@ -60,7 +60,7 @@ describe('the tail beyond the checkpoint', () => {
     expect(await sizeOf(after, FIRST)).toBeLessThan(uncut.length)
   })
 
-  it('E15 is refused and left as it is where another version wrote whole batches of another format, and its checking says so', async () => {
+  it('E15 is rejected and left unchanged if another version wrote complete batches of another format, and verification reports it', async () => {
     const world = await filled(3, false)
     const secondAt = readBatchSize(await readWhole(world.files, FIRST))
     await overwrite(world.files, FIRST, Buffer.from([3]), secondAt + 16)
@@ -71,7 +71,7 @@ describe('the tail beyond the checkpoint', () => {
     expect(findings).toContainEqual(expect.objectContaining({ severity: 'damage', position: secondAt }))
   })
 
-  it('is cut at a batch of another format that is not whole', async () => {
+  it('is truncated at an incomplete batch of another format', async () => {
     const world = await filled(3, false)
     const secondAt = readBatchSize(await readWhole(world.files, FIRST))
     await overwrite(world.files, FIRST, Buffer.from([3]), secondAt + 16)
@@ -80,7 +80,7 @@ describe('the tail beyond the checkpoint', () => {
     expect(log.logEndOffset).toBe(1)
   })
 
-  it('is written again as it was when its checksums were right, though the kernel lets go of it meanwhile', async () => {
+  it('is rewritten with the bytes that passed the checksum, even if the page cache drops them in the meantime', async () => {
     const world = await filled(3, false)
     const { files } = world
     const open = files.open.bind(files)
@@ -104,7 +104,7 @@ describe('the tail beyond the checkpoint', () => {
     expect((await contentOf(log)).map(([, value]) => value[0])).toEqual(['0', '1', '2'])
   })
 
-  it('is kept as far as it is whole, and appending goes on behind it', async () => {
+  it('is kept as far as it is intact, and appends continue after it', async () => {
     const world = await filled(3, false)
     const { log } = await reopen(world)
     expect(await put(log, 'next')).toBe(3)
@@ -147,7 +147,7 @@ describe('the tail beyond the checkpoint', () => {
     ],
     ['emptied', async (world: TestWorld) => overwrite(world.files, FIRST, Buffer.alloc(0)), 0],
     ['all zeros', async (world: TestWorld) => overwrite(world.files, FIRST, Buffer.alloc(2000)), 0],
-  ] as const)('%s is cut there, for good', async (_, damage, expectedCount) => {
+  ] as const)('%s is truncated there, durably', async (_, damage, expectedCount) => {
     const world = await filled(3, false)
     await damage(world)
     const { log, dir } = await reopen(world)
@@ -172,7 +172,7 @@ describe('the tail beyond the checkpoint', () => {
     }
   })
 
-  it('brings back producers and leader epochs', async () => {
+  it('restores producer state and leader epochs', async () => {
     const world = createWorld()
     const first = await reopen(world)
     for (const [epoch, sequence] of [
@@ -195,7 +195,7 @@ describe('the tail beyond the checkpoint', () => {
   })
 })
 
-describe('damage before the checkpoint', () => {
+describe('corruption before the checkpoint', () => {
   it.each([
     [
       'a shorter active segment',
@@ -213,7 +213,7 @@ describe('damage before the checkpoint', () => {
       (world: TestWorld) => overwrite(world.files, `${PARTITION}/checkpoint.json`, Buffer.from('{"version":9}')),
     ],
     ['an empty checkpoint', (world: TestWorld) => overwrite(world.files, `${PARTITION}/checkpoint.json`, Buffer.alloc(0))],
-  ])('%s: the partition is refused with the file and what to do, and nothing is changed', async (_, damage) => {
+  ])('%s: opening fails with the file name and a remedy, and changes nothing', async (_, damage) => {
     const world = await filled(7, true)
     await damage(world)
     const before = await Promise.all(
@@ -230,7 +230,7 @@ describe('damage before the checkpoint', () => {
     expect(after).toEqual(before)
   })
 
-  it('met by a reader is reported with file and position, the rest stays readable', async () => {
+  it('found by a reader is reported with file and position, and the rest stays readable', async () => {
     const world = await filled(7, true)
     const second = readBatchSize(await readWhole(world.files, FIRST))
     await flipBit(world.files, FIRST, second + 16)
@@ -243,7 +243,7 @@ describe('damage before the checkpoint', () => {
     expect((await log.read(0, 1, 7)).length).toBe(1)
   })
 
-  it('is met again when the checkpoint is moved away: all is checked, nothing in the middle is cut', async () => {
+  it('is found again without the checkpoint, when the whole log is checked and nothing in the middle is truncated', async () => {
     const world = await filled(7, true)
     await world.files.remove(`${PARTITION}/checkpoint.json`)
     const sound = await reopen(world)
@@ -259,7 +259,7 @@ describe('damage before the checkpoint', () => {
   })
 })
 
-describe('what can be made again', () => {
+describe('rebuildable files', () => {
   it.each([
     ['missing', async (world: TestWorld, path: string) => world.files.remove(path)],
     ['empty', async (world: TestWorld, path: string) => overwrite(world.files, path, Buffer.alloc(0))],
@@ -284,11 +284,11 @@ describe('what can be made again', () => {
       'shorter than it was',
       async (world: TestWorld, path: string) => overwrite(world.files, path, (await readWhole(world.files, path)).subarray(0, 24)),
     ],
-  ])('indexes that are %s do not keep anything from being found', async (_, damage) => {
+  ])('indexes that are %s do not break lookups', async (_, damage) => {
     const world = await filled(12, true)
     for (const name of await world.files.list(PARTITION)) if (name.endsWith('index')) await damage(world, `${PARTITION}/${name}`)
     const { log } = await reopen(world)
-    // Backwards: whoever reads on from where a read ended needs no index.
+    // Read backwards, because sequential reads do not use the index.
     for (let offset = 11; offset >= 0; offset--) expect((await contentOf(log, offset, offset + 1))[0]?.[0]).toBe(offset)
     expect((await contentOf(log)).map(([offset]) => offset)).toEqual([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11])
     expect(await put(log, 'next', { producer: { id: 5, epoch: 0, baseSequence: 12 } })).toBe(12)
@@ -300,7 +300,7 @@ describe('what can be made again', () => {
     ['00000000000000000007.snapshot', 'bit-flipped', (world: TestWorld, path: string) => flipBit(world.files, path, 40)],
     ['leader-epoch-checkpoint', 'missing', (world: TestWorld, path: string) => world.files.remove(path)],
     ['leader-epoch-checkpoint', 'garbage', (world: TestWorld, path: string) => overwrite(world.files, path, Buffer.from('0\n2\n1 1\n'))],
-  ])('%s %s: producers and epochs are read from the log again', async (name, _, damage) => {
+  ])('%s %s: producer state and epochs are rebuilt from the log', async (name, _, damage) => {
     const world = await filled(7, true)
     await damage(world, `${PARTITION}/${name}`)
     const { log } = await reopen(world)
@@ -315,7 +315,7 @@ describe('what can be made again', () => {
   })
 })
 
-it.each([1, 3])('leader epochs are not made again from a batch whose own has flipped to %i', async (flipped) => {
+it.each([1, 3])('leader epochs are not rebuilt from a batch whose epoch was corrupted to %i', async (flipped) => {
   const world = createWorld()
   const dir = await openDir(world)
   const log = await openOrders(dir)
@@ -346,7 +346,7 @@ describe('leftovers', () => {
     expect(names.filter((name) => /tmp|deleted|0002\./.test(name))).toEqual([])
   })
 
-  it('of a roll that did not finish do not hide what was appended after it', async () => {
+  it('of an unfinished roll do not hide later appends', async () => {
     const world = await filled(3, false)
     await overwrite(world.files, `${PARTITION}/00000000000000000002.log`, Buffer.alloc(0))
     const { log } = await reopen(world)
@@ -356,7 +356,7 @@ describe('leftovers', () => {
 })
 
 describe('a clean start', () => {
-  it('reads no segment and opens no file until someone asks', async () => {
+  it('reads no segment and opens no file until it is needed', async () => {
     const world = await filled(12, true)
     await overwrite(world.files, FIRST, Buffer.alloc(await sizeOf(world, FIRST), 0xff))
     const { log } = await reopen(world)

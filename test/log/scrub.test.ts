@@ -1,4 +1,4 @@
-/** Looking for damage nobody has met, and meeting it: what a log reads from the disk is what was written, or an error that is told. */
+/** Corruption found by scrubbing or by reads. A log returns the bytes that were written, or reports an error. */
 import { beforeEach, describe, expect, it } from 'vitest'
 import type { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
@@ -25,7 +25,7 @@ function segment(base: number): string {
   return `${PARTITION}/${String(base).padStart(20, '0')}.log`
 }
 
-/** Everything, `stepBytes` at a time. */
+/** Scrubs the whole log, `stepBytes` at a time. */
 async function scrubAll(stepBytes: number): Promise<{ bytes: number; steps: number }> {
   let bytes = 0
   let steps = 0
@@ -38,7 +38,7 @@ async function scrubAll(stepBytes: number): Promise<{ bytes: number; steps: numb
 }
 
 describe('scrubbing', () => {
-  it('reads everything once, in small steps or in large ones, and finds nothing in a log that is sound', async () => {
+  it('reads everything once, in small or large steps, and finds nothing in an intact log', async () => {
     const { sizeBytes, segmentCount } = log.describe()
     expect(segmentCount).toBe(3)
     expect(await scrubAll(1 << 20)).toEqual({ bytes: sizeBytes, steps: 3 })
@@ -60,7 +60,7 @@ describe('scrubbing', () => {
     expect(damage).toEqual([expect.objectContaining({ code: 'CORRUPT_LOG', message: expect.stringContaining(problem) })])
   })
 
-  it('finds it in the middle, and in the segment that is written to', async () => {
+  it('finds a flipped bit in the middle of the log and in the active segment', async () => {
     const { segmentCount } = log.describe()
     await flipBit(world.files, segment(8), 2000)
     await scrubAll(700)
@@ -73,7 +73,7 @@ describe('scrubbing', () => {
     expect(segmentCount).toBe(3)
   })
 
-  it('goes on where a segment was that has been deleted meanwhile', async () => {
+  it('continues after a segment that was deleted in the meantime', async () => {
     const first = await log.scrub(SCRUB_BEGIN, 1000)
     expect(first.next?.baseOffset).toBe(0)
     await log.deleteRecordsBefore(16)
@@ -82,7 +82,7 @@ describe('scrubbing', () => {
     expect(next.bytes).toBeGreaterThan(0)
   })
 
-  it('finds nothing wrong with the gaps that compaction leaves, and begins a segment again that was compacted meanwhile', async () => {
+  it('accepts compaction gaps, and restarts a segment that was compacted in the meantime', async () => {
     const compacted = await dir.openLog({ topic: 'k', topicId: 'AAAAAAAAAAAAAAAAAAAAAA', partition: 0, config: compactedConfig() })
     log = compacted
     for (let n = 0; n < 20; n++) await putKeyed(log, [[`k${n % 3}`, `${n}${'x'.repeat(n * 20)}`]])
@@ -96,7 +96,7 @@ describe('scrubbing', () => {
     expect(damage).toEqual([])
   })
 
-  it('says nothing of a log that was closed while it was read', async () => {
+  it('reports nothing for a log that was closed during the scrub', async () => {
     await flipBit(world.files, segment(0), 300)
     const scrubbing = log.scrub(SCRUB_BEGIN, 1 << 20)
     await Promise.all([scrubbing, log.close()])
@@ -104,11 +104,11 @@ describe('scrubbing', () => {
   })
 })
 
-describe('reading what was damaged when it came', () => {
+describe('reading corrupt data', () => {
   it.each([
     ['a value', 300],
     ['the leader epoch', 15],
-  ])('K31 refuses a batch with a flipped bit in %s, tells of it, and hands out what lies before', async (_what, inBatch) => {
+  ])('K31 rejects and reports a batch with a flipped bit in %s, and returns the batches before it', async (_what, inBatch) => {
     const [first] = await log.read(0, 1, 1)
     const batchBytes = first?.length ?? 0
     await flipBit(world.files, segment(0), 2 * batchBytes + inBatch)
@@ -120,12 +120,12 @@ describe('reading what was damaged when it came', () => {
     damage = []
     expect(await read(3)).toBeGreaterThan(0)
     expect(damage).toEqual([])
-    // The checksum is every reader's own business; the epoch nobody else can tell.
+    // Each reader verifies the checksum itself, but only the log can verify the epoch.
     if (inBatch === 300) expect(await read(2, false)).toBeGreaterThan(0)
     else await expect(read(2, false)).rejects.toMatchObject({ code: 'CORRUPT_LOG' })
   })
 
-  it('does not look at the checksums of what is only passed on the way', async () => {
+  it('does not verify the checksums of batches that it skips', async () => {
     log.configure(configOf({ indexIntervalBytes: 1 << 20 }))
     await flipBit(world.files, segment(0), 300)
     expect((await log.read(4, 100, 20, true)).length).toBe(1)

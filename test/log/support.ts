@@ -1,4 +1,4 @@
-/** A data directory in memory with a clock that tests move by hand. */
+/** An in-memory data directory with a manually advanced clock. */
 import { DataDir, type DataDirOptions } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
@@ -13,7 +13,7 @@ export const DATA = '/data'
 export const PARTITION = `${DATA}/topics/orders-0`
 export const NOW = 1_800_000_000_000
 
-/** Time that passes only when told. `nextTurn` is the event loop's own. */
+/** A manually advanced clock. `nextTurn` uses the real event loop. */
 export class ManualTime {
   nowMs: number
   #timers: { dueMs: number; readonly periodMs: number | undefined; readonly run: () => void }[] = []
@@ -77,7 +77,7 @@ export function createWorld(files: MemoryFiles = new MemoryFiles(), time: Manual
   return { runtime, files, time, lines }
 }
 
-/** A small generator of our own, so that a crash is a function of its seed. */
+/** A small seeded generator, so that a crash is determined by its seed. */
 export function coin(seed: number): () => boolean {
   let state = seed | 1
   return () => {
@@ -88,7 +88,7 @@ export function coin(seed: number): () => boolean {
   }
 }
 
-/** The world after the plug was pulled: same time, what survived of the files. */
+/** The world after a power loss, with the same clock and the surviving file contents. */
 export function crashed(world: TestWorld, keep?: () => boolean): TestWorld {
   return createWorld(world.files.crash(keep), world.time)
 }
@@ -97,7 +97,7 @@ export function openDir(world: TestWorld, options: Partial<DataDirOptions> = {})
   return DataDir.open(DATA, { runtime: world.runtime, tailCacheBytes: 0, openFilesMax: 16, diskMinFreeBytes: 0, ...options })
 }
 
-/** Small segments and a dense index, so that few records make many of both. */
+/** Small segments and a dense index, so that a few records produce many segments and index entries. */
 export function configOf(changes: Partial<TopicConfig> = {}): TopicConfig {
   return { ...DEFAULT_TOPIC_CONFIG, segmentBytes: 4096, indexIntervalBytes: 512, retentionMs: Number.POSITIVE_INFINITY, ...changes }
 }

@@ -1,4 +1,4 @@
-/** Look-ups by time while the log they look into is shortened at its beginning. */
+/** Timestamp lookups that race with the deletion of the oldest segments. */
 import { expect, it } from 'vitest'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { chanceOf } from '../support/random.ts'
@@ -6,7 +6,7 @@ import { MemoryFiles } from '../../testing/memory-files.ts'
 import { batchOf, configOf, createWorld, NOW, openDir, openOrders } from './support.ts'
 
 const RECORDS = 240
-/** Between the timestamps of two records. */
+/** The interval between the timestamps of consecutive records. */
 const STEP_MS = 10
 const SEEDS = 20
 
@@ -22,7 +22,7 @@ const openSlow = async (): Promise<PartitionLog> => {
 }
 
 it.each(Array.from({ length: SEEDS }, (_, seed) => seed))(
-  'J27 a look-up by time while retention runs answers with a record that is there, the first as young, and never with none: seed %i',
+  'J27 a timestamp lookup during retention always returns the first remaining record at or after the time: seed %i',
   async (seed) => {
     const log = await openSlow()
     const chance = chanceOf(seed + 1)

@@ -1,4 +1,4 @@
-/** A sector that the disk does not give back: one file is damaged, the rest of the directory goes on. */
+/** An unreadable sector corrupts one file, and the rest of the directory stays in service. */
 import { beforeEach, describe, expect, it } from 'vitest'
 import type { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
@@ -15,7 +15,7 @@ let dir: DataDir
 let log: PartitionLog
 let damage: string[]
 
-/** The disk gives nothing back of files that end so, from now on. */
+/** Makes all further reads fail for files whose path ends with `pathEnd`. */
 function lose(pathEnd: string): void {
   world.files.inject({ operation: 'read', code: 'EIO', pathEnd, times: Number.POSITIVE_INFINITY })
 }
@@ -25,7 +25,7 @@ async function openAgain(next: TestWorld): Promise<void> {
   dir = await openDir(world, { damaged: (_log, { code }) => void damage.push(code) })
 }
 
-/** Others can still be made in the directory, and written to. */
+/** Other logs can still be created and written in the directory. */
 async function expectOthersGoOn(): Promise<void> {
   const other = await dir.openLog({ topic: 'other', topicId: 'BAAAAAAAAAAAAAAAAAAAAA', partition: 0, config: CONFIG })
   expect(await put(other, 'a')).toBe(0)
@@ -40,14 +40,14 @@ beforeEach(async () => {
   for (let at = 0; at < COUNT; at++) await put(log, `${at} ${'x'.repeat(400)}`)
 })
 
-describe('a log that is open', () => {
+describe('an open log', () => {
   beforeEach(async () => {
     await dir.close()
     await openAgain(createWorld(world.files, world.time))
     log = await openOrders(dir, CONFIG)
   })
 
-  it.each(['.index', '.timeindex'])('has retention and readers go by what is made again of the log, for a lost %s', async (suffix) => {
+  it.each(['.index', '.timeindex'])('rebuilds an unreadable %s for retention and readers', async (suffix) => {
     lose(suffix)
     expect(await contentOf(log)).toHaveLength(COUNT)
     world.time.advance(2e9)
@@ -56,7 +56,7 @@ describe('a log that is open', () => {
     await expectOthersGoOn()
   })
 
-  it('does not write over a lost index, which might fail too', async () => {
+  it('does not overwrite an unreadable index, because the write might fail too', async () => {
     lose('.index')
     world.files.inject({ operation: 'write', code: 'EIO', pathEnd: '.index' })
     await put(log, 'more')
@@ -64,7 +64,7 @@ describe('a log that is open', () => {
     await expectOthersGoOn()
   })
 
-  it('is damaged where its records are lost, for those who read them', async () => {
+  it('reports corruption to readers of unreadable records', async () => {
     lose(LAST_SEGMENT)
     expect(await contentOf(log, 0, 16)).toHaveLength(16)
     await expect(log.read(16, 100, COUNT)).rejects.toMatchObject({ code: 'CORRUPT_LOG', message: expect.stringContaining('EIO') })
@@ -72,7 +72,7 @@ describe('a log that is open', () => {
     await expectOthersGoOn()
   })
 
-  it('is damaged for retention, which needs them for an index', async () => {
+  it('reports corruption when retention needs unreadable records to rebuild an index', async () => {
     lose('0.index')
     lose('0.log')
     await expect(log.applyRetention(COUNT)).rejects.toMatchObject({ code: 'CORRUPT_LOG' })
@@ -80,13 +80,13 @@ describe('a log that is open', () => {
     await expectOthersGoOn()
   })
 
-  it('is damaged for who looks for damage', async () => {
+  it('reports corruption to the scrubber', async () => {
     lose('0.log')
     expect(await log.scrub(SCRUB_BEGIN, 1000)).toMatchObject({ isDamaged: true })
     expect(damage).toEqual(['CORRUPT_LOG'])
   })
 
-  it('is damaged for who writes to it, and takes nothing more', async () => {
+  it('reports corruption to a writer, and accepts no more appends', async () => {
     lose(LAST_SEGMENT)
     await expect(put(log, 'more')).rejects.toMatchObject({ code: 'CORRUPT_LOG' })
     expect(damage).toEqual(['CORRUPT_LOG'])
@@ -95,14 +95,17 @@ describe('a log that is open', () => {
 })
 
 describe('a log that is opened after a crash', () => {
-  it.each(['partition.json', 'checkpoint.json', LAST_SEGMENT])('is refused for a lost %s, and the others are opened', async (name) => {
-    await openAgain(crashed(world))
-    lose(name)
-    await expect(openOrders(dir, CONFIG)).rejects.toMatchObject({ code: 'CORRUPT_LOG' })
-    await expectOthersGoOn()
-  })
+  it.each(['partition.json', 'checkpoint.json', LAST_SEGMENT])(
+    'fails to open with an unreadable %s, and the other logs open',
+    async (name) => {
+      await openAgain(crashed(world))
+      lose(name)
+      await expect(openOrders(dir, CONFIG)).rejects.toMatchObject({ code: 'CORRUPT_LOG' })
+      await expectOthersGoOn()
+    },
+  )
 
-  it.each(['.snapshot', 'leader-epoch-checkpoint', '.index'])('does without a lost %s', async (suffix) => {
+  it.each(['.snapshot', 'leader-epoch-checkpoint', '.index'])('opens despite an unreadable %s', async (suffix) => {
     await openAgain(crashed(world))
     lose(suffix)
     log = await openOrders(dir, CONFIG)
@@ -111,7 +114,7 @@ describe('a log that is opened after a crash', () => {
     await expectOthersGoOn()
   })
 
-  it('is not cut where records cannot be read that no checkpoint covers', async () => {
+  it('is not truncated at unreadable records beyond the checkpoint', async () => {
     await openAgain(crashed(world))
     lose(LAST_SEGMENT)
     await expect(openOrders(dir, CONFIG)).rejects.toMatchObject({ code: 'CORRUPT_LOG', message: expect.stringContaining('EIO') })

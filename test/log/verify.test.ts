@@ -32,7 +32,7 @@ async function filled(isClean = true): Promise<TestWorld> {
 }
 
 describe('dumping a segment', () => {
-  it('gives every batch with its header and whether its checksum is right', async () => {
+  it('returns every batch with its header and checksum status', async () => {
     const world = await filled()
     const size = readBatchSize(await readWhole(world.files, FIRST))
     await flipBit(world.files, FIRST, size + 200)
@@ -42,7 +42,7 @@ describe('dumping a segment', () => {
     )
   })
 
-  it('ends where no batch can be, and says why', async () => {
+  it('stops at bytes that cannot be a batch, and reports why', async () => {
     const world = await filled()
     const size = readBatchSize(await readWhole(world.files, FIRST))
     await overwrite(world.files, FIRST, Buffer.alloc(100), 2 * size)
@@ -51,7 +51,7 @@ describe('dumping a segment', () => {
     expect(items[2]).toMatchObject({ kind: 'damage', position: 2 * size })
   })
 
-  it('follows batches larger than what it reads at once', async () => {
+  it('handles batches larger than its read buffer', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const log = await openOrders(dir, configOf({ maxMessageBytes: 5_000_000 }))
@@ -61,7 +61,7 @@ describe('dumping a segment', () => {
 })
 
 describe('verifying', () => {
-  it.each([true, false])('finds nothing in a sound directory, stopped cleanly: %s', async (isClean) => {
+  it.each([true, false])('finds nothing in an intact directory, stopped cleanly: %s', async (isClean) => {
     const world = await filled(isClean)
     expect(await Array.fromAsync(verifyDataDir(world.files, DATA))).toEqual([
       { directory: PARTITION, segmentCount: 2, batchCount: 7, recordCount: 7, sizeBytes: expect.any(Number), findings: [] },

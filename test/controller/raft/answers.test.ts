@@ -1,4 +1,4 @@
-/** What a follower makes of an append, and a leader of the answer. Titles begin with the names of etcd's suite. */
+/** How a follower handles an append, and a leader the response. Titles start with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import { maybeCommit } from '../../../controller/raft/leader.ts'
 import type { Entry, Message } from '../../../controller/raft/messages.ts'
@@ -13,8 +13,8 @@ const appendsTo = (to: number, messages: readonly Message[]): Message[] =>
 
 const peer = (node: TestNode, id = 2) => node.status.peers.find((other) => other.id === id)
 
-describe('R-core what is committed', () => {
-  it('Commit: what a majority has, if it is of the present term', () => {
+describe('R-core committing', () => {
+  it('Commit: commits an entry of the current term that a majority has', () => {
     const cases: [matches: number[], terms: number[], term: number, committed: number][] = [
       [[1], [1], 1, 1],
       [[1], [1], 2, 0],
@@ -41,7 +41,7 @@ describe('R-core what is committed', () => {
     }
   })
 
-  it('Proposal: is committed where a majority can be reached, and nowhere else', () => {
+  it('Proposal: is committed only if a majority is reachable', () => {
     for (const [cut, isCommitted] of [
       [[], true],
       [[3], true],
@@ -62,7 +62,7 @@ describe('R-core what is committed', () => {
 })
 
 describe('R-core a follower', () => {
-  it('HandleMsgApp: takes entries behind one it has, replaces what differs, commits what it now knows to be the same', () => {
+  it('HandleMsgApp: appends after a matching entry, replaces conflicts and commits the verified prefix', () => {
     const cases: [fields: Partial<Message>, last: number, commit: number, isRefused: boolean][] = [
       [{ logTerm: 3, index: 2, commit: 3 }, 2, 0, true],
       [{ logTerm: 3, index: 3, commit: 3 }, 2, 0, true],
@@ -71,7 +71,7 @@ describe('R-core a follower', () => {
       [{ logTerm: 2, index: 2, commit: 3, entries: [normal(3, 2), normal(4, 2)] }, 4, 3, false],
       [{ logTerm: 2, index: 2, commit: 4, entries: [normal(3, 2)] }, 3, 3, false],
       [{ logTerm: 1, index: 1, commit: 4, entries: [normal(2, 2)] }, 2, 2, false],
-      // It commits no more than what the message is about: beyond it, the logs may differ.
+      // The follower commits only up to the last index of the message, because the logs may differ beyond it.
       [{ logTerm: 1, index: 1, commit: 3 }, 2, 1, false],
       [{ logTerm: 1, index: 1, commit: 3, entries: [normal(2, 2)] }, 2, 2, false],
       [{ logTerm: 2, index: 2, commit: 3 }, 2, 2, false],
@@ -86,7 +86,7 @@ describe('R-core a follower', () => {
     }
   })
 
-  it('RecvMsgBeat: time makes nobody but the leader send heartbeats', () => {
+  it('RecvMsgBeat: only the leader sends heartbeats on a tick', () => {
     const beatsOf = (node: TestNode): number => node.tick(1).filter(({ type }) => type === 'heartbeat').length
     const candidate = new TestNode({ voters })
     candidate.campaign()
@@ -96,7 +96,7 @@ describe('R-core a follower', () => {
 })
 
 describe('R-core a leader', () => {
-  it('HandleHeartbeatResp: sends what is missing with each answer to a heartbeat, until it is there', () => {
+  it('HandleHeartbeatResp: resends missing entries on each heartbeat response until they are acknowledged', () => {
     const node = new TestNode({ voters: [1, 2], terms: [1, 1, 1] }).lead()
     const answer = { type: 'heartbeatResponse', from: 2, term: 2 } as const
     for (let at = 0; at < 2; at++) expect(appendsTo(2, node.step(answer))).toHaveLength(1)
@@ -104,7 +104,7 @@ describe('R-core a leader', () => {
     expect(node.step(answer)).toEqual([])
   })
 
-  it('MsgAppRespWaitReset: who has not answered yet waits, others get on; the answer resumes it', () => {
+  it('MsgAppRespWaitReset: pauses only the follower that has not responded, and resumes it on its response', () => {
     const node = new TestNode({ voters }).lead()
     node.acknowledgedBy(2, 1)
     expect(node.status.commit).toBe(1)
@@ -115,14 +115,14 @@ describe('R-core a leader', () => {
     expect(resumed.flatMap(({ entries }) => entries.map(({ index }) => index))).toEqual([2])
   })
 
-  it('LeaderAppResp: an old refusal is ignored, the one of the probe is followed up, an acknowledgement commits', () => {
+  it('LeaderAppResp: ignores a stale rejection, follows up a rejected probe and commits on an acknowledgement', () => {
     const cases: [index: number, reject: boolean, hint: number, match: number, next: number, commit: number, appends: number[]][] = [
-      // Not of the probe that is on its way, which is behind entry 2.
+      // Not a rejection of the in-flight probe, which follows entry 2.
       [1, true, 0, 0, 3, 0, []],
       [2, true, 1, 0, 2, 0, [1]],
       [2, true, 0, 0, 1, 0, [0]],
       [3, false, 0, 3, 4, 3, [3]],
-      // Of what the leader has not: no more than it has.
+      // An acknowledgement beyond the leader's log does not advance the progress.
       [9, false, 0, 3, 4, 3, [3]],
     ]
     for (const [index, reject, rejectHint, match, next, commit, appends] of cases) {
@@ -136,7 +136,7 @@ describe('R-core a leader', () => {
     }
   })
 
-  it('LeaderIncreaseNext: what is sent to a follower that keeps up counts as taken, a probe does not', () => {
+  it('LeaderIncreaseNext: advances next optimistically when replicating, but not when probing', () => {
     const replicating = new TestNode({ voters: [1, 2], terms: [1, 1, 1] }).lead()
     replicating.acknowledgedBy(2)
     expect(peer(replicating)?.next).toBe(5)
@@ -147,7 +147,7 @@ describe('R-core a leader', () => {
     expect(peer(probing)).toMatchObject({ match: 0, next: 4 })
   })
 
-  it('ProgressLeader: it counts itself for what it has written', () => {
+  it('ProgressLeader: counts itself only for entries that it has written', () => {
     const node = new TestNode({ voters: [1, 2] }).lead()
     for (let at = 0; at < 5; at++) {
       const { lastIndex } = node.status
@@ -159,19 +159,19 @@ describe('R-core a leader', () => {
     expect(peer(node, 1)?.match).toBe(6)
   })
 
-  it('ProgressResumeByHeartbeatResp: the answer to a heartbeat resumes a probe, the heartbeat does not', () => {
+  it('ProgressResumeByHeartbeatResp: a heartbeat response resumes a probe, and sending a heartbeat does not', () => {
     const node = new TestNode({ voters: [1, 2] }).lead()
     expect(peer(node)).toMatchObject({ state: 'probe', isPaused: true })
     node.tick(1)
     expect(peer(node)?.isPaused).toBe(true)
     node.step({ type: 'heartbeatResponse', from: 2, term: 1 })
-    // The probe that went out for it is on its way now.
+    // The resumed probe is now in flight.
     expect(peer(node)).toMatchObject({ state: 'probe', isPaused: true })
     node.acknowledgedBy(2)
     expect(peer(node)).toMatchObject({ state: 'replicate', isPaused: false })
   })
 
-  it('MsgAppFlowControlMoveForward: an acknowledgement frees all that went out before it, an old one nothing', () => {
+  it('MsgAppFlowControlMoveForward: an acknowledgement frees all earlier in-flight appends, and a stale one frees none', () => {
     const node = new TestNode({ voters: [1, 2], maxInflightMessages: 4 }).lead()
     node.acknowledgedBy(2, 1)
     for (let at = 0; at < 4; at++) node.propose('x')
@@ -188,7 +188,7 @@ describe('R-core a leader', () => {
     expect(peer(node)?.isPaused).toBe(true)
   })
 
-  it('RaftFreesReadOnlyMem: a read that was answered, and all before it, is forgotten', () => {
+  it('RaftFreesReadOnlyMem: frees a confirmed read and all earlier reads', () => {
     const reads = new ReadRequests()
     for (const context of ['a', 'b', 'c']) reads.add({ from: 1, context, index: 1 }, 1)
     const round = reads.lastRound
@@ -201,8 +201,8 @@ describe('R-core a leader', () => {
   })
 })
 
-describe('R-core what a follower lacks', () => {
-  it('LogReplication: goes out in one append as far as the limit allows, and in order', () => {
+describe('R-core missing entries', () => {
+  it('LogReplication: are sent in order, in one append up to the size limit', () => {
     const terms = Array.from({ length: 20 }, () => 1)
     const node = new TestNode({ voters: [1, 2], terms, maxMessageBytes: 5 * 16 }).lead()
     const sent = appendsTo(2, node.step({ type: 'appendResponse', from: 2, term: 2, index: 20, reject: true, rejectHint: 0 }))

@@ -1,17 +1,20 @@
-/** A leader that no majority hears steps down; nobody deposes one that is heard. Titles begin with the names of etcd's suite. */
+/**
+ * A leader that loses contact with a majority steps down, and a leader that is in contact is not deposed. Titles start with the test names
+ * of etcd's suite.
+ */
 import { describe, expect, it } from 'vitest'
 import { RawNode } from '../../../controller/raft/raw-node.ts'
 import { ELECTION_TICKS, Network, TestNode } from './network.ts'
 
 const voters = [1, 2, 3]
 
-/** Lets the followers forget when they heard the leader last. */
+/** Advances time until the follower's last contact with the leader has expired. */
 function wait(node: TestNode): void {
   for (let at = 0; at < ELECTION_TICKS; at++) node.raw.tick()
 }
 
 describe('R-core check-quorum', () => {
-  it('LeaderStepdownWhenQuorumActive: a leader that is answered goes on', () => {
+  it('LeaderStepdownWhenQuorumActive: a leader that receives responses stays leader', () => {
     const node = new TestNode({ voters, checkQuorum: true }).lead()
     for (let at = 0; at <= ELECTION_TICKS; at++) {
       node.step({ type: 'heartbeatResponse', from: 2, term: 1 })
@@ -20,13 +23,13 @@ describe('R-core check-quorum', () => {
     expect(node.role).toBe('leader')
   })
 
-  it('LeaderStepdownWhenQuorumLost: a leader that nobody answers steps down', () => {
+  it('LeaderStepdownWhenQuorumLost: a leader without responses steps down', () => {
     const node = new TestNode({ voters, checkQuorum: true }).lead()
     node.tick(2 * ELECTION_TICKS)
     expect(node.role).not.toBe('leader')
   })
 
-  it('LeaderSupersedingWithCheckQuorum: votes are refused while a leader is heard, and given afterwards', () => {
+  it('LeaderSupersedingWithCheckQuorum: votes are rejected while a leader is active, and granted afterwards', () => {
     const network = Network.of(3, { checkQuorum: true, random: () => 0.5 })
     network.campaign(1)
     network.campaign(3)
@@ -45,7 +48,7 @@ describe('R-core check-quorum', () => {
     expect(network.node(3).role).toBe('leader')
   })
 
-  it('FreeStuckCandidateWithCheckQuorum: a candidate with a higher term gets back in', () => {
+  it('FreeStuckCandidateWithCheckQuorum: a candidate with a higher term rejoins', () => {
     const network = Network.of(3, { checkQuorum: true, random: () => 0.5 })
     network.campaign(1)
     network.isolate(1)
@@ -55,14 +58,14 @@ describe('R-core check-quorum', () => {
     expect(network.node(3).role).toBe('candidate')
     network.heal()
     network.tick(1, 1)
-    // Its answer deposed the leader.
+    // Its response deposed the leader.
     expect(network.node(1).status).toMatchObject({ role: 'follower', term: network.node(3).status.term })
     wait(network.node(2))
     network.campaign(3)
     expect(network.node(3).role).toBe('leader')
   })
 
-  it('NonPromotableVoterWithCheckQuorum: a node that does not know that it votes follows', () => {
+  it('NonPromotableVoterWithCheckQuorum: a node that does not see itself as a voter follows', () => {
     const network = new Network([
       new TestNode({ voters: [1, 2], id: 1, checkQuorum: true }),
       new TestNode({ voters: [1], id: 2, checkQuorum: true }),
@@ -72,7 +75,7 @@ describe('R-core check-quorum', () => {
     expect(network.node(2).status).toMatchObject({ role: 'follower', leader: 1 })
   })
 
-  it('AddNodeCheckQuorum: a node just added has the time of one check to answer', () => {
+  it('AddNodeCheckQuorum: a newly added node has one check interval to respond', () => {
     const node = new TestNode({ voters: [1], checkQuorum: true }).lead()
     node.tick(ELECTION_TICKS - 1)
     node.raw.proposeConfChange({ type: 'addVoter', nodeId: 2, context: new Uint8Array(0) })
@@ -107,7 +110,7 @@ describe('R-core check-quorum', () => {
     expect(network.node(3).terms).toHaveLength(4)
   })
 
-  it('PreVoteWithCheckQuorum: when the leader is gone, of two that ask one wins, though both heard it lately', () => {
+  it('PreVoteWithCheckQuorum: when the leader is gone, one of two candidates wins despite recent contact with the leader', () => {
     const network = Network.of(3, { checkQuorum: true, preVote: true })
     network.campaign(1)
     network.isolate(1)
@@ -119,7 +122,7 @@ describe('R-core check-quorum', () => {
   })
 })
 
-/** Node 3, which did not know pre-votes yet, asked for votes while it was alone; now it does. All others have gone on. */
+/** Node 3 campaigned without pre-vote while it was isolated, and now has pre-vote enabled. The other nodes have made progress. */
 function migrated(): Network {
   const network = new Network(voters.map((id) => new TestNode({ voters, id, checkQuorum: true, preVote: id !== 3 })))
   network.campaign(1)
@@ -133,8 +136,8 @@ function migrated(): Network {
   return network
 }
 
-describe('R-core nodes that learn of pre-votes one after the other', () => {
-  it('PreVoteMigrationCanCompleteElection: a node with a higher term and an older log does not keep the others from electing', () => {
+describe('R-core enabling pre-vote node by node', () => {
+  it('PreVoteMigrationCanCompleteElection: a node with a higher term and an older log does not block an election', () => {
     const network = migrated()
     network.isolate(1)
     for (const id of [3, 2, 3, 2]) network.campaign(id)
@@ -143,14 +146,14 @@ describe('R-core nodes that learn of pre-votes one after the other', () => {
     expect(network.node(3).terms).toEqual(network.node(2).terms)
   })
 
-  it("PreVoteMigrationWithFreeStuckPreCandidate: a pre-candidate whose term is higher than the leader's gets back in", () => {
+  it('PreVoteMigrationWithFreeStuckPreCandidate: a pre-candidate with a higher term than the leader rejoins', () => {
     const network = migrated()
     for (let at = 0; at < 2; at++) {
       network.campaign(3)
       expect([1, 2, 3].map((id) => network.node(id).status.term)).toEqual([1, 1, 3])
       expect(network.node(3).role).toBe('preCandidate')
     }
-    // The leader's heartbeat is answered with the higher term.
+    // The response to the leader's heartbeat carries the higher term.
     network.tick(1, 1)
     expect(network.node(1).status).toMatchObject({ role: 'follower', term: 3 })
     wait(network.node(2))

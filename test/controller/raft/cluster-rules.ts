@@ -1,7 +1,4 @@
-/**
- * What must hold in a cluster after every event, whatever happened. Under the names of Apache Kafka's simulation of its quorum, and
- * of the Raft paper.
- */
+/** Invariants that are checked after every event. They are named after those in Apache Kafka's quorum simulation and in the Raft paper. */
 import { expect } from 'vitest'
 import type { Entry } from '../../../controller/raft/messages.ts'
 import type { RawNode, Ready } from '../../../controller/raft/raw-node.ts'
@@ -9,35 +6,35 @@ import type { MemoryStorage } from '../../../controller/raft/storage.ts'
 
 export interface Member {
   readonly id: number
-  /** Of the process that runs, or ran last. */
+  /** The core of the current or most recent process. */
   readonly raw: RawNode
   readonly storage: MemoryStorage
-  /** Contents of the entries applied; index of the last is its length. */
+  /** Contents of the applied entries. The length is the last applied index. */
   readonly applied: readonly string[]
 }
 
 export class ClusterRules {
-  /** By index, as the first node to apply it found it. */
+  /** Entry contents by index, as applied by the first node to apply them. */
   readonly #agreed: string[] = []
   readonly #leaders = new Map<number, number>()
-  /** On disk, by node. */
+  /** The persisted term of each node. */
   readonly #terms = new Map<number, number>()
-  /** Of each process. */
+  /** The commit index of each process. */
   readonly #commits = new WeakMap<RawNode, number>()
-  /** Largest that a leader has found. */
+  /** The highest commit index of any leader. */
   #commit = 0
 
-  /** Largest index that was applied anywhere. */
+  /** The highest index applied on any node. */
   get appliedIndex(): number {
     return Math.max(0, this.#agreed.length - 1)
   }
 
-  /** The disk of a node is another one: what it promised on the old one is forgotten. */
+  /** Discards the persisted state recorded for a node whose disk was replaced. */
   forget(id: number): void {
     this.#terms.delete(id)
   }
 
-  /** Entries are applied in order, and the same everywhere (ConsistentCommittedData). */
+  /** Entries are applied in order and are identical on all nodes (ConsistentCommittedData). */
   applied({ applied }: Member, entry: Entry): string {
     expect(entry.index, 'entries are applied in order, each once').toBe(applied.length + 1)
     const content = `${entry.term}:${entry.type === 'normal' ? Buffer.from(entry.data).toString() : ''}`
@@ -46,12 +43,12 @@ export class ClusterRules {
     return content
   }
 
-  /** Who leads has what a snapshot could give it (LeaderNeverLoadSnapshot). */
+  /** A leader never needs to install a snapshot (LeaderNeverLoadSnapshot). */
   took({ raw }: Member, { snapshot }: Ready): void {
     if (snapshot !== undefined) expect(raw.status().role, 'a leader loads no snapshot').not.toBe('leader')
   }
 
-  /** After an event at `member`, of which something is on a disk perhaps; `all` with those that are down. */
+  /** Runs after an event at `member`, which may have written to disk. `all` includes nodes that are down. */
   check(member: Member, all: readonly Member[]): void {
     const { id, raw, storage } = member
     const { role, term, commit } = raw.status()
@@ -67,14 +64,14 @@ export class ClusterRules {
     if (commit > this.#commit) this.#checkMajority(commit, term, all)
   }
 
-  /** Logs that have one entry in common have all before it in common; whoever leads the newest term has all that was applied anywhere. */
+  /** Logs that share an entry share all earlier entries, and the leader of the latest term has every applied entry. */
   checkLogs({ storage, raw }: Member, all: readonly Member[]): void {
     for (const { storage: other } of all) {
       let isCommon = false
       for (let index = Math.min(storage.lastIndex(), other.lastIndex()); index > 0; index--) {
         const [ours, theirs] = [storage.term(index), other.term(index)]
         if (ours === undefined || theirs === undefined) break
-        // An expectation for each index would take ten times as long.
+        // Calling `expect` for each index would take ten times as long.
         if (isCommon && ours !== theirs) expect.fail(`logs that have a later entry in common differ at ${index}`)
         isCommon ||= ours === theirs
       }
@@ -89,14 +86,14 @@ export class ClusterRules {
     }
   }
 
-  /** Also over restarts (MonotonicEpoch). */
+  /** The term never decreases, even across restarts (MonotonicEpoch). */
   #checkTerm(id: number, term: number): void {
     const before = this.#terms.get(id) ?? 0
     if (term < before) expect.fail(`node ${id} went back from term ${before} to ${term} (MonotonicEpoch)`)
     this.#terms.set(id, term)
   }
 
-  /** What a leader finds committed is an entry of its term, on the disks of a majority (MajorityReachedHighWatermark). */
+  /** A leader's commit index refers to an entry of its own term that a majority has persisted (MajorityReachedHighWatermark). */
   #checkMajority(commit: number, term: number, all: readonly Member[]): void {
     this.#commit = commit
     const count = all.filter(({ storage }) => storage.term(commit) === term || storage.firstIndex() > commit).length

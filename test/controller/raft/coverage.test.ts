@@ -1,11 +1,11 @@
 /**
- * The cases that other projects found worth having: each stands in the title of a test here, is a scenario in `script/testdata/`, or is named
- * in docs/internals/raft.md with the reason why it does not apply.
+ * Test cases known from other projects. Each must appear in a test title here, be a scenario in `script/testdata/`, or be listed in
+ * docs/internals/raft.md with the reason why it does not apply.
  */
 import { readdirSync, readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 
-/** One test for each sentence of the Raft paper, as etcd's suite has them. */
+/** The tests in etcd's suite that each cover a sentence of the Raft paper. */
 const PAPER = `
   FollowerUpdateTermFromMessage CandidateUpdateTermFromMessage LeaderUpdateTermFromMessage RejectStaleTermMessage StartAsFollower
   LeaderBcastBeat FollowerStartElection CandidateStartNewElection LeaderElectionInOneRoundRPC FollowerVote CandidateFallback
@@ -14,7 +14,7 @@ const PAPER = `
   FollowerCommitEntry FollowerCheckMsgApp FollowerAppendEntries LeaderSyncFollowerLog VoteRequest Voter
   LeaderOnlyCommitsLogFromCurrentTerm`
 
-/** Of etcd's suite. */
+/** Core tests of etcd's suite. */
 const CORE = `
   LeaderElection LeaderElectionPreVote LeaderCycle LeaderCyclePreVote LeaderElectionOverwriteNewerLogs
   LeaderElectionOverwriteNewerLogsPreVote VoteFromAnyState PreVoteFromAnyState DuelingCandidates DuelingPreCandidates CandidateConcede
@@ -73,7 +73,7 @@ const SCENARIOS = `
   confchange_disable_validation async_storage_writes async_storage_writes_append_aba_race majority_commit majority_vote joint_commit
   joint_vote`
 
-/** Of Apache Kafka's simulation of its quorum: what is done, and what must hold after every event. */
+/** Scenarios and invariants of Apache Kafka's quorum simulation. */
 const SIMULATION = `
   canElectInitialLeader canElectNewLeaderAfterOldLeaderFailure canRecoverAfterAllNodesKilled
   canElectNewLeaderAfterOldLeaderPartitionedAway canMakeProgressIfMajorityIsReachable canMakeProgressAfterBackToBackLeaderFailures
@@ -86,7 +86,7 @@ const itself = new URL(import.meta.url).pathname.split('/').at(-1)
 const sources = readdirSync(here).filter((name) => name.endsWith('.ts') && name !== itself)
 const text = sources.map((name) => readFileSync(new URL(name, here), 'utf8')).join('\n')
 const scenarios = readdirSync(new URL('script/testdata/', here)).map((name) => name.replace(/\.txt$/, ''))
-/** First cells of the rows of the page that are names in code marks. */
+/** Excluded cases are the code-formatted names in the first column of the page's tables. */
 const page = readFileSync(new URL('../../../docs/internals/raft.md', here), 'utf8')
 const excluded = new Set(
   [...page.matchAll(/^\| (`\w+`(?:, `\w+`)*) \|/gm)].flatMap((row) => [...(row[1] ?? '').matchAll(/\w+/g)].map(String)),
@@ -98,7 +98,7 @@ describe('every case', () => {
   for (const [id, list] of Object.entries({ 'R-paper': PAPER, 'R-core': CORE, 'R-kraft': SIMULATION }))
     it(`of ${id} is tested under its name, or does not apply for a reason`, () => {
       for (const name of namesOf(list)) {
-        // At the beginning of a title, alone or with others; rules stand at the end of what is said when they are broken.
+        // Test names appear at the start of a title, alone or in a list. Invariant names appear at the end of their failure message.
         const isTested = new RegExp(`['" (\\x60]${name}[:,')]`).test(text)
         expect([name, isTested !== excluded.has(name)]).toEqual([name, true])
       }

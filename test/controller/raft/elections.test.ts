@@ -1,4 +1,4 @@
-/** Elections in clusters: who wins, who disturbs whom. Titles begin with the names of etcd's suite. */
+/** Elections: which node wins, and which nodes can disrupt a leader. Titles start with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import { RaftInvariantError } from '../../../controller/raft/invariant.ts'
 import { Raft, type Role } from '../../../controller/raft/raft.ts'
@@ -8,14 +8,14 @@ const voters = [1, 2, 3]
 
 for (const preVote of [false, true]) {
   describe(`R-core elections, pre-vote: ${String(preVote)}`, () => {
-    it(`${preVote ? 'LeaderElectionPreVote' : 'LeaderElection'}: a majority that can be reached and is not ahead elects`, () => {
+    it(`${preVote ? 'LeaderElectionPreVote' : 'LeaderElection'}: a candidate wins if a reachable majority is not ahead of it`, () => {
       const cases: [logs: (number[] | undefined)[], role: string, term: number][] = [
         [[[], [], []], 'leader', 1],
         [[[], [], undefined], 'leader', 1],
         [[[], undefined, undefined], preVote ? 'preCandidate' : 'candidate', preVote ? 0 : 1],
         [[[], undefined, undefined, []], preVote ? 'preCandidate' : 'candidate', preVote ? 0 : 1],
         [[[], undefined, undefined, [], []], 'leader', 1],
-        // Others are ahead: they refuse.
+        // The other nodes are ahead and reject the vote.
         [[[], [1], [1], [1, 1], []], 'follower', preVote ? 0 : 1],
       ]
       for (const [logs, role, term] of cases) {
@@ -38,9 +38,9 @@ for (const preVote of [false, true]) {
       }
     })
 
-    it(`${preVote ? 'LeaderElectionOverwriteNewerLogsPreVote' : 'LeaderElectionOverwriteNewerLogs'}: entries of a higher term that were not committed give way`, () => {
+    it(`${preVote ? 'LeaderElectionOverwriteNewerLogsPreVote' : 'LeaderElectionOverwriteNewerLogs'}: uncommitted entries of a higher term are overwritten`, () => {
       const ids = [1, 2, 3, 4, 5]
-      // Node 3 led term 2 and told nobody; 4 and 5 voted for it and have nothing.
+      // Node 3 led term 2 but replicated nothing. Nodes 4 and 5 voted for it and have empty logs.
       const network = new Network([
         new TestNode({ voters: ids, id: 1, terms: [1], preVote }),
         new TestNode({ voters: ids, id: 2, terms: [1], preVote }),
@@ -49,7 +49,7 @@ for (const preVote of [false, true]) {
         new TestNode({ voters: ids, id: 5, preVote, hardState: { term: 2, vote: 3 } }),
       ])
       network.campaign(1)
-      // Refused, it learns the term; the next time it wins.
+      // The rejection updates its term, and it wins the next election.
       if (network.leaders.length === 0) network.campaign(1)
       expect(network.leaders).toEqual([1])
       for (const { terms } of network.nodes.values()) expect(terms).toEqual([1, 3])
@@ -61,7 +61,7 @@ for (const preVote of [false, true]) {
       expect(network.leaders).toEqual([1])
     })
 
-    it(`${preVote ? 'CandidateSelfVoteAfterLostElectionPreVote' : 'CandidateSelfVoteAfterLostElection'}: its own vote, durable after the election was lost, does not count`, () => {
+    it(`${preVote ? 'CandidateSelfVoteAfterLostElectionPreVote' : 'CandidateSelfVoteAfterLostElection'}: a self-vote that becomes durable after the election was lost does not count`, () => {
       const node = new TestNode({ voters: [1, 2, 3, 4, 5], preVote })
       node.raw.campaign()
       node.raw.ready()
@@ -73,7 +73,7 @@ for (const preVote of [false, true]) {
       expect(node.role).toBe('follower')
     })
 
-    it(`${preVote ? 'PreCampaignWhileLeader' : 'CampaignWhileLeader'}: a leader does not ask for votes`, () => {
+    it(`${preVote ? 'PreCampaignWhileLeader' : 'CampaignWhileLeader'}: a leader does not campaign`, () => {
       const network = Network.of(1, { preVote })
       network.campaign(1)
       const { term } = network.node(1).status
@@ -81,7 +81,7 @@ for (const preVote of [false, true]) {
       expect(network.node(1).status).toMatchObject({ role: 'leader', term })
     })
 
-    it(`${preVote ? 'PreVoteFromAnyState' : 'VoteFromAnyState'}: whoever is not ahead gets the vote in a new term, whatever the voter does`, () => {
+    it(`${preVote ? 'PreVoteFromAnyState' : 'VoteFromAnyState'}: a node in any role grants its vote in a new term unless its log is ahead`, () => {
       for (const role of ['follower', 'preCandidate', 'candidate', 'leader'] as const) {
         const node = new TestNode({ voters, preVote: role === 'preCandidate', hardState: { term: 1 } })
         if (role === 'leader') node.lead()
@@ -96,7 +96,7 @@ for (const preVote of [false, true]) {
       }
     })
 
-    it(`${preVote ? 'RecvMsgPreVote' : 'RecvMsgVote'}: granted to logs that are not behind, and to nobody else`, () => {
+    it(`${preVote ? 'RecvMsgPreVote' : 'RecvMsgVote'}: is granted only to candidates whose log is up to date`, () => {
       for (const [index, logTerm, reject] of [
         [0, 0, true],
         [1, 1, true],
@@ -130,7 +130,7 @@ const heartbeat = {
 } as const
 
 describe('R-core roles', () => {
-  it('PastElectionTimeout: the longer nothing is heard, the more of all nodes have timed out', () => {
+  it('PastElectionTimeout: the share of timed-out nodes grows with the time since the last contact', () => {
     for (const [elapsed, share] of [
       [5, 0],
       [9, 0],
@@ -146,7 +146,7 @@ describe('R-core roles', () => {
     }
   })
 
-  it('StateTransition: a leader asks for no votes, and only a candidate becomes leader', () => {
+  it('StateTransition: a leader does not campaign, and only a candidate becomes leader', () => {
     const become: Record<Role, (raft: Raft) => void> = {
       follower: (raft) => raft.becomeFollower(raft.term, 0),
       preCandidate: (raft) => raft.becomePreCandidate(),
@@ -182,7 +182,7 @@ describe('R-core roles', () => {
 })
 
 describe('R-core candidates', () => {
-  it('DuelingCandidates: who is behind does not win, and learns the term', () => {
+  it('DuelingCandidates: a lagging candidate loses and adopts the term', () => {
     const network = Network.of(3)
     network.cut(1, 3)
     network.campaign(1)
@@ -195,7 +195,7 @@ describe('R-core candidates', () => {
     expect([1, 2, 3].map((id) => network.node(id).terms)).toEqual([[1], [1], []])
   })
 
-  it('DuelingPreCandidates: who is behind does not disturb the leader', () => {
+  it('DuelingPreCandidates: a lagging pre-candidate does not disrupt the leader', () => {
     const network = Network.of(3, { preVote: true })
     network.cut(1, 3)
     network.campaign(1)
@@ -207,7 +207,7 @@ describe('R-core candidates', () => {
     for (const id of voters) expect(network.node(id).status.term).toBe(1)
   })
 
-  it('CandidateConcede: a candidate follows the leader that it hears of, and takes its log', () => {
+  it('CandidateConcede: a candidate follows a leader that contacts it, and adopts its log', () => {
     const network = Network.of(3)
     network.isolate(1)
     network.campaign(1)
@@ -237,7 +237,7 @@ describe('R-core candidates', () => {
     expect(node.step({ type: 'append', from: 2, term: 1 })).toEqual([])
   })
 
-  it('AllServerStepdown: a higher term makes everyone follow, and only an append names the leader', () => {
+  it('AllServerStepdown: a higher term makes any node a follower, and only an append sets the leader', () => {
     for (const role of ['follower', 'preCandidate', 'candidate', 'leader'] as const)
       for (const type of ['vote', 'append'] as const) {
         const node = new TestNode({ voters, preVote: role === 'preCandidate' })
@@ -252,7 +252,7 @@ describe('R-core candidates', () => {
     ['CandidateResetTermMsgHeartbeat', 'heartbeat'],
     ['CandidateResetTermMsgApp', 'append'],
   ] as const)
-    it(`${name}: a candidate of a higher term makes the leader begin a newer one, and follows it`, () => {
+    it(`${name}: a candidate with a higher term makes the leader start a newer term, and then follows it`, () => {
       const network = Network.of(3)
       network.campaign(1)
       network.isolate(3)
@@ -266,35 +266,35 @@ describe('R-core candidates', () => {
       expect(network.node(3).status).toMatchObject({ role: 'follower', term, leader: 1 })
     })
 
-  it('CandidateDeliversPreCandidateSelfVoteAfterBecomingCandidate: its own pre-vote, durable late, is no vote', () => {
+  it('CandidateDeliversPreCandidateSelfVoteAfterBecomingCandidate: its own pre-vote does not count as a vote when it arrives late', () => {
     const node = new TestNode({ voters: [1, 2, 3, 4, 5], preVote: true })
     node.raw.campaign()
     node.raw.ready()
     for (const from of [2, 3, 4]) node.raw.step({ ...heartbeat, type: 'preVoteResponse', from, term: 1 })
     expect(node.role).toBe('candidate')
     node.raw.advance()
-    // Now its pre-vote came; its vote is not durable. With two more there are two.
+    // Its pre-vote has arrived, but its own vote is not durable yet, so two more votes make only two.
     for (const from of [2, 3]) node.raw.step({ ...heartbeat, type: 'voteResponse', from, term: 1 })
     expect(node.role).toBe('candidate')
     node.flush()
     expect(node.role).toBe('leader')
   })
 
-  it('CandidateSelfVoteAfterLostElectionPreVote: an answer of the last election is no consent to the next one', () => {
+  it('CandidateSelfVoteAfterLostElectionPreVote: a response from the previous election does not count in the next one', () => {
     const node = new TestNode({ voters: [1, 2, 3, 4, 5], preVote: true })
     node.campaign()
     for (const from of [2, 3]) node.step({ type: 'preVoteResponse', from, term: 1 })
     expect(node.status).toMatchObject({ role: 'candidate', term: 1 })
     node.campaign()
     expect(node.status).toMatchObject({ role: 'preCandidate', term: 1 })
-    // Votes in term 1, and consent to it, both late.
+    // Late votes and pre-votes for term 1.
     for (const type of ['voteResponse', 'preVoteResponse'] as const) for (const from of [4, 5]) node.step({ type, from, term: 1 })
     expect(node.status).toMatchObject({ role: 'preCandidate', term: 1 })
     for (const from of [4, 5]) node.step({ type: 'preVoteResponse', from, term: 2 })
     expect(node.status).toMatchObject({ role: 'candidate', term: 2 })
   })
 
-  it('LeaderMsgAppSelfAckAfterTermChange: its own acknowledgement, durable after its term, does not count', () => {
+  it('LeaderMsgAppSelfAckAfterTermChange: a self-acknowledgement that becomes durable after a term change does not count', () => {
     const network = Network.of(3)
     network.campaign(1)
     const { raw } = network.node(1)
@@ -315,7 +315,7 @@ describe('R-core candidates', () => {
     expect(network.node(3).role).toBe('preCandidate')
     network.campaign(2)
     expect([1, 2, 3].map((id) => network.node(id).status.term)).toEqual([2, 2, 0])
-    // Node 2 is gone; 3, of term 0 still, comes back.
+    // Node 2 is gone. Node 3 returns, still in term 0.
     network.heal()
     network.isolate(2)
     network.campaign(3)

@@ -1,4 +1,4 @@
-/** The log as the core sees it. Titles begin with the names of etcd's suite. */
+/** The entry log of the Raft core. Titles start with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import { EntryLog } from '../../../controller/raft/entry-log.ts'
 import { RaftInvariantError } from '../../../controller/raft/invariant.ts'
@@ -14,14 +14,14 @@ function entriesOf(terms: readonly number[], first = 1): Entry[] {
   return terms.map((term, at) => normal(first + at, term))
 }
 
-/** A log with entries of these terms that are durable, and more that are not. */
+/** A log with durable entries of the terms in `stable`, followed by non-durable entries of the terms in `unstable`. */
 function logOf(stable: readonly number[], unstable: readonly number[] = [], committed = 0): EntryLog {
   const log = new EntryLog(storageWith({ terms: stable }), committed, 0)
   log.append(entriesOf(unstable, stable.length + 1))
   return log
 }
 
-/** A storage whose entries up to and with `index` are compacted, all of them of `term`, with `more` behind. */
+/** A storage that is compacted through `index` in `term`, followed by entries of the terms in `more`. */
 function compactedAt(index: number, term: number, more: readonly number[] = []): MemoryStorage {
   const storage = new MemoryStorage()
   storage.applySnapshot({ meta: { index, term, confState: members([1, 2, 3]) }, data: nothing })
@@ -31,8 +31,8 @@ function compactedAt(index: number, term: number, more: readonly number[] = []):
 
 const allOf = (log: EntryLog): number[] => log.slice(log.firstIndex, log.lastIndex + 1, NO_LIMIT).map(({ term }) => term)
 
-describe('R-core the log: where two logs part', () => {
-  it('FindConflict: entries that are there already change nothing, from the first that differs on they replace', () => {
+describe('R-core the log: divergence', () => {
+  it('FindConflict: existing entries are skipped, and entries are replaced from the first conflict onwards', () => {
     const cases: [index: number, terms: number[], after: number[], unstableFrom: number][] = [
       [0, [], [1, 2, 3], 4],
       [0, [1, 2, 3], [1, 2, 3], 4],
@@ -53,7 +53,7 @@ describe('R-core the log: where two logs part', () => {
     }
   })
 
-  it('FindConflictByTerm: the last entry at or below an index whose term is not above', () => {
+  it('FindConflictByTerm: finds the last entry at or below an index whose term is not higher', () => {
     const cases: [terms: number[], index: number, term: number, found: number][] = [
       [[2, 2, 5, 5, 5], 5, 6, 5],
       [[2, 2, 5, 5, 5], 5, 5, 5],
@@ -63,7 +63,7 @@ describe('R-core the log: where two logs part', () => {
       [[2, 2, 5, 5, 5], 2, 5, 2],
       [[2, 2, 5, 5, 5], 1, 2, 1],
       [[2, 2, 5, 5, 5], 0, 0, 0],
-      // Beyond the end: from the end on.
+      // An index beyond the log is searched from the last entry.
       [[2, 2, 5], 9, 5, 3],
     ]
     for (const [terms, index, term, found] of cases) {
@@ -79,7 +79,7 @@ describe('R-core the log: where two logs part', () => {
     expect(compacted.findConflictByTerm(7, 2), 'what is compacted may agree').toEqual({ index: 4, term: 0 })
   })
 
-  it('IsUpToDate: a later term counts for more than a longer log', () => {
+  it('IsUpToDate: a higher term takes precedence over a longer log', () => {
     const cases: [index: number, term: number, isUpToDate: boolean][] = [
       [2, 4, true],
       [3, 4, true],
@@ -97,7 +97,7 @@ describe('R-core the log: where two logs part', () => {
 })
 
 describe('R-core the log: appends', () => {
-  it('Append: what is added replaces all from its first entry on', () => {
+  it('Append: new entries replace the log from their first index onwards', () => {
     const cases: [first: number, terms: number[], after: number[], unstableFrom: number][] = [
       [3, [], [1, 2], 3],
       [3, [2], [1, 2, 2], 3],
@@ -112,7 +112,7 @@ describe('R-core the log: appends', () => {
     }
   })
 
-  it('LogMaybeAppend: taken behind an entry that is there; commits no more than what it brought, and never replaces what is committed', () => {
+  it('LogMaybeAppend: appends after a matching entry, commits at most the appended entries and never replaces committed ones', () => {
     const cases: [index: number, term: number, terms: number[], commit: number, last: number | undefined, committed: number][] = [
       [3, 2, [4], 3, undefined, 1],
       [4, 3, [4], 3, undefined, 1],
@@ -139,7 +139,7 @@ describe('R-core the log: appends', () => {
     expect(() => logOf([1, 2, 3], [], 1).acceptAppend(0, 0, entriesOf([4]), 3), 'entry 1 is committed').toThrow(RaftInvariantError)
   })
 
-  it('CompactionSideEffects: what is behind the compacted part stays as it was', () => {
+  it('CompactionSideEffects: entries after the compacted prefix are unchanged', () => {
     const terms = Array.from({ length: 1000 }, (_, at) => at + 1)
     const storage = storageWith({ terms: terms.slice(0, 750) })
     const log = new EntryLog(storage, 0, 0)
@@ -157,7 +157,7 @@ describe('R-core the log: appends', () => {
     expect(log.slice(1000, 1002, NO_LIMIT).map(({ term }) => term)).toEqual([1000, 1001])
   })
 
-  it('NextUnstableEnts, StableTo: entries count as durable once they are, if they were not replaced meanwhile', () => {
+  it('NextUnstableEnts, StableTo: written entries become stable unless they were replaced in the meantime', () => {
     for (const [index, term, unstableFrom] of [
       [3, 1, 4],
       [4, 2, 5],
@@ -173,7 +173,7 @@ describe('R-core the log: appends', () => {
     }
   })
 
-  it('StableToWithSnap: nothing at or before a snapshot counts, and of another term nothing does', () => {
+  it('StableToWithSnap: ignores indexes covered by a snapshot, and entries of another term', () => {
     for (const [index, term, unstableFrom] of [
       [6, 2, 7],
       [5, 2, 6],
@@ -189,8 +189,8 @@ describe('R-core the log: appends', () => {
   })
 })
 
-describe('R-core the log: what is committed and applied', () => {
-  it('HasNextCommittedEnts, NextCommittedEnts: those behind the applied ones, once a snapshot that came is installed', () => {
+describe('R-core the log: committing and applying', () => {
+  it('HasNextCommittedEnts, NextCommittedEnts: returns the unapplied committed entries once a received snapshot is installed', () => {
     for (const [applied, indexes] of [
       [3, [4, 5]],
       [4, [5]],
@@ -218,7 +218,7 @@ describe('R-core the log: what is committed and applied', () => {
     expect(log.nextCommitted(NO_LIMIT)).toEqual([])
   })
 
-  it('CommitTo: never back, never beyond the end', () => {
+  it('CommitTo: never moves backwards or beyond the last entry', () => {
     const log = logOf([1, 2, 3], [], 2)
     log.commitTo(3)
     expect(log.committed).toBe(3)
@@ -228,8 +228,8 @@ describe('R-core the log: what is committed and applied', () => {
   })
 })
 
-describe('R-core the log: what is compacted', () => {
-  it('Compaction: entries may go that are in a snapshot, in order', () => {
+describe('R-core the log: compaction', () => {
+  it('Compaction: entries covered by a snapshot can be discarded, in order', () => {
     const storage = storageWith({ terms: Array.from({ length: 1000 }, () => 1) })
     const log = new EntryLog(storage, 1000, 1000)
     storage.createSnapshot(1000, members([1]), nothing)
@@ -238,7 +238,7 @@ describe('R-core the log: what is compacted', () => {
       [500, 500],
       [800, 200],
       [900, 100],
-      // Once more, and less: nothing to do.
+      // Compacting again to the same or a lower index is a no-op.
       [900, 100],
       [300, 100],
     ] as const) {
@@ -255,7 +255,7 @@ describe('R-core the log: what is compacted', () => {
     expect(log.slice(1001, 1001, NO_LIMIT)).toEqual([])
   })
 
-  it('IsOutOfBounds: asking for what is not there is a mistake', () => {
+  it('IsOutOfBounds: requesting a missing entry is an error', () => {
     const log = new EntryLog(compactedAt(100, 1, [1, 1, 1]), 100, 100)
     for (const [from, to] of [
       [101, 104],
@@ -273,21 +273,21 @@ describe('R-core the log: what is compacted', () => {
     expect(log.entriesFrom(100, NO_LIMIT), 'compacted: no mistake, but nothing to be had').toBeUndefined()
   })
 
-  it('Term: known from the entry before the first one on', () => {
+  it('Term: is available from the index before the first entry', () => {
     const log = new EntryLog(compactedAt(100, 1, [1, 5]), 100, 100)
     log.append([normal(103, 6)])
     expect([99, 100, 101, 102, 103, 104].map((index) => log.term(index))).toEqual([undefined, 1, 1, 5, 6, undefined])
     expect(log.lastTerm).toBe(6)
   })
 
-  it('TermWithUnstableSnapshot: of what a snapshot that came replaces, nothing is known any more', () => {
+  it('TermWithUnstableSnapshot: is unknown for entries that a received snapshot replaces', () => {
     const log = new EntryLog(compactedAt(100, 1, [1, 1]), 100, 100)
     log.restore({ meta: { index: 105, term: 2, confState: members([1]) }, data: nothing })
     expect([100, 102, 104, 105, 106].map((index) => log.term(index))).toEqual([undefined, undefined, undefined, 2, undefined])
     expect([log.firstIndex, log.lastIndex, log.committed]).toEqual([106, 105, 105])
   })
 
-  it('Slice: across what is durable and what is not, as many as the limit allows and at least one', () => {
+  it('Slice: spans stable and unstable entries, up to the limit and at least one', () => {
     const log = logOf([1, 1, 1], [2, 2, 2])
     const bytes = 16
     for (const [from, to, maxBytes, indexes] of [
@@ -308,7 +308,7 @@ describe('R-core the log: what is compacted', () => {
       ).toEqual(indexes)
   })
 
-  it('Slice: leaves nothing out where a durable entry is too large and a later one is not', () => {
+  it('Slice: leaves no gap if a stable entry exceeds the limit and a later entry does not', () => {
     const storage = storageWith({})
     storage.append([normal(1, 1), normal(2, 1, 'x'.repeat(1000)), normal(3, 1)])
     const log = new EntryLog(storage, 0, 0)

@@ -1,6 +1,6 @@
 /**
- * The scenarios of Apache Kafka's simulation of its quorum (`RaftEventSimulationTest`), each from many seeds. A failure names its seed:
- * `TIDEMARK_TEST_SEED=17 npm test -- test/controller/raft/kraft.test.ts` runs that one alone.
+ * The scenarios of Apache Kafka's quorum simulation (`RaftEventSimulationTest`), each run with many seeds. A failure reports its seed,
+ * which can be rerun with `TIDEMARK_TEST_SEED=17 npm test -- test/controller/raft/kraft.test.ts`.
  */
 import { describe, expect, it } from 'vitest'
 import { TimedCluster } from './timed-cluster.ts'
@@ -27,7 +27,7 @@ function others(voters: number, id: number): number[] {
 }
 
 describe(`R-kraft a quorum, ${seeds.length} seeds each`, () => {
-  it('canElectInitialLeader: one leads, and entries are committed', () => {
+  it('canElectInitialLeader: a leader is elected, and entries are committed', () => {
     fromAllSeeds(
       (cluster) => {
         cluster.runUntilLeader()
@@ -53,7 +53,7 @@ describe(`R-kraft a quorum, ${seeds.length} seeds each`, () => {
       })
     })
 
-  it('canRecoverAfterAllNodesKilled: what was not written is lost, what was committed is not, and a majority goes on', () => {
+  it('canRecoverAfterAllNodesKilled: unwritten entries are lost, committed entries survive, and a majority makes progress', () => {
     fromAllSeeds((cluster, voters) => {
       cluster.runUntilLeader()
       cluster.runUntilProgress()
@@ -64,7 +64,7 @@ describe(`R-kraft a quorum, ${seeds.length} seeds each`, () => {
     })
   })
 
-  it('canElectNewLeaderAfterOldLeaderPartitionedAway: the others elect, and the old leader follows when it is back', () => {
+  it('canElectNewLeaderAfterOldLeaderPartitionedAway: the others elect a leader, and the old leader follows when it returns', () => {
     fromAllSeeds((cluster, voters) => {
       const first = cluster.runUntilLeader()
       cluster.runUntilProgress()
@@ -76,7 +76,7 @@ describe(`R-kraft a quorum, ${seeds.length} seeds each`, () => {
     })
   })
 
-  it('canMakeProgressIfMajorityIsReachable: a minority that is cut off, the leader in it or not, catches up', () => {
+  it('canMakeProgressIfMajorityIsReachable: a partitioned minority catches up, with or without the leader in it', () => {
     fromAllSeeds((cluster, voters) => {
       cluster.runUntilLeader()
       cluster.runUntilProgress()
@@ -90,7 +90,7 @@ describe(`R-kraft a quorum, ${seeds.length} seeds each`, () => {
     })
   })
 
-  it('canMakeProgressAfterBackToBackLeaderFailures: one leader after the other is killed and started again', () => {
+  it('canMakeProgressAfterBackToBackLeaderFailures: successive leaders are killed and restarted', () => {
     fromAllSeeds((cluster) => {
       for (let failure = 0; failure < 5; failure++) {
         const leader = cluster.runUntilLeader()
@@ -103,7 +103,7 @@ describe(`R-kraft a quorum, ${seeds.length} seeds each`, () => {
     })
   })
 
-  it('canRecoverFromSingleNodeCommittedDataLoss: a node whose disk is lost once another leads gets everything again', () => {
+  it('canRecoverFromSingleNodeCommittedDataLoss: a node that loses its disk after a failover recovers all entries', () => {
     fromAllSeeds((cluster) => {
       const first = cluster.runUntilLeader()
       cluster.runUntilProgress(30)

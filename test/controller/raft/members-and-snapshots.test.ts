@@ -1,11 +1,11 @@
-/** Snapshots and changes of the members. Titles begin with the names of etcd's suite. */
+/** Snapshots and membership changes. Titles start with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import { type Message, makeMessage } from '../../../controller/raft/messages.ts'
 import { ELECTION_TICKS, members, Network, normal, TestNode } from './network.ts'
 
 const nothing = new Uint8Array(0)
 
-/** A leader of two whose follower has said nothing yet. */
+/** The leader of a two-node cluster whose follower has not responded yet. */
 function leaderOfTwo(options = {}): TestNode {
   return new TestNode({ voters: [1, 2], ...options }).lead()
 }
@@ -30,7 +30,7 @@ describe('R-core snapshots', () => {
     expect(sent).toMatchObject([{ type: 'appendResponse', index: 11 }])
   })
 
-  it('RestoreIgnoreSnapshot: an old one is ignored; of one whose entries are there, the commit index is taken', () => {
+  it('RestoreIgnoreSnapshot: a stale snapshot is ignored, and one that matches the log only advances the commit index', () => {
     const terms = Array.from({ length: 12 }, () => 11)
     for (const [committed, expected] of [
       [12, 12],
@@ -39,12 +39,12 @@ describe('R-core snapshots', () => {
       const node = new TestNode({ voters: [1, 2], terms, hardState: { commit: committed } })
       const sent = node.step({ type: 'snapshot', from: 2, term: 11, snapshot })
       expect(node.status).toMatchObject({ lastIndex: 12, commit: expected, confState: members([1, 2]) })
-      // Not more: what lies beyond the leader may have otherwise.
+      // No higher index is acknowledged, because later entries may differ from the leader's.
       expect(sent).toMatchObject([{ type: 'appendResponse', index: expected }])
     }
   })
 
-  it('RestoreIgnoreSnapshot: an old one takes nothing back either of which the entries are compacted', () => {
+  it('RestoreIgnoreSnapshot: a stale snapshot of compacted entries rolls nothing back', () => {
     const terms = Array.from({ length: 13 }, () => 11)
     const node = new TestNode({ voters: [1, 2], terms, hardState: { commit: 13 } })
     node.flush()
@@ -54,14 +54,14 @@ describe('R-core snapshots', () => {
     expect(sent).toMatchObject([{ type: 'appendResponse', index: 13 }])
   })
 
-  it('Restore: one in which this node is no member is not for it', () => {
+  it('Restore: a snapshot that does not list this node as a member is ignored', () => {
     const node = new TestNode({ id: 4, voters: [1, 2, 4] })
     const sent = node.step({ type: 'snapshot', from: 2, term: 11, snapshot })
     expect(node.status).toMatchObject({ lastIndex: 0, commit: 0, confState: members([1, 2, 4]) })
     expect(sent).toMatchObject([{ type: 'appendResponse', index: 0 }])
   })
 
-  it('RestoreVoterToLearner, RestoreLearnerPromotion, LearnerReceiveSnapshot: a snapshot may change what this node is', () => {
+  it('RestoreVoterToLearner, RestoreLearnerPromotion, LearnerReceiveSnapshot: a snapshot can change the role of this node', () => {
     const toLearner = new TestNode({ id: 3, voters: [1, 2, 3] })
     toLearner.step({ type: 'snapshot', from: 2, term: 11, snapshot })
     expect(toLearner.status.confState).toEqual(members([1, 2], [3]))
@@ -71,7 +71,7 @@ describe('R-core snapshots', () => {
     expect(toVoter.tick(2 * ELECTION_TICKS)[0]?.type).toBe('vote')
   })
 
-  it('ProvideSnap, SendingSnapshotSetPendingSnapshot, PendingSnapshotPauseReplication, SendAppendForProgressSnapshot: who is behind the log gets a snapshot and nothing else', () => {
+  it('ProvideSnap, SendingSnapshotSetPendingSnapshot, PendingSnapshotPauseReplication, SendAppendForProgressSnapshot: a follower that is behind the log start receives a snapshot and nothing else', () => {
     const node = new TestNode({ voters: [1, 2, 3] }).lead()
     node.acknowledgedBy(3)
     compact(node)
@@ -81,14 +81,14 @@ describe('R-core snapshots', () => {
     expect(appends(node.propose('x')).filter(({ to }) => to === 2)).toEqual([])
   })
 
-  it('IgnoreProvidingSnap: none is sent to a node that was not heard of since the leader looked last', () => {
+  it('IgnoreProvidingSnap: no snapshot is sent to a node that was inactive since the last quorum check', () => {
     const node = new TestNode({ voters: [1, 2, 3], checkQuorum: true }).lead()
     for (const id of [2, 3]) node.acknowledgedBy(id)
     node.propose('x')
     node.acknowledgedBy(3)
     compact(node)
     node.tick(ELECTION_TICKS)
-    // It lacks what is compacted, and is probed.
+    // The follower lacks compacted entries and is being probed.
     node.raw.reportUnreachable(2)
     expect(peer(node)).toMatchObject({ state: 'probe', next: 2, isPaused: false, isRecentlyActive: false })
     const snapshots = (messages: readonly Message[]): Message[] => messages.filter(({ type, to }) => type === 'snapshot' && to === 2)
@@ -96,7 +96,7 @@ describe('R-core snapshots', () => {
     expect(snapshots(node.step({ type: 'heartbeatResponse', from: 2, term: 1 }))).toHaveLength(1)
   })
 
-  it('SnapshotFailure, SnapshotSucceed, SnapshotAbort: probing goes on behind what is there then', () => {
+  it("SnapshotFailure, SnapshotSucceed, SnapshotAbort: probing resumes after the follower's last known entry", () => {
     const waiting = (): TestNode => {
       const node = new TestNode({ voters: [1, 2, 3] }).lead()
       node.acknowledgedBy(3)
@@ -113,7 +113,7 @@ describe('R-core snapshots', () => {
     expect(peer(aborted)).toMatchObject({ state: 'replicate', match: 1, next: 2 })
   })
 
-  it('SlowNodeRestore: who was away while the log was compacted catches up', () => {
+  it('SlowNodeRestore: a node that was down during compaction catches up', () => {
     const network = Network.of(3)
     network.campaign(1)
     network.isolate(3)
@@ -138,12 +138,12 @@ describe('R-core members', () => {
     expect(node.raw.proposeConfChange(change('addVoter', 4))).toEqual({ ok: false, reason: 'pending-conf-change' })
   })
 
-  it('NewLeaderPendingConfig: a new leader waits for what its log may hold', () => {
+  it('NewLeaderPendingConfig: a new leader waits for membership changes that its log may contain', () => {
     const node = new TestNode({ voters: [1, 2], terms: [1] }).lead()
     expect(node.raw.proposeConfChange(change('addVoter', 3))).toEqual({ ok: false, reason: 'pending-conf-change' })
   })
 
-  it('no change before a commit of its own term', () => {
+  it('a leader accepts no change before it has committed in its own term', () => {
     expect(leaderOfTwo().raw.proposeConfChange(change('addVoter', 3))).toEqual({ ok: false, reason: 'no-commit-in-term' })
   })
 
@@ -170,7 +170,7 @@ describe('R-core members', () => {
     expect(node.status).toMatchObject({ commit: lastIndex + 1, confState: members([1]) })
   })
 
-  it('a leader that is removed steps down, and the others elect', () => {
+  it('a removed leader steps down, and the others elect a new one', () => {
     const network = Network.of(3)
     network.campaign(1)
     network.node(1).raw.proposeConfChange(change('remove', 1))
@@ -182,7 +182,7 @@ describe('R-core members', () => {
     expect(network.leaders).toEqual([2])
   })
 
-  it('Promotable, LearnerElectionTimeout, LearnerCampaign: only voters ask for votes', () => {
+  it('Promotable, LearnerElectionTimeout, LearnerCampaign: only voters campaign', () => {
     for (const options of [{ voters: [], learners: [] }, { voters: [2, 3] }, { voters: [2], learners: [1] }]) {
       const node = new TestNode(options)
       expect(node.tick(3 * ELECTION_TICKS)).toEqual([])
@@ -190,12 +190,12 @@ describe('R-core members', () => {
     }
   })
 
-  it('LearnerCanVote: it may be a voter and not know it yet', () => {
+  it('LearnerCanVote: a learner votes, because it may have been promoted already', () => {
     const node = new TestNode({ id: 2, voters: [1], learners: [2] })
     expect(node.step({ type: 'vote', from: 1, term: 2 })).toMatchObject([{ type: 'voteResponse', reject: false }])
   })
 
-  it('LearnerLogReplication, LearnerPromotion: a learner gets the log, counts for nothing, and may lead once promoted', () => {
+  it('LearnerLogReplication, LearnerPromotion: a learner replicates the log, does not count towards the quorum, and may lead once promoted', () => {
     const network = new Network([1, 2].map((id) => new TestNode({ id, voters: [1], learners: [2] })))
     network.campaign(1)
     network.isolate(2)
@@ -211,7 +211,7 @@ describe('R-core members', () => {
     expect(network.leaders).toEqual([2])
   })
 
-  it('ConfChangeCheckBeforeCampaign: nobody asks for votes while a committed change waits to be applied', () => {
+  it('ConfChangeCheckBeforeCampaign: a node does not campaign while a committed change is unapplied', () => {
     const node = new TestNode({ voters: [1, 2] })
     const entries = [{ index: 1, term: 1, type: 'confChange', change: change('addVoter', 3) } as const]
     node.raw.step({

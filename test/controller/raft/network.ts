@@ -1,4 +1,4 @@
-/** Nodes without disks or wires: every `Ready` is done at once, messages are delivered when a test says so. */
+/** Nodes without real storage or transport. Every `Ready` is processed immediately, and the test controls message delivery. */
 import { type ConfState, type Entry, type HardState, type Message, makeMessage } from '../../../controller/raft/messages.ts'
 import { type RaftConfig, RawNode, type ReadState, type Role } from '../../../controller/raft/raw-node.ts'
 import { MemoryStorage } from '../../../controller/raft/storage.ts'
@@ -8,7 +8,7 @@ export const ELECTION_TICKS = 10
 export interface NodeOptions extends Partial<RaftConfig> {
   readonly voters?: readonly number[]
   readonly learners?: readonly number[]
-  /** Terms of the entries that are durable, from index 1 on. */
+  /** Terms of the durable entries, from index 1. */
   readonly terms?: readonly number[]
   readonly hardState?: Partial<HardState>
 }
@@ -24,7 +24,7 @@ export function storageWith({ voters = [1, 2, 3], learners = [], terms = [], har
   return storage
 }
 
-/** A node whose every `Ready` is done by `flush`. */
+/** A node that processes each `Ready` in `flush`. */
 export class TestNode {
   raw: RawNode
   readonly id: number
@@ -74,13 +74,13 @@ export class TestNode {
     )
   }
 
-  /** The process is another one, with what was written. */
+  /** Restarts the node from its persisted state. */
   restart(): void {
     this.raw = new RawNode({ ...this.config, applied: this.storage.snapshot().meta.index })
     this.applied.length = 0
   }
 
-  /** Does what there is to do; returns the messages that left. */
+  /** Processes all pending work and returns the messages sent. */
   flush(): Message[] {
     const sent: Message[] = []
     while (this.raw.hasReady()) {
@@ -109,7 +109,7 @@ export class TestNode {
     return sent
   }
 
-  /** A message of another node, and what it leads to. */
+  /** Delivers a message from another node and returns the resulting messages. */
   step(fields: Pick<Message, 'type' | 'from'> & Partial<Message>): Message[] {
     this.raw.step(makeMessage({ to: this.id, ...fields }))
     return this.flush()
@@ -125,7 +125,7 @@ export class TestNode {
     return this.flush()
   }
 
-  /** Elected by the votes of all others, which have its log. */
+  /** Makes this node the leader, with the votes of all other nodes, which have its log. */
   lead(): this {
     this.campaign()
     for (const type of ['preVoteResponse', 'voteResponse'] as const)
@@ -136,13 +136,13 @@ export class TestNode {
     return this
   }
 
-  /** The follower says that it has everything. */
+  /** Delivers the follower's acknowledgement, by default of the whole log. */
   acknowledgedBy(from: number, index = this.status.lastIndex): Message[] {
     return this.step({ type: 'appendResponse', from, term: this.status.term, index })
   }
 }
 
-/** Nodes that hear each other, but for what is cut or dropped. */
+/** Fully connected nodes, except for cut links and dropped messages. */
 export class Network {
   readonly nodes: Map<number, TestNode>
   readonly #cut = new Set<string>()
@@ -169,7 +169,7 @@ export class Network {
     return [...this.nodes.values()].filter(({ role }) => role === 'leader').map(({ id }) => id)
   }
 
-  /** Every message in both directions is lost. */
+  /** Drops all messages between the two nodes, in both directions. */
   cut(a: number, b: number): void {
     this.#cut.add(`${a}-${b}`).add(`${b}-${a}`)
   }
@@ -187,7 +187,7 @@ export class Network {
     this.#ignored.clear()
   }
 
-  /** Delivers until nobody has anything to say. */
+  /** Delivers messages until none are left. */
   settle(first: readonly Message[] = []): void {
     const queue = [...first]
     for (const node of this.nodes.values()) queue.push(...node.flush())
@@ -214,7 +214,7 @@ export class Network {
     this.settle()
   }
 
-  /** One tick at a time, everything delivered in between. */
+  /** Ticks the node `count` times, delivering all messages after each tick. */
   tick(id: number, count: number): void {
     for (let at = 0; at < count; at++) {
       this.node(id).raw.tick()

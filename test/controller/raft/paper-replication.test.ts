@@ -1,4 +1,4 @@
-/** §5.3 and §5.4 of the Raft paper, sentence by sentence, under the names that etcd's suite has for them. */
+/** §5.3 and §5.4 of the Raft paper, sentence by sentence, with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import type { Entry, Message } from '../../../controller/raft/messages.ts'
 import { Network, normal, TestNode } from './network.ts'
@@ -17,7 +17,7 @@ const appendsTo = (messages: readonly Message[], to: number): Message[] =>
   messages.filter((message) => message.type === 'append' && message.to === to)
 
 describe('R-paper §5.3 replication', () => {
-  it('LeaderStartReplication: a proposal is appended and sent with what goes before it', () => {
+  it('LeaderStartReplication: a proposal is appended and sent with the index and term of the previous entry', () => {
     const node = settledLeader()
     const { lastIndex } = node.status
     node.raw.propose(Buffer.from('some data'))
@@ -30,7 +30,7 @@ describe('R-paper §5.3 replication', () => {
     expect(node.status.commit).toBe(lastIndex)
   })
 
-  it('LeaderCommitEntry: an entry that a majority has is committed, applied and made known', () => {
+  it('LeaderCommitEntry: an entry that a majority has is committed, applied and announced', () => {
     const node = settledLeader()
     const { lastIndex } = node.status
     node.propose('some data')
@@ -61,7 +61,7 @@ describe('R-paper §5.3 replication', () => {
     }
   })
 
-  it('LeaderCommitPrecedingEntries: with an entry of its term a leader commits all before it', () => {
+  it('LeaderCommitPrecedingEntries: committing an entry of the current term commits all earlier entries', () => {
     for (const terms of [[], [2], [1, 2], [1]]) {
       const node = new TestNode({ voters, terms, hardState: { term: 2 } }).lead()
       node.propose('some data')
@@ -70,7 +70,7 @@ describe('R-paper §5.3 replication', () => {
     }
   })
 
-  it('FollowerCommitEntry: a follower applies in order what its leader committed', () => {
+  it('FollowerCommitEntry: a follower applies committed entries in order', () => {
     const entries = [normal(1, 1, 'some data'), normal(2, 1, 'some data2')]
     for (const commit of [1, 2]) {
       const node = new TestNode({ voters })
@@ -79,7 +79,7 @@ describe('R-paper §5.3 replication', () => {
     }
   })
 
-  it('FollowerCheckMsgApp: a follower takes entries only behind one that it has', () => {
+  it('FollowerCheckMsgApp: a follower accepts entries only after a matching entry', () => {
     const cases: [logTerm: number, index: number, answer: Partial<Message>][] = [
       [0, 0, { index: 1, reject: false }],
       [1, 1, { index: 1, reject: false }],
@@ -94,7 +94,7 @@ describe('R-paper §5.3 replication', () => {
     }
   })
 
-  it('FollowerAppendEntries: what contradicts the leader is replaced, what it lacks is added, and written', () => {
+  it('FollowerAppendEntries: conflicting entries are replaced, and missing entries are appended and written', () => {
     const cases: [index: number, logTerm: number, entries: Entry[], terms: number[]][] = [
       [2, 2, [normal(3, 3)], [1, 2, 3]],
       [1, 1, [normal(2, 3), normal(3, 4)], [1, 3, 4]],
@@ -121,7 +121,7 @@ describe('R-paper §5.3 replication', () => {
     for (const [name, terms] of Object.entries(followers)) {
       const lead = new TestNode({ voters, terms: ours, hardState: { term: 8, commit: ours.length } })
       const follower = new TestNode({ voters, id: 2, terms, hardState: { term: 7 } })
-      // The third has no log, and votes: whoever is behind may need it.
+      // The third node has an empty log and grants its vote, which a lagging candidate may need.
       const third = new TestNode({ voters, id: 3 })
       const network = new Network([lead, follower, third])
       network.campaign(1)
@@ -133,7 +133,7 @@ describe('R-paper §5.3 replication', () => {
 })
 
 describe('R-paper §5.4 safety', () => {
-  it('VoteRequest: a candidate says to all others where its log ends', () => {
+  it('VoteRequest: a candidate sends its last index and term to all other nodes', () => {
     for (const terms of [[1], [1, 2]]) {
       const node = new TestNode({ voters, terms })
       const sent = node.campaign()
@@ -142,7 +142,7 @@ describe('R-paper §5.4 safety', () => {
     }
   })
 
-  it('Voter: who has the newer log refuses', () => {
+  it('Voter: a node with a newer log rejects the vote', () => {
     const cases: [terms: number[], logTerm: number, index: number, reject: boolean][] = [
       [[1], 1, 1, false],
       [[1], 1, 2, false],

@@ -1,4 +1,4 @@
-/** §5.1 and §5.2 of the Raft paper, sentence by sentence, under the names that etcd's suite has for them. */
+/** §5.1 and §5.2 of the Raft paper, sentence by sentence, with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import { ELECTION_TICKS, normal, TestNode } from './network.ts'
 import { testRandom } from './random.ts'
@@ -48,7 +48,7 @@ describe('R-paper §5.2 elections', () => {
     expect(new TestNode({ voters }).status).toMatchObject({ role: 'follower', term: 0, leader: 0 })
   })
 
-  it('LeaderBcastBeat: a leader sends every other node an empty heartbeat when it is time', () => {
+  it('LeaderBcastBeat: a leader sends an empty heartbeat to every other node at each interval', () => {
     const node = settledLeader()
     const beats = node.tick(1)
     expect(beats.map(({ type, to, term, entries }) => ({ type, to, term, entries: entries.length }))).toEqual([
@@ -61,7 +61,7 @@ describe('R-paper §5.2 elections', () => {
     ['FollowerStartElection', 'follower', 2],
     ['CandidateStartNewElection', 'candidate', 2],
   ] as const)
-    it(`${name}: a ${role} that hears nothing begins the next term, votes for itself and asks all others`, () => {
+    it(`${name}: a ${role} that times out starts the next term, votes for itself and requests votes from all others`, () => {
       const node = nodeIn(role)
       const sent = node.tick(2 * ELECTION_TICKS - 1)
       expect(node.status).toMatchObject({ term, role: 'candidate', vote: 1 })
@@ -71,7 +71,7 @@ describe('R-paper §5.2 elections', () => {
       ])
     })
 
-  it('LeaderElectionInOneRoundRPC: a majority of votes makes a leader, a majority of refusals a follower, anything else leaves it open', () => {
+  it('LeaderElectionInOneRoundRPC: a candidate leads with a majority of votes, follows with a majority of rejections, and otherwise waits', () => {
     const cases: [size: number, granted: number[], refused: number[], role: string][] = [
       [1, [], [], 'leader'],
       [3, [2, 3], [], 'leader'],
@@ -97,7 +97,7 @@ describe('R-paper §5.2 elections', () => {
     }
   })
 
-  it('FollowerVote: a node votes once in a term, for the first that asks', () => {
+  it('FollowerVote: a node votes once per term, for the first candidate', () => {
     const cases: [vote: number, from: number, isRefused: boolean][] = [
       [0, 2, false],
       [0, 3, false],
@@ -113,7 +113,7 @@ describe('R-paper §5.2 elections', () => {
     }
   })
 
-  it('FollowerVote: a node that has voted gives the candidate the time of an election', () => {
+  it('FollowerVote: granting a vote resets the election timer', () => {
     const node = new TestNode({ voters })
     node.tick(ELECTION_TICKS - 1)
     node.step({ type: 'vote', from: 2, term: 1 })
@@ -121,7 +121,7 @@ describe('R-paper §5.2 elections', () => {
     expect(node.tick(1).map(({ type }) => type)).toEqual(['vote', 'vote'])
   })
 
-  it('FollowerStartElection: a node that hears its leader asks for no votes', () => {
+  it('FollowerStartElection: a node in contact with its leader does not campaign', () => {
     const node = nodeIn('follower')
     for (const type of ['heartbeat', 'append', 'heartbeat'] as const) {
       node.tick(ELECTION_TICKS - 1)
@@ -132,7 +132,7 @@ describe('R-paper §5.2 elections', () => {
     expect(node.role).toBe('candidate')
   })
 
-  it('LeaderElectionInOneRoundRPC: of two answers of one node the first counts', () => {
+  it('LeaderElectionInOneRoundRPC: only the first response of a node counts', () => {
     const node = new TestNode({ voters })
     node.campaign()
     for (const reject of [true, false]) node.step({ type: 'voteResponse', from: 2, term: 1, reject })
@@ -141,7 +141,7 @@ describe('R-paper §5.2 elections', () => {
     expect(node.role).toBe('leader')
   })
 
-  it('CandidateFallback: a candidate follows whoever appends in its term or a higher one', () => {
+  it('CandidateFallback: a candidate follows the sender of an append with the same or a higher term', () => {
     for (const term of [1, 2]) {
       const node = nodeIn('candidate')
       node.step({ type: 'append', from: 3, term })
@@ -188,7 +188,7 @@ describe('R-paper §5.2 elections', () => {
         }
         if (timedOut > 1) conflicts++
       }
-      // Ten slots for five nodes: the earliest is shared in about a third of the rounds at the most.
+      // With ten slots for five nodes, the earliest slot is shared in at most about a third of the rounds.
       expect(conflicts / rounds).toBeLessThan(0.4)
     })
 })

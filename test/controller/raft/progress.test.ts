@@ -1,4 +1,4 @@
-/** What a leader knows of a follower, and the window of appends to it. Titles begin with the names of etcd's suite. */
+/** The leader's progress tracking for a follower, and its window of in-flight appends. Titles start with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import { Inflights } from '../../../controller/raft/inflights.ts'
 import { Progress } from '../../../controller/raft/progress.ts'
@@ -10,7 +10,7 @@ function progressOf(match: number, next: number, window = new Inflights(256, NO_
 }
 
 describe('R-core the progress of a follower', () => {
-  it('ProgressIsPaused: a probe under way, a full window, a snapshot', () => {
+  it('ProgressIsPaused: is paused by an in-flight probe, a full window or a snapshot', () => {
     const probing = progressOf(0, 1)
     expect(probing.isPaused).toBe(false)
     probing.sent(1, 10)
@@ -26,7 +26,7 @@ describe('R-core the progress of a follower', () => {
     expect(waiting.isPaused, 'a snapshot is on its way').toBe(true)
   })
 
-  it('ProgressResume: an answer ends a pause, whether it brings news or a refusal', () => {
+  it('ProgressResume: both an acknowledgement and a rejection end a pause', () => {
     const accepted = progressOf(0, 2)
     accepted.sent(1, 10)
     accepted.update(1)
@@ -37,7 +37,7 @@ describe('R-core the progress of a follower', () => {
     expect(refused.isPaused).toBe(false)
   })
 
-  it('ProgressBecomeProbe: behind what is known, or behind the snapshot that arrived', () => {
+  it('ProgressBecomeProbe: probes after the match index, or after the delivered snapshot', () => {
     const replicating = progressOf(1, 5)
     replicating.becomeReplicate()
     replicating.sent(3, 10)
@@ -54,7 +54,7 @@ describe('R-core the progress of a follower', () => {
     expect([lost.match, lost.next]).toEqual([1, 2])
   })
 
-  it('ProgressBecomeReplicate, ProgressBecomeSnapshot: what goes out next follows on what is there', () => {
+  it("ProgressBecomeReplicate, ProgressBecomeSnapshot: the next append follows the follower's last entry", () => {
     const progress = progressOf(1, 5)
     progress.becomeReplicate()
     expect([progress.state, progress.match, progress.next]).toEqual(['replicate', 1, 2])
@@ -62,7 +62,7 @@ describe('R-core the progress of a follower', () => {
     expect([progress.state, progress.match, progress.next, progress.pendingSnapshot]).toEqual(['snapshot', 1, 11, 10])
   })
 
-  it('ProgressUpdate: an older acknowledgement is no news and takes nothing back', () => {
+  it('ProgressUpdate: a stale acknowledgement changes nothing', () => {
     for (const [index, match, next, isNews] of [
       [2, 3, 5, false],
       [3, 3, 5, false],
@@ -75,13 +75,13 @@ describe('R-core the progress of a follower', () => {
     }
   })
 
-  it('ProgressMaybeDecr: a refusal that is out of date is ignored, and none goes below what is there', () => {
+  it('ProgressMaybeDecr: a stale rejection is ignored, and next stays above the match index', () => {
     for (const [state, match, next, refused, hint, isTaken, nextAfter] of [
-      // Replicating: everything up to the match is there, whatever an old refusal says.
+      // When replicating, the follower has everything up to the match index, despite a stale rejection.
       ['replicate', 5, 10, 5, 5, false, 10],
       ['replicate', 5, 10, 4, 4, false, 10],
       ['replicate', 5, 10, 9, 9, true, 6],
-      // Probing: only of the probe that is on its way.
+      // When probing, only a rejection of the in-flight probe counts.
       ['probe', 0, 0, 0, 0, false, 0],
       ['probe', 0, 10, 5, 5, false, 10],
       ['probe', 0, 10, 9, 9, true, 9],
@@ -107,7 +107,7 @@ describe('R-core the window of appends', () => {
     return window
   }
 
-  it('InflightsAdd, InflightsFull: full by count, or by bytes, of which one append may have more', () => {
+  it('InflightsAdd, InflightsFull: is full by count or by bytes, and a single append may exceed the byte limit', () => {
     const byCount = new Inflights(3, NO_LIMIT)
     for (let index = 1; index <= 3; index++) {
       expect(byCount.isFull).toBe(false)
@@ -125,7 +125,7 @@ describe('R-core the window of appends', () => {
     expect(byOne.isFull).toBe(true)
   })
 
-  it('InflightsFreeTo: all that went out up to an entry, none when it is older than all', () => {
+  it('InflightsFreeTo: frees all appends up to an index, and none for an older index', () => {
     for (const [index, left] of [
       [0, 10],
       [1, 9],
@@ -150,7 +150,7 @@ describe('R-core the window of appends', () => {
     expect(byBytes.count).toBe(0)
   })
 
-  it('InflightsReset: empty, of bytes too', () => {
+  it('InflightsReset: clears both the count and the bytes', () => {
     const window = new Inflights(3, 250)
     for (const index of [1, 2, 3]) window.add(index, 100)
     window.reset()

@@ -1,4 +1,4 @@
-/** What a majority has agreed on, against the plainest way to find it. */
+/** Majority calculations, checked against a naive implementation. */
 import { fc } from '../../support/properties.ts'
 import { describe, it } from 'vitest'
 import { committedIndex, voteResult } from '../../../controller/raft/quorum.ts'
@@ -15,7 +15,7 @@ describe('a majority', () => {
     )
   })
 
-  it('wins when more than half grant, loses when that cannot happen any more', () => {
+  it('wins when more than half grant their vote, and loses when that becomes impossible', () => {
     const vote = fc.constantFrom(true, false, undefined)
     fc.assert(
       fc.property(fc.array(vote, { minLength: 1, maxLength: 9 }), (votes) => {
@@ -23,7 +23,7 @@ describe('a majority', () => {
         const open = votes.filter((is) => is === undefined).length
         const expected = granted * 2 > votes.length ? 'won' : (granted + open) * 2 > votes.length ? 'pending' : 'lost'
         const cast = new Map(votes.flatMap((is, id) => (is === undefined ? [] : [[id + 1, is] as const])))
-        // Others, who have no vote, change nothing.
+        // Votes of non-voters are ignored.
         cast.set(99, true).set(98, false)
         const ids = votes.map((_, at) => at + 1)
         return voteResult(ids, cast) === expected

@@ -1,4 +1,4 @@
-/** Random interleavings of real nodes: messages lost, doubled and out of order, crashes that lose what was not written. */
+/** Random interleavings of real nodes, with lost, duplicated and reordered messages, and crashes that lose unwritten state. */
 import { describe, expect, it } from 'vitest'
 import type { Message } from '../../../controller/raft/messages.ts'
 import { RawNode, type Ready } from '../../../controller/raft/raw-node.ts'
@@ -10,9 +10,9 @@ const SEEDS = 150
 const STORM_STEPS = 2000
 const CALM_ROUNDS = 4000
 
-describe('a cluster of random luck', () => {
+describe('a cluster under random faults', () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
-    it(`agrees on one log and goes on when calm returns, seed ${seed}`, () => {
+    it(`converges on one log and makes progress once the faults stop, seed ${seed}`, () => {
       const cluster = new Cluster(seed)
       for (let at = 0; at < STORM_STEPS; at++) cluster.stormStep()
       cluster.calmDown()
@@ -59,7 +59,7 @@ class Cluster {
     this.#rules.check(member, this.nodes)
   }
 
-  /** Nothing is lost any more. A last value is proposed when there has been time to elect a leader. */
+  /** Stops injecting faults, allows time for an election and proposes a final value. */
   calmDown(): void {
     for (let round = 0; round < CALM_ROUNDS; round++) {
       for (const member of this.nodes) {
@@ -129,7 +129,7 @@ class Cluster {
     member.raw = this.#start(member.id, member.storage, meta.index)
   }
 
-  /** One of the oldest messages: perhaps out of order, perhaps twice, perhaps never. */
+  /** Picks one of the oldest messages, which may be reordered, duplicated or dropped. */
   #deliverOne(): void {
     const at = Math.floor(this.#random() * Math.min(this.#network.length, 10))
     const message = this.#network[at]
@@ -140,7 +140,7 @@ class Cluster {
     if (this.#network.length > 300) for (const lost of this.#network.splice(0, 100)) this.#lose(lost)
   }
 
-  /** A transport knows whether it could deliver a snapshot; what became of it there it does not know. */
+  /** The transport reports whether a snapshot was delivered, but not whether it was installed. */
   #deliver(message: Message): void {
     this.#nodeOf(message.to).raw.step(message)
     if (message.type === 'snapshot') this.#nodeOf(message.from).raw.reportSnapshot(message.to, true)

@@ -1,4 +1,4 @@
-/** Numbers in [0, 1) that follow from a seed. */
+/** A seeded generator of numbers in [0, 1). */
 export function testRandom(seed: number): () => number {
   let state = seed >>> 0
   return () => {

@@ -1,4 +1,4 @@
-/** The face of the core: inputs, `Ready`, `advance`. Titles begin with the names of etcd's suite. */
+/** The API of the Raft core: inputs, `Ready` and `advance`. Titles start with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import { RaftInvariantError } from '../../../controller/raft/invariant.ts'
 import { makeMessage, type Message } from '../../../controller/raft/messages.ts'
@@ -19,8 +19,8 @@ const NOTHING_TO_DO: Ready = {
   mustSync: false,
 }
 
-describe('R-core the face of the core', () => {
-  it('RawNodeStep: takes no messages that nodes do not send each other, and no answers of strangers', () => {
+describe('R-core the RawNode API', () => {
+  it('RawNodeStep: ignores local-only message types, and responses from unknown nodes', () => {
     const strangers: Partial<Message>[] = [
       { type: 'voteResponse', from: 1, term: 1 },
       { type: 'appendResponse', from: 9, term: 5 },
@@ -34,18 +34,18 @@ describe('R-core the face of the core', () => {
       expect(node.flush(), JSON.stringify(fields)).toEqual([])
       expect(node.status).toEqual(before)
     }
-    // Nobody else says that its own vote is on the disk.
+    // Only the node itself can report that its own vote is durable.
     const candidate = new TestNode({ voters: [1, 2, 3] })
     candidate.raw.campaign()
     for (const from of [1, 2]) candidate.raw.step(makeMessage({ type: 'voteResponse', from, to: 1, term: 1 }))
     expect(candidate.role).toBe('candidate')
-    // One that this node has not heard of may be a new member, and may have become leader.
+    // An unknown sender may be a new member that has become the leader.
     const node = new TestNode({ voters: [1, 2, 3] })
     node.step({ type: 'heartbeat', from: 9, term: 5 })
     expect(node.status).toMatchObject({ term: 5, leader: 9 })
   })
 
-  it('RawNodeStart: what is to be written, then what is to be applied', () => {
+  it('RawNodeStart: returns the entries to write, then the entries to apply', () => {
     const storage = MemoryStorage.withMembers(members([1]))
     const raw = new RawNode({ ...new TestNode({ voters: [1] }).config, storage })
     expect(raw.hasReady()).toBe(false)
@@ -70,7 +70,7 @@ describe('R-core the face of the core', () => {
     expect(raw.hasReady()).toBe(false)
   })
 
-  it('RawNodeRestart: begins with what is committed and was not applied, and writes nothing', () => {
+  it('RawNodeRestart: starts with the unapplied committed entries, and writes nothing', () => {
     const node = new TestNode({ voters: [1, 2], terms: [1, 1], hardState: { term: 1, vote: 2, commit: 1 } })
     expect(node.raw.ready()).toEqual({ ...NOTHING_TO_DO, committedEntries: [normal(1, 1)] })
     node.raw.advance()
@@ -78,7 +78,7 @@ describe('R-core the face of the core', () => {
     expect(node.status).toMatchObject({ term: 1, vote: 2, commit: 1, applied: 1, lastIndex: 2 })
   })
 
-  it('RawNodeRestartFromSnapshot: begins behind the snapshot', () => {
+  it('RawNodeRestartFromSnapshot: starts after the snapshot', () => {
     const storage = new MemoryStorage()
     storage.applySnapshot({ meta: { index: 2, term: 1, confState: members([1, 2]) }, data: nothing })
     storage.append([normal(3, 1, 'foo')])
@@ -90,7 +90,7 @@ describe('R-core the face of the core', () => {
     expect(raw.status().confState).toEqual(members([1, 2]))
   })
 
-  it('ConsumeReady: what was handed out is not handed out again, what comes meanwhile is', () => {
+  it('ConsumeReady: returns work only once, and returns newer work in the next Ready', () => {
     const node = new TestNode({ voters: [1, 2] }).lead()
     node.acknowledgedBy(2)
     node.raw.propose(Buffer.from('first'))
@@ -108,7 +108,7 @@ describe('R-core the face of the core', () => {
     expect(() => node.raw.advance()).toThrow(RaftInvariantError)
   })
 
-  it('AcceptApplying, UnstableAcceptInProgress: while entries are written and applied nothing of it counts as done', () => {
+  it('AcceptApplying, UnstableAcceptInProgress: entries do not count as written or applied while that is in progress', () => {
     const node = new TestNode({ voters: [1] }).lead()
     node.raw.propose(Buffer.from('x'))
     const write = node.raw.ready()
@@ -122,7 +122,7 @@ describe('R-core the face of the core', () => {
     expect(node.status.applied).toBe(2)
   })
 
-  it('RawNodeReadIndex: the answer is handed out once', () => {
+  it('RawNodeReadIndex: the result is returned once', () => {
     const node = new TestNode({ voters: [1] }).lead()
     node.raw.readIndex('somedata')
     const ready = node.raw.ready()
@@ -133,7 +133,7 @@ describe('R-core the face of the core', () => {
     expect(node.raw.ready().readStates).toEqual([])
   })
 
-  it('NodeProposeWaitDropped, BlockProposal: a proposal is taken or refused at once, it does not wait for a leader', () => {
+  it('NodeProposeWaitDropped, BlockProposal: a proposal is accepted or rejected immediately, without waiting for a leader', () => {
     const follower = new TestNode({ voters: [1, 2] })
     for (let at = 0; at < 2; at++) {
       expect(follower.raw.propose(Buffer.from('x'))).toEqual({ ok: false, reason: 'not-leader' })
@@ -143,7 +143,7 @@ describe('R-core the face of the core', () => {
     expect(follower.raw.hasReady()).toBe(false)
   })
 
-  it('CommitPagination: what is applied at once is limited, and the rest follows', () => {
+  it('CommitPagination: limits the entries applied per Ready, and returns the rest later', () => {
     const network = Network.of(3, { maxCommittedBytes: 2048 })
     network.campaign(1)
     const { raw, storage } = network.node(1)
@@ -162,7 +162,7 @@ describe('R-core the face of the core', () => {
   })
 })
 
-describe('R-core changes of the members', () => {
+describe('R-core membership changes', () => {
   const change = (type: 'addVoter' | 'addLearner' | 'remove', nodeId: number) => ({ type, nodeId, context: Buffer.from('why') }) as const
 
   it('RawNodeProposeAndConfChange: a change is an entry with its context, and takes effect when it is applied', () => {
@@ -178,7 +178,7 @@ describe('R-core changes of the members', () => {
     expect(raw.status().confState, 'committed is not applied').toEqual(members([1]))
     expect(raw.applyConfChange(change('addVoter', 2))).toEqual(members([1, 2]))
     raw.advance()
-    // From here on node 2 has to agree.
+    // From here on a commit requires node 2.
     raw.propose(Buffer.from('x'))
     node.flush()
     expect(node.status).toMatchObject({ commit: 2, lastIndex: 3 })
@@ -186,7 +186,7 @@ describe('R-core changes of the members', () => {
     expect(node.status.commit).toBe(3)
   })
 
-  it('RawNodeProposeAddDuplicateNode: adding a member again changes nothing, and does not stand in the way of the next change', () => {
+  it('RawNodeProposeAddDuplicateNode: adding an existing member is a no-op and does not block the next change', () => {
     const node = new TestNode({ voters: [1] }).lead()
     for (const nodeId of [1, 1]) {
       expect(node.raw.proposeConfChange(change('addVoter', nodeId)).ok).toBe(true)

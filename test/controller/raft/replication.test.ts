@@ -1,4 +1,4 @@
-/** Replication and flow control. Titles begin with the names of etcd's suite. */
+/** Replication and flow control. Titles start with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import type { Message } from '../../../controller/raft/messages.ts'
 import { Network, normal, TestNode } from './network.ts'
@@ -6,7 +6,7 @@ import { Network, normal, TestNode } from './network.ts'
 const voters = [1, 2, 3]
 const nothing = new Uint8Array(0)
 
-/** A leader of two whose follower has said nothing yet. */
+/** The leader of a two-node cluster whose follower has not responded yet. */
 function leaderOfTwo(options = {}): TestNode {
   return new TestNode({ voters: [1, 2], ...options }).lead()
 }
@@ -16,7 +16,7 @@ const peer = (node: TestNode, id = 2): ReturnType<TestNode['raw']['status']>['pe
   node.status.peers.find((other) => other.id === id)
 
 describe('R-core replication', () => {
-  it('LogReplication: everybody applies what was proposed, in order, across leaders', () => {
+  it('LogReplication: all nodes apply the proposals in order, across leader changes', () => {
     const network = Network.of(3)
     network.campaign(1)
     network.propose(1, 'a')
@@ -64,14 +64,14 @@ describe('R-core replication', () => {
     expect(network.node(2).status.commit).toBe(4)
   })
 
-  it('ProposalByProxy: a follower refuses proposals, it does not pass them on', () => {
+  it('ProposalByProxy: a follower rejects proposals instead of forwarding them', () => {
     const network = Network.of(3)
     network.campaign(1)
     expect(network.node(2).raw.propose(Buffer.from('x'))).toEqual({ ok: false, reason: 'not-leader' })
     expect(network.node(2).flush()).toEqual([])
   })
 
-  it('HandleHeartbeat: commits what the leader says, and never less', () => {
+  it("HandleHeartbeat: adopts the leader's commit index, and never decreases its own", () => {
     for (const [commit, expected] of [
       [3, 3],
       [1, 2],
@@ -92,7 +92,7 @@ describe('R-core replication', () => {
     ])
   })
 
-  it('FastLogRejection: a refusal costs one round for each term that differs, not for each entry', () => {
+  it('FastLogRejection: a rejection costs one round trip per conflicting term, not per entry', () => {
     const pairs: [leader: number[], follower: number[]][] = [
       [
         [1, 3, 3, 3, 5, 5, 5],
@@ -136,7 +136,7 @@ describe('R-core replication', () => {
 })
 
 describe('R-core flow control', () => {
-  it('ProgressPaused, SendAppendForProgressProbe: one append until it is answered, another after a heartbeat', () => {
+  it('ProgressPaused, SendAppendForProgressProbe: sends one append until a response arrives, and another after a heartbeat', () => {
     const node = leaderOfTwo()
     expect(peer(node)).toMatchObject({ state: 'probe', isPaused: true })
     for (let at = 0; at < 3; at++) expect(appends(node.propose('x'))).toEqual([])
@@ -144,7 +144,7 @@ describe('R-core flow control', () => {
     expect(peer(node)?.isPaused).toBe(true)
   })
 
-  it('SendAppendForProgressReplicate, MsgAppFlowControlFull: a stream of appends until the window is full, each answer lets another pass', () => {
+  it('SendAppendForProgressReplicate, MsgAppFlowControlFull: streams appends until the window is full, and each response admits another', () => {
     const node = leaderOfTwo({ maxInflightMessages: 3 })
     node.acknowledgedBy(2)
     for (let at = 0; at < 3; at++) expect(appends(node.propose('x'))).toHaveLength(1)
@@ -155,7 +155,7 @@ describe('R-core flow control', () => {
     expect(peer(node)?.isPaused).toBe(true)
   })
 
-  it('MsgAppFlowControlRecvHeartbeat: a full window opens by one append with each heartbeat that is answered', () => {
+  it('MsgAppFlowControlRecvHeartbeat: each heartbeat response admits one append into a full window', () => {
     const node = leaderOfTwo({ maxInflightMessages: 2 })
     node.acknowledgedBy(2)
     for (let at = 0; at < 6; at++) node.propose('x')
@@ -189,7 +189,7 @@ describe('R-core flow control', () => {
     expect(node.raw.propose(nothing).ok).toBe(true)
   })
 
-  it('RecvMsgUnreachable: goes back to probing behind what is known', () => {
+  it('RecvMsgUnreachable: returns to probing after the match index', () => {
     const node = leaderOfTwo()
     node.acknowledgedBy(2)
     node.propose('x')
@@ -197,7 +197,7 @@ describe('R-core flow control', () => {
     expect(peer(node)).toMatchObject({ state: 'probe', match: 1, next: 2 })
   })
 
-  it('CommitPaginationAfterRestart: what is applied in pages leaves nothing out', () => {
+  it('CommitPaginationAfterRestart: paginated application skips no entries', () => {
     const terms = Array.from({ length: 20 }, () => 1)
     const node = new TestNode({ voters: [1, 2], terms, hardState: { term: 1, commit: 20 }, maxCommittedBytes: 40 })
     node.step({ type: 'append', from: 2, term: 1, index: 20, logTerm: 1, commit: 22, entries: [normal(21, 1, 'x'), normal(22, 1, 'y')] })

@@ -1,4 +1,4 @@
-/** The storage in memory, which stands before every durable one. Titles begin with the names of etcd's suite. */
+/** The in-memory storage that fronts every durable store. Titles start with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import { RaftInvariantError } from '../../../controller/raft/invariant.ts'
 import type { Snapshot } from '../../../controller/raft/messages.ts'
@@ -12,7 +12,7 @@ function snapshotAt(index: number, term: number): Snapshot {
   return { meta: { index, term, confState: members([1, 2, 3]) }, data: Buffer.from(`to ${index}`) }
 }
 
-/** Entries 4 and 5 of terms 4 and 5, behind a snapshot of entry 3 of term 3. */
+/** Entries 4 and 5 of terms 4 and 5, after a snapshot at entry 3 of term 3. */
 function storage(): MemoryStorage {
   const made = new MemoryStorage()
   made.applySnapshot(snapshotAt(3, 3))
@@ -23,11 +23,11 @@ function storage(): MemoryStorage {
 const termsOf = (of: MemoryStorage): number[] => of.entries(of.firstIndex(), of.lastIndex() + 1, NO_LIMIT).map(({ term }) => term)
 
 describe('R-core the storage', () => {
-  it('StorageTerm: of the entry before the first, and of all there are', () => {
+  it('StorageTerm: is available for every entry and for the index before the first', () => {
     expect([2, 3, 4, 5, 6].map((index) => storage().term(index))).toEqual([undefined, 3, 4, 5, undefined])
   })
 
-  it('StorageEntries: as many as the limit allows, at least one, none that is not there', () => {
+  it('StorageEntries: returns at least one entry, up to the limit, and no missing entries', () => {
     const longer = storage()
     longer.append([normal(6, 6)])
     for (const [from, to, maxBytes, indexes] of [
@@ -49,7 +49,7 @@ describe('R-core the storage', () => {
       expect(() => longer.entries(from, to, NO_LIMIT)).toThrow(RaftInvariantError)
   })
 
-  it('StorageLastIndex, StorageFirstIndex: of what is there, and of nothing', () => {
+  it('StorageLastIndex, StorageFirstIndex: for a non-empty and an empty log', () => {
     const made = storage()
     expect([made.firstIndex(), made.lastIndex()]).toEqual([4, 5])
     made.append([normal(6, 5)])
@@ -61,7 +61,7 @@ describe('R-core the storage', () => {
     expect([empty.firstIndex(), empty.lastIndex(), empty.term(0)]).toEqual([1, 0, 0])
   })
 
-  it('StorageCompact: up to what is in the snapshot; what is gone already stays gone', () => {
+  it('StorageCompact: compacts up to the snapshot, and does not restore compacted entries', () => {
     for (const [index, first, terms] of [
       [2, 4, [4, 5]],
       [3, 4, [4, 5]],
@@ -77,7 +77,7 @@ describe('R-core the storage', () => {
     expect(() => storage().compact(4), 'in no snapshot').toThrow(RaftInvariantError)
   })
 
-  it('StorageCreateSnapshot: of an entry that is there; the entries stay', () => {
+  it('StorageCreateSnapshot: snapshots an existing entry and keeps the entries', () => {
     for (const [index, term] of [
       [4, 4],
       [5, 5],
@@ -95,7 +95,7 @@ describe('R-core the storage', () => {
     expect(() => newer.createSnapshot(4, members([1]), nothing), 'an older one').toThrow(RaftInvariantError)
   })
 
-  it('StorageAppend: replaces what is there from the first one on', () => {
+  it('StorageAppend: overwrites entries from the first new index onwards', () => {
     for (const [first, added, terms] of [
       [4, [4, 5], [4, 5]],
       [4, [6, 6], [6, 6]],
@@ -113,7 +113,7 @@ describe('R-core the storage', () => {
     expect(() => storage().append([normal(7, 5)]), 'a gap').toThrow(RaftInvariantError)
   })
 
-  it('StorageApplySnapshot: takes the place of everything, but not of a newer one', () => {
+  it('StorageApplySnapshot: replaces the whole log, but not a newer snapshot', () => {
     const made = storage()
     made.applySnapshot(snapshotAt(6, 6))
     expect([made.firstIndex(), made.lastIndex(), made.term(6), termsOf(made)]).toEqual([7, 6, 6, []])

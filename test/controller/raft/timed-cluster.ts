@@ -1,6 +1,6 @@
 /**
- * Real cores on virtual time: messages take a while, writes take a while, and neither is done when a node dies. Everything follows
- * from the seed. The rules are checked after every event.
+ * Real Raft cores on virtual time. Messages and writes have latency, and are lost if their node dies first. A run is determined by its
+ * seed. The invariants are checked after every event.
  */
 import type { Message } from '../../../controller/raft/messages.ts'
 import { RawNode, type Ready } from '../../../controller/raft/raw-node.ts'
@@ -13,7 +13,7 @@ const ELECTION_TICKS = 10
 const MESSAGE_MS = 8
 const WRITE_MS = 6
 const PROPOSAL_MS = 15
-/** Of all messages. */
+/** The fraction of messages that are lost. */
 const LOST = 0.01
 const DOUBLED = 0.02
 /** Long enough for ten elections. */
@@ -43,7 +43,7 @@ export class TimedCluster {
   #order = 0
   #nowMs = 0
   #proposals = 0
-  /** Who hears whom; nodes of different sets do not. */
+  /** Network partitions. Nodes in different sets cannot communicate. */
   #islands: readonly (readonly number[])[] = []
 
   constructor(seed: number, voterCount: number) {
@@ -59,7 +59,7 @@ export class TimedCluster {
     })
   }
 
-  /** Time passes until `condition` holds. */
+  /** Advances time until `condition` holds. */
   runUntil(what: string, condition: () => boolean): void {
     const untilMs = this.#nowMs + PATIENCE_MS
     for (let count = 0; count % 8 !== 0 || !condition(); count++) {
@@ -70,7 +70,7 @@ export class TimedCluster {
     }
   }
 
-  /** The one whom all that are up, and on the island of a majority, follow in the newest term there is among them. */
+  /** The leader that all live nodes in the majority partition follow, in the latest term among them. */
   get leader(): number | undefined {
     const up = this.nodes.filter(({ id, isUp }) => isUp && this.#island(id).length * 2 > this.#voters.length)
     const statuses = up.map(({ raw }) => raw.status())
@@ -79,7 +79,7 @@ export class TimedCluster {
     return isAgreed && first !== undefined && up.some(({ id }) => id === first.leader) ? first.leader : undefined
   }
 
-  /** Everyone that is up, and on the island of a majority, has applied that much more than anybody has by now. */
+  /** Runs until every live node in the majority partition has applied `entries` more entries than any node has now. */
   runUntilProgress(entries = 10): void {
     const wanted = this.#rules.appliedIndex + entries
     this.runUntil(`all apply entry ${wanted}`, () =>
@@ -100,13 +100,13 @@ export class TimedCluster {
       if (!node.isUp || node.raw !== raw) return
       raw.tick()
       this.#work(node)
-      // No two clocks are the same.
+      // Simulates clock drift.
       this.#after(TICK_MS * (0.9 + 0.2 * this.#random()), tick)
     }
     this.#after(TICK_MS * this.#random(), tick)
   }
 
-  /** With everything that is not written. Another process begins on the disk, once it is started. */
+  /** Kills the node and discards its unwritten state. A later start recovers from its disk. */
   kill(id: number): void {
     const node = this.#node(id)
     node.isUp = false
@@ -115,7 +115,7 @@ export class TimedCluster {
     node.raw = this.#process(id, node.storage)
   }
 
-  /** The disk is lost. The node must be down. */
+  /** Erases the node's disk. The node must be down. */
   wipe(id: number): void {
     const node = this.#node(id)
     node.storage = this.#emptyDisk()
@@ -123,7 +123,7 @@ export class TimedCluster {
     this.kill(id)
   }
 
-  /** Hands leadership over first, as far as that is possible before `patienceMs` are over. */
+  /** Tries to transfer leadership for up to `patienceMs`, then stops the node. */
   shutDown(id: number, patienceMs = 500): void {
     const { raw } = this.#node(id)
     const next = this.nodes.find((node) => node.isUp && node.id !== id)
@@ -134,7 +134,7 @@ export class TimedCluster {
     this.kill(id)
   }
 
-  /** From now on only nodes of one list hear each other; without lists all do. */
+  /** Partitions the network into the given sets. Without arguments, heals it. */
   part(...islands: readonly (readonly number[])[]): void {
     this.#islands = islands
   }
@@ -165,7 +165,7 @@ export class TimedCluster {
     })
   }
 
-  /** Takes a `Ready` if there is one; it is done once it is written. */
+  /** Takes the pending `Ready`, if any, and completes it once it is written. */
   #work(node: Node): void {
     this.#rules.check(node, this.nodes)
     const { raw } = node

@@ -1,4 +1,4 @@
-/** Handing leadership over, and reads confirmed by a majority. Titles begin with the names of etcd's suite. */
+/** Leadership transfer, and reads confirmed by a majority. Titles start with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import { type Message, makeMessage } from '../../../controller/raft/messages.ts'
 import { ELECTION_TICKS, Network, TestNode } from './network.ts'
@@ -18,7 +18,7 @@ function transfer(network: Network, to: number, via = 1): void {
 }
 
 describe('R-core leadership', () => {
-  it('LeaderTransferToUpToDateNode: moves at once, and back', () => {
+  it('LeaderTransferToUpToDateNode: transfers immediately, and back', () => {
     const network = elected()
     transfer(network, 2)
     expect(network.leaders).toEqual([2])
@@ -27,19 +27,19 @@ describe('R-core leadership', () => {
     expect(network.leaders).toEqual([1])
   })
 
-  it('LeaderTransferToUpToDateNodeFromFollower: a follower may ask for it', () => {
+  it('LeaderTransferToUpToDateNodeFromFollower: a follower may request the transfer', () => {
     const network = elected()
     transfer(network, 2, 2)
     expect(network.leaders).toEqual([2])
   })
 
-  it('LeaderTransferWithCheckQuorum: moves though the leader is heard', () => {
+  it('LeaderTransferWithCheckQuorum: transfers although the leader is active', () => {
     const network = elected({ checkQuorum: true, preVote: true })
     transfer(network, 2)
     expect(network.leaders).toEqual([2])
   })
 
-  it('LeaderTransferToSlowFollower: waits until the follower has everything', () => {
+  it('LeaderTransferToSlowFollower: waits until the follower has caught up', () => {
     const network = elected()
     network.isolate(3)
     network.propose(1)
@@ -58,7 +58,7 @@ describe('R-core leadership', () => {
     node.storage.compact(node.status.applied)
     network.heal()
     transfer(network, 3)
-    // The follower hears of it with the next heartbeat at the latest.
+    // The follower is updated by the next heartbeat at the latest.
     network.tick(1, 2)
     expect(network.leaders).toEqual([3])
   })
@@ -72,7 +72,7 @@ describe('R-core leadership', () => {
     expect(outsider.role).toBe('follower')
   })
 
-  it('LeaderTransferTimeout, LeaderTransferIgnoreProposal: refuses proposals meanwhile, and goes on leading after an election timeout', () => {
+  it('LeaderTransferTimeout, LeaderTransferIgnoreProposal: rejects proposals during the transfer, and resumes leading after an election timeout', () => {
     const network = elected()
     network.isolate(3)
     transfer(network, 3)
@@ -82,7 +82,7 @@ describe('R-core leadership', () => {
     expect(network.node(1).raw.propose(Buffer.from('x')).ok).toBe(true)
   })
 
-  it('LeaderTransferTimeout: has a whole election timeout, whenever it began', () => {
+  it('LeaderTransferTimeout: allows a full election timeout, whenever the transfer started', () => {
     const network = elected()
     network.isolate(3)
     network.tick(1, ELECTION_TICKS - 2)
@@ -93,7 +93,7 @@ describe('R-core leadership', () => {
     expect(network.node(1).status).toMatchObject({ role: 'leader', transferee: 0 })
   })
 
-  it('LeaderTransferReceiveHigherTermVote: an election ends it', () => {
+  it('LeaderTransferReceiveHigherTermVote: an election aborts the transfer', () => {
     const network = elected()
     network.isolate(3)
     transfer(network, 3)
@@ -107,7 +107,7 @@ describe('R-core leadership', () => {
     ['LeaderTransferRemoveNode', 'remove'],
     ['LeaderTransferDemoteNode', 'addLearner'],
   ] as const)
-    it(`${name}: ends when the other does not vote any more`, () => {
+    it(`${name}: is aborted when the target is no longer a voter`, () => {
       const network = elected()
       network.isolate(3)
       network.node(1).raw.proposeConfChange({ type, nodeId: 3, context: nothing })
@@ -115,7 +115,7 @@ describe('R-core leadership', () => {
       expect(network.node(1).status).toMatchObject({ role: 'leader', transferee: 0 })
     })
 
-  it('LeaderTransferBack: asking for the leader itself ends it', () => {
+  it('LeaderTransferBack: a transfer to the leader itself aborts the pending transfer', () => {
     const network = elected()
     network.isolate(3)
     transfer(network, 3)
@@ -124,7 +124,7 @@ describe('R-core leadership', () => {
     expect(network.node(1).status).toMatchObject({ role: 'leader', transferee: 0 })
   })
 
-  it('LeaderTransferSecondTransferToAnotherNode: the later wish counts', () => {
+  it('LeaderTransferSecondTransferToAnotherNode: the later request wins', () => {
     const network = elected()
     network.isolate(3)
     transfer(network, 3)
@@ -132,7 +132,7 @@ describe('R-core leadership', () => {
     expect(network.leaders).toEqual([2])
   })
 
-  it('LeaderTransferSecondTransferToSameNode: does not prolong it', () => {
+  it('LeaderTransferSecondTransferToSameNode: does not extend the timeout', () => {
     const network = elected()
     network.isolate(3)
     transfer(network, 3)
@@ -144,7 +144,7 @@ describe('R-core leadership', () => {
 })
 
 describe('R-core reads', () => {
-  it('ReadOnlyOptionSafe: see what was committed when they were asked for, at the leader and at followers', () => {
+  it('ReadOnlyOptionSafe: see everything committed before the request, on the leader and on followers', () => {
     const network = elected()
     for (const id of voters) {
       network.propose(1)
@@ -154,7 +154,7 @@ describe('R-core reads', () => {
     }
   })
 
-  it('ReadOnlyWithLearner: a learner may ask, and its answer does not count', () => {
+  it('ReadOnlyWithLearner: a learner may request a read, but its confirmation does not count', () => {
     const network = new Network([1, 2].map((id) => new TestNode({ id, voters: [1], learners: [2] })))
     network.campaign(1)
     network.node(2).raw.readIndex('learner')
@@ -177,7 +177,7 @@ describe('R-core reads', () => {
     expect(node.raw.readIndex('late')).toBe(true)
   })
 
-  it('ReadOnlyDuplicateRequest: a context used twice is not confirmed by answers to its first use', () => {
+  it('ReadOnlyDuplicateRequest: a reused context is not confirmed by responses to its first use', () => {
     const node = new TestNode({ voters }).lead()
     node.acknowledgedBy(2)
     const ask = (): Message => {
@@ -194,23 +194,23 @@ describe('R-core reads', () => {
     expect(node.reads).toHaveLength(2)
   })
 
-  it('NodeReadIndexToOldLeader: a follower that was taken for the leader does not ask under its own name', () => {
+  it('NodeReadIndexToOldLeader: a follower that is mistaken for the leader does not forward the read as its own', () => {
     const network = elected()
     expect(network.node(2).step({ type: 'readIndex', from: 3, term: 1, context: 'x' })).toEqual([])
   })
 
-  it('leases: there is no option that answers reads by the clock', () => {
+  it('leases: there is no option for clock-based reads', () => {
     expect(Object.keys(new TestNode({}).config).filter((key) => /lease|readOnly|forward|joint/i.test(key))).toEqual([])
   })
 })
 
-describe('messages from outside', () => {
+describe('inbound messages', () => {
   it('are dropped when they are malformed, whatever the role', () => {
     const entry = { index: 5, term: 1, type: 'normal', data: nothing } as const
     const malformed: Partial<Message>[] = [
       { type: 'append', entries: [entry] },
       { type: 'append', index: 4, entries: [{ ...entry, term: 9 }] },
-      // A leader's terms do not go back.
+      // Terms in a leader's log never decrease.
       { type: 'append', term: 3, logTerm: 1, entries: [2, 1].map((term, at) => ({ ...entry, index: at + 1, term })) },
       { type: 'append', term: 3, logTerm: 2, index: 4, entries: [entry] },
       { type: 'append', index: Number.NaN },

@@ -1,4 +1,4 @@
-/** The end of the log that is not durable yet. Titles begin with the names of etcd's suite. */
+/** The tail of the log that is not durable yet. Titles start with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import { RaftInvariantError } from '../../../controller/raft/invariant.ts'
 import type { Snapshot } from '../../../controller/raft/messages.ts'
@@ -9,7 +9,7 @@ function snapshotAt(index: number, term: number): Snapshot {
   return { meta: { index, term, confState: members([1, 2, 3]) }, data: new Uint8Array(0) }
 }
 
-/** Entries of these terms from `offset` on, behind a snapshot or none. */
+/** Entries of these terms from `offset`, optionally after a snapshot. */
 function unstableOf(offset: number, terms: readonly number[], snapshot?: Snapshot): Unstable {
   const unstable = new Unstable(offset)
   if (snapshot !== undefined) unstable.restore(snapshot)
@@ -19,15 +19,15 @@ function unstableOf(offset: number, terms: readonly number[], snapshot?: Snapsho
 
 const shapeOf = ({ offset, entries }: Unstable) => [offset, entries.map(({ term }) => term)]
 
-describe('R-core what is not durable yet', () => {
-  it('UnstableMaybeLastIndex: of the entries, else of the snapshot, else none', () => {
+describe('R-core the unstable log', () => {
+  it('UnstableMaybeLastIndex: comes from the entries, else from the snapshot, else is undefined', () => {
     expect(unstableOf(5, [1]).lastIndex).toBe(5)
     expect(unstableOf(5, [1], snapshotAt(4, 1)).lastIndex).toBe(5)
     expect(unstableOf(5, [], snapshotAt(4, 1)).lastIndex).toBe(4)
     expect(unstableOf(0, []).lastIndex).toBeUndefined()
   })
 
-  it('UnstableMaybeTerm: of its entries and of the snapshot, of nothing else', () => {
+  it('UnstableMaybeTerm: is known only for its entries and its snapshot', () => {
     for (const [unstable, index, term] of [
       [unstableOf(5, [1]), 5, 1],
       [unstableOf(5, [1]), 6, undefined],
@@ -42,7 +42,7 @@ describe('R-core what is not durable yet', () => {
       expect(unstable.term(index)).toBe(term)
   })
 
-  it('UnstableRestore, UnstableNextSnapshot, UnstableMaybeFirstIndex: a snapshot replaces what there is, and is there until it is installed', () => {
+  it('UnstableRestore, UnstableNextSnapshot, UnstableMaybeFirstIndex: a snapshot replaces the contents, and is kept until it is installed', () => {
     const unstable = unstableOf(5, [1, 1], snapshotAt(4, 1))
     unstable.restore(snapshotAt(6, 2))
     expect(shapeOf(unstable)).toEqual([7, []])
@@ -53,7 +53,7 @@ describe('R-core what is not durable yet', () => {
     expect(unstable.snapshot).toBeUndefined()
   })
 
-  it('UnstableStableTo, UnstableNextEntries: those up to the one that was written, if it still is that one', () => {
+  it('UnstableStableTo, UnstableNextEntries: drops entries up to the written one, unless that entry was replaced', () => {
     const cases: [before: Unstable, index: number, term: number, after: unknown[]][] = [
       [unstableOf(5, []), 5, 1, [5, []]],
       [unstableOf(5, [1]), 5, 1, [6, []]],
@@ -67,7 +67,7 @@ describe('R-core what is not durable yet', () => {
       [unstableOf(5, [1], snapshotAt(4, 1)), 5, 1, [6, []]],
       [unstableOf(5, [1, 1], snapshotAt(4, 1)), 5, 1, [6, [1]]],
       [unstableOf(6, [2], snapshotAt(5, 1)), 6, 1, [6, [2]]],
-      // What was written is in the snapshot.
+      // The written entry is covered by the snapshot.
       [unstableOf(5, [1], snapshotAt(4, 1)), 4, 1, [5, [1]]],
       [unstableOf(5, [2], snapshotAt(4, 2)), 4, 1, [5, [2]]],
     ]
@@ -78,7 +78,7 @@ describe('R-core what is not durable yet', () => {
     }
   })
 
-  it('UnstableTruncateAndAppend: behind the end, over all of it, over a part of it', () => {
+  it('UnstableTruncateAndAppend: appends at the end, replaces all entries or replaces a suffix', () => {
     const cases: [terms: number[], first: number, added: number[], after: unknown[]][] = [
       [[1], 6, [1, 1], [5, [1, 1, 1]]],
       [[1], 5, [2, 2], [5, [2, 2]]],

@@ -1,9 +1,9 @@
-/** What happens in a scenario, in words. */
+/** Formats the events of a scenario as text. */
 import { type Entry, type Message, TRANSFER } from '../../../../controller/raft/messages.ts'
 import type { RaftEvent, Ready } from '../../../../controller/raft/raw-node.ts'
 import type { TestNode } from '../network.ts'
 
-/** `from->to`, the term, and of the other fields those that say something. */
+/** Formats `from->to`, the term and the other relevant fields. */
 export function describeMessage(message: Message): string {
   const { type, from, to, term, index, logTerm, commit, entries, reject, rejectHint, snapshot, context } = message
   const words = [`${from}->${to} ${type} term=${term}`]
@@ -20,7 +20,7 @@ export function describeMessage(message: Message): string {
   return words.join(' ')
 }
 
-/** Undefined: said by something else already. */
+/** Returns undefined if other output already covers the event. */
 export function describeEvent({ kind, id, term, role, value }: RaftEvent): string | undefined {
   switch (kind) {
     case 'role':
@@ -40,7 +40,7 @@ export function describeEvent({ kind, id, term, role, value }: RaftEvent): strin
   }
 }
 
-/** What is to be done with a `Ready`, for who does it step by step. */
+/** Formats the work in a `Ready`, for scenarios that process it step by step. */
 export function describeReady({ hardState, entries, committedEntries, messages, messagesAfterPersist }: Ready): string {
   const parts: string[] = []
   if (hardState !== undefined) parts.push(`term=${hardState.term} vote=${hardState.vote} commit=${hardState.commit}`)
@@ -61,7 +61,7 @@ export function describeNode({ id, status, storage, terms }: TestNode): string {
   return `${id} ${role} term=${term} vote=${vote} leader=${leader} commit=${commit} applied=${applied} log=[${first}${terms.join(' ')}] ${members}${others.join('')}`
 }
 
-/** Index, term, and what it says. */
+/** Formats the index, term and content of each entry. */
 function describeEntries(entries: readonly Entry[]): string {
   const texts = entries.map((entry) => {
     const text = entry.type === 'normal' ? Buffer.from(entry.data).toString() : `${entry.change.type} ${entry.change.nodeId}`

@@ -1,17 +1,17 @@
 /**
- * Runs a scenario. Lines with `#` are kept, lines with `>` are done, all others are replaced by what happened.
+ * Runs a scenario. Lines with `#` are kept, lines with `>` are executed, and all others are replaced by the output.
  *
  * ```
  * nodes COUNT [OPTION…]            voters 1 to COUNT; preVote checkQuorum learners=4,5 inflight=2 messageBytes=100
- * node ID voters=1,2 [OPTION…]     one node with what it has: learners=3 log=1,1,4 term=4 vote=1 commit=2
+ * node ID voters=1,2 [OPTION…]     one node with its initial state: learners=3 log=1,1,4 term=4 vote=1 commit=2
  * campaign ID   propose ID TEXT   tick ID COUNT   transfer ID TO   read ID CONTEXT   forget ID   unreachable ID OF
  * change ID addVoter|addLearner|remove NODE       crash ID       status [ID…]
  * compact ID [INDEX [ENTRIES]]     a snapshot of the entry INDEX; entries up to ENTRIES are discarded
- * cut A B   heal                   every message both ways gets lost
- * hold   release                   from here on nothing arrives but by: deliver [FROM TO] [COUNT]   lose [FROM TO] [COUNT]
- * report ID OF arrived|lost        what became of a snapshot; told by itself while nothing is held
- * stop ID   go ID                  its driver does nothing but by: ready ID   write ID   advance ID
- * committed INDEX|- …              the majority rules alone      votes y|n|_ …
+ * cut A B   heal                   drops all messages in both directions, until healed
+ * hold   release                   holds messages for manual control: deliver [FROM TO] [COUNT]   lose [FROM TO] [COUNT]
+ * report ID OF arrived|lost        reports a snapshot's outcome; automatic unless messages are held
+ * stop ID   go ID                  pauses the driver for manual control: ready ID   write ID   advance ID
+ * committed INDEX|- …              majority calculations only      votes y|n|_ …
  * ```
  */
 import type { ConfChange } from '../../../../controller/raft/messages.ts'

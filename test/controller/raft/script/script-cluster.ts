@@ -1,17 +1,17 @@
-/** The nodes of a scenario, the messages under way among them, and what happened, line by line. */
+/** The nodes of a scenario, their in-flight messages and the output lines. */
 import type { Message } from '../../../../controller/raft/messages.ts'
 import type { RaftEvent, Ready } from '../../../../controller/raft/raw-node.ts'
 import { type NodeOptions, TestNode } from '../network.ts'
 import { describeEvent, describeMessage, describeReady } from './describe.ts'
 
-/** What a scenario may reach before it is taken for one that never ends. */
+/** A scenario that exceeds this limit is treated as an infinite loop. */
 const DELIVERIES_MAX = 10_000
 
 interface ScriptNode {
   readonly node: TestNode
-  /** Its driver does nothing by itself. */
+  /** The node's driver runs only when stepped manually. */
   isStopped: boolean
-  /** Taken and not done with. */
+  /** The `Ready` that is being processed. */
   ready: Ready | undefined
   isWritten: boolean
 }
@@ -21,7 +21,7 @@ export class ScriptCluster {
   readonly #nodes = new Map<number, ScriptNode>()
   readonly #cut = new Set<string>()
   #wire: Message[] = []
-  /** Nothing arrives by itself, and no transport tells what became of a snapshot. */
+  /** Disables automatic message delivery and snapshot status reports. */
   isHeld = false
 
   add(id: number, options: NodeOptions): void {
@@ -45,12 +45,12 @@ export class ScriptCluster {
     this.#cut.clear()
   }
 
-  /** The driver of a node stops, or goes on where it was. */
+  /** Pauses or resumes the driver of a node. */
   stop(id: number, isStopped: boolean): void {
     this.#of(id).isStopped = isStopped
   }
 
-  /** One step of a driver that was stopped. */
+  /** Runs one step of a paused driver. */
   drive(id: number, step: string): void {
     const at = this.#of(id)
     if (step === 'ready') {
@@ -61,7 +61,7 @@ export class ScriptCluster {
     else this.#advance(at)
   }
 
-  /** The process dies and starts again on what it has written. */
+  /** Kills the node and restarts it from its persisted state. */
   crash(id: number): void {
     const at = this.#of(id)
     at.ready = undefined
@@ -70,7 +70,7 @@ export class ScriptCluster {
     at.node.restart()
   }
 
-  /** Everything that follows, until nobody has anything to say. */
+  /** Runs until no messages are left. */
   settle(): void {
     for (let count = 0; ; count++) {
       if (count > DELIVERIES_MAX) throw new Error('the nodes do not come to rest')
@@ -80,7 +80,7 @@ export class ScriptCluster {
     }
   }
 
-  /** Up to `count` of the messages under way arrive, or get lost; `from`, `to`: of these only. */
+  /** Delivers or drops up to `count` in-flight messages, optionally filtered by `from` and `to`. */
   deliver(isLost: boolean, count: number, from: number | undefined, to: number | undefined): void {
     const chosen = this.#wire
       .filter((message) => (from ?? message.from) === message.from && (to ?? message.to) === message.to)
@@ -104,7 +104,7 @@ export class ScriptCluster {
     if (type === 'snapshot' && !this.isHeld) this.node(from).raw.reportSnapshot(to, !isLost)
   }
 
-  /** What a driver does, as long as there is something to do. */
+  /** Runs the driver loop until there is no more work. */
   #work(at: ScriptNode): void {
     for (;;) {
       if (at.ready === undefined) {

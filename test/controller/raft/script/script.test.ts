@@ -1,7 +1,4 @@
-/**
- * Scenarios as text: what is done (`> …`), and everything that follows from it. `REWRITE=1` writes the files anew; what changed
- * in them is then to be read.
- */
+/** Text scenarios of commands (`> …`) and their expected output. `REWRITE=1` regenerates the files; review the diff afterwards. */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { runScript } from './run-script.ts'
@@ -11,7 +8,7 @@ const files = readdirSync(folder).filter((name) => name.endsWith('.txt'))
 
 describe('R-dd the scenario', () => {
   for (const file of files)
-    it(`${file.slice(0, -4)} goes as it is written down`, () => {
+    it(`${file.slice(0, -4)} produces the recorded output`, () => {
       const path = new URL(file, folder)
       const text = readFileSync(path, 'utf8')
       const actual = runScript(text)
