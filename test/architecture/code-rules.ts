@@ -1,26 +1,26 @@
-/** What no file may say, each ban with what to say instead. */
+/** Banned syntax. Each message names the alternative to use. */
 import { type Finding, isNode, type Source, type SyntaxNode } from './source.ts'
 
-/** A ban on pieces of syntax: it names the objection to a node, or nothing. */
+/** A banned syntax pattern. `objection` returns the error message for a node, or undefined if the node is allowed. */
 interface Ban {
   readonly where: RegExp
   objection(node: SyntaxNode): string | undefined
 }
 
-const RUNTIME_ROOMS = /^(protocol|log|controller|broker|client)\//
-const ROOMS_WITH_TYPED_ERRORS = /^(protocol|log|controller|broker|client|testing)\//
+const RUNTIME_MODULES = /^(protocol|log|controller|broker|client)\//
+const MODULES_WITH_TYPED_ERRORS = /^(protocol|log|controller|broker|client|testing)\//
 const CODE = /^/
-/** Reads defaults from the environment, as the command line does. */
-const KNOWS_THE_PROCESS = new Set(['broker/config/config.ts'])
-/** Every byte of every batch passes through these. */
+/** Files that may use `process`: they read defaults from the environment, like the command line. */
+const MAY_USE_PROCESS = new Set(['broker/config/config.ts'])
+/** The hot path: every byte of every batch passes through these files. */
 const HOT =
   /^(protocol\/(batch-header|crc32c|log-codec|scatter-message)|broker\/records\/operations\/(produce|fetch)|broker\/partitions\/partition|log\/(log-writer|tail-cache))\.ts$/
-/** What a test waits for may take so long. */
-const PATIENCE_MS = 30_000
+/** Minimum timeout of `expect.poll`. */
+const POLL_TIMEOUT_MIN_MS = 30_000
 const NEEDS_DEFAULT_EXPORT = new Set(['vitest.config.ts'])
 
-/** Members and globals that stand for the outside world, and the piece of the Runtime to take instead. */
-const OUTSIDE_WORLD = new Map(
+/** Sources of nondeterminism, and the Runtime member to use instead. */
+const BANNED_MEMBERS = new Map(
   Object.entries({
     'Date.now': 'clock.now of the Runtime',
     'Math.random': 'random.float of the Runtime',
@@ -29,7 +29,7 @@ const OUTSIDE_WORLD = new Map(
     'crypto.getRandomValues': 'random.bytes of the Runtime',
   }),
 )
-const OUTSIDE_FUNCTIONS = new Map(
+const BANNED_TIMERS = new Map(
   Object.entries({
     setTimeout: 'timers.after of the Runtime',
     setInterval: 'timers.every of the Runtime',
@@ -39,34 +39,36 @@ const OUTSIDE_FUNCTIONS = new Map(
 
 const BANS: readonly Ban[] = [
   {
-    where: RUNTIME_ROOMS,
+    where: RUNTIME_MODULES,
     objection(node) {
       const name = node.type === 'MemberExpression' ? memberName(node) : undefined
-      const instead = name === undefined ? undefined : OUTSIDE_WORLD.get(name)
-      return instead === undefined ? undefined : `${name}: take ${instead}`
+      const instead = name === undefined ? undefined : BANNED_MEMBERS.get(name)
+      return instead === undefined ? undefined : `${name}: use ${instead}`
     },
   },
   {
-    where: RUNTIME_ROOMS,
+    where: RUNTIME_MODULES,
     objection(node) {
       const name = valuesOf(node)
         .map(nameOf)
-        .find((one) => one !== undefined && OUTSIDE_FUNCTIONS.has(one))
-      return name === undefined ? undefined : `${name}: take ${OUTSIDE_FUNCTIONS.get(name)}`
+        .find((one) => one !== undefined && BANNED_TIMERS.has(one))
+      return name === undefined ? undefined : `${name}: use ${BANNED_TIMERS.get(name)}`
     },
   },
   {
-    where: RUNTIME_ROOMS,
+    where: RUNTIME_MODULES,
     objection: (node) =>
       node.type === 'NewExpression' && isNode(node.callee) && nameOf(node.callee) === 'Date' && isEmpty(node.arguments)
-        ? 'new Date(): take clock.now of the Runtime'
+        ? 'new Date(): use clock.now of the Runtime'
         : undefined,
   },
   {
-    where: RUNTIME_ROOMS,
+    where: RUNTIME_MODULES,
     objection(node) {
       const name = node.type === 'MemberExpression' ? memberName(node) : undefined
-      return name?.startsWith('process.') ? `${name}: only the composition roots know the process; take it as an argument` : undefined
+      return name?.startsWith('process.')
+        ? `${name}: only the composition roots may access the process; pass the value as a parameter`
+        : undefined
     },
   },
   {
@@ -78,12 +80,12 @@ const BANS: readonly Ban[] = [
         : undefined,
   },
   {
-    where: ROOMS_WITH_TYPED_ERRORS,
+    where: MODULES_WITH_TYPED_ERRORS,
     objection(node) {
       const thrown = node.type === 'ThrowStatement' && isNode(node.argument) ? node.argument : undefined
       const name = thrown?.type === 'NewExpression' && isNode(thrown.callee) ? nameOf(thrown.callee) : undefined
       return /^(Type)?Error$/.test(name ?? '')
-        ? `throw new ${name}: throw a TidemarkError with a code, or use invariant() for a programmer's mistake`
+        ? `throw new ${name}: throw a TidemarkError with a code, or use invariant() for a programming error`
         : undefined
     },
   },
@@ -91,7 +93,9 @@ const BANS: readonly Ban[] = [
     where: HOT,
     objection(node) {
       const name = node.type === 'CallExpression' && isNode(node.callee) ? nameOf(node.callee) : undefined
-      return name === 'Buffer.concat' || name === 'JSON.parse' ? `${name} on the path of every batch: hand the pieces on` : undefined
+      return name === 'Buffer.concat' || name === 'JSON.parse'
+        ? `${name} is too slow for code that handles every batch: pass the buffers on unchanged`
+        : undefined
     },
   },
   {
@@ -100,18 +104,20 @@ const BANS: readonly Ban[] = [
   },
   {
     where: CODE,
-    objection: (node) => (node.type === 'TSAnyKeyword' ? 'any: say what it is, or `unknown` and look' : undefined),
+    objection: (node) => (node.type === 'TSAnyKeyword' ? 'any: use a specific type, or `unknown` with a type check' : undefined),
   },
   {
     where: CODE,
     objection: (node) =>
-      node.type === 'ExportDefaultDeclaration' ? 'default export: give it a name, so that it has the same one everywhere' : undefined,
+      node.type === 'ExportDefaultDeclaration'
+        ? 'default export: use a named export, so that every importer uses the same name'
+        : undefined,
   },
   {
     where: /^test\//,
     objection(node) {
       const name = node.type === 'MemberExpression' ? memberName(node) : undefined
-      if (/^(it|test|describe)\.only$/.test(name ?? '')) return `${name}: it switches off every other test`
+      if (/^(it|test|describe)\.only$/.test(name ?? '')) return `${name}: remove .only, which disables every other test`
       if (/^(it|test|describe)\.(skip|todo|fails)$/.test(name ?? ''))
         return `${name}: skip inside the test with a reason, as in context.skip('needs root')`
       return undefined
@@ -123,13 +129,13 @@ const BANS: readonly Ban[] = [
       node.type === 'CallExpression' &&
       isNode(node.callee) &&
       memberName(node.callee) === 'expect.poll' &&
-      timeoutOf(Array.isArray(node.arguments) ? node.arguments[1] : undefined) < PATIENCE_MS
-        ? `expect.poll: a busy machine takes longer; leave its timeout out, or give it ${PATIENCE_MS / 1000} s at the least`
+      timeoutOf(Array.isArray(node.arguments) ? node.arguments[1] : undefined) < POLL_TIMEOUT_MIN_MS
+        ? `expect.poll: this timeout is too short for a busy machine; omit it, or use at least ${POLL_TIMEOUT_MIN_MS / 1000} s`
         : undefined,
   },
 ]
 
-/** The `timeout` among the options of a call, as a number. */
+/** Returns the literal `timeout` option of a call, or Infinity if there is none. */
 function timeoutOf(options: unknown): number {
   const properties = isNode(options) && options.type === 'ObjectExpression' && Array.isArray(options.properties) ? options.properties : []
   const timeout = properties.find((one) => isNode(one) && isNode(one.key) && one.key.name === 'timeout')
@@ -151,23 +157,23 @@ export function checkCode(source: Source): Finding[] {
 function isExcepted(path: string, message: string): boolean {
   return (
     (NEEDS_DEFAULT_EXPORT.has(path) && message.startsWith('default export')) ||
-    (KNOWS_THE_PROCESS.has(path) && message.startsWith('process.'))
+    (MAY_USE_PROCESS.has(path) && message.startsWith('process.'))
   )
 }
 
-/** What a comment may not be: a switch for the type checker, or work left over with no issue to find it by. */
+/** Reports comments that suppress type errors, and to-do notes without an issue number. */
 export function checkComments(source: Source): Finding[] {
   return source.comments.flatMap(({ text, line }) => {
     const message = /@ts-(ignore|nocheck)\b/.test(text)
-      ? '@ts-ignore: mend the type'
+      ? '@ts-ignore: fix the type error instead of suppressing it'
       : /\b(TODO|FIXME|XXX)\b(?!\(#\d+\))/.test(text)
-        ? 'TODO without an issue: write TODO(#12), or do it'
+        ? 'TODO without an issue: add the issue number, as in TODO(#12), or do the work now'
         : undefined
     return message === undefined ? [] : [{ path: source.path, line, message }]
   })
 }
 
-/** A function longer than this no longer reads as a table of contents. */
+/** Longer functions are hard to read as a sequence of steps. */
 export const FUNCTION_LINES_MAX = 70
 
 export function checkFunctions(source: Source): Finding[] {
@@ -179,11 +185,11 @@ export function checkFunctions(source: Source): Finding[] {
     .map(({ line, lines }) => ({
       path: source.path,
       line,
-      message: `a function of ${lines} lines: at most ${FUNCTION_LINES_MAX}, move steps into functions of their own`,
+      message: `a function of ${lines} lines exceeds the limit of ${FUNCTION_LINES_MAX}: extract some steps into separate functions`,
     }))
 }
 
-/** What a piece of code calls, passes on or keeps: a function of the outside world is one in each of these places. */
+/** The expressions that a node calls, passes as arguments or stores. A banned function is reported in each of these positions. */
 function valuesOf(node: SyntaxNode): SyntaxNode[] {
   const values = {
     CallExpression: [node.callee, node.arguments],

@@ -95,7 +95,7 @@ const NETWORK_BUILTINS = /^node:(net|tls|http|http2|https|dgram|dns|dns\/promise
 
 /** Rules for parts of modules. `to` matches a project path or a package name. */
 const RESTRICTIONS: readonly Restriction[] = [
-  { from: /^controller\/raft\//, to: /^(?!controller\/raft\/)/, why: 'the consensus core imports nothing but itself' },
+  { from: /^controller\/raft\//, to: /^(?!controller\/raft\/)/, why: 'the Raft core may import only its own files' },
   {
     from: startingWith(PURE),
     to: /^(node:|@|level|log\/|runtime\/(?!invariant)|broker\/(?!groups\/|partitions\/replication\/|records\/log-position\.ts))/,
@@ -138,7 +138,7 @@ const RESTRICTIONS: readonly Restriction[] = [
     from: /^cli\//,
     to: /^(broker|log)\//,
     unless: ({ isDynamic, isTypeOnly }, path) => (isDynamic || isTypeOnly) && (SERVER_COMMANDS.test(path) || OFFLINE.test(path)),
-    why: 'a command that only talks to a cluster must not load a server: only serve, dev, config and quorum reach broker/ and only cli/node/log.ts and cli/node/temporary-data.ts log/, by import()',
+    why: 'a client command must not load a server: only serve, dev, config and quorum may import broker/, only cli/node/log.ts and cli/node/temporary-data.ts may import log/, and only by import()',
   },
   {
     from: /^console\//,
@@ -149,7 +149,7 @@ const RESTRICTIONS: readonly Restriction[] = [
   {
     from: /^cli\/(?!node\/(log|temporary-data)\.ts)/,
     to: /^log\//,
-    why: 'only cli/node/log.ts and cli/node/temporary-data.ts touch a data directory',
+    why: 'only cli/node/log.ts and cli/node/temporary-data.ts may access a data directory',
   },
   { from: OFFLINE, to: /^broker\//, why: 'commands that work on a data directory must not need a node' },
   {

@@ -1,4 +1,4 @@
-/** Each rule of the house fails on a planted bad example and lets the right form pass. */
+/** Checks that each repository rule rejects an example of a violation and accepts the correct form. */
 import { describe, expect, it } from 'vitest'
 import { checkCode, checkComments, checkFunctions } from './code-rules.ts'
 import { checkCycles, checkImports } from './import-rules.ts'
@@ -34,8 +34,8 @@ describe('imports', () => {
     ['log/segment.ts', "import { connect } from 'node:net'", /must not use the network/],
     ['broker/partitions/partition.ts', "import { randomBytes } from 'node:crypto'", /random\.bytes/],
     ['controller/controller.ts', "import { Level } from 'level'", /level-raft-store/],
-    ['controller/raft/raft.ts', "import { x } from '../../protocol/ids.ts'", /imports nothing but itself/],
-    ['controller/raft/raft.ts', "import { hash } from 'node:crypto'", /imports nothing but itself/],
+    ['controller/raft/raft.ts', "import { x } from '../../protocol/ids.ts'", /may import only its own files/],
+    ['controller/raft/raft.ts', "import { hash } from 'node:crypto'", /may import only its own files/],
     ['controller/metadata/image.ts', "import { x } from 'node:net'", /sans-I\/O/],
     ['broker/partitions/replication/leader-rules.ts', "import { x } from '../../../runtime/deferred.ts'", /sans-I\/O/],
     ['broker/partitions/replication/leader-rules.ts', "import { x } from '../../../log/partition-log.ts'", /sans-I\/O/],
@@ -63,7 +63,7 @@ describe('imports', () => {
     ['cli/main.ts', "import type { X } from '../controller/controller.ts'", /cli\/ may import/],
     ['testing/index.ts', "import { x } from '../test/support.ts'", /testing\/ may import/],
   ]
-  it.each(wrong)('refuses in %s: %s', (path, text, objection) => expect(imports(path, text)).toMatch(objection))
+  it.each(wrong)('rejects in %s: %s', (path, text, objection) => expect(imports(path, text)).toMatch(objection))
 
   const right: readonly [path: string, text: string][] = [
     [
@@ -118,13 +118,13 @@ describe('code', () => {
     ['log/a.ts', "throw new TypeError('no')", /invariant/],
     ['log/tail-cache.ts', 'const x = Buffer.concat(parts)', /every batch/],
     ['cli/a.ts', 'enum Colour { red }', /as const/],
-    ['cli/a.ts', 'export default 3', /give it a name/],
+    ['cli/a.ts', 'export default 3', /use a named export/],
     ['cli/a.ts', 'export function f(x: any): void {}', /unknown/],
     ['test/log/a.test.ts', "it.only('works', () => {})", /every other test/],
     ['test/log/a.test.ts', "describe.skip('works', () => {})", /with a reason/],
-    ['test/log/a.test.ts', 'await expect.poll(isOpen, { timeout: 5000 }).toBe(true)', /takes longer/],
+    ['test/log/a.test.ts', 'await expect.poll(isOpen, { timeout: 5000 }).toBe(true)', /too short for a busy machine/],
   ]
-  it.each(wrong)('refuses in %s: %s', (path, text, objection) => expect(code(path, text)).toMatch(objection))
+  it.each(wrong)('rejects in %s: %s', (path, text, objection) => expect(code(path, text)).toMatch(objection))
 
   const right: readonly [path: string, text: string][] = [
     ['runtime/node.ts', 'export const now = (): number => Date.now()'],
@@ -138,17 +138,17 @@ describe('code', () => {
   ]
   it.each(right)('accepts in %s: %s', (path, text) => expect(code(path, text)).toBe(''))
 
-  it('says where', () => expect(code('log/a.ts', '\n\nconst x = Date.now()')).toMatch(/^3: /))
+  it('reports the line number', () => expect(code('log/a.ts', '\n\nconst x = Date.now()')).toMatch(/^3: /))
 
-  it('refuses a switch for the type checker and work without an issue', () => {
-    // In parts, so that this file passes its own rules.
+  it('rejects a type-checker suppression and a to-do without an issue', () => {
+    // Assembled from parts, so that this file passes the rules itself.
     const comment = (text: string): string => messages(checkComments(parseSource('log/a.ts', `// ${text}\nconst x = 1`)))
-    expect(comment(['@ts', 'ignore'].join('-'))).toMatch(/mend the type/)
+    expect(comment(['@ts', 'ignore'].join('-'))).toMatch(/fix the type error/)
     expect(comment(['TO', 'DO: later'].join(''))).toMatch(/without an issue/)
     expect(comment(['TO', 'DO(#12): later'].join(''))).toBe('')
   })
 
-  it('refuses a function of more than seventy lines', () => {
+  it('rejects a function of more than seventy lines', () => {
     const body = (lines: number): string => `function f() {\n${'  g()\n'.repeat(lines - 2)}}`
     expect(messages(checkFunctions(parseSource('log/a.ts', body(71))))).toMatch(/a function of 71 lines/)
     expect(checkFunctions(parseSource('log/a.ts', body(70)))).toEqual([])
@@ -156,45 +156,45 @@ describe('code', () => {
 })
 
 describe('files', () => {
-  it('refuses a room without a README and a README that rambles', () => {
+  it('rejects a module without a README, and a README that is too long', () => {
     expect(messages(checkReadme('log', undefined))).toMatch(/is missing/)
     expect(messages(checkReadme('log', 'line\n'.repeat(41)))).toMatch(/41 lines/)
     expect(checkReadme('log', 'line\n'.repeat(40))).toEqual([])
   })
 
-  it('refuses a barrel where no user imports', () => {
+  it('rejects a barrel file that is not a package entry point', () => {
     expect(messages(checkBarrel('log/index.ts'))).toMatch(/barrel/)
     expect(checkBarrel('client/index.ts')).toEqual([])
     expect(checkBarrel('log/offset-index.ts')).toEqual([])
   })
 
-  it('refuses a script that scripts/README.md does not mention', () => {
+  it('rejects a script that scripts/README.md does not mention', () => {
     const paths = ['scripts/lint.ts', 'scripts/bench/produce.ts', 'log/a.ts']
-    expect(messages(checkScriptsAreListed(paths, '`bench/`'))).toMatch(/no line/)
+    expect(messages(checkScriptsAreListed(paths, '`bench/`'))).toMatch(/is not listed/)
     expect(checkScriptsAreListed(paths, '`lint.ts` and `bench/`')).toEqual([])
   })
 
-  it('refuses a link that leads nowhere', () => {
+  it('rejects a broken link', () => {
     const exists = (path: string): boolean => path === 'docs/errors.md'
     expect(messages(checkLinks('docs/README.md', 'first\nsee [errors](error.md)', exists))).toBe(
-      '2: links to docs/error.md, which is not there',
+      '2: links to docs/error.md, which does not exist',
     )
     expect(
       checkLinks('docs/README.md', '[a](errors.md#codes) [b](https://example.org/x) [c](#here) [d](../docs/errors.md)', exists),
     ).toEqual([])
   })
 
-  it('refuses the path of a file that is gone, in a page or a comment', () => {
+  it('rejects a reference to a missing file in a page or a comment', () => {
     const exists = (path: string): boolean => path === 'log/segment.ts'
     expect(messages(checkNamedFiles('log/a.ts', '/** See `log/segment.ts` and\n * `log/segments.ts`. */', exists))).toBe(
-      '2: names log/segments.ts, which is not there',
+      '2: refers to log/segments.ts, which does not exist',
     )
   })
 
-  it('refuses the address of a registry and a path of one machine', () => {
+  it('rejects a registry URL and a machine-specific path', () => {
     expect(messages(checkTexts('a.md', `see https://${['registry', 'npmjs', 'org'].join('.')}/x`))).toMatch(/package registry/)
-    expect(messages(checkTexts('a.json', ['"resolved"', ' "https://x"'].join(':')))).toMatch(/address of a package/)
-    expect(messages(checkTexts('a.ts', `const x = '${['', 'home', 'me', 'x'].join('/')}'`))).toMatch(/one machine/)
+    expect(messages(checkTexts('a.json', ['"resolved"', ' "https://x"'].join(':')))).toMatch(/package URL/)
+    expect(messages(checkTexts('a.ts', `const x = '${['', 'home', 'me', 'x'].join('/')}'`))).toMatch(/machine-specific/)
     expect(checkTexts('a.ts', "const x = 'docs/home/x' // https://example.org/home/x")).toEqual([])
   })
 })

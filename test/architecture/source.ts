@@ -1,7 +1,7 @@
-/** A file of the project as the rules see it: its text, and for code its imports and syntax tree. */
+/** Parses a source file into the form that the rules check: text, imports, comments and syntax tree. */
 import { parseSync } from 'vite'
 
-/** A node of the syntax tree (ESTree with TypeScript); what a node holds besides depends on its type. */
+/** A node of the syntax tree (ESTree with TypeScript). Its other properties depend on its type. */
 export interface SyntaxNode {
   readonly type: string
   readonly start: number
@@ -10,17 +10,17 @@ export interface SyntaxNode {
 }
 
 export interface Import {
-  /** As written. */
+  /** As written in the source, not resolved. */
   readonly specifier: string
   readonly isTypeOnly: boolean
   readonly isDynamic: boolean
-  /** The names imported, under which the other file knows them; empty for a whole module. */
+  /** The imported names, before any `as`. Empty if the whole module is imported. */
   readonly names: readonly string[]
   readonly line: number
 }
 
 export interface Source {
-  /** Relative to the project, with `/`. */
+  /** Relative to the repository root, with `/` as separator. */
   readonly path: string
   readonly text: string
   readonly imports: readonly Import[]
@@ -32,7 +32,7 @@ export interface Source {
 export interface Finding {
   readonly path: string
   readonly line: number
-  /** What is wrong and what to do instead. */
+  /** Describes the violation and how to fix it. */
   readonly message: string
 }
 
@@ -61,7 +61,7 @@ export function isNode(value: unknown): value is SyntaxNode {
   return typeof value === 'object' && value !== null && 'type' in value && typeof value.type === 'string'
 }
 
-/** `import`, `export … from`, `import()` and the `import()` of a type. */
+/** Recognizes `import`, `export … from`, `import()` and `import()` types. */
 function importsOf(node: SyntaxNode, lineAt: (position: number) => number): Import[] {
   const from = node.type === 'TSImportType' ? (node.source ?? node.argument) : node.source
   if (!['ImportDeclaration', 'ExportNamedDeclaration', 'ExportAllDeclaration', 'ImportExpression', 'TSImportType'].includes(node.type))

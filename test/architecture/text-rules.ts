@@ -1,29 +1,29 @@
-/** What holds for whole files and for the tree: what must exist, what no text may name. */
+/** Rules for file contents and the directory tree: required files, valid links and forbidden text. */
 import { posix } from 'node:path'
 import type { Finding } from './source.ts'
 
 const README_LINES_MAX = 40
 
-/** Every room says in its README what it is. */
-export function checkReadme(room: string, readme: string | undefined): Finding[] {
-  const path = `${room}/README.md`
+/** Every module must have a short README. */
+export function checkReadme(module: string, readme: string | undefined): Finding[] {
+  const path = `${module}/README.md`
   if (readme === undefined)
-    return [{ path, line: 1, message: 'is missing: say what the room is, what it may import, which file to read first' }]
+    return [{ path, line: 1, message: 'is missing: describe what the module does, what it may import, and which file to read first' }]
   const lines = readme.trimEnd().split('\n').length
   return lines > README_LINES_MAX
-    ? [{ path, line: lines, message: `${lines} lines: at most ${README_LINES_MAX}, the rest belongs to docs/` }]
+    ? [{ path, line: lines, message: `${lines} lines exceed the limit of ${README_LINES_MAX}: move the details to docs/` }]
     : []
 }
 
-/** The only files that may gather exports for others: what users import. */
+/** The package entry points, which are the only barrel files allowed. */
 const ENTRIES = new Set(['client/index.ts', 'testing/index.ts'])
 
 export function checkBarrel(path: string): Finding[] {
   if (!/(^|\/)index\.[cm]?[jt]s$/.test(path) || ENTRIES.has(path)) return []
-  return [{ path, line: 1, message: 'a barrel file: let others import the files they mean' }]
+  return [{ path, line: 1, message: 'is a barrel file: remove it and import directly from the files that define the names' }]
 }
 
-/** Every script has a line in scripts/README.md, by its path below scripts/ or by its folder. */
+/** Every script must be listed in scripts/README.md, by its path under scripts/ or by its directory. */
 export function checkScriptsAreListed(paths: readonly string[], readme: string): Finding[] {
   return paths
     .filter((path) => /^scripts\/.*\.(ts|mjs|sh)$/.test(path))
@@ -31,22 +31,22 @@ export function checkScriptsAreListed(paths: readonly string[], readme: string):
       const name = path.slice('scripts/'.length)
       return !readme.includes(`\`${name}\``) && !(name.includes('/') && readme.includes(`\`${name.slice(0, name.lastIndexOf('/') + 1)}\``))
     })
-    .map((path) => ({ path, line: 1, message: 'has no line in scripts/README.md' }))
+    .map((path) => ({ path, line: 1, message: 'is not listed in scripts/README.md: add a line that describes it' }))
 }
 
-/** Put together from parts, so that this file does not name what it forbids. */
+/** The patterns are assembled from parts, so that this file does not match them. */
 const FORBIDDEN_TEXTS: readonly { readonly pattern: RegExp; readonly message: string }[] = [
   {
     pattern: new RegExp(['registry', '\\.(npmjs|yarnpkg)\\.'].join('')),
-    message: 'names a package registry: which one is used is the business of the machine',
+    message: 'names a package registry: leave the choice of registry to the npm configuration of the machine',
   },
   {
     pattern: new RegExp(['"resolved"', ': "http'].join('')),
-    message: 'holds the address of a package: install with `omit-lockfile-registry-resolved`',
+    message: 'contains a package URL: install with `omit-lockfile-registry-resolved`',
   },
   {
     pattern: new RegExp(`(^|[\\s"'\`(=:])/(${['home', 'root', 'Users', 'work'].join('|')})/[\\w.-]+`),
-    message: 'holds an absolute path of one machine: make it relative',
+    message: 'contains a machine-specific absolute path: use a relative path',
   },
 ]
 
@@ -58,26 +58,26 @@ export function checkTexts(path: string, text: string): Finding[] {
     )
 }
 
-/** A link of a page to another file of the project leads to one. */
+/** Every relative link of a page must point to an existing file. */
 export function checkLinks(path: string, text: string, exists: (path: string) => boolean): Finding[] {
   return text.split('\n').flatMap((content, index) =>
     [...content.matchAll(/\]\((?!https?:|mailto:|#)([^)#\s]+)/g)]
       .map((match) => posix.join(posix.dirname(path), match[1] ?? ''))
       .filter((target) => !exists(target))
-      .map((target) => ({ path, line: index + 1, message: `links to ${target}, which is not there` })),
+      .map((target) => ({ path, line: index + 1, message: `links to ${target}, which does not exist` })),
   )
 }
 
 const NAMED_FILE =
   /`((?:runtime|protocol|log|controller|broker|client|cli|testing|test|scripts|docs)\/[\w./-]+\.(?:ts|mjs|md|json|proto))`/g
 
-/** A file that a page or a comment names by its path from the root is there: whoever follows it with a finger must find it. */
+/** Every repository path that a page or a comment quotes in backticks must exist. */
 export function checkNamedFiles(path: string, text: string, exists: (path: string) => boolean): Finding[] {
   return text.split('\n').flatMap((content, index) =>
     [...content.matchAll(NAMED_FILE)]
       .map(([, named = '']) => named)
       .filter((named) => !exists(named))
-      .map((named) => ({ path, line: index + 1, message: `names ${named}, which is not there` })),
+      .map((named) => ({ path, line: index + 1, message: `refers to ${named}, which does not exist` })),
   )
 }
 
@@ -110,6 +110,8 @@ const MEASUREMENT =
 export function checkNoMeasurement(path: string, text: string): Finding[] {
   return text.split('\n').flatMap((content, index) => {
     const use = MEASUREMENT.exec(content)?.[0]
-    return use === undefined ? [] : [{ path, line: index + 1, message: `uses ${use}: use virtual time, or make it slow in test/suites.ts` }]
+    return use === undefined
+      ? []
+      : [{ path, line: index + 1, message: `uses ${use}: use virtual time, or list the file as a slow test in test/suites.ts` }]
   })
 }

@@ -1,4 +1,4 @@
-/** A client of a run, started again in another life whenever it ends. */
+/** A client process of a run. Each restart is a new incarnation ("life") with its own history. */
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { StartedProcess } from '../support/started-process.ts'
@@ -26,7 +26,7 @@ export class ChaosClient extends StartedProcess {
     const settings: ClientSettings = { ...this.#settings, life: this.#life }
     const { through, environment } = this.#place
     const program = join(DIRECTORY, programOf(settings))
-    // It lives no longer than we do: its standard input ends with us.
+    // The client exits when its standard input closes, so it cannot outlive this process.
     this.spawn(
       [...through, process.execPath, '--disable-warning=ExperimentalWarning', program, JSON.stringify(settings)],
       environment,

@@ -1,7 +1,9 @@
 /**
- * What was decided about topics. One process changes a topic, one change after the other; what nobody knows the end of may happen until a later one is done,
- * and a topic may be created at any time. So there is a set of states that a topic may be in, and each answer, and what is there in the end, must fit one
- * of them. (Who creates a topic may have asked twice: the first request could bring it back after its deletion, and would be reported here.)
+ * Checks topic creations, configuration changes and deletions. Each topic is changed sequentially by one process. An indeterminate change
+ * may take effect until a later change succeeds, and an indeterminate creation at any time. The checker tracks the set of possible states
+ * of each topic; every response and the final state must match one of them.
+ *
+ * If a creation was retried, its first request could recreate the topic after a deletion. This check would report that.
  */
 import type { Anomaly } from './anomalies.ts'
 import type { Entry } from './history.ts'
@@ -11,17 +13,17 @@ const GONE = 'gone'
 type Invoked = Extract<Entry, { readonly op: 'change'; readonly type: 'invoke' }>
 type Ended = Extract<Entry, { readonly op: 'change'; readonly type: 'ok' | 'fail' | 'info' }>
 
-/** What may be true of a topic. */
+/** The possible states of a topic. */
 class Topic {
   #states: ReadonlySet<string> = new Set([GONE])
-  /** Changes that may still happen. */
+  /** Changes that may still take effect. */
   readonly #open = new Set<Invoked>()
 
   begin(change: Invoked): void {
     this.#open.add(change)
   }
 
-  /** Returns false when the answer fits nothing that may be true. */
+  /** Returns false if the response matches no possible state. */
   end(change: Invoked, ended: Ended): boolean {
     this.#open.delete(change)
     const before = this.#reachable()
@@ -29,12 +31,12 @@ class Topic {
     const { verb, value } = change
     if (ended.type === 'ok') {
       this.#states = new Set([verb === 'delete' ? GONE : value])
-      // What arrives now knows a topic that was not changed yet.
+      // A delayed request now carries a stale version of the topic, so it cannot take effect.
       for (const open of this.#open) if (open.verb !== 'create') this.#open.delete(open)
-      // Whoever asks twice and finds a topic gone has what was asked for.
+      // A retried deletion succeeds even if the topic is already gone.
       return verb === 'delete' || (verb === 'create' ? wasGone : wasThere)
     }
-    // Asked twice, the first time was it perhaps.
+    // The request may have been retried, and its first attempt may have created the topic.
     if (verb === 'create' && ended.error === 'TOPIC_ALREADY_EXISTS')
       this.#states = new Set([...before, value].filter((state) => state !== GONE))
     else if (ended.error === 'UNKNOWN_TOPIC') {
@@ -48,7 +50,7 @@ class Topic {
     return this.#reachable().has(state)
   }
 
-  /** With any of the open changes, in any order. */
+  /** The states that any subset of the open changes can produce, in any order. */
   #reachable(): ReadonlySet<string> {
     const reachable = new Set(this.#states)
     for (const state of reachable) for (const { verb, value } of this.#open) reachable.add(next(state, verb, value))

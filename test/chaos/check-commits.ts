@@ -1,11 +1,11 @@
-/** A commit that certainly failed is not there: nobody is told an offset that only such commits would have left behind. */
+/** Checks that failed commits have no effect: no client may observe an offset that only a definitely failed commit contained. */
 import type { Anomaly } from './anomalies.ts'
 import { type Entry, GOES_ON } from './history.ts'
 
 export function checkCommits(history: readonly Entry[]): Anomaly[] {
   const groupOf = new Map<string, string>()
   const asked = new Map<string, string>()
-  /** By process and id, what it would commit. */
+  /** The group, partition and offset of each commit, by process and id. */
   const commits = new Map<string, string>()
   const failed = new Map<string, string>()
   const seen = new Map<string, string>()
@@ -30,7 +30,7 @@ export function checkCommits(history: readonly Entry[]): Anomaly[] {
       commits.delete(id)
     }
   }
-  // Another member may have got as far, and committed it.
+  // Another member may have committed the same offset.
   const explained = new Set(commits.values())
   return [...failed].flatMap(([place, what]): Anomaly[] =>
     seen.has(place) && !explained.has(place)

@@ -1,28 +1,28 @@
 /**
- * Processes end when they are told to, and as they are told. One thing else ends a node by design: a disk on which the state of the quorum was damaged; a node
- * gets over any other file. And on a full disk it cannot start, nor write down that it stopped in order. Then it is that node, since that fault, and it says so
- * before it ends with 1.
+ * Checks that processes exit only when stopped, and in the requested way. A node may exit by itself in two cases: its quorum state is
+ * corrupt (it recovers from any other corrupt file), or its disk is full, so that it cannot start or record a clean shutdown. The fault
+ * must have hit that node, and the node must log the cause and exit with status 1.
  */
 import type { Anomaly } from './anomalies.ts'
 import type { Entry } from './history.ts'
 
 type End = Extract<Entry, { readonly op: 'end' }>
 
-/** It does not start from what it finds there; or it runs, and cannot keep or read there what the quorum decides. */
+/** The node refuses to start on its data directory, or fails to read or write the metadata log while running. */
 const BY_DAMAGE =
   /^error: .* \[(?:DATA_DIR_INVALID|CORRUPT_\w+)\]|"error":"(?:STORAGE_FAILED|DATA_DIR_INVALID|CORRUPT_\w+): .*"msg":"cluster\.lost"/m
 const BY_FULL_DISK = /^error: .* \[DISK_FULL\]/m
-/** `node-2: controller/…, and what was done to it`. */
+/** Matches a fault target such as `node-2: controller/…, <kind of damage>`. */
 const OF_QUORUM = /^([^:]+): controller\//
 const SHOWN_MAX = 800
-/** A node that has had enough closes everything in order first, while the others are whole already and its disk has room again. */
+/** A failing node shuts down cleanly first, so it may exit after the cluster has recovered and its disk has free space again. */
 const CLOSING_MS = 10_000
 
 export function checkEnds(history: readonly Entry[]): Anomaly[] {
   const anomalies: Anomaly[] = []
-  /** Nodes whose state of the quorum was damaged on a disk that is still theirs. */
+  /** Nodes with corrupt quorum state whose disk has not been replaced. */
   const damaged = new Set<string>()
-  /** Until when a node may end because its disk is full, or was a moment ago. */
+  /** For each node, the time until which a full disk is a valid reason to exit. */
   const full = new Map<string, number>()
   for (const entry of history) {
     if (entry.op === 'fault' && entry.kind === 'damage') {

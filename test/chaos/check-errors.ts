@@ -1,13 +1,16 @@
-/** What operations and clients end with: nothing but what nodes that fail for longer than a deadline explain, and what is said of a thing that is not as it was thought to be. */
+/**
+ * Checks the errors of operations and clients. An error is allowed only if an outage longer than the deadline, or a client's stale state,
+ * explains it.
+ */
 import type { ErrorCode } from '../../protocol/errors.ts'
 import type { Anomaly } from './anomalies.ts'
 import type { Entry } from './history.ts'
 
-/** Of a producer, which tries again until its deadline, whatever is in the way. */
+/** Errors of a producer, which retries every failure until its deadline. */
 const OF_SENDS: readonly ErrorCode[] = ['DELIVERY_TIMED_OUT', 'REQUEST_TIMED_OUT', 'UNAVAILABLE', 'BUFFER_FULL', 'CLOSED', 'CANCELLED']
-/** Without sequences a copy of what may have been written would stay, so the producer does not send it again. */
+/** A non-idempotent producer does not retry a batch that may have been written, because that could duplicate it. */
 const WITHOUT_SEQUENCES: ErrorCode = 'NOT_ENOUGH_REPLICAS_AFTER_APPEND'
-/** Producers of Kafka's libraries give up after some tries, with what they met last; idempotent ones also when they ask for an id. */
+/** Kafka producers exhaust their retries and fail with the last error, which for idempotent ones may come from requesting a producer id. */
 const OF_KAFKA_SENDS: readonly ErrorCode[] = [
   'UNAVAILABLE',
   'REQUEST_TIMED_OUT',
@@ -18,7 +21,7 @@ const OF_KAFKA_SENDS: readonly ErrorCode[] = [
   'COORDINATOR_NOT_AVAILABLE',
   'COORDINATOR_LOAD_IN_PROGRESS',
 ]
-/** And consumers, which read and look for their coordinator. */
+/** Errors of Kafka consumers, from fetches and from the group protocol. */
 const OF_KAFKA_CONSUMERS: readonly ErrorCode[] = [
   'UNAVAILABLE',
   'REQUEST_TIMED_OUT',
@@ -31,9 +34,9 @@ const OF_KAFKA_CONSUMERS: readonly ErrorCode[] = [
   'ILLEGAL_GENERATION',
   'UNKNOWN_MEMBER_ID',
 ]
-/** Calls give up with what they met last: a node that does not answer, is not the one any more, or not yet. */
+/** Calls fail with their last error, when a node is unresponsive or shutting down. */
 const OF_CALLS: readonly ErrorCode[] = ['REQUEST_TIMED_OUT', 'UNAVAILABLE', 'SHUTTING_DOWN', 'CLOSED', 'CANCELLED']
-/** The same of coordinators, and too few replicas behind them; and a member that lost its partition, or its place. */
+/** Commits also fail when the coordinator moves or has too few replicas, and when the member has lost its partition or membership. */
 const OF_COMMITS: readonly ErrorCode[] = [
   ...OF_CALLS,
   'NOT_COORDINATOR',
@@ -44,11 +47,11 @@ const OF_COMMITS: readonly ErrorCode[] = [
   'STALE_MEMBER_EPOCH',
   'UNKNOWN_MEMBER_ID',
 ]
-/** Of workers, which lose jobs to others when no node was there to hear of them. */
+/** Workers also lose their leases when no node is reachable. */
 const OF_JOBS: readonly ErrorCode[] = [...OF_CALLS, 'INVALID_RECORD_STATE']
-/** Of commits, while a disk is full. */
+/** Additional errors of commits while a disk is full. */
 const OF_FULL_DISKS: readonly ErrorCode[] = ['DISK_FULL', 'STORAGE_FAILED']
-/** Registrars do not look first. And while a node is away there are not enough for three replicas. */
+/** Registrars do not check whether a topic exists. While a node is down, a topic with three replicas cannot be created. */
 const OF_CHANGES = {
   create: [...OF_CALLS, 'NOT_CONTROLLER', 'TOPIC_ALREADY_EXISTS', 'INVALID_REPLICATION_FACTOR'],
   alter: [...OF_CALLS, 'NOT_CONTROLLER', 'UNKNOWN_TOPIC'],
@@ -57,7 +60,7 @@ const OF_CHANGES = {
 
 export function checkErrors(history: readonly Entry[]): Anomaly[] {
   const anomalies: Anomaly[] = []
-  /** Processes that may write copies. */
+  /** Non-idempotent producers. */
   const withoutSequences = new Set<string>()
   const ofKafka = new Set<string>()
   const verbs = new Map<string, keyof typeof OF_CHANGES>()

@@ -1,11 +1,12 @@
 /**
- * Groups: one owner, no record passed over, no way back.
+ * Checks consumer groups: each partition has one owner, no record is skipped, and committed offsets do not go back.
  *
- * Epochs say what came first: once a partition was given in an epoch, nothing of a smaller one counts any more. Where two processes are compared by time,
- * the one that is blamed did two things after the other had taken over: between them it had to look whether it still may.
+ * Epochs define the order: once a partition is assigned in an epoch, operations of lower epochs are invalid. Where two processes are
+ * compared by time, the old owner is blamed only for its second delivery after the takeover, because it must check its ownership between
+ * deliveries.
  *
- * A Kafka consumer does not look: it goes on with what it has fetched until its coordinator answers it. Only its commits are refused, and
- * `check-kafka-commits.ts` says what is to become of those that are not.
+ * Kafka consumers do not make that check. They process fetched records until the coordinator responds, and only their commits are rejected.
+ * `check-kafka-commits.ts` checks their accepted commits.
  */
 import type { Anomaly } from './anomalies.ts'
 import { endOf } from './check-order.ts'
@@ -24,15 +25,15 @@ interface Commit {
   readonly invokedMs: number
 }
 
-/** What is known of a partition in a group. */
-class Shared {
+/** The state of one partition in one group. */
+class PartitionState {
   readonly takes = new Map<number, Take>()
   newest: Take | undefined
-  /** Largest offset acknowledged in each epoch, or told to an observer when it was the newest. */
+  /** By epoch: the highest offset that was acknowledged, or returned to an observer while that epoch was the latest. */
   readonly committed = new Map<number, number>()
-  /** One past the last record that any member was given. */
+  /** The offset after the last record delivered to any member. */
   delivered = 0
-  /** Of a member that is not the newest: its first delivery since. */
+  /** For each former owner, the number of deliveries since the takeover. */
   readonly late = new Map<string, number>()
 }
 
@@ -45,9 +46,9 @@ class GroupCheck {
   readonly #groupOf = new Map<string, string>()
   /** Processes that are Kafka consumers. */
   readonly #ofKafka = new Set<string>()
-  readonly #shared = new Map<string, Shared>()
+  readonly #shared = new Map<string, PartitionState>()
   readonly #commits = new Map<string, Commit>()
-  /** By process and id, the group that an observer asks for. */
+  /** The group that an observer queries, by process and id. */
   readonly #asked = new Map<string, string>()
 
   check(history: readonly Entry[]): Anomaly[] {
@@ -91,11 +92,11 @@ class GroupCheck {
     }
   }
 
-  /** Members with a timer do not say what they commit, and it was one of this epoch or an earlier one. */
+  /** Auto-committing members do not record their commits, so an observed offset is attributed to the latest epoch. */
   #told(group: string | undefined, found: readonly At[]): void {
     if (group === undefined) return
     for (const [partition, offset] of found) {
-      const { newest, committed } = this.#shared.get(`${group} ${partition}`) ?? new Shared()
+      const { newest, committed } = this.#shared.get(`${group} ${partition}`) ?? new PartitionState()
       if (newest !== undefined) committed.set(newest.epoch, Math.max(offset, committed.get(newest.epoch) ?? 0))
     }
   }
@@ -129,9 +130,9 @@ class GroupCheck {
     shared.committed.set(epoch, Math.max(at[1], shared.committed.get(epoch) ?? 0))
   }
 
-  #of(process: string, partition: number): { readonly name: string; readonly shared: Shared } {
+  #of(process: string, partition: number): { readonly name: string; readonly shared: PartitionState } {
     const name = `${this.#groupOf.get(process)} ${partition}`
-    const shared = this.#shared.get(name) ?? new Shared()
+    const shared = this.#shared.get(name) ?? new PartitionState()
     this.#shared.set(name, shared)
     return { name, shared }
   }

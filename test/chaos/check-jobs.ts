@@ -1,25 +1,28 @@
-/** Each record is done by a worker of the queue. None is with two of them, or comes again when its acknowledgement was answered. */
+/**
+ * Checks that every job is finished by a worker, is never held by two workers at once, and is not redelivered after a successful
+ * acknowledgement.
+ */
 import type { Anomaly } from './anomalies.ts'
 import type { At, Entry, HttpLease } from './history.ts'
 
-/** A job as a worker was given it. */
-interface Given {
+/** One delivery of a job. */
+interface Delivery {
   readonly process: string
   readonly at: At
   readonly attempt: number
   readonly receivedMs: number
   readonly lease: HttpLease | undefined
-  /** False if an HTTP worker retried the job, or was told that its acknowledgement had no effect. */
+  /** False if an HTTP worker retried the job, or its acknowledgement was rejected. */
   mayBeFinished: boolean
-  /** When its acknowledgement was answered. */
+  /** When the acknowledgement succeeded. */
   doneMs: number | undefined
 }
 
 export function checkJobs(history: readonly Entry[]): Anomaly[] {
   if (!history.some((entry) => entry.op === 'start' && entry.role === 'worker')) return []
   const anomalies: Anomaly[] = []
-  const byId = new Map<string, Given>()
-  const byPlace = new Map<string, Given[]>()
+  const byId = new Map<string, Delivery>()
+  const byPlace = new Map<string, Delivery[]>()
   for (const entry of history) {
     if (entry.op === 'final') {
       for (const [offset] of entry.records) {
@@ -34,7 +37,7 @@ export function checkJobs(history: readonly Entry[]): Anomaly[] {
     const id = `${entry.process} ${entry.id}`
     if (entry.type === 'invoke') {
       const { process, at, attempt, lease, t: receivedMs } = entry
-      const given: Given = { process, at, attempt, receivedMs, lease, mayBeFinished: lease?.isRetried !== true, doneMs: undefined }
+      const given: Delivery = { process, at, attempt, receivedMs, lease, mayBeFinished: lease?.isRetried !== true, doneMs: undefined }
       const place = entry.at.join('@')
       const others = byPlace.get(place) ?? []
       anomalies.push(...others.flatMap((other) => conflictOf(other, given)))
@@ -55,7 +58,7 @@ export function checkJobs(history: readonly Entry[]): Anomaly[] {
   return anomalies
 }
 
-function conflictOf(other: Given, given: Given): Anomaly[] {
+function conflictOf(other: Delivery, given: Delivery): Anomaly[] {
   if (other.doneMs !== undefined && !isDelayedResponse(given, other))
     return [{ kind: 'repeated-job', what: `${nameOf(other)} was done, and then ${nameOf(given)} was given` }]
   if (other.attempt === given.attempt) return [{ kind: 'double-lease', what: `there is ${nameOf(other)} and ${nameOf(given)}` }]
@@ -73,10 +76,10 @@ function conflictOf(other: Given, given: Given): Anomaly[] {
 }
 
 /** An HTTP response can be held up in the network until a later attempt has finished the job. The library drops such a job by itself. */
-function isDelayedResponse({ lease, attempt }: Given, finished: Given): boolean {
+function isDelayedResponse({ lease, attempt }: Delivery, finished: Delivery): boolean {
   return lease !== undefined && attempt < finished.attempt && lease.requestedMs < finished.receivedMs
 }
 
-function nameOf({ process, at, attempt }: Given): string {
+function nameOf({ process, at, attempt }: Delivery): string {
   return `${at.join('@')} with ${process} (attempt ${attempt})`
 }

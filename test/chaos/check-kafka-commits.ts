@@ -1,9 +1,9 @@
 /**
- * What a group of Kafka's consumers has committed is what a member committed last. It may go back, when a member says so, and a commit that nobody knows the
- * end of may still arrive; but one that was acknowledged stays until a later one.
+ * Checks the committed offsets of groups of Kafka consumers, where the last commit wins. A member may commit a lower offset, and an
+ * indeterminate commit may take effect late, but an acknowledged commit must remain until a later one replaces it.
  *
- * Whoever asks is told the offset of a commit that had begun by then, and that was not over before another one began that was acknowledged before the
- * question.
+ * A read must return the offset of a commit that started before the read ended and was not superseded. A commit is superseded if it ended
+ * before the start of another commit that was acknowledged before the read started.
  */
 import type { Anomaly } from './anomalies.ts'
 import { type Entry, GOES_ON } from './history.ts'
@@ -15,14 +15,14 @@ interface Commit {
   outcome: 'ok' | 'fail' | 'info'
 }
 
-/** An answer about a group, to an observer or to a member that begins. */
+/** A read of a group's committed offsets, by an observer or by a member that starts consuming. */
 interface Read {
   readonly process: string
   readonly askedMs: number
   readonly answeredMs: number
   /** By partition. */
   readonly offsets: ReadonlyMap<number, number>
-  /** What it leaves out was not committed. */
+  /** Whether a partition that is missing from `offsets` has no committed offset. */
   readonly isWhole: boolean
 }
 
@@ -38,7 +38,7 @@ class Group {
   }
 }
 
-/** Names of the groups that Kafka's consumers are in. */
+/** Returns the names of the groups of Kafka consumers. */
 export function groupsOfKafka(history: readonly Entry[]): ReadonlySet<string> {
   const groups = new Set<string>()
   for (const entry of history) if (entry.op === 'start' && entry.role === 'member' && entry.library !== undefined) groups.add(entry.group)
@@ -60,7 +60,7 @@ function checkPartition(name: string, partition: number, commits: readonly Commi
     ({ offset }) => offset,
   )
   let next = 0
-  /** Of those acknowledged before the question, the one that began last. */
+  /** The last-started commit among those acknowledged before the read. */
   let newest: Commit | undefined
   for (const { process, askedMs, answeredMs, offsets, isWhole } of reads) {
     for (let one = acknowledged[next]; one !== undefined && one.endedMs < askedMs; one = acknowledged[++next])

@@ -1,4 +1,4 @@
-/** Topics of which a part goes: of each key the newest stays, and of a partition at least as much as was promised. */
+/** Checks compaction and retention: the latest value of each key must survive, and a partition must retain at least the configured size. */
 import type { Anomaly } from './anomalies.ts'
 import type { At, Entry } from './history.ts'
 import { KEPT_RECORD_BYTES_MAX, RECENT_BYTES } from './topics.ts'
@@ -12,7 +12,7 @@ interface Put {
   hasFailed?: boolean
 }
 
-/** What stands in the end: of each key the newest, and what compaction has not come to yet. */
+/** A record of the final compacted log: the latest of its key, or an older one that has not been compacted yet. */
 interface Standing {
   readonly key: string
   readonly partition: number
@@ -22,7 +22,7 @@ interface Standing {
 
 export interface KeptChecked {
   readonly anomalies: readonly Anomaly[]
-  /** Acknowledged to the compacted topic, and how many records it has in the end. */
+  /** The number of records acknowledged on the compacted topic, and the number remaining at the end. */
   readonly puts: number
   readonly left: number
 }
@@ -64,12 +64,15 @@ function standingOf(history: readonly Entry[]): readonly Standing[] {
   return [...standing.values()]
 }
 
-/** Nothing stands that nobody put there, that failed, or that stands elsewhere as well; and nothing that is older than what was acknowledged stands as the newest of its key. */
+/**
+ * No remaining record may be a phantom, a failed write or a duplicate. The latest record of each key must be no older than its last
+ * acknowledged write.
+ */
 function checkLatest(puts: ReadonlyMap<string, Put>, standing: readonly Standing[]): Anomaly[] {
   const anomalies: Anomaly[] = []
   const say = (kind: Anomaly['kind'], what: string): number => anomalies.push({ kind, what })
   const newest = new Map<string, Standing>()
-  /** Keepers write once. What was acknowledged counts as one place, though it may be compacted away there. */
+  /** Keepers are idempotent. A value's acknowledged position counts as its first one, even if compaction has removed it there. */
   const places = new Map<string, string>()
   for (const { value, at } of puts.values()) if (at !== undefined) places.set(value, at.join('@'))
   for (const one of standing) {
@@ -101,8 +104,9 @@ function newestAcknowledged(puts: ReadonlyMap<string, Put>): ReadonlyMap<string,
 }
 
 /**
- * When the start of a partition has moved, at least as much is behind it as was promised. Its end has gone on a little since, so this is told late rather than
- * falsely. Its end does not go back for whoever has seen it. Its start may, when another replica leads: each deletes for itself what is too much.
+ * Once the log start offset has advanced, the partition must retain at least the configured size. The log may have grown since the
+ * deletion, so this check can miss a violation but reports no false ones. An observer must never see the end offset decrease. The start
+ * offset may decrease after a failover, because each replica applies size-based retention independently.
  */
 function checkRecent(history: readonly Entry[]): Anomaly[] {
   const anomalies: Anomaly[] = []

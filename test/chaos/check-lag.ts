@@ -1,22 +1,25 @@
-/** Delivery keeps up while the run goes on, not only in the end: when nothing is wrong, whatever was acknowledged some time ago has been given to every reader and every group. */
+/**
+ * Checks delivery lag during the run: while the cluster is healthy, every reader and group must receive each acknowledged record within a
+ * time limit.
+ */
 import type { Anomaly } from './anomalies.ts'
 import { type Follower, Followers } from './followers.ts'
 import type { Entry } from './history.ts'
 
-/** `lagMs`: how old the newest acknowledged record may become that somebody was not given, from when all is well on. */
+/** `lagMs` is the maximum delay, counted from the acknowledgement or from the cluster's recovery, whichever is later. */
 export function checkLag(history: readonly Entry[], lagMs: number): Anomaly[] {
   const anomalies: Anomaly[] = []
   const followers = new Followers()
   const due = new Due()
   let wholeMs = Number.POSITIVE_INFINITY
-  /** Told of since all was well. */
-  const told = new Set<string>()
+  /** Readers and partitions that were already reported since the last recovery. */
+  const reported = new Set<string>()
   const judge = (t: number, { name, sinceMs, ends }: Follower): void => {
     if (t - sinceMs <= lagMs) return
     for (const [partition, end] of due.ends) {
       const reached = ends.get(partition) ?? 0
-      if (reached >= end || told.has(`${name} ${partition}`)) continue
-      told.add(`${name} ${partition}`)
+      if (reached >= end || reported.has(`${name} ${partition}`)) continue
+      reported.add(`${name} ${partition}`)
       anomalies.push({
         kind: 'realtime-lag',
         what: `${name} was given partition ${partition} up to ${reached}, when ${end - 1} had been acknowledged for ${lagMs} ms and all was well for as long`,
@@ -33,13 +36,13 @@ export function checkLag(history: readonly Entry[], lagMs: number): Anomaly[] {
     due.take(entry)
     if (entry.op === 'whole') {
       wholeMs = t
-      told.clear()
+      reported.clear()
     } else if (entry.op === 'period' || entry.op === 'drained') wholeMs = Number.POSITIVE_INFINITY
   }
   return anomalies
 }
 
-/** Where partitions end for whoever counts only what was acknowledged before a time. */
+/** The end offsets of the partitions, counting only records acknowledged before a given time. */
 class Due {
   readonly ends = new Map<number, number>()
   readonly #acknowledged: { readonly t: number; readonly partition: number; readonly end: number }[] = []

@@ -1,13 +1,13 @@
 /**
- * What observers are told. What a group has committed: no less than anybody knew when he asked; of Kafka's consumers, which may go back, see
- * `check-kafka-commits.ts`. Where a partition begins and ends: no less than the same one was
- * told before; a leader that is cut off and leads no more may know less than others do, and commits nothing.
+ * Checks the offsets that observers read. A committed offset must be at least as high as any that a client knew when the request was sent.
+ * (Kafka consumers may commit lower offsets; see `check-kafka-commits.ts`.) Start and end offsets are compared only with earlier reads of
+ * the same observer, because a stale, partitioned leader may return lower offsets than other nodes.
  */
 import type { Anomaly } from './anomalies.ts'
 import { groupsOfKafka } from './check-kafka-commits.ts'
 import type { At, Entry, Looked } from './history.ts'
 
-/** Somebody knew at a time how far a mark of a partition had got. */
+/** An offset (start, end or committed) that a client knew at time `t`. */
 interface Known {
   readonly t: number
   readonly mark: string
@@ -15,8 +15,8 @@ interface Known {
   readonly by: string
 }
 
-/** An answer, and when its question was asked. */
-interface Told {
+/** A response, with the time of its request. */
+interface Observation {
   readonly process: string
   readonly askedMs: number
   readonly mark: string
@@ -34,7 +34,7 @@ export function checkLooks(history: readonly Entry[]): Anomaly[] {
   for (const { process, askedMs, mark, offsets } of told.sort((a, b) => a.askedMs - b.askedMs)) {
     for (let one = known[next]; one !== undefined && one.t < askedMs; one = known[++next]) raise(largest, one)
     for (const [partition, least] of largest.get(mark) ?? []) {
-      // What an answer leaves out begins anew.
+      // A partition that is missing from the response counts as offset 0.
       const offset = offsets.get(partition) ?? 0
       if (offset < least.at[1])
         anomalies.push({
@@ -53,8 +53,8 @@ function raise(largest: Map<string, Map<number, Known>>, one: Known): void {
   if (offset > (partitions.get(partition)?.at[1] ?? -1)) partitions.set(partition, one)
 }
 
-function gather(history: readonly Entry[]): { readonly told: Told[]; readonly known: Known[] } {
-  const told: Told[] = []
+function gather(history: readonly Entry[]): { readonly told: Observation[]; readonly known: Known[] } {
+  const told: Observation[] = []
   const known: Known[] = []
   const questions = new Map<string, { readonly t: number; readonly what: Looked }>()
   const groups = new Map<string, string>()

@@ -1,4 +1,4 @@
-/** The order of sends, and of what one consumer is given. */
+/** Checks the order of sends, and the order in which each consumer receives records. */
 import type { Anomaly, AnomalyKind } from './anomalies.ts'
 import type { Entry, Seen } from './history.ts'
 import type { Send, Sends } from './sends.ts'
@@ -7,12 +7,12 @@ export function checkOrder(history: readonly Entry[], sends: Sends): Anomaly[] {
   return [...checkRealTime(sends), ...checkProducers(sends), ...checkPolls(history)]
 }
 
-/** A send that began when another, of whomever, had been acknowledged stands behind it. */
+/** A send that starts after another was acknowledged must get a higher offset, regardless of the producer. */
 function checkRealTime(sends: Sends): Anomaly[] {
   const anomalies: Anomaly[] = []
   for (const list of acknowledgedByPartition(sends).values()) {
     const byOffset = [...list].sort((a, b) => offsetOf(a) - offsetOf(b))
-    /** Of those below, the one that began last. */
+    /** The last-started send among those with lower offsets. */
     let latest: Send | undefined
     for (const send of byOffset) {
       if (latest !== undefined && send.endedMs < latest.invokedMs)
@@ -26,7 +26,7 @@ function checkRealTime(sends: Sends): Anomaly[] {
   return anomalies
 }
 
-/** What one idempotent producer sends to a partition stands in the order of its sends. Over HTTP, that holds within a request. */
+/** The records of an idempotent producer must be in send order within a partition. Over HTTP, that holds within a request. */
 function checkProducers(sends: Sends): Anomaly[] {
   const anomalies: Anomaly[] = []
   for (const list of acknowledgedByPartition(sends).values()) {
@@ -58,9 +58,9 @@ function offsetOf({ at }: Send): number {
 }
 
 /**
- * A consumer gets one offset after the other, from where it was told to begin: a reader in its first life at the first record of all, a member where its group
- * is. @platformatic/kafka asks the new leader of a partition while the former one has yet to answer, and gives out what both say: it may repeat records, and
- * skips none.
+ * A consumer must receive consecutive offsets from its start position: offset 0 for a reader's first incarnation, and the committed offset
+ * for a member. @platformatic/kafka fetches from a new leader while a fetch from the old one is pending, and delivers both responses, so it
+ * may repeat records but not skip them.
  */
 function checkPolls(history: readonly Entry[]): Anomaly[] {
   const anomalies: Anomaly[] = []
@@ -91,7 +91,7 @@ function kindOf(isSkip: boolean, isWithin: boolean): AnomalyKind {
   return isWithin ? 'int-nonmonotonic-poll' : 'nonmonotonic-poll'
 }
 
-/** One past the last of them. */
+/** The offset after the last record. */
 export function endOf(records: readonly Seen[]): number {
   return (records.at(-1)?.[0] ?? -1) + 1
 }

@@ -1,11 +1,11 @@
-/** Nothing stops in silence: when all is well again everything goes on, and in the end everybody has read everything. */
+/** Checks liveness: writes resume after the faults are healed, and every consumer reads every record in the end. */
 import type { Anomaly } from './anomalies.ts'
 import { endOf } from './check-order.ts'
 import { Followers } from './followers.ts'
 import type { Entry } from './history.ts'
 import type { Sends } from './sends.ts'
 
-/** `stallMs`: how long after healing a partition may take until something is written to it. */
+/** `stallMs` is the maximum time from healing to the first write to each partition. */
 export function checkProgress(history: readonly Entry[], sends: Sends, stallMs: number): Anomaly[] {
   return [...checkWhole(history), ...checkHealing(history, sends, stallMs), ...checkDrained(history)]
 }
@@ -16,7 +16,7 @@ function checkWhole(history: readonly Entry[]): Anomaly[] {
   )
 }
 
-/** Between each healing and the next fault each partition is written to, if there was time for it. */
+/** Each partition must accept a write after each healing, if at least `stallMs` passes before the next fault. */
 function checkHealing(history: readonly Entry[], sends: Sends, stallMs: number): Anomaly[] {
   const anomalies: Anomaly[] = []
   const acknowledged = Map.groupBy(
@@ -37,7 +37,7 @@ function checkHealing(history: readonly Entry[], sends: Sends, stallMs: number):
   return anomalies
 }
 
-/** Groups, and readers that lived to see it, have got to the end of every partition. */
+/** Groups, and readers that were running at the end, must have reached the end of every partition. */
 export function checkDrained(history: readonly Entry[]): Anomaly[] {
   const drainedMs = history.find(({ op }) => op === 'drained')?.t
   if (drainedMs === undefined) return []

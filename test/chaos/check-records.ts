@@ -1,16 +1,16 @@
-/** What stands at which offset: seen by whoever sent, whoever read, and in the end. */
+/** Checks that producers, consumers and the final read agree on the value at each offset. */
 import type { Anomaly } from './anomalies.ts'
 import type { Entry } from './history.ts'
 import type { Sends } from './sends.ts'
 
-/** Of each partition, the value at each offset. */
+/** Values by partition and offset. */
 type Log = Map<number, Map<number, string>>
 
 export interface RecordsChecked {
   readonly anomalies: readonly Anomaly[]
-  /** Copies that producers wrote which do not claim to write once. */
+  /** Duplicates written by non-idempotent producers. */
   readonly toleratedCopies: number
-  /** Records that were read in the end. */
+  /** Number of records in the final read. */
   readonly finalCount: number
 }
 
@@ -44,7 +44,10 @@ export function checkRecords(history: readonly Entry[], sends: Sends): RecordsCh
   return { anomalies, toleratedCopies: tolerated, finalCount }
 }
 
-/** Each value comes from a send that may have been written, and stands in one place. Counts the copies of those that may. */
+/**
+ * Each value must come from a send that may have succeeded, and appear only once. Returns the number of duplicates from non-idempotent
+ * producers.
+ */
 function checkValues(seen: Log, sends: Sends, anomalies: Anomaly[]): number {
   const places = new Map<string, string>()
   let tolerated = 0
@@ -64,7 +67,7 @@ function checkValues(seen: Log, sends: Sends, anomalies: Anomaly[]): number {
   return tolerated
 }
 
-/** Whatever was acknowledged or read is there in the end, and there is no hole. */
+/** The final log must contain every record that was acknowledged or read, and have no gaps. */
 function checkThere(
   partition: number,
   seen: ReadonlyMap<number, string>,

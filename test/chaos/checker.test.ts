@@ -1,4 +1,4 @@
-/** The checker of histories is itself checked: each anomaly is planted, alone, and must be found under its name. */
+/** Tests of the history checker: each anomaly is injected on its own and must be reported under its name. */
 import { appendFileSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -12,25 +12,25 @@ import { begun, clean, PLANTED } from './planted.ts'
 const ALL_PLANTED = { ...PLANTED, ...PLANTED_HTTP }
 
 describe('a history', () => {
-  it('without a mistake has no anomaly, whatever failed, was repeated or was killed in it', () => {
+  it('with only permitted failures, duplicates and kills has no anomaly', () => {
     const { anomalies, ...counts } = check(clean().entries)
     expect(anomalies).toEqual([])
     expect(counts).toMatchObject({ acknowledged: 4, failed: 1, indeterminate: 3, checked: 6, toleratedCopies: 1, commits: 5 })
   })
 
-  it('is planted for every anomaly there is', () => {
+  it('exists for every kind of anomaly', () => {
     expect(Object.values(ALL_PLANTED).every((plants) => plants.length > 0)).toBe(true)
     expect(Object.keys(ALL_PLANTED).sort()).toEqual(Object.keys(ANOMALIES).sort())
   })
 
   for (const [kind, plants] of Object.entries(PLANTED) as [AnomalyKind, (typeof ALL_PLANTED)['stall']][])
     for (const [index, plant] of plants.entries())
-      it(`with ${kind} (${index + 1}: ${ANOMALIES[kind]}) is told apart by exactly that`, () => {
+      it(`with ${kind} (${index + 1}: ${ANOMALIES[kind]}) has exactly that anomaly`, () => {
         const found = check(plant().entries).anomalies
         expect(new Set(found.map((anomaly) => anomaly.kind)), JSON.stringify(found)).toEqual(new Set([kind]))
       })
 
-  it('of which nothing was read in the end counts everything acknowledged as unseen', () => {
+  it('without a final read reports every acknowledged record as unseen', () => {
     const { anomalies } = check(begun().sent('p.1', 'a', [0, 0]).entries)
     expect(anomalies.map(({ kind }) => kind)).toEqual(['unseen'])
   })
@@ -43,7 +43,7 @@ describe('a history of HTTP clients', () => {
 
   for (const [kind, plants] of Object.entries(PLANTED_HTTP))
     for (const [index, plant] of plants.entries())
-      it(`with a planted ${kind} (${index + 1}) has exactly that anomaly`, () => {
+      it(`with an injected ${kind} (${index + 1}) has exactly that anomaly`, () => {
         const found = check(plant().entries).anomalies
         expect(new Set(found.map((anomaly) => anomaly.kind)), JSON.stringify(found)).toEqual(new Set([kind]))
       })
@@ -53,7 +53,7 @@ describe('history files', () => {
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-history-'))
   afterEach(() => rmSync(directory, { recursive: true, force: true }))
 
-  it('are merged by time, and the line that a killed process did not finish is left out', () => {
+  it('are merged by time, ignoring the partial last line of a killed process', () => {
     const [one, other] = [new HistoryFile(directory, 'p.1'), new HistoryFile(directory, 'q.1')]
     one.write({ op: 'start', role: 'producer', idempotent: true })
     other.write({ op: 'start', role: 'reader' })

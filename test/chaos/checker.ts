@@ -1,4 +1,4 @@
-/** From a history to what is wrong in it, and what was counted. Pure: the same history gives the same result. */
+/** Finds the anomalies in a history and counts its operations. The result depends only on the history. */
 import type { Anomaly } from './anomalies.ts'
 import { checkChanges } from './check-changes.ts'
 import { checkCommits } from './check-commits.ts'
@@ -22,30 +22,33 @@ export interface Checked {
   readonly acknowledged: number
   readonly failed: number
   readonly indeterminate: number
-  /** Records that were read in the end and compared. */
+  /** Records in the final read. */
   readonly checked: number
-  /** Records given to readers and members while it went on. */
+  /** Records delivered to readers and members during the run. */
   readonly delivered: number
   readonly commits: number
-  /** Acknowledgements of workers that were answered. */
+  /** Successful job acknowledgements. */
   readonly jobs: number
   readonly toleratedCopies: number
-  /** Acknowledged to the compacted topic, and how many records are left of them. */
+  /** Records acknowledged on the compacted topic, and the number remaining at the end. */
   readonly puts: number
   readonly putsLeft: number
-  /** Times at which a start of a partition was seen that had moved. */
+  /** Observations of a log start offset that retention had advanced. */
   readonly cuts: number
-  /** Changes of topics that were acknowledged. */
+  /** Acknowledged topic changes. */
   readonly changes: number
   /** The HTTP clients and the webhook. The counts above exclude them. */
   readonly http: HttpCounts
   readonly entries: number
 }
 
-/** Longer than three sessions, and than it takes to notice a half-open connection, 30 s to the next ping and 10 s for its answer, on a machine that has other work as well. */
+/**
+ * Longer than three session timeouts, and than the detection of a half-open connection (30 s ping interval plus 10 s timeout), with a
+ * margin for a loaded machine.
+ */
 export const STALL_MS = 60_000
 
-/** `entries` in the order of time. */
+/** `entries` must be sorted by time. */
 export function check(entries: readonly Entry[], stallMs = STALL_MS): Checked {
   const { main: history, http: httpHistory } = splitHistory(entries)
   const http = checkHttp(httpHistory)

@@ -1,25 +1,25 @@
-/** What producers, readers, members and observers have in common: each is a process with one JSON argument, a history, and an end in order on SIGTERM. */
+/** Code that all client processes share: each takes one JSON argument, writes a history, and shuts down cleanly on SIGTERM. */
 import { connect, type Tidemark, TidemarkError } from '../../client/index.ts'
 import { HistoryFile, type Happened, type KafkaLibrary } from './history.ts'
 
-/** What a process is told. */
+/** The JSON argument of a client process. */
 export interface ClientSettings {
   readonly role: 'producer' | 'worker' | 'reader' | 'member' | 'keeper' | 'registrar' | 'observer' | 'receiver'
-  /** Which of its kind, from 0 on: they differ. */
+  /** Zero-based index among the clients of this role. It selects the client's options. */
   readonly index: number
   readonly name: string
-  /** How many lives it had before. */
+  /** The incarnation number, starting at 1. */
   readonly life: number
   readonly addresses: readonly string[]
   readonly topic: string
-  /** Of a member. */
+  /** For members. */
   readonly group: string
   readonly groups: readonly string[]
   /** Directory of the histories. */
   readonly history: string
-  /** Of a producer. */
+  /** For producers. */
   readonly recordsPerSecond: number
-  /** Of one that speaks Kafka's protocol. */
+  /** For clients that use the Kafka protocol. */
   readonly library?: KafkaLibrary
   /** Host and port of the webhook receiver. */
   readonly webhookAddress?: string
@@ -29,20 +29,20 @@ export interface ClientSettings {
 
 export interface Life {
   readonly settings: ClientSettings
-  /** `producer-1.3`. */
+  /** Name and incarnation, such as `producer-1.3`. */
   readonly process: string
   readonly history: HistoryFile
-  /** Aborts when it is told to stop. */
+  /** Aborts on SIGTERM. */
   readonly stop: AbortSignal
   nextId(): number
 }
 
-/** The life of a tidemark client. */
+/** One incarnation of a process that uses the tidemark client. */
 export interface TidemarkLife extends Life {
   readonly tm: Tidemark
 }
 
-/** Leads the life of a tidemark client; `start` is what it says of itself first. */
+/** Connects a tidemark client and runs `work`. `start` is the first entry of the history. */
 export function live(settings: ClientSettings, start: Happened, work: (life: TidemarkLife) => Promise<void>): Promise<void> {
   return lead(settings, start, async (life) => {
     const tm = await reach(settings, life.stop)
@@ -73,7 +73,7 @@ export async function lead(settings: ClientSettings, start: Happened, work: (lif
   process.exit()
 }
 
-/** As long as nobody answers it is tried again: a client may be started in the middle of anything. */
+/** Retries until a node responds, because a client may start during any fault. */
 async function reach({ addresses, name, token }: ClientSettings, signal: AbortSignal): Promise<Tidemark> {
   for (;;) {
     try {
@@ -94,7 +94,7 @@ export function describe(error: unknown): string {
   return `${code}: ${message}`
 }
 
-/** How what was not acknowledged ended. */
+/** The history entry type for a failed operation. */
 export function endingOf(error: TidemarkError): 'fail' | 'info' {
   return error.outcome === 'failed' ? 'fail' : 'info'
 }

@@ -1,6 +1,6 @@
 /**
- * A client of a chaos run, as a process: `node client.ts <settings as JSON>`. What it does and sees goes into its history. SIGTERM: it ends in order;
- * SIGKILL: in the middle of whatever it does.
+ * A client process of a chaos run: `node client.ts <settings as JSON>`. It records its operations and their results in its history. SIGTERM
+ * shuts it down cleanly; SIGKILL may interrupt any operation.
  */
 import type { ProducerOptions } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -10,14 +10,14 @@ import { keep, register } from './keeper.ts'
 import { RECENT_TOPIC } from './topics.ts'
 import { work } from './worker.ts'
 
-/** Sends under way at most: when nodes are away, the rest waits. */
+/** Maximum number of sends in flight. */
 const WINDOW = 200
 const KEYS = 40
 const LOOK_EVERY_MS = 400
-/** How long a reader that is told to stop may need to the end. */
+/** Maximum time for a stopping reader to reach the end of the topic. */
 const END_MS = 60_000
 
-/** Producers differ: some write once, some may write copies, some give up soon. */
+/** A mix of idempotent and non-idempotent producers, with long and short timeouts. */
 const PRODUCERS: readonly ProducerOptions[] = [
   {},
   { deliveryTimeout: '8s', maxInFlight: 1, linger: '5ms' },
@@ -49,7 +49,7 @@ switch (role) {
     await live(settings, { op: 'start', role }, register)
     break
   default:
-    await live(settings, { op: 'start', role }, look)
+    await live(settings, { op: 'start', role }, observe)
 }
 
 async function produce({ tm, history, stop, process: name, nextId }: TidemarkLife): Promise<void> {
@@ -77,7 +77,7 @@ async function produce({ tm, history, stop, process: name, nextId }: TidemarkLif
   await producer.close()
 }
 
-/** Follows the topic. Where it begins the leaders have to say, in time: a reader may be started when there are none for longer, and then tries again. */
+/** Consumes the topic. Retries if the start offsets cannot be resolved, because a reader may start during a long outage. */
 async function read(life: TidemarkLife): Promise<void> {
   const next = new Map<number, number>()
   for (;;) {
@@ -89,7 +89,7 @@ async function read(life: TidemarkLife): Promise<void> {
   }
 }
 
-/** When told to stop it goes on to the end as it is then. `next`: of each partition, what it was given. */
+/** On SIGTERM, keeps reading up to the current end offsets. `next` tracks the next offset of each partition. */
 async function follow({ tm, history, stop }: TidemarkLife, next: Map<number, number>): Promise<void> {
   const start = settings.life === 1 ? 'earliest' : { last: 200 }
   const consumer = tm.consumer(settings.topic, { start })
@@ -107,7 +107,7 @@ async function follow({ tm, history, stop }: TidemarkLife, next: Map<number, num
   }
 }
 
-/** A member that says itself after each batch how far it is; it does not wait for the answer, which a busy cluster may take its time with. */
+/** A member that commits explicitly after each batch. It does not wait for the response, which may be slow in a busy cluster. */
 async function joinByHand({ tm, history, stop, nextId }: TidemarkLife): Promise<void> {
   const member = tm.consumer(settings.topic, { group: settings.group, start: 'earliest', sessionTimeout: '3s', signal: stop })
   member.on('assigned', ({ partitions }) => {
@@ -128,7 +128,7 @@ async function joinByHand({ tm, history, stop, nextId }: TidemarkLife): Promise<
   }
 }
 
-/** A member whose offsets are committed by the clock. */
+/** A member that auto-commits at an interval. */
 async function joinWithTimer({ tm, history, stop }: TidemarkLife): Promise<void> {
   const member = tm.consumer(settings.topic, {
     group: settings.group,
@@ -144,15 +144,15 @@ async function joinWithTimer({ tm, history, stop }: TidemarkLife): Promise<void>
     history.write({ op: 'poll', partition, epoch, records: [[Number(offset), String(value)]] })
 }
 
-/** Asks again and again where partitions begin and end, and what the groups have committed. */
-async function look({ tm, history, stop, nextId }: TidemarkLife): Promise<void> {
+/** Polls the start and end offsets of the partitions, and the committed offsets of the groups. */
+async function observe({ tm, history, stop, nextId }: TidemarkLife): Promise<void> {
   const ask = async (whats: readonly Looked[], answer: () => Promise<readonly (readonly At[])[]>): Promise<void> => {
     const ids = whats.map((what) => {
       const id = nextId()
       history.write({ op: 'look', type: 'invoke', id, what })
       return id
     })
-    // No leader for longer than a call waits is no mistake.
+    // Retriable errors are expected: a partition may have no leader for longer than the request timeout.
     const answers = await answer().catch((error: unknown) => {
       if (!TidemarkError.from(error).retriable) throw error
       return []
@@ -172,7 +172,7 @@ async function look({ tm, history, stop, nextId }: TidemarkLife): Promise<void> 
         const offsets = await tm.admin.groups.offsets(group, { signal: stop })
         return [offsets.map(({ partition, offset }): At => [partition, Number(offset)])]
       })
-    // What is kept of a partition; no answer is none.
+    // Record the retained range of each partition, unless the request fails.
     const recent = await tm.admin.offsets(RECENT_TOPIC, { signal: stop }).catch(() => [])
     for (const { partition, earliest, highWatermark } of recent)
       history.write({ op: 'kept', partition, start: Number(earliest), end: Number(highWatermark) })

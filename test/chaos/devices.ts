@@ -1,7 +1,7 @@
-/** Network namespaces and devices: how they are named and made, and how they go, whoever left them. */
+/** Names, creates and removes network namespaces and devices, including those left by earlier runs. */
 import { execFileSync } from 'node:child_process'
 
-/** Reserved for measuring networks: nobody lives here. */
+/** A range that is reserved for network benchmarks, so no real host uses it. */
 const NETWORK = '198.18'
 export const NETWORK_AS_CIDR = `${NETWORK}.0.0/16`
 const OURS = /\btmc(\d+)-(?:b|\d+)\b/g
@@ -34,24 +34,24 @@ export function prefixOf(pid: number): string {
   return `tmc${pid}-`
 }
 
-/** Namespaces and devices with names like ours, and the processes that made them. */
+/** Maps each namespace and device that matches our naming scheme to the pid that created it. */
 function ours(): ReadonlyMap<string, number> {
   const text = ['netns', 'link'].map((what) => execFileSync('ip', ['-o', what], { encoding: 'utf8' })).join('\n')
   return new Map([...text.matchAll(OURS)].map(([name, pid]) => [name, Number(pid)]))
 }
 
-/** Everything that a process made, and what runs in it. */
+/** Removes the namespaces and devices that a process created, and kills the processes in them. */
 export function removeOf(pid: number, all = ours()): void {
   for (const [name, owner] of all) if (owner === pid) remove(name)
 }
 
-/** Of runs whose process is no more: what they started in their namespaces ends with them. */
+/** Cleans up after runs whose main process has died, including the processes in their namespaces. */
 export function removeLeftovers(): void {
   const all = ours()
   for (const pid of new Set(all.values())) if (!isAlive(pid)) removeOf(pid, all)
 }
 
-/** The name may be of a namespace, of a device, or of both. */
+/** `name` may be a namespace, a device, or both. */
 function remove(name: string): void {
   const inside = attempt(() => execFileSync('ip', ['netns', 'pids', name], { encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'] }))
   for (const pid of inside?.split('\n').filter((line) => line !== '') ?? []) attempt(() => process.kill(Number(pid), 'SIGKILL'))

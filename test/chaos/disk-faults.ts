@@ -1,6 +1,6 @@
 /**
- * Faults of one disk at a time, and of clocks. A file is only damaged on a node that is down and that nobody counts on: out of every ISR, with all others in sync.
- * Then whatever is lost there is on two other disks, and the node must notice, or get it anew.
+ * Disk faults, on one disk at a time, and clock faults. A file is corrupted only on a node that is down and in no ISR, while all other
+ * replicas are in sync. The lost data is then on two other disks, and the node must detect the corruption or replicate the data again.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
 import {
@@ -23,15 +23,15 @@ import type { Begun, Scene } from './fault.ts'
 import { nameOfNode, until, type World } from './world.ts'
 
 const PATIENCE_MS = 30_000
-/** Why a voter does not start whose votes cannot be trusted any more. */
+/** Errors of a voter that refuses to start because its Raft state cannot be trusted. */
 const LOST = /DATA_DIR_INVALID|CORRUPT_|STORAGE_FAILED/
-/** The node whose disk is a small file system of its own, where there may be one. */
+/** The node whose data directory is on a small, separate file system, if mounting is permitted. */
 const SMALL_DISK_NODE = 3
 const SMALL_DISK = '512m'
-/** What is left of it when it is full. */
-const ROOM_KIB = 64
+/** Free space that remains on a "full" disk. */
+const FREE_KIB = 64
 
-/** Flips a bit of a file, or cuts its end off: a segment, an index, a checkpoint, the state of the quorum. */
+/** Flips a bit in, or truncates, a segment, an index, a checkpoint or a file of the quorum store. */
 export async function damage({ world, victim, chance }: Scene): Promise<Begun | undefined> {
   if (!(await killUnneeded(world, victim))) return undefined
   const directory = world.dataDir(victim)
@@ -42,20 +42,20 @@ export async function damage({ world, victim, chance }: Scene): Promise<Begun | 
   const kinds = ['.log', '.log', 'index', 'checkpoint', 'controller'].filter((kind) => byKind.has(kind))
   if (kinds.length === 0) return undefined
   const path = pick(chance, byKind.get(pick(chance, kinds)) ?? [])
-  const how = hurt(path, chance)
+  const how = corruptFile(path, chance)
   world.damaged.add(victim)
   world.node(victim).launch()
   return { target: `${nameOfNode(victim)}: ${relative(directory, path)}, ${how}` }
 }
 
-/** The members of the quorum change: a node leaves it, and comes back with an empty disk. */
+/** Removes a node from the quorum and rejoins it with an empty disk. */
 export async function replaceNode({ world, victim }: Scene): Promise<Begun | undefined> {
   if (!(await killUnneeded(world, victim))) return undefined
   await replace(world, victim)
   return { target: nameOfNode(victim) }
 }
 
-/** Kills a node on which nothing is that is not on the others. False when it did not come to that. */
+/** Kills a node and waits until it has left every ISR, with all other replicas in sync. Returns false on timeout. */
 async function killUnneeded(world: World, victim: number): Promise<boolean> {
   if (!(await until(async () => (await world.trouble()) === undefined, PATIENCE_MS))) return false
   await world.node(victim).stop('SIGKILL')
@@ -67,7 +67,7 @@ async function killUnneeded(world: World, victim: number): Promise<boolean> {
 }
 
 function kindOf(path: string): string {
-  // LevelDB's diary, which nobody reads.
+  // LevelDB's info log and lock file contain no state.
   if (/\/(LOG|LOG\.old|LOCK)$/.test(path)) return ''
   if (path.startsWith('controller')) return 'controller'
   if (path.endsWith('.log')) return '.log'
@@ -82,7 +82,7 @@ function filesIn(directory: string): string[] {
     .sort()
 }
 
-function hurt(path: string, chance: () => number): string {
+function corruptFile(path: string, chance: () => number): string {
   const file = openSync(path, 'r+')
   try {
     const { size } = fstatSync(file)
@@ -103,15 +103,15 @@ function hurt(path: string, chance: () => number): string {
 }
 
 /**
- * As an operator does: a voter that says that its disk is not what it was is taken out of the quorum, and joins anew with an empty one. It may say so much
- * later, when LevelDB comes to the damaged file.
+ * Acts as the operator: a voter that exits because its data is corrupt is removed from the quorum and rejoins with an empty disk. The node
+ * may exit long after the fault, when LevelDB first reads the corrupt file.
  */
 export async function replaceIfLost(world: World): Promise<void> {
   const lost = [...world.damaged].find((nodeId) => !world.node(nodeId).isRunning && LOST.test(world.node(nodeId).stderr))
   if (lost !== undefined) await replace(world, lost)
 }
 
-/** The node is down. */
+/** The node must be down. */
 async function replace(world: World, nodeId: number): Promise<void> {
   const node = world.node(nodeId)
   world.nemesis.write({ op: 'replace', target: nameOfNode(nodeId) })
@@ -127,7 +127,7 @@ async function replace(world: World, nodeId: number): Promise<void> {
   node.launch()
 }
 
-/** Gives one node a disk of its own that can be made full. Returns why not. */
+/** Mounts a small file system for one node, for the `disk-full` fault. Returns the reason if that is not possible. */
 export function mountSmallDisk(directory: string): string | undefined {
   const path = join(directory, 'nodes', `node-${SMALL_DISK_NODE}`)
   mkdirSync(path, { recursive: true })
@@ -139,12 +139,12 @@ export function mountSmallDisk(directory: string): string | undefined {
   }
 }
 
-/** Also where it is gone already, and where a node that was just killed has files open there. */
+/** Also works if the disk is already unmounted, or a killed node still has open files on it. */
 export function unmountSmallDisk(directory: string): void {
   spawnSync('umount', ['--lazy', join(directory, 'nodes', `node-${SMALL_DISK_NODE}`)])
 }
 
-/** The disk becomes as small as what is on it. */
+/** Shrinks the file system to about its current usage. */
 export function fillDisk({ world }: Scene): Begun | undefined {
   if (!world.node(SMALL_DISK_NODE).isRunning) return undefined
   const path = world.dataDir(SMALL_DISK_NODE)
@@ -152,12 +152,12 @@ export function fillDisk({ world }: Scene): Begun | undefined {
     .trim()
     .split(/\s+/)
     .map(Number)
-  if (leftKib <= ROOM_KIB) return undefined
+  if (leftKib <= FREE_KIB) return undefined
   const resize = (size: string): Buffer => execFileSync('mount', ['-o', `remount,size=${size}`, path], { stdio: 'ignore' })
   try {
-    resize(`${usedKib + ROOM_KIB}k`)
+    resize(`${usedKib + FREE_KIB}k`)
   } catch {
-    // The node has written more than that meanwhile.
+    // The node has outgrown that size in the meantime.
     return undefined
   }
   return { target: nameOfNode(SMALL_DISK_NODE), end: () => void resize(SMALL_DISK) }
@@ -165,7 +165,10 @@ export function fillDisk({ world }: Scene): Begun | undefined {
 
 const FAKETIME = ['/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1', '/usr/lib/aarch64-linux-gnu/faketime/libfaketime.so.1']
 
-/** Variables with which the wall clock of a process is what a file says; undefined where the library for it is not there. The monotonic clock is left alone. */
+/**
+ * Returns environment variables that offset the wall clock of a process by the value in a file, or undefined if libfaketime is not
+ * installed. The monotonic clock is unaffected.
+ */
 export function movableClock(path: string): Record<string, string> | undefined {
   const library = FAKETIME.find(existsSync)
   if (library === undefined) return undefined
@@ -177,7 +180,7 @@ export function clockFile(directory: string, nodeId: number): string {
   return join(directory, `clock-${nodeId}`)
 }
 
-/** By up to an hour, forwards or back; and back again. */
+/** Moves a node's clock forward or back by up to an hour, until the fault ends. */
 export function moveClock({ world, victim, chance }: Scene): Begun | undefined {
   if (!world.node(victim).isRunning) return undefined
   const path = clockFile(world.directory, victim)

@@ -1,15 +1,15 @@
-/** What a fault is. */
+/** The interface of a fault. */
 import type { Chance } from '../support/random.ts'
 import type { World } from './world.ts'
 
 export interface Scene {
   readonly world: World
   readonly chance: Chance
-  /** The node it happens to, where it happens to one. */
+  /** The target node, for faults that affect a single node. */
   readonly victim: number
 }
 
-/** What was done, to whom, and how it is undone when the rest has been healed. */
+/** An injected fault: its target, and the cleanup to run after the other faults are healed. */
 export interface Begun {
   readonly target: string
   readonly end?: () => Promise<void> | void
@@ -19,10 +19,10 @@ export interface Fault {
   readonly kind: string
   readonly weight: number
   readonly alone?: boolean
-  /** In its course, so those with it come after it. */
+  /** The fault heals the network as it runs, so other faults of the same wave are injected after it. */
   readonly healsNetwork?: boolean
-  /** It chooses the active controller. */
+  /** The victim is the active controller. */
   readonly hitsController?: boolean
-  /** Undefined: there was nobody whom it would hit. */
+  /** Returns undefined if the fault had no target to affect. */
   begin(scene: Scene): Promise<Begun | undefined> | Begun | undefined
 }

@@ -1,6 +1,6 @@
 /**
- * The faults of a run, each with how it begins and how it ends. Everything here is something that three nodes with durability `fsync` have to survive without
- * losing an acknowledged record. `alone`: not together with others, because two of them could take away what nobody else has.
+ * The faults of a run. Three nodes with durability `fsync` must survive all of them without losing an acknowledged record. A fault marked
+ * `alone` is not combined with others, because the combination could destroy the only copy of some data.
  */
 import { damage, fillDisk, moveClock, replaceNode } from './disk-faults.ts'
 import { between, type Chance } from '../support/random.ts'
@@ -41,14 +41,14 @@ export const FAULTS: readonly Fault[] = [
   { kind: 'client-pause', weight: 1, begin: pauseClients },
 ]
 
-/** Nothing is done to anybody any more. */
+/** Heals the network, and resumes or restarts all processes. */
 export function heal(world: World): void {
   world.network.heal()
   for (const one of [...world.clients, ...world.cluster.nodes]) one.signal('SIGCONT')
   restart(world)
 }
 
-/** What has ended runs again, as under a supervisor. */
+/** Restarts every process that has exited, as a supervisor would. */
 export function restart(world: World): void {
   for (const node of world.cluster.nodes) if (!node.isRunning) node.launch()
   for (const client of world.clients) if (!client.isRunning) client.start()
@@ -72,7 +72,7 @@ function hit(names: readonly string[]): Begun | undefined {
 
 async function stop({ world, victim }: Scene): Promise<Begun | undefined> {
   if (!world.node(victim).isRunning) return undefined
-  // One that is paused as well would never hear of it.
+  // A paused process would not handle SIGTERM.
   world.node(victim).signal('SIGCONT')
   await world.node(victim).stop('SIGTERM')
   return { target: nameOfNode(victim) }
@@ -87,7 +87,7 @@ async function restartAll({ world }: Scene): Promise<Begun> {
   return { target: 'all nodes, one after the other' }
 }
 
-/** The replicas of some partitions change places, or one goes. */
+/** Reorders the replicas of some partitions, or removes one replica. */
 async function reassign({ world, chance }: Scene): Promise<Begun | undefined> {
   const { cluster } = world.admin.admin
   const partitions = (await world.partitions()).filter(({ topic }) => (topic === TOPIC || topic === HTTP_TOPIC) && chance() < 0.5)
@@ -96,7 +96,7 @@ async function reassign({ world, chance }: Scene): Promise<Begun | undefined> {
       .map((nodeId) => ({ nodeId, rank: chance() }))
       .sort((a, b) => a.rank - b.rank)
       .map(({ nodeId }) => nodeId)
-  // At once: where no controller answers, each waits until its time is up.
+  // Send the requests concurrently, because each waits for its full timeout if there is no active controller.
   const changes = await Promise.allSettled(
     partitions.map(({ topic, partition }) => cluster.reassign(topic, partition, shuffled().slice(0, chance() < 0.5 ? 2 : 3))),
   )
@@ -104,7 +104,7 @@ async function reassign({ world, chance }: Scene): Promise<Begun | undefined> {
   return count === 0 ? undefined : { target: `${count} partitions` }
 }
 
-/** Partitions that have lost a replica by that get it back, also those of which nobody heard that they had been changed. */
+/** Restores the replication factor of all partitions, including those whose reassignment got no response. */
 export async function restoreReplicas(world: World): Promise<void> {
   const { brokerIds: ids, admin } = world
   const short = (await world.partitions()).filter(({ replicas }) => replicas.length < ids.length)
@@ -114,7 +114,7 @@ export async function restoreReplicas(world: World): Promise<void> {
   }
 }
 
-/** Without a commit, and in the middle of sends. They come back at the end of the period. */
+/** Kills clients with uncommitted offsets and in-flight sends. They are restarted at the end of the period. */
 async function killClients({ world, chance }: Scene): Promise<Begun | undefined> {
   const victims = someClients(world, chance).filter(({ isRunning }) => isRunning)
   await Promise.all(victims.map((client) => client.stop('SIGKILL')))
@@ -134,7 +134,7 @@ function someClients(world: World, chance: Chance): readonly ChaosClient[] {
     .filter(() => chance() < 0.3)
 }
 
-/** How long faults last until all is healed, or the next ones come. Longer than a session more often than not. */
+/** The duration of a wave of faults. More than half are longer than the session timeout. */
 export function holdMs(chance: Chance): number {
   return between(chance, SESSION_MS * 0.3, SESSION_MS * 1.8)
 }

@@ -1,4 +1,4 @@
-/** Who reads the topic, and how far each has come: every reader alone, a group as one. */
+/** Tracks the progress of the topic's consumers. Each reader is tracked separately, and each group as a unit. */
 import { closeSync, fstatSync, openSync, readdirSync, readSync } from 'node:fs'
 import { join } from 'node:path'
 import { endOf } from './check-order.ts'
@@ -7,11 +7,11 @@ import type { Entry } from './history.ts'
 export interface Follower {
   readonly name: string
   readonly isGroup: boolean
-  /** When it began, monotonic; of a reader that was started again, the last time. */
+  /** Monotonic start time; for a restarted reader, of its latest incarnation. */
   readonly sinceMs: number
-  /** Of each partition, one past the last record it was given. */
+  /** The offset after the last delivered record, by partition. */
   readonly ends: Map<number, number>
-  /** It was told to stop, and did. */
+  /** When the process stopped cleanly. */
   stoppedMs: number | undefined
 }
 
@@ -23,7 +23,7 @@ export class Followers {
     return this.#byName.values()
   }
 
-  /** `entry` in the order of time within its process. */
+  /** The entries of each process must be passed in time order. */
   take(entry: Entry): void {
     const { process } = entry
     if (entry.op === 'start' && entry.role === 'reader') this.#begin(process, process.replace(/\.\d+$/, ''), false, entry.t)
@@ -46,12 +46,12 @@ export class Followers {
   }
 }
 
-/** The same while they go on, from the histories that they are writing. */
+/** Tracks the same progress during a run, by tailing the history files. */
 export class LiveFollowers {
   readonly #directory: string
   readonly #names: RegExp
   readonly #followers = new Followers()
-  /** Of each history, how many bytes were taken. */
+  /** Bytes read so far from each history file. */
   readonly #taken = new Map<string, number>()
 
   /** `names` selects the history files. */
@@ -60,7 +60,7 @@ export class LiveFollowers {
     this.#names = names
   }
 
-  /** Those that have not got to `ends` yet. */
+  /** Returns the consumers that have not reached `ends`. */
   behind(ends: ReadonlyMap<number, number>): readonly Follower[] {
     for (const name of readdirSync(this.#directory).sort(byLife)) if (this.#names.test(name)) this.#take(name)
     return [...this.#followers.all].filter((follower) => [...ends].some(([partition, end]) => (follower.ends.get(partition) ?? 0) < end))
@@ -76,7 +76,7 @@ export class LiveFollowers {
   }
 }
 
-/** `reader-1.10` after `reader-1.9`. */
+/** Sorts `reader-1.10` after `reader-1.9`. */
 function byLife(a: string, b: string): number {
   return a.localeCompare(b, 'en', { numeric: true })
 }

@@ -1,28 +1,27 @@
 /**
- * What clients, the nemesis and the observers did and saw: lines of JSON, a file for each life of each process, merged by their times.
+ * The operations and observations of the clients and the nemesis. Each incarnation of a process writes one file of JSON lines, and the
+ * files are merged by time.
  *
- * Times are milliseconds of the machine's monotonic clock, the same for all processes. A line is written before what it announces is done and after what
- * it reports has happened, each with one call, so that a process that is killed has said everything it began. Values are unique: `process:number`.
+ * Times are milliseconds of the machine's monotonic clock, which all processes share. An invocation is logged before the operation starts
+ * and a result after it ends, each with a single write, so the history of a killed process contains every operation that it started. Values
+ * are unique: `process:number`.
  */
 import { closeSync, mkdirSync, openSync, readdirSync, readFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** Offset and value. */
 export type Seen = readonly [offset: number, value: string]
 
-/** Offset, key and value. */
 export type Latest = readonly [offset: number, key: string, value: string]
 
-/** Partition and offset. */
 export type At = readonly [partition: number, offset: number]
 
-/** `info`: it may have happened or not. */
+/** `info`: the outcome is indeterminate. */
 type Ending = 'fail' | 'info'
 
-/** Clients that speak Kafka's protocol, and promise less than tidemark's. */
+/** Kafka client libraries, which give weaker guarantees than the tidemark client. */
 export type KafkaLibrary = (typeof KAFKA_LIBRARIES)[number]
 export const KAFKA_LIBRARIES = ['kafkajs', 'platformatic'] as const
-/** A member of this library goes on where it was when it joins again: what it begins with is not what a node has said to be committed. */
+/** A member that uses this library keeps its position when it rejoins, so its first offset is not necessarily the committed offset. */
 export const GOES_ON: KafkaLibrary = 'kafkajs'
 
 /** What the response to an NDJSON upload reports for one partition. */
@@ -46,9 +45,9 @@ export type Happened =
   | { readonly op: 'start'; readonly role: 'producer'; readonly idempotent: boolean; readonly library?: KafkaLibrary }
   | { readonly op: 'start'; readonly role: 'worker' | 'reader' | 'keeper' | 'registrar' | 'observer' | 'receiver' | 'nemesis' }
   | { readonly op: 'start'; readonly role: 'member'; readonly group: string; readonly library?: KafkaLibrary }
-  /** It was told to stop, and did so in order. */
+  /** The process stopped cleanly on request. */
   | { readonly op: 'stop' }
-  /** It ended, and should not have. */
+  /** The process failed unexpectedly. */
   | { readonly op: 'die'; readonly error: string }
   /** The records of one HTTP request share its `request` number, and its `ifMatch` if it is a conditional write. */
   | {
@@ -74,19 +73,19 @@ export type Happened =
     }
   /** The webhook receiver accepts a delivery. */
   | { readonly op: 'webhook'; readonly at: At; readonly key: string; readonly value: string }
-  /** Records that were handed to the application together. `epoch`: of a member, that in which it has the partition; of a Kafka consumer, the generation. */
+  /** Records that were delivered to the application together. `epoch` is a member's assignment epoch, or a Kafka consumer's generation. */
   | { readonly op: 'poll'; readonly partition: number; readonly epoch?: number; readonly records: readonly Seen[] }
-  /** A member was given a partition, and goes on at the offset. */
+  /** A member was assigned a partition, and starts at this offset. */
   | { readonly op: 'take'; readonly at: At; readonly epoch: number }
-  /** A Kafka consumer is in a new generation of its group, and asks for what is committed. What it goes on with follows as `take`. */
+  /** A Kafka consumer joined a new generation and fetches its committed offsets. Its start offsets follow as `take` entries. */
   | { readonly op: 'join'; readonly epoch: number }
-  /** A Kafka consumer gave up, as the library does for which a fault lasts too long, and begins anew. */
+  /** A Kafka consumer exhausted its retries during a long fault, and restarts. */
   | { readonly op: 'break'; readonly error: string }
-  /** Without an epoch the library says in which it commits only when it does. */
+  /** `epoch` is omitted if the library chooses the generation only when it sends the commit. */
   | { readonly op: 'commit'; readonly type: 'invoke'; readonly id: number; readonly at: At; readonly epoch?: number }
   | { readonly op: 'commit'; readonly type: 'ok'; readonly id: number }
   | { readonly op: 'commit'; readonly type: Ending; readonly id: number; readonly error: string }
-  /** A worker was given a job; `ok`: its acknowledgement was answered. */
+  /** A worker received a job. `ok`: its acknowledgement succeeded. */
   | {
       readonly op: 'job'
       readonly type: 'invoke'
@@ -97,16 +96,16 @@ export type Happened =
     }
   | { readonly op: 'job'; readonly type: 'ok'; readonly id: number }
   | { readonly op: 'job'; readonly type: Ending; readonly id: number; readonly error: string }
-  /** An observer asks where partitions begin or end, or what a group has committed. */
+  /** An observer reads the start or end offsets of the partitions, or the committed offsets of a group. */
   | { readonly op: 'look'; readonly type: 'invoke'; readonly id: number; readonly what: Looked }
   | { readonly op: 'look'; readonly type: 'ok'; readonly id: number; readonly at: readonly At[] }
-  /** A keeper writes the next value of a key. */
+  /** A keeper writes the next value of a key to the compacted topic. */
   | { readonly op: 'put'; readonly type: 'invoke'; readonly id: number; readonly key: string; readonly value: string }
   | { readonly op: 'put'; readonly type: 'ok'; readonly id: number; readonly at: At }
   | { readonly op: 'put'; readonly type: Ending; readonly id: number; readonly error: string }
-  /** The same went to the topic of which the newest part stays, and was not acknowledged. */
+  /** A keeper's write to the topic with size-based retention was not acknowledged. */
   | { readonly op: 'fill'; readonly type: Ending; readonly error: string }
-  /** A registrar changes a topic of its own. `value`: what it sets by that. */
+  /** A registrar changes one of its topics. `value` is the value that it gives the setting. */
   | {
       readonly op: 'change'
       readonly type: 'invoke'
@@ -117,19 +116,19 @@ export type Happened =
     }
   | { readonly op: 'change'; readonly type: 'ok'; readonly id: number }
   | { readonly op: 'change'; readonly type: Ending; readonly id: number; readonly error: string; readonly why: string }
-  /** From where to where a partition is kept of which only the newest part stays. */
+  /** The retained offset range of a partition with size-based retention. */
   | { readonly op: 'kept'; readonly partition: number; readonly start: number; readonly end: number }
-  /** Faults from here on, to the `heal`, and what they led to until it is `whole` again or not in time. */
+  /** Starts a period of faults, which lasts until `heal`. Recovery then ends with `whole`, or with `not whole` on timeout. */
   | { readonly op: 'period' }
   | { readonly op: 'fault'; readonly kind: string; readonly target: string }
-  /** A fault that hit nobody: whom it was to hit was down, or there was nothing to cut. */
+  /** A fault that had no effect, because its target was down or there was nothing to cut. */
   | { readonly op: 'miss'; readonly kind: string }
   | { readonly op: 'heal' }
-  /** A node whose disk cannot be trusted gets an empty one. */
+  /** A node's disk is replaced with an empty one. */
   | { readonly op: 'replace'; readonly target: string }
   | { readonly op: 'whole' }
   | { readonly op: 'not whole'; readonly what: string }
-  /** A process ended, as it was `told` or not. `said`: the end of its standard error. */
+  /** A process exited. `told` is the signal that it was sent, if any, and `said` is the tail of its standard error. */
   | {
       readonly op: 'end'
       readonly name: string
@@ -138,20 +137,20 @@ export type Happened =
       readonly told?: string | undefined
       readonly said: string
     }
-  /** Everything there is in the end, a part at a time. */
+  /** One chunk of the final read of the topic. */
   | { readonly op: 'final'; readonly partition: number; readonly records: readonly Seen[] }
-  /** Everything there is of the compacted topic. */
+  /** One chunk of the final read of the compacted topic. */
   | { readonly op: 'latest'; readonly partition: number; readonly records: readonly Latest[] }
-  /** The topics of registrars that are there, with what was set last. */
+  /** The registrars' topics that exist at the end, with the value of their setting. */
   | { readonly op: 'topics'; readonly found: Readonly<Record<string, string>> }
-  /** Nothing is sent any more, and groups had time to get to the end. Readers are told to stop now, and go on to the end before they do. */
+  /** Producers have stopped and groups had time to catch up. Readers are now stopped, and read to the end before they exit. */
   | { readonly op: 'drained' }
 
-/** `start` and `end` of partitions, or the name of a group. */
+/** The offsets that an observer reads: partition starts, partition ends, or a group's commits. */
 export type Looked = 'start' | 'end' | { readonly group: string }
 
 export type Entry = Happened & {
-  /** Name and number of its life: `producer-1.3`. */
+  /** Name and incarnation, such as `producer-1.3`. */
   readonly process: string
   /** Milliseconds, monotonic. */
   readonly t: number
@@ -164,7 +163,7 @@ export function monotonicMs(): number {
 export class HistoryFile {
   readonly #file: number
 
-  /** `path` without its ending. A life writes a file of its own. */
+  /** Creates `<process>.ndjson`, which must not exist: each incarnation has its own file. */
   constructor(directory: string, process: string) {
     mkdirSync(directory, { recursive: true })
     this.#file = openSync(join(directory, `${process}.ndjson`), 'ax')
@@ -179,7 +178,7 @@ export class HistoryFile {
   }
 }
 
-/** All histories of a run, merged. The last line of a process that was killed may be cut short. */
+/** Reads and merges all histories of a run. The last line of a killed process may be incomplete. */
 export function readHistory(directory: string): Entry[] {
   const entries: Entry[] = []
   for (const name of readdirSync(directory).sort()) {
@@ -193,7 +192,7 @@ export function readHistory(directory: string): Entry[] {
   return entries.sort((a, b) => a.t - b.t)
 }
 
-/** Whether a process uses the HTTP topic. Its name says so. */
+/** Whether a process uses the HTTP topic, judging by its name. */
 export function isHttpProcess(name: string): boolean {
   return name.startsWith('http-')
 }

@@ -1,6 +1,6 @@
 /**
- * A client of a chaos run that speaks Kafka's protocol, as a process: `node kafka-client.ts <settings as JSON>`. It does what `client.ts` does, and writes
- * it down in the same form.
+ * A Kafka protocol client of a chaos run, as a process: `node kafka-client.ts <settings as JSON>`. It runs the same producer and member
+ * workloads as `client.ts`, and writes the same history format.
  */
 import { type ClientSettings, type Life, lead, sleep } from './client-process.ts'
 import type { KafkaLibrary } from './history.ts'
@@ -18,10 +18,10 @@ export interface KafkaProducer {
   close(): Promise<void>
 }
 
-/** How a library is used. */
+/** An adapter for one Kafka client library. */
 export interface KafkaClients {
   openProducer(settings: ClientSettings, isIdempotent: boolean): Promise<KafkaProducer>
-  /** Follows the topic as a member of a group until told to stop; rejects when the library gives up. */
+  /** Consumes the topic as a group member until stopped. Rejects if the library exhausts its retries. */
   join(life: Life): Promise<void>
 }
 
@@ -32,21 +32,21 @@ const LIBRARIES: Readonly<Record<KafkaLibrary, () => Promise<KafkaClients>>> = {
 
 const KEYS = 40
 const RECORDS_PER_SEND = 4
-/** Sends under way at most, of a producer that may write copies. */
+/** Maximum number of sends in flight for a non-idempotent producer. */
 const WINDOW = 5
 const AGAIN_MS = 500
 
 const settings = JSON.parse(process.argv[2] ?? '') as ClientSettings
 const { role, group, library = 'kafkajs' } = settings
 if (role === 'producer') {
-  // The first of each library writes once.
+  // The first producer of each library is idempotent.
   const idempotent = settings.index === 0
   await lead(settings, { op: 'start', role, idempotent, library }, (life) => produce(life, idempotent))
 } else await lead(settings, { op: 'start', role: 'member', group, library }, follow)
 
 /**
- * An idempotent producer has one send under way: both libraries number a batch anew that comes after one that failed, and what the node has under that number
- * may be the other. After a failure it is another producer, for the same reason.
+ * An idempotent producer has only one send in flight, and is replaced after a failure. Both libraries reuse the sequence number of a failed
+ * batch for the next one, although the node may have stored the failed batch under that number.
  */
 async function produce({ history, stop, process: name, nextId }: Life, isIdempotent: boolean): Promise<void> {
   const clients = await LIBRARIES[library]()

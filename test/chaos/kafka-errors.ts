@@ -1,9 +1,9 @@
-/** What the libraries for Kafka's protocol throw, as codes of ours: they have the same numbers. */
+/** Maps the errors of the Kafka client libraries to tidemark error codes, which use the same numbers. */
 import { ERRORS, type ErrorCode } from '../../protocol/errors.ts'
 
 const BY_NUMBER = new Map<number, ErrorCode>(Object.entries(ERRORS).map(([code, { number }]) => [number, code as ErrorCode]))
 
-/** Names, codes and messages of errors that say: no connection, or no answer in time. */
+/** Error names, codes and messages that indicate a connection failure or a timeout. */
 const OF_NETWORK: readonly unknown[] = [
   'KafkaJSConnectionError',
   'KafkaJSConnectionClosedError',
@@ -20,14 +20,14 @@ const OF_NETWORK: readonly unknown[] = [
 interface Thrown {
   readonly name?: string
   readonly code?: unknown
-  /** Of @platformatic/kafka: the number a node has sent. */
+  /** The error number from the response, in @platformatic/kafka. */
   readonly apiCode?: number
   readonly message?: string
   readonly cause?: unknown
   readonly errors?: readonly unknown[]
 }
 
-/** The last thing a node has said; that none did; or what was thrown, as it is. */
+/** Returns the last error code from a node, UNAVAILABLE for a network error, or else the text of the error chain. */
 export function codeOf(thrown: unknown): string {
   const all = [...chainOf(thrown)]
   const number = all.flatMap(({ code, apiCode = code }) => (typeof apiCode === 'number' ? [apiCode] : [])).at(-1)

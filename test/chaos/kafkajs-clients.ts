@@ -9,8 +9,8 @@ import { codeOf } from './kafka-errors.ts'
 const { Kafka, logLevel, Partitioners } = kafkajs
 
 /**
- * The library keeps the beginning of an answer that was cut off, takes what the next connection brings for the rest of it, and understands nothing any more, from
- * whichever broker. Every run cuts connections so, and would prove nothing else.
+ * Works around a kafkajs bug: it keeps the partial response of a broken connection, prepends it to the data of the next connection, and
+ * then cannot parse any response. Every run breaks connections this way, so the bug would hide all other results.
  */
 const { prototype } = createRequire(import.meta.url)('kafkajs/src/network/connection.js') as { prototype: Connection }
 const { connect } = prototype
@@ -27,7 +27,7 @@ interface Connection {
 const REACH = { connectionTimeout: 3000, requestTimeout: 5000, retry: { retries: 8, initialRetryTime: 100, maxRetryTime: 1000 } }
 const COMMIT_TRIES = 5
 const COMMIT_AGAIN_MS = 300
-/** The generation is another one, or will be: nothing was committed, and the next heartbeat tells the library. */
+/** The commit was rejected because of a rebalance. The library learns of the rebalance from its next heartbeat. */
 const NOT_COMMITTED = ['REBALANCE_IN_PROGRESS', 'ILLEGAL_GENERATION', 'UNKNOWN_MEMBER_ID']
 
 export const KAFKAJS: KafkaClients = {
@@ -74,13 +74,13 @@ class Member {
   readonly #life: Life
   readonly kafka: kafkajs.Kafka
   #generation = -1
-  /** Partitions from which something came in this generation. */
+  /** Partitions that have delivered records in this generation. */
   readonly #taken = new Set<number>()
 
   constructor(life: Life) {
     const { addresses, name }: ClientSettings = life.settings
     this.#life = life
-    // Only its log says which generation it is in.
+    // kafkajs exposes the generation only in its debug log.
     this.kafka = new Kafka({
       ...REACH,
       brokers: [...addresses],
@@ -98,7 +98,7 @@ class Member {
     this.#life.history.write({ op: 'join', epoch: generation })
   }
 
-  /** The library joins again only when this is done. */
+  /** kafkajs does not rejoin the group until this handler returns. */
   async take({ batch: { partition, messages }, commitOffsetsIfNecessary }: kafkajs.EachBatchPayload): Promise<void> {
     const { history, nextId, settings, stop } = this.#life
     const epoch = this.#generation

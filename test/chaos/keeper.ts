@@ -1,4 +1,4 @@
-/** Clients that look after topics of which only a part stays: a keeper writes to them, a registrar makes, changes and deletes them. */
+/** Two client roles: a keeper writes to the topics with compaction and retention, and a registrar creates, alters and deletes topics. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { chanceOf, pickWeighted } from '../support/random.ts'
 import { describe, endingOf, type TidemarkLife, sleep } from './client-process.ts'
@@ -9,7 +9,10 @@ const OPEN_MAX = 100
 const CHANGES_PER_TOPIC = 8
 const CHANGE_EVERY_MS = 300
 
-/** Gives keys of its own one value after the other. The same goes to the topic of which the newest part stays, where nobody asks for it again. */
+/**
+ * Writes successive values for its own keys to the compacted topic. Also writes them to the topic with size-based retention, which is never
+ * consumed.
+ */
 export async function keep({ tm, history, stop, process: name, settings, nextId }: TidemarkLife): Promise<void> {
   const producer = tm.producer()
   const open = new Set<Promise<void>>()
@@ -47,7 +50,7 @@ const CHANGES = [
   { verb: 'delete', weight: 2 },
 ] as const
 
-/** One change after the other, of topics that nobody else changes, whether they fit or not. */
+/** Applies random changes, valid or not, one at a time, to topics that no other client changes. */
 export async function register({ tm, history, stop, process: name, settings, nextId }: TidemarkLife): Promise<void> {
   const chance = chanceOf(settings.life)
   while (!stop.aborted) {

@@ -1,13 +1,14 @@
 /**
- * Chaos: three nodes as processes, clients as processes, faults from a seed; the history of it all is checked.
+ * Chaos test: runs three nodes and their clients as processes, injects seeded faults, and checks the resulting history.
  *
  *   npm run chaos -- [--minutes 5] [--faults 0] [--seed 1] [--kinds kill,isolate] [--out directory]
  *     [--network namespaces] [--roles split] [--auth] [--producers 5] [--readers 3] [--members 3] [--workers 3] [--kafka 2] [--libraries kafkajs] [--http 2] [--rate 40]
  *
- * `--network proxy`, the default, needs no rights; `namespaces` has real packets, and needs root.
- * `--roles split`: three controllers that are no brokers, beside three brokers that are no controllers.
+ * `--network proxy`, the default, needs no privileges; `namespaces` injects packet-level faults and needs root.
+ * `--roles split`: three dedicated controllers and three dedicated brokers.
  * `--auth`: the nodes enforce ACLs, and the HTTP clients authenticate with a token.
- * Ends when so many minutes and so many faults are over. Prints a table, writes `result.json` beside the histories, and ends with 1 if there is an anomaly.
+ * Runs until both `--minutes` and `--faults` are reached. Prints a table, writes `result.json` next to the histories, and exits with status 1
+ * if there is an anomaly.
  */
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -49,7 +50,7 @@ const { values: flags } = flagsOf({
   },
 })
 
-/** How long everything may take to be whole again, or read to the end. Loaded machines need more than a cluster does: there a node takes half a minute to start. */
+/** Timeout for recovery and for reading to the end. It is generous because a node can take half a minute to start on a loaded machine. */
 const PATIENCE_MS = 120_000
 const CONTROLLERS = 3
 const FINAL_RETRY_MS = 10_000
@@ -65,7 +66,7 @@ const minutes = countOf('minutes', flags.minutes) || (faultCount > 0 ? 0 : 5)
 knownOf('network', [flags.network], ['proxy', 'namespaces'])
 knownOf('roles', [flags.roles], ['combined', 'split'])
 const libraries = knownOf('library', flags.libraries.split(','), KAFKA_LIBRARIES)
-/** `chaos`, and one for each other kind of run: `chaos-namespaces`, `chaos-split`. */
+/** The suite name for the recorded results: `chaos`, or a variant such as `chaos-namespaces` or `chaos-split`. */
 const suite = ['chaos', flags.network, flags.roles].filter((word) => word !== 'proxy' && word !== 'combined').join('-')
 const directory = resolve(flags.out ?? mkdtempSync(join(tmpdir(), `tidemark-chaos-${seed}-`)))
 const skipped = new Map<string, string>()
@@ -83,7 +84,7 @@ function skip(kind: string, why: string): void {
 async function run(): Promise<void> {
   const network = flags.network === 'namespaces' ? NamespaceNetwork.open() : new ProxyNetwork()
   if (typeof network === 'string') return console.log(`skipped: ${network}`)
-  // Whatever ends us removes the network; the nodes end with us too, and clients notice by themselves.
+  // Remove the network on any exit. The nodes are killed too, and the clients exit when their standard input closes.
   process.on('exit', () => void network.close())
   for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => process.exit(1))
   for (const [kind, why] of network.skips) if (kinds.includes(kind)) skip(kind, why)
@@ -155,19 +156,19 @@ async function injectFaults(world: World, log: (text: string) => void): Promise<
   await growth
 }
 
-/** A run in which nothing went through the network would prove nothing. */
+/** Verifies that all traffic goes through the test network; otherwise network faults would have no effect. */
 async function checkNetwork(world: World): Promise<void> {
   const names = [...world.nodeIds.map(nameOfNode), ...world.clients.map(({ name }) => name)]
   if (!(await until(async () => world.network.silent(names).length === 0, PATIENCE_MS)))
     throw new Error(`these do not go through the network: ${world.network.silent(names).join()}`)
 }
 
-/** All is well; producers stop, groups and readers come to the end, and everything is read again. */
+/** Heals all faults, stops the producers, waits for the consumers to catch up, and does the final read. */
 async function finish(world: World, auth: Authentication | undefined): Promise<void> {
   heal(world)
   const httpDrained = httpClients > 0 ? finishHttp(world) : undefined
   await Promise.all(world.clientsOf('producer', 'keeper', 'registrar').map((client) => client.stop('SIGTERM')))
-  const ends = await untilKnown(() => world.highWatermarks())
+  const ends = await withRetries(() => world.highWatermarks())
   await until(async () => {
     const committed = await Promise.all(world.groups.map((group) => world.admin.admin.groups.offsets(group)))
     return committed.every((offsets) =>
@@ -193,12 +194,12 @@ async function finish(world: World, auth: Authentication | undefined): Promise<v
 /** Resolves with the end offsets of the HTTP topic. */
 async function finishHttp(world: World): Promise<Ends> {
   await Promise.all(world.clientsOf('http-writer').map((client) => client.stop('SIGTERM')))
-  const ends = await untilKnown(() => world.highWatermarks(HTTP_TOPIC))
+  const ends = await withRetries(() => world.highWatermarks(HTTP_TOPIC))
   await drainHttpTopic(world, ends, PATIENCE_MS)
   return ends
 }
 
-async function untilKnown<T>(ask: () => Promise<T>): Promise<T> {
+async function withRetries<T>(ask: () => Promise<T>): Promise<T> {
   const giveUpAtMs = performance.now() + PATIENCE_MS
   for (;;) {
     try {
@@ -210,7 +211,7 @@ async function untilKnown<T>(ask: () => Promise<T>): Promise<T> {
   }
 }
 
-/** By a client that knows nothing yet. Rejects also when it does not get as far as everybody knew. */
+/** Reads all topics with a new client. Rejects if it does not reach the known end offsets. */
 async function readAll(
   world: World,
   auth: Authentication | undefined,
@@ -249,5 +250,5 @@ async function readTopic(tm: Tidemark, topic: string, ends: Ends, history: Histo
 }
 
 await run()
-// Everything is closed. Left to itself, Node went round in circles once while it put its handles away (after connections had been reset and left half open).
+// Exit explicitly: Node has been seen to spin while closing its handles after connections were reset and left half open.
 process.exit()

@@ -1,21 +1,21 @@
-/** From a history: which faults there were, for how long partitions were not written to because of them, and how long it took to be whole again. */
+/** Computes statistics for each kind of fault from a history: count, write unavailability and recovery time. */
 import type { Entry } from './history.ts'
 import type { Sends } from './sends.ts'
 
 export interface KindMetrics {
   readonly kind: string
   readonly faults: number
-  /** Times at which there was nobody whom it would have hit: no faults. */
+  /** Attempts that had no target. They do not count as faults. */
   readonly misses: number
-  /** The longest pause of any partition in each period in which there was no other fault. */
+  /** The longest write pause of any partition, for each period that had only this fault. */
   readonly pausesMs: readonly number[]
-  /** In each of these, from healing to every replica in sync and every partition written to. */
+  /** For the same periods, the time from healing until all replicas were in sync and every partition had accepted a write. */
   readonly recoveriesMs: readonly number[]
 }
 
 const SEVERAL = 'several at once'
 
-/** A period lasts from its first fault until everything was whole again. One in which nobody was hit says nothing. */
+/** A period lasts from its first fault until recovery. Periods in which no fault had a target are ignored. */
 export function measure(history: readonly Entry[], sends: Sends): KindMetrics[] {
   const counts = new Map<string, number>()
   const misses = new Map<string, number>()
@@ -56,7 +56,7 @@ function inOrder(numbers: readonly number[] = []): number[] {
   return [...numbers].sort((a, b) => a - b)
 }
 
-/** Of each partition, when something was acknowledged, in order. */
+/** The sorted acknowledgement times of each partition. */
 function acknowledgedMs(sends: Sends): number[][] {
   const times = new Map<number, number[]>()
   for (const { at, endedMs } of sends.all) {

@@ -1,4 +1,4 @@
-/** The network of a chaos run with real packets, for root: processes in namespaces of their own, and what may happen between them. */
+/** Tests of the chaos network that uses network namespaces and packet-level faults. They need root. */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface, type Interface } from 'node:readline'
@@ -8,11 +8,11 @@ import type { Place } from './network.ts'
 
 const PORT = 9000
 
-/** Sends back what it gets. */
+/** An echo server. */
 const ECHO = `
 require('node:net').createServer((socket) => socket.on('error', () => {}).pipe(socket)).listen(${PORT}, process.argv[1], () => console.log('listening'))
 `
-/** Says what happens to its connection, and sends the lines it is given. */
+/** A client that prints its connection events and forwards its standard input. */
 const DIAL = `
 const socket = require('node:net').connect(${PORT}, process.argv[1])
 socket.setNoDelay(true)
@@ -73,7 +73,7 @@ class Dialled {
   }
 }
 
-/** Packets that reached the client. */
+/** Returns the number of packets that the client has received. */
 function received(): number {
   const [command, ...words] = [...clientPlace.through, 'ip', '-s', '-j', 'link', 'show', 'eth0']
   const [device] = JSON.parse(execFileSync(command, words, { encoding: 'utf8' })) as {
@@ -89,7 +89,7 @@ async function echoes(dialled: Dialled, count: number): Promise<void> {
   }
 }
 
-it('lets through what nobody hinders, and knows for whom something went through', async (context) => {
+it('forwards traffic without faults, and reports the processes that sent none', async (context) => {
   const net = need(context)
   await net.place('idle')
   const dialled = new Dialled()
@@ -98,7 +98,7 @@ it('lets through what nobody hinders, and knows for whom something went through'
   expect(net.silent(['client', 'node-1', 'idle'])).toEqual(['idle'])
 })
 
-it('loses what is cut, each direction for itself, tells nobody, and goes on when it is healed', async (context) => {
+it('silently drops packets on a cut link, in each direction separately, and resumes after healing', async (context) => {
   const net = need(context)
   for (const [from, to] of [
     ['client', 'node-1'],
@@ -108,7 +108,7 @@ it('loses what is cut, each direction for itself, tells nobody, and goes on when
     await dialled.until('connected')
     net.cut([from], [to])
     dialled.send('late')
-    // Somebody else is not cut off, and is answered meanwhile.
+    // Another client is not affected and can connect in the meantime.
     const other = await net.place(`other-${from}`)
     const bystander = start(other, DIAL)
     expect(await once(bystander.lines, 'line')).toEqual(['connected'])
@@ -119,7 +119,7 @@ it('loses what is cut, each direction for itself, tells nobody, and goes on when
   }
 })
 
-it('loses a share of all packets, and what is sent arrives all the same', async (context) => {
+it('drops a fraction of the packets, and TCP still delivers the data', async (context) => {
   const net = need(context)
   const dialled = new Dialled()
   await dialled.until('connected')
@@ -128,7 +128,7 @@ it('loses a share of all packets, and what is sent arrives all the same', async 
   expect(dialled.said).not.toContain('closed')
 })
 
-it('brings packets twice', async (context) => {
+it('duplicates packets', async (context) => {
   const net = need(context)
   const dialled = new Dialled()
   await dialled.until('connected')
@@ -145,7 +145,7 @@ it('brings packets twice', async (context) => {
   expect(await count()).toBeLessThan(once_ * 1.5)
 })
 
-it('unplugs a process, and its connections live on when it is plugged in again', async (context) => {
+it("takes a process's link down, and its connections survive until it is up again", async (context) => {
   const net = need(context)
   const dialled = new Dialled()
   await dialled.until('connected')
@@ -156,7 +156,7 @@ it('unplugs a process, and its connections live on when it is plugged in again',
   expect(dialled.said).toEqual(['connected', 'late'])
 })
 
-it('slows everything down, and heals', async (context) => {
+it('slows all traffic until healed', async (context) => {
   const net = need(context)
   net.slow(20, 100_000)
   const dialled = new Dialled()
@@ -166,7 +166,7 @@ it('slows everything down, and heals', async (context) => {
   await echoes(dialled, 5)
 })
 
-it('resets connections: the other end is told', async (context) => {
+it('resets connections and notifies the peer', async (context) => {
   const net = need(context)
   const dialled = new Dialled()
   await dialled.until('connected')
@@ -174,7 +174,7 @@ it('resets connections: the other end is told', async (context) => {
   await dialled.until('closed')
 })
 
-it('leaves a connection half open: who dialled is told only when it says something', async (context) => {
+it('leaves a connection half open, which the client detects only when it sends data', async (context) => {
   const net = need(context)
   const dialled = new Dialled()
   await dialled.until('connected')
@@ -187,14 +187,15 @@ it('leaves a connection half open: who dialled is told only when it says somethi
   await dialled.until('closed')
 })
 
-it('leaves nothing behind, and clears away what a run that was killed left', async (context) => {
+it('removes its devices on close, and cleans up after a killed run', async (context) => {
   const net = need(context)
   const names = (): string => ['netns', 'link'].map((what) => execFileSync('ip', ['-o', what], { encoding: 'utf8' })).join()
   expect(names()).toContain(`tmc${process.pid}-`)
   await net.close()
   expect(names()).not.toContain(`tmc${process.pid}-`)
 
-  // One makes a network with a process in it, and is killed. The process has its standard output, which ends with the last who has it.
+  // Kill a run that has started a process in its network. That process inherits the standard output, which closes only when both have
+  // exited.
   const code = `
     const { NamespaceNetwork } = await import(${JSON.stringify(new URL('./namespaces.ts', import.meta.url).href)})
     const { spawn } = await import('node:child_process')

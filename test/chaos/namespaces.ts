@@ -1,11 +1,11 @@
 /**
- * A network of real packets, for root on Linux: each process is in a network namespace of its own, joined to the others by a bridge.
+ * A network with packet-level faults, which needs root on Linux. Each process has its own network namespace, connected to a bridge.
  *
  *   namespace of `node-1`: eth0 ── tmc<pid>-2 ── bridge tmc<pid>-b ── tmc<pid>-3 ── eth0 of `node-2`
  *
- * Rules stand at our end of each pair of devices, where a packet has left its sender already: what is dropped there is lost without anybody being told, no
- * refusal, no reset. TCP sends again, later each time, as it does when a cable is cut. Names carry the process that made them, so the next run can tell what an
- * earlier one that was killed has left behind.
+ * Filters run at the host end of each veth pair, after a packet has left its sender, so drops are silent: there is no error and no reset. TCP
+ * retransmits with backoff, as it does when a cable is cut. Names include the pid of their creator, so that the next run can identify the
+ * leftovers of a killed run.
  */
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -13,12 +13,12 @@ import type { Hit, Network, Packets, Place } from './network.ts'
 import { freeSubnet, ip, ipIn, NETWORK_AS_CIDR, prefixOf, removeLeftovers, removeOf, tc } from './devices.ts'
 import { chanceProgram, dropProgram, PASS } from './packet-filter.ts'
 
-/** A process that has made one connection has sent more. */
+/** A process that has made a connection has sent more packets than this. */
 const SILENT_PACKETS = 20
 
 interface Joined {
   readonly address: string
-  /** Name of its namespace, and of our end of its pair of devices. */
+  /** The name of its namespace, and of the host end of its veth pair. */
   readonly device: string
 }
 
@@ -28,7 +28,7 @@ export class NamespaceNetwork implements Network, Packets {
   readonly #subnet: string
   readonly #joined = new Map<string, Joined>()
   readonly #nodes = new Set<string>()
-  /** By who sends and to whom: the share of packets that is lost. */
+  /** Packet loss rate by sender and receiver. */
   readonly #losses = new Map<string, Map<string, number>>()
   readonly #shaped = new Set<string>()
   readonly #unplugged = new Set<string>()
@@ -39,7 +39,7 @@ export class NamespaceNetwork implements Network, Packets {
 
   private constructor() {
     removeLeftovers()
-    // No proxy that this machine may have leads there. Processes inherit this.
+    // Bypass any proxy of this machine for the test subnet. Child processes inherit this.
     process.env['no_grpc_proxy'] = NETWORK_AS_CIDR
     this.#subnet = freeSubnet()
     try {
@@ -55,7 +55,7 @@ export class NamespaceNetwork implements Network, Packets {
     ])
   }
 
-  /** The network, or why there can be none. */
+  /** Creates the network, or returns the reason why that is not possible. */
   static open(): NamespaceNetwork | string {
     if (process.platform !== 'linux') return 'network namespaces need Linux'
     if (process.geteuid?.() !== 0) return 'network namespaces need root'
@@ -82,7 +82,7 @@ export class NamespaceNetwork implements Network, Packets {
     ipIn(device, 'link set lo up', `addr add ${address}/24 dev eth0`, 'link set eth0 up')
     tc(`qdisc add dev ${device} clsact`, filterOf(device, PASS))
     const through = ['nsenter', `--net=/run/netns/${device}`]
-    // Nobody else is in this network.
+    // The network is private to this run, so insecure listeners are safe.
     return { host: address, environment: { TIDEMARK_INSECURE: 'true', GRPC_VERBOSITY: 'NONE' }, through }
   }
 
@@ -102,7 +102,7 @@ export class NamespaceNetwork implements Network, Packets {
 
   slow(delayMs: number, bytesPerSecond: number): void {
     const bits = bytesPerSecond * 8
-    // Without netem packets are late only as far as they wait for those before them.
+    // Without netem, the only delay is queueing behind the rate limit.
     const how = this.#hasNetem ? `netem delay ${delayMs}ms rate ${bits}bit` : `tbf rate ${bits}bit burst 20000 latency 500ms`
     this.#shape([...this.#joined.keys()], how)
   }
@@ -160,7 +160,7 @@ export class NamespaceNetwork implements Network, Packets {
     this.remove()
   }
 
-  /** Everything that was made. Does not wait, so that it can be the last thing a process does. */
+  /** Removes all namespaces and devices. Synchronous, so that it can run in an exit handler. */
   remove(): void {
     removeOf(process.pid)
     this.#joined.clear()
@@ -176,7 +176,7 @@ export class NamespaceNetwork implements Network, Packets {
     return joined
   }
 
-  /** What was to be lost already stays so. Returns for how many ways it is more now. */
+  /** Raises the loss rate of these directions, and never lowers it. Returns the number of directions that changed. */
   #drop(from: readonly string[], to: readonly string[], share: number): number {
     let count = 0
     for (const one of from) {
@@ -198,20 +198,20 @@ export class NamespaceNetwork implements Network, Packets {
     tc(...names.map((name) => filterOf(this.#of(name).device, program(name))))
   }
 
-  /** What goes to these processes. */
+  /** Shapes the traffic to these processes. */
   #shape(names: readonly string[], how: string): void {
     for (const name of names) this.#shaped.add(name)
     tc(...names.map((name) => `qdisc replace dev ${this.#of(name).device} root ${how}`))
   }
 
-  /** Those of a process to another one. Both ends are told. Returns how many there were. */
+  /** Resets the connections between two processes, notifying both ends. Returns the number of connections. */
   #endSockets(owner: string, peer: string): number {
     const at = `--net=/run/netns/${this.#of(owner).device}`
     const ended = execFileSync('nsenter', [at, 'ss', '-KHtn', 'dst', this.#of(peer).address], { encoding: 'utf8' })
     return ended.split('\n').filter((line) => line !== '').length
   }
 
-  /** The node's ends are gone, and the others are not told, nor when they send something: only if they go on until it is healed. */
+  /** Closes the node's ends of the connections while the link is cut, so that the peers get no reset until they send again. */
   #forget(node: string, peer: string): number {
     const before = this.#losses.get(node)?.get(peer)
     this.cut([node], [peer])
@@ -231,7 +231,7 @@ export class NamespaceNetwork implements Network, Packets {
     }
   }
 
-  /** A kernel may have namespaces and no packet filter. */
+  /** A kernel may support namespaces but not packet filters. */
   #tryRules(): void {
     try {
       tc(`qdisc add dev ${this.#bridge} clsact`, filterOf(this.#bridge, PASS), `qdisc del dev ${this.#bridge} clsact`)

@@ -1,6 +1,7 @@
 /**
- * What goes wrong and when, from a seed: periods with one fault or with a storm of them, a quarter of them quiet, over a set of kinds that shifts now and then.
- * After each period everything is healed, and has to become whole again; in a quiet one everybody gets to read everything.
+ * Schedules faults from a seed. A period has one fault or a storm of faults, and a quarter of the periods are quiet. Faults are drawn from
+ * a rotating subset of the kinds. After each period, all faults are healed and the cluster must recover. In a quiet period, all consumers
+ * must catch up.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { between, type Chance, pick, pickWeighted, streamOf } from '../support/random.ts'
@@ -14,22 +15,28 @@ import { until, type World } from './world.ts'
 
 export interface Plan {
   readonly seed: number
-  /** Of these. */
+  /** The kinds of faults to draw from. */
   readonly kinds: readonly string[]
-  /** Ends when both are reached. */
+  /** The run ends when both `minutes` and `faults` are reached. */
   readonly minutes: number
   readonly faults: number
-  /** How long healing may take. */
+  /** Timeout for recovery. */
   readonly patienceMs: number
 }
 
 const QUIET = 0.25
-/** Kinds in play at a time, and for how many periods; a run that is over after some faults has others in each period, or most would never come. */
+/**
+ * The number of kinds in a subset, and the number of periods that a subset lasts. A run that is limited by fault count changes its subset
+ * every period; otherwise most kinds would never occur.
+ */
 const SUBSET = 6
 const SUBSET_PERIODS = 8
-/** Periods with one fault alone, which show what it leads to. */
+/** The share of fault periods with a single fault, which measure its effect in isolation. */
 const SINGLE = 0.25
-/** A storm has so many waves, each with so many faults at once: the next one hits while all is still recovering from the last. */
+/**
+ * The number of waves in a storm, and of simultaneous faults in a wave. Each wave hits while the cluster is recovering from the previous
+ * one.
+ */
 const WAVES = [3, 4, 5] as const
 const AT_ONCE = [1, 2, 2, 3] as const
 
@@ -40,7 +47,7 @@ export class Nemesis {
   readonly #faults: readonly Fault[]
   readonly #followers: LiveFollowers
   #tried = 0
-  /** Faults that hit somebody. */
+  /** The number of faults that had a target. */
   count = 0
 
   constructor(world: World, plan: Plan) {
@@ -51,7 +58,7 @@ export class Nemesis {
     this.#followers = new LiveFollowers(world.histories)
   }
 
-  /** All is well when it begins. */
+  /** The cluster must be healthy at the start. */
   async run(say: (text: string) => void): Promise<void> {
     this.#world.nemesis.write({ op: 'whole' })
     const endMs = performance.now() + this.#plan.minutes * 60_000
@@ -64,7 +71,7 @@ export class Nemesis {
     }
   }
 
-  /** Every subset has the kinds that were in none for longest. */
+  /** How often each kind was chosen. Each subset takes the least-used kinds. */
   readonly #uses = new Map<Fault, number>()
   #subset(): readonly Fault[] {
     const rank = (fault: Fault): number => (this.#uses.get(fault) ?? 0) + this.#chance() * 0.9
@@ -77,7 +84,7 @@ export class Nemesis {
     return subset
   }
 
-  /** Lasts until everybody has been given what is there, or so long that the histories show that somebody was not. */
+  /** Waits until all consumers have caught up, or long enough for the checker to report the lag. */
   async #quiet(): Promise<string> {
     const startedMs = performance.now()
     await sleep(between(this.#chance, 500, 2000))
@@ -113,7 +120,7 @@ export class Nemesis {
     return `${what}; ${trouble ?? `whole after ${Math.round(performance.now() - healedMs)} ms`}`
   }
 
-  /** Different ones, of those that go together. */
+  /** Picks distinct faults that may be combined. */
   #several(subset: readonly Fault[]): readonly Fault[] {
     const chosen = new Set<Fault>()
     for (let left = pick(this.#chance, AT_ONCE); left > 0; left--) {
@@ -123,18 +130,18 @@ export class Nemesis {
     return [...chosen].sort((a, b) => Number(b.healsNetwork ?? false) - Number(a.healsNetwork ?? false))
   }
 
-  /** Undefined: it hit nobody. */
+  /** Returns undefined if the fault had no target. */
   async #begin(fault: Fault): Promise<Begun | undefined> {
     const world = this.#world
     const anybody = pick(this.#chance, world.nodeIds)
     const victim = fault.hitsController ? ((await world.controller().catch(() => undefined)) ?? anybody) : anybody
-    // Chance of its own: how much of it a fault takes depends on what it finds, and what comes later must not.
+    // Each fault has its own random stream: how many numbers it draws depends on the cluster's state, which must not affect later faults.
     const chance = streamOf(this.#plan.seed, `fault ${++this.#tried}`)
     let begun: Begun | undefined
     try {
       begun = await fault.begin({ world, chance, victim })
     } catch (error) {
-      // Some need an answer of the cluster, which has other troubles perhaps.
+      // Some faults send requests to the cluster, which other faults may have made unavailable.
       if (!TidemarkError.is(error)) throw error
     }
     if (begun === undefined) world.nemesis.write({ op: 'miss', kind: fault.kind })
@@ -145,14 +152,14 @@ export class Nemesis {
     return begun
   }
 
-  /** Resolves when every replica is in sync and every partition is written to; with what is wrong when that takes too long. */
+  /** Waits until all replicas are in sync and every partition has accepted a write. On timeout, returns a description of the problem. */
   async whole(): Promise<string | undefined> {
     const world = this.#world
     let before: ReadonlyMap<number, number> | undefined
     let trouble: string | undefined = 'nobody answers'
     const isWhole = async (): Promise<boolean> => {
       await replaceIfLost(world)
-      // A full disk may end a node a little later.
+      // A node may exit some time after its disk was full.
       restart(world)
       trouble = await world.trouble()
       if (trouble !== undefined) {

@@ -1,6 +1,6 @@
 /**
- * Faults of the network between processes: who does not reach whom, and what becomes of connections and packets. `heal` of the network ends them. What a network
- * cannot do it says itself.
+ * Network faults: partitions, broken connections and packet-level faults. The network's `heal` ends them. Each network lists the kinds that
+ * it does not support in `skips`.
  */
 import { between, type Chance, pick } from '../support/random.ts'
 import { sleep } from './client-process.ts'
@@ -31,7 +31,7 @@ export const NETWORK_FAULTS: readonly Fault[] = [
   { kind: 'link-down', weight: 2, begin: unplug },
 ]
 
-/** Cuts one from another both ways, as far as they were there and reached each other. False: none did. */
+/** Cuts the links between the running processes of two sides, in both directions. Returns false if no link was open. */
 function split(world: World, side: readonly string[], other: readonly string[]): boolean {
   const there = cut(world, side, other)
   return cut(world, other, side) || there
@@ -45,13 +45,13 @@ function others(world: World, victim: number): string[] {
   return world.nodeIds.filter((nodeId) => nodeId !== victim).map(nameOfNode)
 }
 
-/** From all other nodes and from all clients. */
+/** Cuts a node off from all other nodes and all clients. */
 function isolate({ world, victim }: Scene): Begun | undefined {
   const rest = [...others(world, victim), ...world.clients.map(({ name }) => name)]
   return split(world, [nameOfNode(victim)], rest) ? { target: nameOfNode(victim) } : undefined
 }
 
-/** A minority of one node and the majority of two, each with some of the clients. */
+/** Partitions one node from the others, with some of the clients on each side. */
 function splitCluster({ world, victim, chance }: Scene): Begun | undefined {
   const withVictim = world.clients.filter(() => chance() < 0.5)
   const rest = world.clients.filter((client) => !withVictim.includes(client))
@@ -60,7 +60,7 @@ function splitCluster({ world, victim, chance }: Scene): Begun | undefined {
   return isHit ? { target: `${nameOfNode(victim)} and ${withVictim.length} clients` } : undefined
 }
 
-/** Clients still reach it. */
+/** Cuts a node off from the other nodes, but not from the clients. */
 function cutFromNodes({ world, victim }: Scene): Begun | undefined {
   return split(world, [nameOfNode(victim)], others(world, victim)) ? { target: nameOfNode(victim) } : undefined
 }
@@ -72,13 +72,13 @@ function cutOneWay({ world, victim, chance }: Scene): Begun | undefined {
   return isHit ? { target: `${isOutward ? 'from' : 'to'} ${nameOfNode(victim)}` } : undefined
 }
 
-/** Two nodes that both reach the third do not reach each other. */
+/** Cuts the link between two nodes, which can both still reach the third. */
 function cutOneLink({ world, victim, chance }: Scene): Begun | undefined {
   const other = pick(chance, others(world, victim))
   return split(world, [nameOfNode(victim)], [other]) ? { target: `${nameOfNode(victim)} and ${other}` } : undefined
 }
 
-/** Each node hears one of the others, and is heard by the other one: every one thinks that it is with a majority, and no two can talk. */
+/** Each node can receive from one peer and send to the other, so each sees a majority but no pair has a two-way link. */
 function cutRing({ world }: Scene): Begun | undefined {
   const nodes = world.nodeIds.map(nameOfNode)
   const hits = nodes.filter((node, at) => cut(world, [node], [nodes[(at + 1) % nodes.length] as string]))
@@ -90,7 +90,7 @@ function cutClients({ world, victim, chance }: Scene): Begun | undefined {
   return split(world, some, [nameOfNode(victim)]) ? { target: `${some.length} clients from ${nameOfNode(victim)}` } : undefined
 }
 
-/** One after the other, of 1 to 200 ms. */
+/** Isolates a node repeatedly, for 1 to 200 ms at a time. */
 async function blips(scene: Scene): Promise<Begun | undefined> {
   let hits = 0
   for (let left = 8; left > 0; left--) {
@@ -116,7 +116,7 @@ function hitConnections(world: World, chance: Chance, what: Hit): Begun | undefi
   return count === 0 ? undefined : { target: `${count} connections` }
 }
 
-/** Some of the packets from a node and to it. */
+/** Drops a fraction of the packets to and from a node. */
 function losePackets({ world, victim, chance }: Scene): Begun | undefined {
   if (!world.node(victim).isAwake) return undefined
   const share = between(chance, 0.02, 0.4)

@@ -1,48 +1,51 @@
-/** What a run needs of the network between its processes. `proxy-network.ts` does it for anybody, `namespaces.ts` with real packets for root. */
+/**
+ * The interface of the network between the processes of a run. `proxy-network.ts` implements it without privileges, and `namespaces.ts` at
+ * packet level as root.
+ */
 
-/** Where a process runs, and how it gets to the others. */
+/** Where a process runs and how it connects to the others. */
 export interface Place {
-  /** A node listens here. */
+  /** The address for a node to listen on. */
   readonly host: string
   readonly environment: Readonly<Record<string, string>>
-  /** The command it is started through; empty: none. */
+  /** A wrapper command for starting the process, or empty. */
   readonly through: readonly string[]
 }
 
-/** What is done to connections that are there. */
+/** A fault for existing connections. */
 export type Hit = 'reset' | 'half-open' | { readonly cutAfterBytes: number }
 
-/** Faults of single packets, and of the device they come from. Shares are from 0 to 1. */
+/** Faults of individual packets and of network devices. Shares range from 0 to 1. */
 export interface Packets {
-  /** So many of all packets from these processes and to them. */
+  /** Drops a share of the packets to and from these processes. */
   lose(names: readonly string[], share: number): void
-  /** So many of all packets arrive twice. */
+  /** Duplicates a share of all packets. */
   double(share: number): void
-  /** So many packets to these processes have a bit that is not as it was sent. */
+  /** Flips a bit in a share of the packets to these processes. */
   corrupt(names: readonly string[], share: number): void
-  /** These have no network: not a cut further on, the device itself is off. */
+  /** Takes the network devices of these processes down. */
   unplug(names: readonly string[]): void
 }
 
 export interface Network {
-  /** Kinds of faults that it cannot do, and why not. */
+  /** Unsupported kinds of faults, with the reason for each. */
   readonly skips: ReadonlyMap<string, string>
-  /** Undefined where there are only connections. */
+  /** Undefined if the network works only at connection level. */
   readonly packets: Packets | undefined
-  /** Makes the place of a process. */
+  /** Adds a process to the network. */
   place(name: string): Promise<Place>
-  /** Says where a node will listen, before anybody dials it. */
+  /** Registers the port of a node. Must be called before any process connects to it. */
   listens(node: string, port: number): void
-  /** In this direction only. Returns how many ways from one to another were open. */
+  /** Cuts links in one direction only. Returns the number of links that were open. */
   cut(from: readonly string[], to: readonly string[]): number
-  /** Everything, both ways. */
+  /** Slows all links in both directions. */
   slow(delayMs: number, bytesPerSecond: number): void
-  /** Returns how many connections were picked. */
+  /** Applies a fault to the picked connections, and returns their number. */
   each(what: Hit, isPicked: () => boolean): number
-  /** Nothing is cut, slow or lost any more. What was left half open stays so until an end of it notices. */
+  /** Ends all cuts, delays and losses. Half-open connections stay half open until one end detects it. */
   heal(): void
-  /** Those of these processes for which nothing has gone through here. */
+  /** Returns those of the processes that have sent no traffic through this network. */
   silent(names: readonly string[]): readonly string[]
-  /** Also where the process is about to end: whatever is not of this process is removed when this returns. */
+  /** Removes operating system resources synchronously, so it can be called from an exit handler. */
   close(): Promise<void>
 }

@@ -1,28 +1,28 @@
 /**
- * Programs of the kernel's packet filter (classic BPF, as `tc` takes it): what becomes of an IPv4 packet. A program is its length and then its instructions, each an
- * operation, how far to jump if it is true and if not, and a number.
+ * Builds classic BPF programs for IPv4 packets, in the format of `tc`: the instruction count, then each instruction as opcode, jump offset
+ * if true, jump offset if false, and operand.
  */
 const LOAD = 32
 const JUMP_IF_EQUAL = 21
 const JUMP_IF_GREATER = 37
 const RETURN = 6
-/** Behind the addresses of Ethernet. */
+/** Offset of the IPv4 destination address in an Ethernet frame. */
 const DESTINATION = 30
-/** Loads chance instead of bytes. */
+/** A special offset that loads a random number instead of packet data. */
 const RANDOM = 0x1_0000_0000 - 0x1000 + 56
 
-/** What a filter that decides itself says. */
+/** Return values of a direct-action filter. */
 const DROP = 2
 const NEXT_FILTER = 0xffff_ffff
 
-/** What a filter that only matches says. */
+/** Return values of a classifier. */
 const MATCHES = 0xffff_ffff
 const DOES_NOT = 0
 
-/** Everything passes. */
+/** Passes every packet. */
 export const PASS = `1,${RETURN} 0 0 ${NEXT_FILTER}`
 
-/** Of packets to each address, drops a share from 0 to 1. */
+/** Drops a share (0 to 1) of the packets to each address. */
 export function dropProgram(rules: readonly { readonly address: string; readonly share: number }[]): string {
   const lines = rules.flatMap(({ address, share }) => [
     `${LOAD} 0 0 ${DESTINATION}`,
@@ -48,7 +48,7 @@ function programOf(lines: readonly string[]): string {
   return [lines.length, ...lines].join(',')
 }
 
-/** Chance is at most this in a share of all cases; always with a share of 1. */
+/** The threshold that a random 32-bit number is at or below with probability `share`. */
 function limitOf(share: number): number {
   return Math.round(share * 0xffff_ffff)
 }

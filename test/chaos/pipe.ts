@@ -1,8 +1,8 @@
-/** A connection that runs through us, and what holds for each of its directions. */
+/** A proxied connection, and the fault state of each of its directions. */
 import { once } from 'node:events'
 import type net from 'node:net'
 
-/** One direction between two processes, over all their connections. */
+/** One direction between two processes, shared by all their connections. */
 export class Link {
   delayMs = 0
   bytesPerSecond = Number.POSITIVE_INFINITY
@@ -23,7 +23,7 @@ export class Link {
     this.#healed = undefined
   }
 
-  /** Resolves when so many bytes have got through. */
+  /** Resolves when `bytes` may be delivered, after any delay, rate limit and cut. */
   async passes(bytes: number): Promise<void> {
     const waitMs = this.delayMs + (bytes * 1000) / this.bytesPerSecond
     if (waitMs > 0) await new Promise((resolve) => setTimeout(resolve, waitMs))
@@ -40,7 +40,7 @@ function closed(socket: net.Socket): Promise<void> {
 
 export class Pipe {
   readonly #sockets: readonly [net.Socket, net.Socket]
-  /** Bytes that still pass, both ways together, before it is reset. */
+  /** Bytes that may still pass, in both directions combined, before the connection is reset. */
   #bytesLeft = Number.POSITIVE_INFINITY
   #isHalfOpen = false
   /** Resolves when both ends are closed. */
@@ -58,7 +58,7 @@ export class Pipe {
     for (const socket of this.#sockets) socket.resetAndDestroy()
   }
 
-  /** The node's end is gone, and whoever dialled is not told. */
+  /** Closes the node's end without notifying the client. */
   leaveHalfOpen(): void {
     this.#isHalfOpen = true
     this.#sockets[1].resetAndDestroy()
@@ -68,7 +68,7 @@ export class Pipe {
     this.#bytesLeft = bytes
   }
 
-  /** Everything `from` sends goes to `to`, in order, its end too. */
+  /** Forwards data and end-of-stream from `from` to `to`, in order. */
   #carry(from: net.Socket, to: net.Socket, link: Link): void {
     let way = Promise.resolve()
     const next = (step: () => Promise<void> | void): void => {

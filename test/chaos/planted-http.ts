@@ -1,4 +1,4 @@
-/** Histories of the HTTP clients and the webhook: one that is valid, and others with one planted fault each. */
+/** Histories of the HTTP clients and the webhook: valid ones, and ones with one injected anomaly each. */
 import type { AnomalyKind } from './anomalies.ts'
 import type { At, Seen, UploadedSpan } from './history.ts'
 import { Writing } from './writing.ts'
@@ -86,7 +86,7 @@ const withReader = (): HttpHistory => twoWritten().start(READER, 'reader')
 const withReceiver = (): HttpHistory => twoWritten().start(RECEIVER, 'receiver')
 const withWorkers = (): HttpHistory => empty().write({ a: 0 }).start(FIRST, 'worker').start(SECOND, 'worker')
 
-/** What the contract allows, by description. */
+/** Histories that the API's guarantees allow, by description. */
 export const VALID_HTTP: Readonly<Record<string, () => Writing>> = {
   'indeterminate records, written or not': () => empty().write({ a: 'info', x: 'info', y: 'fail', b: 1 }).log([A, B]),
   'an upload that fails midway': () =>

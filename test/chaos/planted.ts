@@ -1,4 +1,4 @@
-/** Histories with one mistake each, and one without. */
+/** Histories with one injected anomaly each, and one valid history. */
 import type { AnomalyKind } from './anomalies.ts'
 import type { Seen } from './history.ts'
 import { Writing } from './writing.ts'
@@ -28,7 +28,7 @@ function full(): Writing {
   return begun().say('nemesis.1', { op: 'fault', kind: 'disk-full', target: 'node-3' })
 }
 
-/** `a` and `b` are acknowledged, and a Kafka consumer has them in generation 1 of the group `c`; another one will come. */
+/** `a` and `b` are acknowledged, and a Kafka consumer receives them in generation 1 of group `c`. A second consumer has started. */
 function ofKafka(): Writing {
   const writing = twoSent()
   writing.say('c.1', { op: 'start', role: 'member', group: 'c', library: 'kafkajs' })
@@ -36,7 +36,7 @@ function ofKafka(): Writing {
   return writing.joined('c.1', 1).took('c.1', 1, 0).polled('c.1', [A, B], 1)
 }
 
-/** `a` is acknowledged at 0, and two workers come. */
+/** `a` is acknowledged at offset 0, and two workers start. */
 function ofWorkers(): Writing {
   const writing = begun().sent('p.1', 'a', [0, 0])
   for (const process of ['w.1', 'x.1']) writing.say(process, { op: 'start', role: 'worker' })
@@ -48,29 +48,29 @@ function twoSent(): Writing {
   return begun().sent('p.1', 'a', [0, 0]).sent('p.1', 'b', [0, 1])
 }
 
-/** All that may happen to a cluster in trouble. */
+/** A valid history with every kind of failure that faults may cause. */
 export function clean(): Writing {
   const writing = twoSent()
-  // A send that was given up and written, one that was not written, one whose process was killed, a copy of one who may write copies.
+  // A timed-out send that was written, a failed send, a send whose process was killed, and a duplicate from a non-idempotent producer.
   writing.notSent('q.1', 'c', 'info').notSent('q.1', 'd', 'fail', 'BUFFER_FULL')
   writing.begin('q.1', 'e')
   writing.notSent('n.1', 'g', 'info', 'NOT_ENOUGH_REPLICAS_AFTER_APPEND')
   writing.sent('n.1', 'f', [0, 4])
   writing.polled('r.1', [A, B]).polled('r.1', [[2, 'c']])
-  // A member commits, and is killed having handled more; the next one repeats that.
+  // A member commits, processes more and is killed. The next member repeats the uncommitted records.
   writing.took('m.1', 1, 0).polled('m.1', [A], 1).committed('m.1', 1, 1).polled('m.1', [B], 1)
   writing.took('o.1', 2, 1)
-  // It was stopped in the middle of being given a record.
+  // The old owner was paused in the middle of a delivery.
   writing.polled('m.1', [[2, 'c']], 1)
   writing.polled('o.1', [B, [2, 'c'], [3, 'f'], [4, 'f']], 2).committed('o.1', 2, 5)
-  // It commits late, what another has committed as well; and what nobody knows the end of.
+  // A late, rejected commit of an offset that another member also committed, and an indeterminate commit.
   writing.notCommitted('m.1', 1, 5, 'fail').notCommitted('o.1', 2, 5, 'info', 'COORDINATOR_NOT_AVAILABLE')
   writing.looked('end', 5).looked({ group: 'g' }, 5).looked('start', 0)
   keptByKafka(writing)
   endedClean(writing)
   writing.say('nemesis.1', { op: 'period' }).wait(90_000)
   writing.say('nemesis.1', { op: 'heal' }).wait(1000).sent('p.1', 'z', [0, 5])
-  // A reader that is behind gets there in time.
+  // A lagging reader catches up in time.
   writing.say('nemesis.1', { op: 'whole' }).wait(40_000)
   writing.polled('o.1', [[5, 'z']], 2)
   writing.say('nemesis.1', { op: 'drained' })
@@ -85,20 +85,20 @@ export function clean(): Writing {
   return writing.final(A, B, [2, 'c'], [3, 'f'], [4, 'f'], [5, 'z'])
 }
 
-/** What Kafka consumers may do, and tidemark's may not. */
+/** Behavior that is allowed for Kafka consumers but not for tidemark's. */
 function keptByKafka(writing: Writing): void {
   writing.say('c.1', { op: 'start', role: 'member', group: 'c', library: 'platformatic' })
   writing.say('d.1', { op: 'start', role: 'member', group: 'c', library: 'kafkajs' })
-  // Two leaders have answered it.
+  // The consumer receives the same records from two leaders.
   writing.joined('c.1', 1).took('c.1', 1, 0).polled('c.1', [A, B], 1).polled('c.1', [A, B], 1).committed('c.1', 1, 2)
-  // One goes on in a generation that is over, and its commit is refused.
+  // One consumer keeps processing in an old generation, and its commit is rejected.
   writing
     .joined('d.1', 2)
     .took('d.1', 2, 2)
     .polled('c.1', [[2, 'c']], 1)
     .polled('c.1', [[3, 'f']], 1)
   writing.notCommitted('c.1', 1, 4, 'fail', 'ILLEGAL_GENERATION')
-  // The other goes back. Then a commit of which it did not hear arrives late.
+  // The other commits a lower offset. Later, one of its indeterminate commits takes effect out of order.
   writing.committed('d.1', 2, 1).looked({ group: 'c' }, 1).notCommitted('d.1', 2, 3, 'info', 'UNAVAILABLE')
   writing.committed('d.1', 2, 5).looked({ group: 'c' }, 3).say('d.1', { op: 'break', error: 'UNAVAILABLE' })
   writing.polled(
@@ -113,34 +113,34 @@ function keptByKafka(writing: Writing): void {
   )
 }
 
-/** As they were told; and by what was done to their disks. */
+/** Valid process exits: on request, or because of a disk fault. */
 function endedClean(writing: Writing): void {
   writing.ended('node-1', null, 'SIGKILL', 'SIGKILL').ended('node-2', 0, null, 'SIGTERM').ended('p', 0, null, 'SIGTERM')
   writing
     .say('nemesis.1', { op: 'fault', kind: 'damage', target: 'node-1: controller/log.end, cut' })
     .ended('node-1', 1, null, undefined, NO_START)
-  writing.say('nemesis.1', { op: 'fault', kind: 'disk-full', target: 'node-3' }).ended('node-3', 1, null, undefined, NO_ROOM)
-  writing.ended('node-3', 1, null, 'SIGTERM', NO_ROOM)
+  writing.say('nemesis.1', { op: 'fault', kind: 'disk-full', target: 'node-3' }).ended('node-3', 1, null, undefined, DISK_FULL_OUTPUT)
+  writing.ended('node-3', 1, null, 'SIGTERM', DISK_FULL_OUTPUT)
   writing.notCommitted('o.1', 2, 5, 'info', 'DISK_FULL')
-  // It closes in order, while its disk has room again.
-  writing.say('nemesis.1', { op: 'whole' }).wait(5000).ended('node-3', 1, null, undefined, NO_ROOM)
+  // The node finishes its shutdown after its disk has free space again.
+  writing.say('nemesis.1', { op: 'whole' }).wait(5000).ended('node-3', 1, null, undefined, DISK_FULL_OUTPUT)
 }
 
 const NO_START = 'error: the quorum state cannot be opened [DATA_DIR_INVALID]. See the message.\n'
-const NO_ROOM =
+const DISK_FULL_OUTPUT =
   'error: /data has no space left [DISK_FULL]. Free disk space or reduce retention. A running node then accepts writes again automatically.\n'
 const LOST_ITS_LOG = '{"level":"error","error":"STORAGE_FAILED: the metadata log failed: ENOSPC","msg":"cluster.lost"}\n'
 
-/** All that may happen to topics of which only a part stays. */
+/** Valid behavior of compaction, retention and topic changes. */
 function keptClean(writing: Writing): void {
-  // One value is compacted away, one was not acknowledged and stands; a key that was never acknowledged is not there.
+  // One value is compacted away, an unacknowledged value survives, and a key that was never acknowledged is absent.
   writing.put('k.1', 'x', 'k1', [0, 0]).put('k.1', 'x', 'k2', [0, 1]).put('k.1', 'y', 'k3', [0, 2])
   writing.say('k.1', { op: 'put', type: 'invoke', id: 900, key: 'y', value: 'k4' })
   writing.say('k.1', { op: 'put', type: 'invoke', id: 901, key: 'w', value: 'k5' })
   writing.notPut('k.1', 'w', 'k6', 'fail', 'BUFFER_FULL').say('k.1', { op: 'fill', type: 'info', error: 'DELIVERY_TIMED_OUT' })
   writing.latest([1, 'x', 'k2'], [3, 'y', 'k4'])
   writing.kept(0, 10).kept(100, 1000).kept(90, 1000)
-  // Created at the first attempt; a deletion that nobody knows the end of happens later.
+  // A retried creation finds that its first attempt succeeded, and an indeterminate deletion takes effect later.
   writing.change('delete', '-', 'UNKNOWN_TOPIC').change('create', '1').change('create', '2', 'TOPIC_ALREADY_EXISTS').change('alter', '3')
   writing.change('alter', '4').change('delete', '-', 'REQUEST_TIMED_OUT').topics({})
 }
@@ -156,7 +156,7 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
   ],
   'lost-write': [
     () => twoSent().final([1, 'b']),
-    // Nobody was told that it is there, but somebody has read it.
+    // The lost record was never acknowledged, but was read.
     () =>
       twoSent()
         .notSent('p.1', 'c', 'info')
@@ -175,11 +175,11 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
     () => begun().change('create', '1').change('delete', '-').topics({ T: '1' }),
     () => begun().change('create', '1').change('alter', '2', 'REQUEST_TIMED_OUT').change('alter', '3').topics({ T: '2' }),
     () => begun().change('create', '1').change('delete', '-', 'REQUEST_TIMED_OUT').change('alter', '3').topics({}),
-    // Twice made and never deleted; altered and never made.
+    // Created twice without a deletion; altered without being created.
     () => begun().change('create', '1').change('create', '2').topics({ T: '2' }),
     () => begun().change('alter', '1').topics({ T: '1' }),
     () => begun().change('create', '1').change('alter', '2', 'UNKNOWN_TOPIC').topics({}),
-    // It certainly failed, and has happened.
+    // The change definitely failed but took effect.
     () => begun().change('create', '1', 'INVALID_REPLICATION_FACTOR', 'fail').topics({ T: '1' }),
     () => begun().change('create', '1').change('alter', '2', 'NOT_CONTROLLER', 'fail').topics({ T: '2' }),
     () => begun().change('create', '1').change('delete', '-', 'NOT_CONTROLLER', 'fail').topics({}),
@@ -187,13 +187,13 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
   unseen: [() => twoSent().final(A), () => twoSent().final(A, B).sent('q.1', 'c', [1, 0])],
   duplicate: [
     () => twoSent().final(A, B, [2, 'a']),
-    // An older value of a key is written again, and hides the newest; one that nobody was told of stands twice.
+    // An older value of a key is written again and hides the latest one; an unacknowledged value appears twice.
     () => begun().put('k.1', 'x', 'k1', [0, 0]).put('k.1', 'x', 'k2', [0, 1]).latest([1, 'x', 'k2'], [2, 'x', 'k1']).final(),
     () => begun().notPut('k.1', 'x', 'k1', 'info').latest([0, 'x', 'k1'], [1, 'x', 'k1']).final(),
   ],
   'aborted-read': [
     () => twoSent().notSent('q.1', 'c', 'fail').final(A, B, [2, 'c']),
-    // Also where compaction would have taken it away.
+    // A failed write is reported even if compaction would have removed it.
     () => begun().notPut('k.1', 'x', 'k1', 'fail').put('k.1', 'x', 'k2', [0, 1]).latest([0, 'x', 'k1'], [1, 'x', 'k2']).final(),
     () => twoSent().took('m.1', 1, 0).polled('m.1', [A, B], 1).notCommitted('m.1', 1, 2, 'fail').took('o.1', 2, 2).final(A, B),
     () => twoSent().notCommitted('m.1', 1, 2, 'fail').looked({ group: 'g' }, 2).final(A, B),
@@ -210,9 +210,9 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
         .polled('r.1', [A])
         .polled('r.1', [[2, 'c']])
         .final(A, B, [2, 'c']),
-    // Its first record of all is not the first there is.
+    // The reader does not start at the first record.
     () => twoSent().polled('r.1', [B]).final(A, B),
-    // A group: what nobody was given, the next member goes on behind; or a member passes over what it was given.
+    // In a group: the next member starts after an undelivered record; a member skips its first record.
     () => twoSent().took('m.1', 1, 0).polled('m.1', [A], 1).took('o.1', 2, 2).final(A, B),
     () => twoSent().took('m.1', 1, 0).polled('m.1', [B], 1).final(A, B),
   ],
@@ -240,7 +240,8 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
     },
   ],
   'offset-regress': [
-    // Of Kafka consumers: one that a later commit has replaced, one that nobody made, none at all; and where a member begins.
+    // Kafka consumers: reads return a superseded offset, an offset that was never committed, or none; a member starts before the committed
+    // offset.
     () => ofKafka().committed('c.1', 1, 1).committed('c.1', 1, 2).looked({ group: 'c' }, 1).final(A, B),
     () => ofKafka().committed('c.1', 1, 2).looked({ group: 'c' }, 1).final(A, B),
     () => ofKafka().committed('c.1', 1, 2).looked({ group: 'c' }).final(A, B),
@@ -248,7 +249,7 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
     () => twoSent().took('m.1', 1, 0).polled('m.1', [A], 1).committed('m.1', 1, 1).took('o.1', 2, 0).final(A, B),
     () => twoSent().looked({ group: 'g' }, 1).looked({ group: 'g' }, 0).final(A, B),
     () => twoSent().took('m.1', 1, 0).polled('m.1', [A], 1).committed('m.1', 1, 1).looked({ group: 'g' }, 0).final(A, B),
-    // What was committed is left out of the answer; or of what a member begins with that does not say itself what it commits.
+    // A committed offset is missing from the response; a member starts before an offset that was auto-committed.
     () => twoSent().looked({ group: 'g' }, 1).looked({ group: 'g' }).final(A, B),
     () => twoSent().took('m.1', 1, 0).polled('m.1', [A], 1).looked({ group: 'g' }, 1).took('o.1', 2, 0).final(A, B),
     () => twoSent().looked('end', 2).looked('end', 1).final(A, B),
@@ -256,24 +257,24 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
     () => begun().kept(1000, 9000).kept(1000, 8999),
   ],
   'double-ownership': [
-    // Of Kafka consumers: one generation, two members; and a commit of a generation that is over.
+    // Kafka consumers: two owners in one generation; an accepted commit from an old generation.
     () => ofKafka().joined('d.1', 1).took('d.1', 1, 0).final(A, B),
     () => ofKafka().joined('d.1', 2).took('d.1', 2, 0).committed('c.1', 1, 2).final(A, B),
     () => twoSent().took('m.1', 1, 0).took('o.1', 1, 0).final(A, B),
-    // A commit that is sent when somebody else has it is taken.
+    // A commit is accepted although it was sent after another member took over the partition.
     () => twoSent().took('m.1', 1, 0).polled('m.1', [A], 1).took('o.1', 2, 0).committed('m.1', 1, 1).final(A, B),
-    // Twice it is given something when somebody else has it.
+    // The old owner receives two deliveries after the takeover.
     () => twoSent().took('m.1', 1, 0).took('o.1', 2, 0).polled('m.1', [A], 1).polled('m.1', [B], 1).final(A, B),
   ],
   'double-lease': [
-    // The same time it is handed out, to two; and one whose acknowledgement counts although another was given the job since.
+    // The same attempt is delivered to two workers; an acknowledgement succeeds after the job was redelivered.
     () => ofWorkers().given('w.1', 0, 1).given('x.1', 0, 1).final(A),
     () => ofWorkers().given('w.1', 0, 1).given('x.1', 0, 2).did('w.1').final(A),
   ],
   'repeated-job': [() => ofWorkers().given('w.1', 0, 1).did('w.1').given('x.1', 0, 2).final(A)],
   'lost-job': [() => ofWorkers().sent('p.1', 'b', [0, 1]).given('w.1', 0, 1).did('w.1').final(A, B)],
   'realtime-lag': [
-    // A reader, or a group, gets there only after a minute in which nothing was wrong; or a fault that comes then gets it going.
+    // A reader or a group catches up only after more than a minute without faults, or only when the next fault starts.
     () =>
       late(twoSent().took('m.1', 1, 0).polled('m.1', [A, B], 1).polled('r.1', [A]))
         .polled('r.1', [B])
@@ -297,20 +298,21 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
   'unexpected-end': [
     () => begun().ended('node-1', null, 'SIGABRT').final(),
     () => begun().ended('p.1', 1, null).final(),
-    // The kernel took it, for want of memory; it was killed because it did not stop; it stopped, and not in order.
+    // Killed for lack of memory; killed because it ignored SIGTERM; exited with an error on SIGTERM.
     () => begun().ended('node-1', null, 'SIGKILL').final(),
     () => begun().ended('node-1', null, 'SIGKILL', 'SIGTERM').final(),
     () => begun().ended('node-1', 1, null, 'SIGTERM').final(),
-    // A disk that nobody damaged, that of another node, one that has been replaced, and one that explains no such end.
+    // The node's disk was not corrupted; another node's was; the corrupt disk was already replaced; the corruption does not explain the
+    // error.
     () => begun().ended('node-1', 1, null, undefined, NO_START).final(),
     () => damaged('node-2').ended('node-1', 1, null, undefined, NO_START).final(),
     () => damaged('node-1').say('nemesis.1', { op: 'replace', target: 'node-1' }).ended('node-1', 1, null, undefined, NO_START).final(),
-    () => damaged('node-1').ended('node-1', 1, null, 'SIGTERM', NO_ROOM).final(),
-    // Its disk has had room for long.
-    () => late(full()).ended('node-3', 1, null, undefined, NO_ROOM).final(),
-    // A node that runs gets over a full disk.
+    () => damaged('node-1').ended('node-1', 1, null, 'SIGTERM', DISK_FULL_OUTPUT).final(),
+    // The disk has had free space for a long time.
+    () => late(full()).ended('node-3', 1, null, undefined, DISK_FULL_OUTPUT).final(),
+    // A running node must survive a full disk.
     () => full().ended('node-3', 1, null, undefined, LOST_ITS_LOG).final(),
-    // A segment that is damaged is fetched anew, and ends no node.
+    // A corrupt segment is replicated again and must not make the node exit.
     () => damaged('node-1', 'topics/chaos-0/00000000000000000000.log').ended('node-1', 1, null, undefined, NO_START).final(),
     () => damaged('node-1').ended('node-1', null, 'SIGSEGV', undefined, NO_START).final(),
     () => damaged('node-1').ended('node-1', 1, null, undefined, 'error: a defect [INTERNAL].\n').final(),
@@ -323,7 +325,7 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
     () => begun().notPut('k.1', 'x', 'k1', 'info', 'OUT_OF_ORDER_SEQUENCE').final(),
     () => begun().say('k.1', { op: 'fill', type: 'fail', error: 'RECORD_TOO_LARGE' }).final(),
     () => begun().notCommitted('m.1', 1, 2, 'info', 'INTERNAL').final(),
-    // A disk that failed, when none had a fault, or none any more.
+    // A storage error without a disk fault, or after the fault has ended.
     () => begun().notCommitted('m.1', 1, 2, 'info', 'STORAGE_FAILED').final(),
     () => full().say('nemesis.1', { op: 'whole' }).notCommitted('m.1', 1, 2, 'info', 'STORAGE_FAILED').final(),
     () => begun().change('create', '1', 'UNKNOWN_TOPIC').final(),

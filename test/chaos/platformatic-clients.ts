@@ -50,7 +50,7 @@ export const PLATFORMATIC: KafkaClients = {
       for await (const message of stream) {
         const { partition, value, metadata } = message
         const epoch = (metadata as { readonly consumer: { readonly generationId: number } }).consumer.generationId
-        // Fetched before it joined again: others may have the partition.
+        // Skip records fetched in an earlier generation, because another member may own the partition now.
         if (epoch !== consumer.generationId) continue
         const offset = Number(message.offset)
         if (!taken.has(partition)) history.write({ op: 'take', at: [partition, offset], epoch })

@@ -1,4 +1,4 @@
-/** The network of a chaos run without being root: a gate, a node behind it, and what may happen between them. */
+/** Tests of the unprivileged chaos network, with one client gate and an echo server as the node. */
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import net from 'node:net'
@@ -50,14 +50,14 @@ async function echoed(socket: net.Socket, text: string): Promise<string> {
   return String(chunk)
 }
 
-it('lets through what nobody hinders, and counts who dialled whom', async () => {
+it('forwards traffic without faults, and counts connections by source and destination', async () => {
   const socket = await dial()
   expect(await echoed(socket, 'hello')).toBe('hello')
   expect([...network.connections]).toEqual([['client > node-1', 1]])
   socket.destroy()
 })
 
-it('holds what is cut, each direction for itself, and brings it when it is healed', async () => {
+it('holds data on a cut link, in each direction separately, and delivers it after healing', async () => {
   for (const [from, to] of [
     ['client', 'node-1'],
     ['node-1', 'client'],
@@ -68,7 +68,7 @@ it('holds what is cut, each direction for itself, and brings it when it is heale
     let answer = ''
     socket.on('data', (chunk: Buffer) => (answer += String(chunk)))
     socket.write('late')
-    // Another connection that is not cut comes and goes meanwhile.
+    // Yield to the event loop, so that the data would arrive if the link were not cut.
     await new Promise((resolve) => setImmediate(resolve))
     expect(await gateOf('other')).not.toBe(gate)
     expect(answer).toBe('')
@@ -79,7 +79,7 @@ it('holds what is cut, each direction for itself, and brings it when it is heale
   }
 })
 
-it('does not let a new connection through a cut before it is healed', async () => {
+it('delays a new connection over a cut link until it is healed', async () => {
   network.cut(['node-1'], ['client'])
   const answer = echoed(await dial(), 'now')
   await gateOf('other')
@@ -88,7 +88,7 @@ it('does not let a new connection through a cut before it is healed', async () =
   expect(await answer).toBe('now')
 })
 
-it('resets connections, and cuts one after so many bytes', async () => {
+it('resets connections, and cuts one after a given number of bytes', async () => {
   const first = await dial()
   await echoed(first, 'there')
   const reset = closed(first)
@@ -102,7 +102,7 @@ it('resets connections, and cuts one after so many bytes', async () => {
   await cut
 })
 
-it('leaves a connection half open: whoever dialled is not told that the other end is gone', async () => {
+it('leaves a connection half open without notifying the client', async () => {
   const socket = await dial()
   await echoed(socket, 'there')
   let isClosed = false
@@ -116,7 +116,7 @@ it('leaves a connection half open: whoever dialled is not told that the other en
   another.destroy()
 })
 
-it('is where a process goes that loads the gate first, whatever it dials on this machine', async () => {
+it('carries every loopback connection of a process that preloads the gate', async () => {
   const { port } = echo.address() as net.AddressInfo
   const { environment } = await network.place('process')
   const program = `import net from 'node:net'

@@ -1,8 +1,10 @@
 /**
- * The network between the processes of a run, on one machine and without being root: every connection goes through here, and each direction between a process and
- * a node can be cut, slowed down, or lose its connections.
+ * An unprivileged network for the processes of a run, on one machine. It proxies every connection, so each direction between a process and
+ * a node can be cut or slowed, and its connections can be broken.
  *
- * A process reaches nodes through a gate of its own (`gate.ts`). So it is known who dials whom, while all dial the addresses the nodes really have. What is cut is not lost but held, as TCP does: it arrives when the cut is healed, if the connection lives that long.
+ * Each process connects through its own proxy port, its gate (`gate.ts`). The proxy therefore knows the source of each connection, while
+ * processes use the nodes' real addresses. As with TCP, data on a cut link is held rather than lost, and arrives after healing if the
+ * connection is still open.
  */
 import { once } from 'node:events'
 import net from 'node:net'
@@ -10,7 +12,7 @@ import { GATE } from './gate.ts'
 import type { Hit, Network, Place } from './network.ts'
 import { Link, Pipe } from './pipe.ts'
 
-/** Of a port as text, and the end of its line. */
+/** Maximum length of the first line: a port number and a newline. */
 const TARGET_BYTES_MAX = 6
 
 const ONLY_PACKETS = 'only with --network namespaces'
@@ -21,7 +23,7 @@ export class ProxyNetwork implements Network {
   readonly #links = new Map<string, Link>()
   readonly #pipes = new Set<Pipe>()
   readonly #sockets = new Set<net.Socket>()
-  /** By who dialled and whom. */
+  /** Connection counts by `source > destination`. */
   readonly connections = new Map<string, number>()
   readonly packets = undefined
   readonly skips = new Map(['loss', 'duplicate', 'corrupt', 'link-down'].map((kind) => [kind, ONLY_PACKETS]))
@@ -39,12 +41,12 @@ export class ProxyNetwork implements Network {
     await once(server, 'listening')
     this.#gates.set(name, server)
     const { port } = server.address() as net.AddressInfo
-    // Every connection that does not come about would be told on standard error.
+    // Without GRPC_VERBOSITY, every failed connection attempt would be logged to standard error.
     const environment = { [GATE]: `${port}`, NODE_OPTIONS: `--import ${new URL('gate.ts', import.meta.url).href}`, GRPC_VERBOSITY: 'NONE' }
     return { host: '127.0.0.1', environment, through: [] }
   }
 
-  /** From one to the other, in this direction only. */
+  /** Returns the link for one direction. */
   link(from: string, to: string): Link {
     const name = `${from} > ${to}`
     const link = this.#links.get(name) ?? new Link()
@@ -116,7 +118,7 @@ export class ProxyNetwork implements Network {
   }
 }
 
-/** The port that a connection begins with. What comes behind it stays where it is. */
+/** Reads the target port from the first line of a connection, and leaves the following data unread. */
 async function targetOf(socket: net.Socket): Promise<number> {
   let text = ''
   while (!text.endsWith('\n')) {

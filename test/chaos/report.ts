@@ -1,4 +1,4 @@
-/** What a run came to: a table for people, a file of numbers for machines. */
+/** Reports the result of a run as a table and as a JSON file. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import Table from 'cli-table3'
@@ -13,7 +13,7 @@ export interface Result {
   readonly kinds: readonly KindMetrics[]
 }
 
-/** Reads the histories of a run, checks them, writes `result.json` beside them. */
+/** Reads and checks the histories of a run, and writes `result.json` next to them. */
 export function judge(directory: string, about: Readonly<Record<string, unknown>>): Result {
   const history = readHistory(join(directory, 'history'))
   const checked = check(history)

@@ -1,4 +1,4 @@
-/** The slice of chaos that every change goes through. Longer runs: `npm run chaos`. */
+/** The short chaos runs that CI performs. For longer runs, use `npm run chaos`. */
 import { execFile } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -10,7 +10,7 @@ import { NamespaceNetwork } from './namespaces.ts'
 import { HTTP_PARTITIONS } from './topics.ts'
 import { root } from '../../scripts/tools.ts'
 
-/** Without what needs to be root, or a library; and without what takes three nodes longest. */
+/** Excludes the faults that need root or an extra library, and the slowest ones. */
 const KINDS = [
   'kill,kill-controller,kill-all,pause,pause-controller,stop,isolate,split,isolate-controller,one-way,not-transitive',
   'cut-clients,blips,slow-network,reset,half-open,cut-after-bytes,reassign,replace,damage,client-kill,client-pause',
@@ -26,8 +26,8 @@ interface Result {
   readonly kinds: readonly { readonly kind: string; readonly faults: number }[]
 }
 
-/** Plays a run, and looks at what it came to. Resolves with the kinds of faults that hit somebody: most of those there are. */
-async function play(faults: number, seed: number, kinds: string, ...more: readonly string[]): Promise<readonly string[]> {
+/** Performs a run and checks its result. Returns the kinds of faults that had a target, which must be more than half of `kinds`. */
+async function runChaos(faults: number, seed: number, kinds: string, ...more: readonly string[]): Promise<readonly string[]> {
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-chaos-ci-'))
   const options = [
     'test/chaos/main.ts',
@@ -59,15 +59,15 @@ async function play(faults: number, seed: number, kinds: string, ...more: readon
   return played
 }
 
-it('three nodes go through twenty faults without an anomaly in what clients saw (J06, J09, J19, J21)', async () => {
-  const played = await play(20, 134, KINDS, '--kafka', '1', '--libraries', 'kafkajs', '--auth')
-  // What the ids in the title are about.
+it('three nodes survive twenty faults without a client-visible anomaly (J06, J09, J19, J21)', async () => {
+  const played = await runChaos(20, 134, KINDS, '--kafka', '1', '--libraries', 'kafkajs', '--auth')
+  // The faults that the ids in the title require.
   expect(played).toEqual(expect.arrayContaining(['pause-controller', 'kill', 'replace', 'split', 'not-transitive']))
 }, 600_000)
 
-it('three nodes go through ten faults of a network of real packets', async (context) => {
+it('three nodes survive ten faults on a packet-level network', async (context) => {
   const probe = NamespaceNetwork.open()
   if (typeof probe === 'string') return context.skip(probe)
   await probe.close()
-  await play(10, 3, PACKET_KINDS, '--network', 'namespaces', '--kafka', '0')
+  await runChaos(10, 3, PACKET_KINDS, '--network', 'namespaces', '--kafka', '0')
 }, 600_000)

@@ -1,4 +1,4 @@
-/** The sends of a history, each with what became of it. */
+/** Extracts the sends of a history, each with its outcome. */
 import type { At, Entry } from './history.ts'
 
 export interface Send {
@@ -9,21 +9,21 @@ export interface Send {
   readonly request: number | undefined
   readonly ifMatch: At | undefined
   readonly invokedMs: number
-  /** `info` also when the process ended before it knew. */
+  /** Also `info` if the process exited before the send completed. */
   readonly outcome: 'ok' | 'fail' | 'info'
   readonly endedMs: number
-  /** When it was acknowledged. For a line of an upload, its position in the final log, if it is there. */
+  /** The acknowledged position. For a line of an upload, its position in the final log, if it is there. */
   readonly at: At | undefined
   readonly error: string
 }
 
 export interface Sends {
-  /** In the order in which they began. */
+  /** In order of invocation. */
   readonly all: readonly Send[]
   readonly byValue: ReadonlyMap<string, Send>
 }
 
-/** `history` is in the order of time. */
+/** `history` must be sorted by time. */
 export function sendsOf(history: readonly Entry[]): Sends {
   const isIdempotent = new Map<string, boolean>()
   const open = new Map<string, { -readonly [Field in keyof Send]: Send[Field] }>()

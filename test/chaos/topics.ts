@@ -1,12 +1,12 @@
-/** The topics of a run. Each can show something that the others cannot. */
+/** The topics of a run. Each one tests a different guarantee. */
 
-/** Everything that is sent is there in the end. */
+/** The main topic, which retains every record. */
 export const TOPIC = 'chaos'
 export const PARTITIONS = 6
-/** A group whose workers read it as a queue. */
+/** The group that consumes the main topic as a queue. */
 export const CREW = 'crew'
 
-/** Compacted all the time: of each key the newest record stays. */
+/** A continuously compacted topic. */
 export const LATEST_TOPIC = 'chaos-latest'
 export const LATEST_CONFIGS = {
   'cleanup.policy': 'compact',
@@ -15,18 +15,18 @@ export const LATEST_CONFIGS = {
   'max.compaction.lag.ms': '5s',
 }
 
-/** Cut at its start all the time: the newest part of this size stays. */
+/** A topic with size-based retention, which continuously deletes old segments. */
 export const RECENT_TOPIC = 'chaos-recent'
 export const RECENT_BYTES = 512 * 1024
 export const RECENT_CONFIGS = { 'retention.bytes': String(RECENT_BYTES), 'segment.bytes': '64KiB' }
 
-/** Of the two: how many bytes the value of a record has, and how many the record may take on disk at most, in a batch of its own. */
+/** For both topics: the size of a record's value, and the maximum size on disk of a batch with one record. */
 export const KEPT_VALUE_BYTES = 1024
 export const KEPT_RECORD_BYTES_MAX = KEPT_VALUE_BYTES + 200
 
-/** Topics that come, change and go, and have no records. */
+/** Prefix of the empty topics that registrars create, alter and delete. */
 export const PASSING_PREFIX = 'chaos-passing-'
-/** Each change gives it another value. */
+/** Each change sets this setting to a new value. */
 export const PASSING_SETTING = 'retention.ms'
 
 /** The topic of the HTTP clients and the webhook. It starts with this many partitions, and grows during a run. */

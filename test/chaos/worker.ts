@@ -1,4 +1,4 @@
-/** Workers of a queue: they take jobs and acknowledge them, many at a time. */
+/** Queue workers that receive and acknowledge many jobs concurrently. */
 import { type ReceivedJob, TidemarkError } from '../../client/index.ts'
 import { endingOf, sleep, type TidemarkLife } from './client-process.ts'
 import { CREW, TOPIC } from './topics.ts'
@@ -6,7 +6,7 @@ import { CREW, TOPIC } from './topics.ts'
 const LEASE = '5s'
 const ATTEMPTS = 1_000_000
 const JOBS_AT_ONCE = 100
-/** One in so many is not done the first time. */
+/** Every nth job is retried on its first attempt. */
 const AGAIN_EVERY = 20
 
 export async function work({ tm, history, stop, nextId }: TidemarkLife): Promise<void> {
@@ -30,7 +30,7 @@ export async function work({ tm, history, stop, nextId }: TidemarkLife): Promise
     const settled: Promise<void> = settle(id, job).finally(() => open.delete(settled))
     open.add(settled)
     if (open.size >= JOBS_AT_ONCE) await Promise.race(open)
-    // The work itself.
+    // Simulates the work.
     await sleep(1)
   }
 }

@@ -1,4 +1,4 @@
-/** Everything that takes part in a run: three nodes, the network between them and their clients, the clients, and whoever watches over it from outside. */
+/** The participants of a run: the nodes, the clients, the network between them, and the admin client of the nemesis. */
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { connect, type PartitionDescription, type Tidemark } from '../../client/index.ts'
@@ -26,7 +26,7 @@ export const GROUPS = ['by-hand', 'auto'] as const
 export const SESSION_MS = 2000
 export const REPLICAS = 3
 
-/** So much of what a process said last is kept with its end. */
+/** Length of the standard error tail that is recorded when a process exits. */
 const SAID_MAX = 4000
 
 const RECEIVER = 'http-receiver-1'
@@ -44,20 +44,20 @@ const NODE_SETTINGS = {
   TIDEMARK_LOG_FORMAT: 'json',
 }
 
-/** How many of each; `members` of each group. */
+/** The number of clients of each role. `members` is per group. */
 export interface Crowd {
   readonly producers: number
   readonly readers: number
   readonly members: number
   readonly workers: number
-  /** Producers, and members of a group, of each library for Kafka's protocol. */
+  /** The number of producers, and of group members, per Kafka library. */
   readonly kafka: number
   readonly libraries: readonly KafkaLibrary[]
   /** HTTP writers, worker processes and readers of each kind. If there are any, there is also a webhook. */
   readonly http: number
-  /** Of each producer. */
+  /** Per producer. */
   readonly recordsPerSecond: number
-  /** Nodes that are nothing else, behind the brokers; 0: the brokers are the controllers. */
+  /** The number of dedicated controllers, numbered after the brokers. With 0, the brokers are also the controllers. */
   readonly controllers: number
 }
 
@@ -70,7 +70,7 @@ export class World {
   readonly directory: string
   readonly admin: Tidemark
   readonly groups: readonly string[]
-  /** Nodes with a damaged file, which they may not have come to yet. */
+  /** Nodes with a corrupt file, which they may not have read yet. */
   readonly damaged = new Set<number>()
 
   private constructor(parts: Pick<World, 'cluster' | 'network' | 'clients' | 'nemesis' | 'histories' | 'directory' | 'admin' | 'groups'>) {
@@ -84,7 +84,7 @@ export class World {
     this.groups = parts.groups
   }
 
-  /** Starts nodes and clients. `environment`: of the n-th node, beside the settings of all. */
+  /** Starts the nodes and clients. `environment` returns additional variables for each node. */
   static async begin(
     directory: string,
     network: Network,
@@ -148,7 +148,7 @@ export class World {
     return this.nodeIds.slice(0, REPLICAS)
   }
 
-  /** Of these nodes and clients, those that run and are not paused: nobody else can be cut off. */
+  /** Returns those of the processes that are running and not paused. Only they can be affected by a cut. */
   awake(names: readonly string[]): readonly string[] {
     const processOf = (name: string): StartedProcess | undefined =>
       this.clients.find((client) => client.name === name) ?? this.cluster.nodes.find((_, at) => nameOfNode(at + 1) === name)
@@ -159,13 +159,13 @@ export class World {
     return join(this.directory, 'nodes', `node-${nodeId}`)
   }
 
-  /** The active controller as far as anybody knows. */
+  /** The id of the active controller, if one is known. */
   async controller(): Promise<number | undefined> {
     const { controllerId } = await this.admin.admin.describeCluster({ timeoutMs: 2000 })
     return controllerId > 0 ? controllerId : undefined
   }
 
-  /** All partitions, those of the groups' offsets too, but not of topics that come and go. */
+  /** All partitions, including those of the offsets topic, except for the registrars' topics. */
   async partitions(): Promise<(PartitionDescription & { readonly topic: string })[]> {
     const topics = await this.admin.admin.listTopics()
     return topics
@@ -173,7 +173,7 @@ export class World {
       .flatMap(({ name, partitions }) => partitions.map((one) => ({ ...one, topic: name })))
   }
 
-  /** What is not as it should be; undefined: nothing. */
+  /** Describes why the cluster is unhealthy, or returns undefined if it is healthy. */
   async trouble(): Promise<string | undefined> {
     const down = this.nodeIds.filter((nodeId) => !this.node(nodeId).isRunning)
     if (down.length > 0) return `node ${down.join()} does not run: ${this.node(down[0] as number).stderr.slice(-400)}`
@@ -192,7 +192,7 @@ export class World {
     return new Map(offsets.map(({ partition, highWatermark }) => [partition, Number(highWatermark)]))
   }
 
-  /** Workers have done everything there is. */
+  /** Whether the queue has finished all of its jobs. */
   async isWorkedOff(topic: string, group: string): Promise<boolean> {
     const [ends, queues] = await Promise.all([this.highWatermarks(topic), this.admin.admin.queues.describe({ topic, group })])
     return [...ends].every(
@@ -235,7 +235,7 @@ async function placeReceiver(network: Network): Promise<{ readonly place: Place;
   return { place, address: `${place.host}:${port}` }
 }
 
-/** Counts from the next start on. */
+/** Takes effect at the next start of the nodes. */
 function splitRoles({ nodes }: ClusterProcess): void {
   const voters = nodes.map(({ address }, at) => `${at + 1}@${address}`).slice(REPLICAS)
   for (const [at, node] of nodes.entries())
@@ -270,7 +270,7 @@ function rolesOf({ producers, readers, members, workers, kafka, libraries, http 
   ]
 }
 
-/** Resolves with true once it is; false when it takes too long. What fails is asked again. */
+/** Polls `isTrue`, treating errors as false. Returns false on timeout. */
 export async function until(isTrue: () => Promise<boolean>, patienceMs: number): Promise<boolean> {
   const giveUpAtMs = performance.now() + patienceMs
   while (performance.now() < giveUpAtMs) {

@@ -1,6 +1,6 @@
 import type { At, Entry, Happened, Latest, Looked, Seen } from './history.ts'
 
-/** Writes a history, a millisecond an entry. */
+/** Builds a history for tests. Each entry advances the time by one millisecond. */
 export class Writing {
   readonly entries: Entry[] = []
   #t = 0
@@ -37,7 +37,7 @@ export class Writing {
     return this.say(process, { op: 'take', at: [0, offset], epoch })
   }
 
-  /** A Kafka consumer comes to a generation. */
+  /** A Kafka consumer joins a generation. */
   joined(process: string, epoch: number): this {
     return this.say(process, { op: 'join', epoch })
   }
@@ -54,17 +54,17 @@ export class Writing {
     return this.say(process, { op: 'commit', type, id, error })
   }
 
-  /** A worker is given its first job. */
+  /** A worker receives its first job. */
   given(process: string, offset: number, attempt: number): this {
     return this.say(process, { op: 'job', type: 'invoke', id: 1, at: [0, offset], attempt })
   }
 
-  /** Its acknowledgement is answered. */
+  /** The worker's acknowledgement succeeds. */
   did(process: string): this {
     return this.say(process, { op: 'job', type: 'ok', id: 1 })
   }
 
-  /** Without `offset` the answer has nothing of the partition. */
+  /** Without `offset`, the response omits the partition. */
   looked(what: Looked, offset?: number): this {
     const id = ++this.#id
     this.say('observer.1', { op: 'look', type: 'invoke', id, what })

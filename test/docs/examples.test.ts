@@ -13,7 +13,7 @@ import { startTidemark } from '../../testing/index.ts'
 
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 
-/** Pages whose TypeScript examples have to compile as they stand. */
+/** Pages whose TypeScript examples must compile unchanged. */
 const PAGES = [
   'README.md',
   'docs/client.md',
@@ -46,7 +46,7 @@ it('the examples of the documentation compile', () => {
   }
 }, 60_000)
 
-it('the example of effectively once counts every record once, with two members of which one is killed', async () => {
+it('the effectively-once example counts every record once when one of two members is killed', async () => {
   await using node = await startTidemark({
     config: { groups: { sessionTimeoutMs: 2000, sessionTimeoutMinMs: 100, heartbeatIntervalMs: 200, offsetsPartitions: 2 } },
   })
@@ -66,7 +66,7 @@ it('the example of effectively once counts every record once, with two members o
     const library = pathToFileURL(join(root, 'client/index.ts')).href
     writeFileSync(program, code.replace("'tidemark'", `'${library}'`).replace('127.0.0.1:9092', node.address))
     members.push(startMember(program, directory), startMember(program, directory))
-    /** Resolves when so much of each partition is done. Fails when a member that should be at work has ended. */
+    /** Waits until every partition is committed up to `count`. Fails if a member exits unexpectedly. */
     const finish = async (count: bigint): Promise<void> => {
       for (;;) {
         const offsets = await tm.admin.groups.offsets('totals').catch(() => [])
@@ -95,7 +95,7 @@ it('the example of effectively once counts every record once, with two members o
   }
 }, 120_000)
 
-it('the example of e-mails sends each mail once, with a mailer that fails now and then and refuses one', async () => {
+it('the email example sends each email once, with a mailer that fails intermittently and rejects one', async () => {
   await using node = await startTidemark()
   const tm = await node.connect()
   await tm.admin.createTopic('emails')
@@ -117,7 +117,7 @@ it('the example of e-mails sends each mail once, with a mailer that fails now an
   mailer.listen(0, '127.0.0.1')
   await once(mailer, 'listening')
   const directory = mkdtempSync(join(root, '.examples-'))
-  // Also when the test takes too long.
+  // Also runs if the test times out.
   onTestFinished(() => {
     mailer.close()
     rmSync(directory, { recursive: true })
@@ -131,7 +131,7 @@ it('the example of e-mails sends each mail once, with a mailer that fails now an
     '127.0.0.1:8025': `127.0.0.1:${port}`,
     "backoff: '10s'": "backoff: '10ms'",
   }
-  // Without this the example would talk to whatever listens at the addresses of the page.
+  // Ensure that every replacement applies; otherwise the example would connect to the addresses in the page.
   for (const theirs of Object.keys(own)) expect(code.split(theirs)).toHaveLength(2)
   writeFileSync(
     program,
@@ -151,7 +151,7 @@ it('the example of e-mails sends each mail once, with a mailer that fails now an
   expect([...refused]).toEqual(['emails-0-7'])
 }, 60_000)
 
-it('the example of a nightly report makes the report when its time comes', async () => {
+it('the nightly report example produces the report on schedule', async () => {
   await using node = await startTidemark()
   const tm = await node.connect()
   await tm.admin.createTopic('reports')
@@ -178,7 +178,7 @@ it('the example of a nightly report makes the report when its time comes', async
   expect(await once(worker, 'exit')).toEqual([0, null])
 }, 60_000)
 
-it('the example of a receiver takes signed webhooks, and no others', async () => {
+it('the webhook receiver example accepts signed requests and rejects unsigned ones', async () => {
   await using node = await startTidemark()
   const tm = await node.connect()
   await tm.admin.createTopic('orders')
@@ -191,7 +191,7 @@ it('the example of a receiver takes signed webhooks, and no others', async () =>
   const env = { ...process.env, PORT: new URL(url).port, WEBHOOK_SECRET: secret }
   const receiver = spawn(process.execPath, [program], { cwd: directory, env, stdio: ['ignore', 'pipe', 'inherit'] })
   onTestFinished(() => void receiver.kill('SIGKILL'))
-  // It may come before the receiver listens, and is sent again then.
+  // The delivery is retried if the receiver is not listening yet.
   await tm.producer().send('orders', { value: 'Grüße' })
   expect(String(((await once(receiver.stdout, 'data')) as [Buffer])[0])).toMatch(/^\S+-0-0 Grüße\n$/)
   expect((await fetch(url, { method: 'POST', body: 'unsigned' })).status).toBe(401)
@@ -215,7 +215,7 @@ function codeOf(page: string): string[] {
   return [...text.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, code = '']) => code)
 }
 
-/** What the compiler says; nothing when all is well. */
+/** Returns the compiler's errors, or an empty string. */
 function compile(directory: string): string {
   try {
     return execFileSync(join(root, 'node_modules/.bin/tsc'), ['--noEmit', '-p', directory], {

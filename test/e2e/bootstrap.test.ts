@@ -1,11 +1,11 @@
-/** A fresh clone on a machine with an old Node and nothing else: `npm start`, the commands it prints, and a restart. */
+/** A fresh clone on a machine that has only an old Node.js: `npm start`, the commands that it prints, and a restart. */
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { olderNode, root, runOk, Server, temporaryDirectory, userEnvironment } from './support.ts'
 
-/** Commands the welcome prints are indented; the address they need is in them unless it is the default. */
+/** The welcome message indents its example commands. They include the address unless it is the default. */
 const printedCommands = (output: string): string[] =>
   output
     .split('\n')
@@ -18,14 +18,14 @@ it('a fresh clone on an old Node starts with npm start alone: its printed comman
   await using directory = await temporaryDirectory()
   const clone = join(directory.path, 'clone')
   await runOk('git', ['clone', '--quiet', '--no-hardlinks', root, clone], { cwd: directory.path })
-  // Where install scripts are ignored the clone fetches its Node itself. Where they run, these tests are installed the same way.
+  // With install scripts disabled, the clone downloads Node.js itself. The installation that runs these tests covers the other case.
   const env = { ...userEnvironment(), TIDEMARK_LISTEN: '127.0.0.1:0', CI: 'true', npm_config_ignore_scripts: 'true' }
   const shell = (command: string) => runOk('sh', ['-c', command], { cwd: clone, env })
 
   let commands: string[]
   {
     await using server = new Server('npm', ['start'], { cwd: clone, env })
-    // Whoever comes second waits for the packages, and does not install them too.
+    // A concurrent second command must wait for the installation instead of starting its own.
     const second = await runOk(old, [join(clone, 'scripts/run.mjs'), 'tsc', '--version'], { cwd: directory.path, env })
     expect(second.stdout).toMatch(/^Version \d/)
     const [, address] = await server.said(/runs at (\S+:\d+);[\s\S]*metrics/i)

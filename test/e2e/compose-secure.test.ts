@@ -1,4 +1,4 @@
-/** The lines at the head of docker-compose.secure.yml, as processes. */
+/** Follows the instructions at the top of docker-compose.secure.yml, with processes instead of containers. */
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -43,7 +43,7 @@ it('keeps the certificates out of the image build and of version control', () =>
   for (const name of ['.dockerignore', '.gitignore']) expect(readFileSync(join(root, name), 'utf8'), name).toMatch(/^(\*\*\/)?certs\/?$/m)
 })
 
-it('the secured cluster does what the user admin wants, and nothing for others', async () => {
+it('the secured cluster serves the user admin and rejects unauthenticated clients', async () => {
   const asAdmin: ConnectOptions = { tls: { ca: pem('ca.pem'), cert: pem('admin.pem'), key: pem('admin.key') } }
   await using tm = await connect(cluster.addresses, asAdmin)
   await tm.admin.createTopic('orders', { partitions: 3, replicas: 3 })

@@ -1,4 +1,4 @@
-/** The three services of docker-compose.yml as processes: what a user gets from `docker compose up`. */
+/** Runs the three services of docker-compose.yml as processes, to test the result of `docker compose up`. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -39,7 +39,7 @@ describe('the cluster of docker-compose.yml', () => {
     expect(nodes.filter(({ alive }) => alive)).toHaveLength(3)
   })
 
-  it('is found by a Kafka client on the host that knows one published port', async () => {
+  it('is discovered from one published port by a Kafka client on the host', async () => {
     const [first = ''] = cluster.addresses
     const admin = new kafkajs.Kafka({ brokers: [first], logLevel: kafkajs.logLevel.NOTHING }).admin()
     await admin.connect()
@@ -48,7 +48,7 @@ describe('the cluster of docker-compose.yml', () => {
     expect(brokers.map(({ host, port }) => `${host}:${port}`)).toEqual([...cluster.nodes.values()].map(({ port }) => `localhost:${port}`))
   })
 
-  it('takes real input into three replicas while one node is killed, and gives every stanza back once and in order', async () => {
+  it('replicates real data while one node is killed, and returns every stanza once and in order', async () => {
     await tm.admin.createTopic('packages', { partitions: 6, replicas: 3 })
     const stanzas = readPackageIndex().slice(0, STANZAS)
     const producer = tm.producer()

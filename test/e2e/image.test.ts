@@ -1,4 +1,4 @@
-/** Every line of the Dockerfile as a plain command, then what the container would run: `docker build` and `docker run` without an engine. */
+/** Emulates `docker build` and `docker run` without a container engine, by running each Dockerfile instruction as a plain command. */
 import { readFileSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
@@ -9,7 +9,7 @@ import { root, run, Server, temporaryDirectory } from './support.ts'
 it('builds an image whose entrypoint serves and passes its health check', async () => {
   await using directory = await temporaryDirectory()
   const port = await freePort()
-  // A clone that installs its packages is another test: here they are there, which saves a minute.
+  // Reuse the installed packages, which saves a minute. Another test covers the installation.
   const usePackages = (stage: string): void => {
     if (stage.endsWith('/src')) symlinkSync(join(root, 'node_modules'), join(stage, 'node_modules'))
   }
@@ -27,7 +27,7 @@ it('builds an image whose entrypoint serves and passes its health check', async 
   expect(await isHealthy()).toBe(false)
 })
 
-it('keeps out of the build what git ignores', () => {
+it('excludes from the build context everything that git ignores', () => {
   const lines = (name: string): string[] => readFileSync(join(root, name), 'utf8').split('\n').filter(Boolean)
   const patterns = lines('.gitignore').map((line) => line.replace(/\/$/, ''))
   expect(lines('.dockerignore')).toEqual(['.git', ...patterns.map((pattern) => (pattern.includes('/') ? pattern : `**/${pattern}`))])

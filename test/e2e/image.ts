@@ -1,8 +1,8 @@
 /**
- * Plays a Dockerfile without a container engine: every stage gets a directory that stands for `/`, every absolute path in the file is a
- * path below it, and each RUN is a plain command there. What it does not know is refused, so that a new line is played or fails.
+ * Executes a Dockerfile without a container engine. Each stage gets a directory as its root, absolute paths are rewritten to lie under it,
+ * and each RUN is a plain command. Unsupported instructions throw, so a new line is never skipped silently.
  *
- * Not the same as in a container: programs come from this machine, the user is the present one, and addresses are on loopback.
+ * Unlike in a container, programs come from the host, commands run as the current user, and addresses are on loopback.
  */
 import { cpSync, existsSync, mkdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, delimiter, dirname, join, matchesGlob, relative } from 'node:path'
@@ -10,12 +10,12 @@ import { environmentWithNode, runOk } from './support.ts'
 
 interface Instruction {
   readonly name: string
-  /** Of the instruction itself, as in `COPY --from=pack`. */
+  /** The instruction's own flags, as in `COPY --from=pack`. */
   readonly flags: ReadonlyMap<string, string>
   readonly text: string
 }
 
-/** Lines that end in a backslash go on in the next one; comments may stand in between. */
+/** Parses a Dockerfile. A trailing backslash continues a line, also across comments. */
 function readDockerfile(text: string): Instruction[] {
   const joined = text.replace(/^\s*#.*\n/gm, '').replace(/\\\n/g, ' ')
   return joined
@@ -29,7 +29,7 @@ function readDockerfile(text: string): Instruction[] {
     })
 }
 
-/** What the base images have of what the file may count on. */
+/** Directories of the base images that the Dockerfile may rely on. */
 const BASE_DIRECTORIES = ['usr/local/bin', 'tmp']
 
 /** An absolute path at the beginning of a word or after `=`; not the path of a URL. */
@@ -38,7 +38,7 @@ const ABSOLUTE_PATH = /(?<=^|[\s"'=])\/(?=[\w.]|$|\s)/g
 export class Image {
   readonly #context: string
   readonly #scratch: string
-  /** What `-p` would publish: where the container's port is on this machine. */
+  /** The host port that `-p` would publish. */
   readonly #port: number
   readonly #stages = new Map<string, string>()
   #root = ''
@@ -54,7 +54,7 @@ export class Image {
     this.#port = port
   }
 
-  /** `prepared` is told the directory of a stage after each COPY into it. */
+  /** `prepared` is called with the stage's working directory after each COPY. */
   static async build(context: string, scratch: string, port: number, prepared: (directory: string) => void): Promise<Image> {
     const image = new Image(context, scratch, port)
     for (const instruction of readDockerfile(readFileSync(join(context, 'Dockerfile'), 'utf8'))) {
@@ -75,7 +75,7 @@ export class Image {
 
   get options(): { readonly cwd: string; readonly env: NodeJS.ProcessEnv } {
     const path = [join(this.#root, 'usr/local/bin'), environmentWithNode().PATH].join(delimiter)
-    // The image has a cache of its own, which the file may empty.
+    // Give the image its own npm cache, because the Dockerfile may clear it.
     const npm_config_cache = join(this.#root, 'root/.npm')
     return { cwd: this.#directory, env: { ...environmentWithNode(), npm_config_cache, ...this.#environment, PATH: path } }
   }
@@ -152,7 +152,7 @@ export class Image {
     return (JSON.parse(text) as string[]).map((word) => this.#here(word))
   }
 
-  /** Text of the file as it is meant on this machine. */
+  /** Rewrites the paths, user and addresses in Dockerfile text for the host. */
   #here(text: string): string {
     return text
       .replace(ABSOLUTE_PATH, `${this.#root}/`)
@@ -161,7 +161,7 @@ export class Image {
   }
 }
 
-/** What `.dockerignore` keeps out of the build. */
+/** Returns a predicate for the paths that `.dockerignore` excludes. */
 function readIgnored(context: string): (path: string) => boolean {
   const file = join(context, '.dockerignore')
   const patterns = existsSync(file) ? readFileSync(file, 'utf8').split('\n').filter(Boolean) : []

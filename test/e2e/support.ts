@@ -1,4 +1,4 @@
-/** What the end-to-end tests share: a clean environment, child processes, and a temporary directory each. */
+/** Helpers for the end-to-end tests: a clean environment, child processes and temporary directories. */
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -20,10 +20,10 @@ export interface RunOptions {
   readonly input?: string
 }
 
-/** Longer than any step takes: what hangs is ended and told, before the test's own time is over. */
+/** Longer than any step and shorter than the test timeout, so that a hanging step is killed and reported. */
 const STEP_TIMEOUT_MS = 600_000
 
-/** Runs a program to its end, whatever that is. */
+/** Runs a program to completion. Does not reject on a non-zero exit status. */
 export function run(file: string, args: readonly string[], { cwd, env = userEnvironment(), input = '' }: RunOptions): Promise<Finished> {
   return new Promise((resolve) => {
     const child = execFile(file, [...args], { cwd, env, maxBuffer: 1 << 26, timeout: STEP_TIMEOUT_MS }, (error, stdout, stderr) => {
@@ -34,14 +34,16 @@ export function run(file: string, args: readonly string[], { cwd, env = userEnvi
   })
 }
 
-/** Runs a program that has to succeed; otherwise the failure shows all that it said. */
+/** Runs a program, and throws with its output if it fails. */
 export async function runOk(file: string, args: readonly string[], options: RunOptions): Promise<Finished> {
   const done = await run(file, args, options)
   if (done.code !== 0) throw new Error(`${file} ${args.join(' ')} ended with ${done.code}\n${done.stdout}\n${done.stderr}`)
   return done
 }
 
-/** The environment of a user's shell: without what npm, vitest and the bootstrap put into ours, with how the registry is reached. */
+/**
+ * The environment of a user's shell, without the variables that npm, Vitest and the bootstrap script add, except for the registry settings.
+ */
 export function userEnvironment(): NodeJS.ProcessEnv {
   const ours = /^(npm_|VITEST|TIDEMARK_|(INIT_CWD|NODE_ENV|NODE_OPTIONS|NODE_CHANNEL_FD|NODE|TEST|PATH)$)/
   const reachesRegistry = /^npm_config_(registry|ca|cafile|strict_ssl|proxy|https_proxy|noproxy|cache|userconfig|globalconfig)$/
@@ -49,7 +51,7 @@ export function userEnvironment(): NodeJS.ProcessEnv {
   return { ...Object.fromEntries(inherited), PATH: pathOutside().join(delimiter) }
 }
 
-/** The same with a Node first on the PATH, by default that of this process. */
+/** `userEnvironment` with `node` first on the PATH. */
 export function environmentWithNode(node = process.execPath): NodeJS.ProcessEnv {
   return { ...userEnvironment(), PATH: [dirname(node), ...pathOutside()].join(delimiter) }
 }
@@ -58,7 +60,7 @@ function pathOutside(): string[] {
   return (process.env.PATH ?? '').split(delimiter).filter((directory) => directory !== '' && !directory.includes('node_modules'))
 }
 
-/** Brings a Node of that version into a directory, from npm. */
+/** Installs a Node.js version from npm into a directory, and returns the path of its binary. */
 export async function fetchNode(version: string, directory: string): Promise<string> {
   const name = `node-${process.platform}-${process.arch}`
   const options = ['--no-save', '--no-package-lock', '--ignore-scripts', '--no-audit', '--no-fund']
@@ -66,7 +68,7 @@ export async function fetchNode(version: string, directory: string): Promise<str
   return join(directory, 'node_modules', name, 'bin/node')
 }
 
-/** The Node of the machine, if it has one that is older than this major version. */
+/** Returns the system's Node.js if it is older than this major version. */
 export async function olderNode(major: number): Promise<string | undefined> {
   for (const node of pathOutside().map((directory) => join(directory, 'node'))) {
     if (!existsSync(node)) continue
@@ -76,7 +78,7 @@ export async function olderNode(major: number): Promise<string | undefined> {
   return undefined
 }
 
-/** A temporary directory that goes with `await using`. */
+/** A temporary directory that is removed by `await using`. */
 export async function temporaryDirectory(): Promise<AsyncDisposable & { readonly path: string }> {
   const path = await mkdtemp(join(tmpdir(), 'tidemark-e2e-'))
   return { path, [Symbol.asyncDispose]: () => rm(path, { recursive: true, force: true, maxRetries: 5 }) }
@@ -84,7 +86,7 @@ export async function temporaryDirectory(): Promise<AsyncDisposable & { readonly
 
 const SERVER_STOP_MS = 40_000
 
-/** A server in a process group of its own, told to stop when it goes out of scope. What does not stop is killed. */
+/** A server in its own process group. Disposal stops it, and kills it after a timeout. */
 export class Server implements AsyncDisposable {
   readonly #child: ChildProcess
   readonly #ended: Promise<number>
@@ -99,7 +101,7 @@ export class Server implements AsyncDisposable {
         this.#onOutput()
       })
     }
-    // 'close' comes when the last process of the group has let go of the output, not only the first one.
+    // 'close' fires only when every process of the group has closed the output pipes.
     this.#ended = new Promise((resolve) => {
       this.#child.on('close', (code) => resolve(code ?? -1))
       this.#child.on('error', () => resolve(-1))
@@ -110,7 +112,7 @@ export class Server implements AsyncDisposable {
     return this.#output
   }
 
-  /** Resolves with the match once the output has it; rejects when the process ends without. */
+  /** Waits for the output to match `pattern`. Rejects if the process exits first. */
   async said(pattern: RegExp): Promise<RegExpExecArray> {
     const found = new Promise<RegExpExecArray>((resolve) => {
       this.#onOutput = () => {
@@ -125,7 +127,7 @@ export class Server implements AsyncDisposable {
     return await Promise.race([found, ended])
   }
 
-  /** Asks the first process of the group to stop; resolves once all of them have ended. */
+  /** Sends SIGTERM to the group leader, and waits until all processes of the group have exited. */
   async stop(): Promise<void> {
     this.#child.kill('SIGTERM')
     const giveUp = setTimeout(() => this.#killGroup(), SERVER_STOP_MS)

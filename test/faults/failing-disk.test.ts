@@ -1,4 +1,4 @@
-/** A disk that fails, or takes long, under a node that runs: what the kernel would say, said by strace. */
+/** Failing and slow disks under a running node, simulated by strace's fault injection. */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { PartitionDescription, Tidemark } from '../../client/index.ts'
@@ -31,8 +31,8 @@ async function threeNodes(settings: Readonly<Record<string, string>> = {}): Prom
   return { cluster, tm }
 }
 
-describe('E02 a disk that fails', () => {
-  it('makes an end of the directory with the first sync: nothing is acknowledged any more, health says why, and a restart has all that was', async (context) => {
+describe('E02 a failing disk', () => {
+  it('takes the data directory offline at the first failed fsync: writes fail, health reports the cause, and a restart recovers all acknowledged records', async (context) => {
     if (!canTrace()) return context.skip(NEEDS)
     const { node, tm } = await single()
     const acknowledged = ['0', '1', '2']
@@ -43,7 +43,7 @@ describe('E02 a disk that fails', () => {
       code: expect.stringMatching(/STORAGE_FAILED|DELIVERY_TIMED_OUT/),
     })
     await trouble.stop()
-    // The disk works again, and is not believed.
+    // The disk works again, but the node no longer trusts it.
     await expect(tm.producer({ deliveryTimeout: '1s' }).send('orders', { value: 'refused' })).rejects.toThrow()
     if (node.isRunning) expect((await healthOf(node.address)).reasons.map(({ code }) => code)).toContain('STORAGE_FAILED')
     await node.stop('SIGKILL')
@@ -53,7 +53,7 @@ describe('E02 a disk that fails', () => {
     expect(values).not.toContain('refused')
   })
 
-  it('under the leader takes leadership to another node, and nothing that was acknowledged is lost', async (context) => {
+  it('on the leader causes a failover, and no acknowledged record is lost', async (context) => {
     if (!canTrace()) return context.skip(NEEDS)
     const { cluster, tm } = await threeNodes()
     const stop = new AbortController()
@@ -75,8 +75,8 @@ describe('E02 a disk that fails', () => {
   })
 })
 
-describe('E04 a disk that takes long', () => {
-  it('under a follower, longer than a replica may stay behind: it leaves those in sync, and comes back when the disk does', async (context) => {
+describe('E04 a slow disk', () => {
+  it('removes a follower from the ISR once it exceeds the maximum lag, until the disk recovers', async (context) => {
     if (!canTrace()) return context.skip(NEEDS)
     const { cluster, tm } = await threeNodes({ TIDEMARK_REPLICA_LAG_MAX: '2s' })
     const stop = new AbortController()
@@ -87,7 +87,7 @@ describe('E04 a disk that takes long', () => {
     const trouble = await inject(cluster.nodes[slow - 1]?.pid ?? -1, 'fdatasync:delay_exit=10000000')
     place.after(() => trouble.stop())
     await expect.poll(async () => (await partitionOf(tm)).isr, { timeout: 50_000 }).not.toContain(slow)
-    // The others go on, and whoever looks at the leader's health is told.
+    // The other replicas keep accepting writes, and the leader's health check reports the problem.
     await tm.producer().send('orders', { value: 'meanwhile' })
     const health = await healthOf(cluster.addresses[(await partitionOf(tm)).leader - 1] ?? '')
     expect(health.reasons.map(({ code }) => code)).toContain('UNDER_REPLICATED')
@@ -99,11 +99,11 @@ describe('E04 a disk that takes long', () => {
     expect(acknowledged.filter((value) => !values.has(value))).toEqual([])
   })
 
-  it('of 200 ms a sync: what is sent at the same time shares it, and reading does not wait', async (context) => {
+  it('with 200 ms per fsync shares fsyncs among concurrent sends, and does not block reads', async (context) => {
     if (!canTrace()) return context.skip(NEEDS)
     const { node, tm } = await single()
     const producers = Array.from({ length: 300 }, () => tm.producer())
-    // What a producer needs before its first record is not sent at the same time.
+    // Initialize the producers first, so that their next sends are concurrent.
     await Promise.all(producers.map((producer) => producer.send('orders', { value: 'before' })))
     const trouble = await inject(node.pid, 'fdatasync:delay_exit=200000')
     place.after(() => trouble.stop())

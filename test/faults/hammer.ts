@@ -1,4 +1,4 @@
-/** A consumer that asks one partition for a byte at a time, over and over, with many requests under way on many streams. */
+/** A consumer that floods one partition with one-byte fetches, with many requests in flight on several streams. */
 import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
 import { FetchRequest } from '../../protocol/gen/tidemark/v1/log.ts'
 import { nodeClock } from '../../runtime/node.ts'
@@ -8,12 +8,12 @@ const UNDER_WAY = 64
 
 export interface Hammer {
   readonly answerCount: number
-  /** Bytes of batches that were answered. */
+  /** Batch bytes received. */
   readonly byteCount: number
   close(): void
 }
 
-/** Begins to hammer. `address`: where the partition's leader is; `recordCount`: what the partition has, all of it asked for again and again. */
+/** Starts the flood. `address` is the partition's leader. The fetches cycle through the offsets below `recordCount`. */
 export function hammer(address: string, topic: string, recordCount: number): Hammer {
   const transport = createGrpcTransport(nodeClock)
   const counts = { answers: 0, bytes: 0 }

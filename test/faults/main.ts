@@ -1,6 +1,6 @@
 /**
- * `npm run test:faults`: the faults of resources, E01 to E15. Plays every test with such an id in its title and prints them by id; with ids
- * (`npm run test:faults -- E05 E13`) only those. Each of them needs a test that passes. README.md says which fault is shown where.
+ * `npm run test:faults` runs every test whose title has a resource fault id, E01 to E15, and prints the results by id. `npm run test:faults
+ * -- E05 E13` runs only those ids. Each id needs at least one passing test. README.md lists the tests of each fault.
  */
 import { spawnSync } from 'node:child_process'
 import { globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -13,7 +13,7 @@ import { knownOf } from '../../scripts/flags.ts'
 
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 
-/** Where tests with such ids are; those of other files would only take their time to load. */
+/** Only the files that mention such an id, because loading the others would waste time. */
 const FILES = globSync('test/**/*.test.ts', { cwd: root }).filter((path) => /\bE(0\d|1[0-5]) /.test(readFileSync(join(root, path), 'utf8')))
 
 const ALL = Array.from({ length: 15 }, (_, at) => `E${String(at + 1).padStart(2, '0')}`)
@@ -57,7 +57,7 @@ const table = new Table({
 const rows = testResults
   .flatMap(({ assertionResults }) => assertionResults)
   .map((result) => ({ ...result, ids: result.fullName.match(/\bE\d\d\b/g)?.filter((id) => wanted.includes(id)) ?? [] }))
-  // Those whose title has none of the ids were not chosen.
+  // Omit the tests that the title filter excluded.
   .filter(({ ids }) => ids.length > 0)
   .sort((a, b) => a.ids.join().localeCompare(b.ids.join()))
 for (const { ids, fullName, status: result, duration, meta } of rows)
@@ -65,7 +65,7 @@ for (const { ids, fullName, status: result, duration, meta } of rows)
 console.log(table.toString())
 const count = (outcome: string): number => rows.filter((row) => row.status === outcome).length
 const skipped = rows.length - count('passed') - count('failed')
-// A fault whose tests were all skipped was not played.
+// A fault whose tests were all skipped counts as missing.
 const shown = new Set(rows.flatMap((row) => (row.status === 'passed' ? row.ids : [])))
 const missing = wanted.filter((id) => !shown.has(id))
 console.log(`faults: ${shown.size} kinds, ${count('passed')} tests passed, ${count('failed')} failed, ${skipped} skipped`)

@@ -1,4 +1,4 @@
-/** The version that comes after this one: the same sources with one more row in the table of features. */
+/** Simulates the next version: the same sources with one more row in the feature table. */
 import { cp, mkdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect } from 'vitest'
@@ -7,16 +7,16 @@ import { ControllerService } from '../../protocol/gen/tidemark/v1/controller.ts'
 import { PlainClient } from '../integration/auth/auth-support.ts'
 import { ROOT } from './support.ts'
 
-/** What a node is made of. */
-const ROOMS = ['broker', 'cli', 'client', 'controller', 'log', 'protocol', 'runtime', 'package.json']
+/** The modules and files that a node needs. */
+const MODULES = ['broker', 'cli', 'client', 'controller', 'log', 'protocol', 'runtime', 'package.json']
 
 export const NEXT_LEVEL: number = FEATURE_LEVEL + 1
 
-/** Writes its sources below `directory`, and returns where they are. */
+/** Writes the sources of the next version under `directory`, and returns their path. */
 export async function makeNextVersion(directory: string): Promise<string> {
   const sources = join(directory, 'next-version')
   await mkdir(sources)
-  await Promise.all(ROOMS.map((room) => cp(join(ROOT, room), join(sources, room), { recursive: true })))
+  await Promise.all(MODULES.map((module) => cp(join(ROOT, module), join(sources, module), { recursive: true })))
   await symlink(join(ROOT, 'node_modules'), join(sources, 'node_modules'), 'junction')
   const path = join(sources, 'controller/metadata/feature-levels.ts')
   const text = await readFile(path, 'utf8')

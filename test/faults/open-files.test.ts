@@ -1,4 +1,4 @@
-/** A node that may open few files, as a process of its own. */
+/** A node process with a low file descriptor limit. */
 import { join } from 'node:path'
 import net from 'node:net'
 import { expect, it } from 'vitest'
@@ -8,7 +8,7 @@ const FILES = 120
 
 const place = usePlace()
 
-it('E03 a node out of file descriptors keeps the connections it has, and takes new ones when there are some again', async (context) => {
+it('E03 a node that runs out of file descriptors keeps its connections, and accepts new ones once descriptors are free', async (context) => {
   if (process.platform === 'win32') return context.skip('needs a shell with ulimit')
   const node = await place.node(join(await place.directory(), 'data'), ['--set', 'limits.open_files=16'])
   node.wrapper = ['sh', '-c', `ulimit -n ${FILES} && exec "$0" "$@"`]
@@ -21,7 +21,8 @@ it('E03 a node out of file descriptors keeps the connections it has, and takes n
   place.after(() => sockets.forEach((socket) => socket.destroy()))
   await Promise.all(sockets.map((socket) => new Promise<unknown>((resolve) => socket.once('connect', resolve).once('error', resolve))))
   for (let i = 0; i < 20; i++) await tm.producer().send('t', { value: `during ${i}` })
-  // Its file is not open yet. That of the other topic is closed for it, but a connection that waits may be quicker to take the place.
+  // This topic's file is not open yet. The node closes the other topic's file to free a descriptor, but a pending connection may take it
+  // first.
   const sent = tm.producer({ deliveryTimeout: '10s' }).send('untouched', { value: 'x' })
   const kept = await sent.then(
     () => ['x'],

@@ -1,4 +1,4 @@
-/** A record that no handler can handle. */
+/** A poison record, on which every handler fails. */
 import { expect, it } from 'vitest'
 import { startTidemark } from '../../testing/index.ts'
 import { committed } from '../client/group/support.ts'
@@ -6,7 +6,7 @@ import { usePlace } from './support.ts'
 
 const place = usePlace()
 
-it('E13 a record on which every handler fails holds up its partition only: nothing is skipped, the lag shows, and the rest goes on', async () => {
+it('E13 a poison record blocks only its own partition: nothing is skipped, the lag is reported, and other partitions continue', async () => {
   const node = await startTidemark({ config: { groups: { offsetsPartitions: 2, heartbeatIntervalMs: 100, sessionTimeoutMinMs: 100 } } })
   place.after(() => node.close())
   const tm = await node.connect()
@@ -19,7 +19,7 @@ it('E13 a record on which every handler fails holds up its partition only: nothi
   let failures = 0
   const done: string[] = []
   const stop = new AbortController()
-  /** Begins again when its handler has failed, as whatever runs a service does. */
+  /** Restarts the consumer after its handler fails, as a service supervisor would. */
   const supervised = async (): Promise<void> => {
     while (!stop.signal.aborted) {
       const member = tm.consumer('orders', { group: 'billing', start: 'earliest', signal: stop.signal })
@@ -46,7 +46,7 @@ it('E13 a record on which every handler fails holds up its partition only: nothi
   await expect.poll(() => committed(tm, 'billing'), { timeout: 30_000 }).toEqual({ 'orders-0': 20, 'orders-1': 20 })
   stop.abort()
   await Promise.all(members)
-  // What a member had in hand when it failed may come again; the order of what comes first stays.
+  // Uncommitted records may be redelivered after a failure, but first deliveries must be in order.
   const first = [...new Set(done)]
   for (const partition of [0, 1])
     expect(first.filter((one) => one.startsWith(`${partition}:`))).toEqual(records(partition).map(({ value }) => `${partition}:${value}`))

@@ -1,4 +1,4 @@
-/** Ends of a connection that stop in the middle of what they began, and never go on. */
+/** Peers that stall permanently in the middle of a handshake or a request. */
 import { once } from 'node:events'
 import net from 'node:net'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
@@ -16,11 +16,11 @@ afterEach(() => node.close())
 describe('E08 a peer', () => {
   it.each([
     ['that sends one byte', 'P'],
-    ['that sends the preface of HTTP/2 and nothing of its own', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'],
-    ['that stops within the preface of HTTP/2', 'PRI * HTTP/2.0\r\n'],
-    ['that stops within the headers of HTTP/1', 'GET /healthz HTTP/1.1\r\nHost: x\r\n'],
+    ['that sends only the HTTP/2 preface', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'],
+    ['that stalls within the HTTP/2 preface', 'PRI * HTTP/2.0\r\n'],
+    ['that stalls within the HTTP/1 headers', 'GET /healthz HTTP/1.1\r\nHost: x\r\n'],
   ])(
-    '%s loses its connection, and others do not notice',
+    '%s is disconnected without affecting other clients',
     async (_what, bytes) => {
       const socket = net.connect(node.port, node.host)
       socket.on('error', () => {})

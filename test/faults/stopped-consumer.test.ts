@@ -1,4 +1,4 @@
-/** Consumers that ask for much and take nothing. */
+/** Consumers that request a lot of data and never read the responses. */
 import http2 from 'node:http2'
 import { afterEach, expect, it } from 'vitest'
 import { FetchRequest } from '../../protocol/gen/tidemark/v1/log.ts'
@@ -7,9 +7,9 @@ import { metricOf } from './support.ts'
 
 const MIB = 1024 * 1024
 const RECORD = Buffer.alloc(100_000, 7)
-/** What is asked for, all in all: far more than a node holds for one connection. */
+/** In total, these fetches request far more than a node buffers for one connection. */
 const FETCHES = 200
-/** Consumers that take nothing: each may hold three answers, all together sixteen. */
+/** Number of stalled consumers. The node buffers up to three responses for each, and sixteen in total. */
 const IDLE = 30
 
 let node: TestTidemark | undefined
@@ -26,7 +26,7 @@ function framed(message: Uint8Array): Buffer {
   return Buffer.concat([head, message])
 }
 
-/** Asks for all of the topic `fetches` times. Never read from: what the node answers stays with it once the window is full. */
+/** Fetches the whole topic `fetches` times without reading, so that responses stay in the node once the flow control window is full. */
 async function takeNothing(address: string, { fetches, maxBytes }: { readonly fetches: number; readonly maxBytes: number }): Promise<void> {
   const session = http2.connect(`http://${address}`)
   sessions.push(session)
@@ -43,7 +43,7 @@ async function takeNothing(address: string, { fetches, maxBytes }: { readonly fe
   await new Promise<void>((resolve) => session.ping(() => resolve()))
 }
 
-it('E05 a consumer that takes nothing costs no more than its share, and the others read on', async ({ task }) => {
+it('E05 a stalled consumer uses bounded memory, and other consumers continue', async ({ task }) => {
   node = await startTidemark()
   const tm = await node.connect()
   await tm.admin.createTopic('t', { partitions: 1 })
@@ -55,12 +55,12 @@ it('E05 a consumer that takes nothing costs no more than its share, and the othe
     expect(messages).toHaveLength(50)
   }
   const grownMib = Math.round((process.memoryUsage().arrayBuffers - buffersBefore) / 1024 / 1024)
-  // Asked for were 800 MB.
+  // The fetches requested 800 MB.
   expect(grownMib).toBeLessThan(200)
   Object.assign(task.meta, { figures: `${FETCHES} fetches of 4 MB unread, buffers grew by ${grownMib} MiB` })
 })
 
-it('E05 many consumers that take nothing fill what a node holds of unsent answers, and the others read on', async ({ task }) => {
+it("E05 many stalled consumers fill the node's budget for unsent responses, and other consumers continue", async ({ task }) => {
   node = await startTidemark({ config: { limits: { fetchBytesMax: MIB } } })
   const { address } = node
   const tm = await node.connect()
@@ -73,7 +73,7 @@ it('E05 many consumers that take nothing fill what a node holds of unsent answer
     const messages = await Array.fromAsync(tm.consumer('t', { start: 'earliest', end: 'now' }))
     expect(messages).toHaveLength(50)
   }
-  // Sixteen answers of all together, one beyond, and a small one for each.
+  // The budget of sixteen responses, one more that exceeds it, and a small response per consumer.
   const heldMib = (await unsent()) / MIB
   expect(heldMib).toBeLessThan(17 + IDLE / 4)
   Object.assign(task.meta, { figures: `${IDLE} consumers that asked for 10 MiB each, ${Math.round(heldMib)} MiB held` })

@@ -1,22 +1,22 @@
-/** Faults of system calls, injected into a running process by strace. */
+/** Injects system call faults into a running process with strace. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { canRun } from '../support/commands.ts'
 
-/** strace takes milliseconds to let go of a process. */
-const LET_GO_MS = 10_000
+/** Timeout for strace to detach, which normally takes milliseconds. */
+const DETACH_MS = 10_000
 
-/** Whether strace may attach to processes of ours. */
+/** Whether strace is installed and may trace our processes. */
 export function canTrace(): boolean {
   return canRun('strace', '-o', '/dev/null', 'true')
 }
 
 export interface Injection {
-  /** The process is left alone again. */
+  /** Stops the injection and detaches from the process. */
   stop(): Promise<void>
 }
 
-/** `fault` in strace's words, as in `fdatasync:error=EIO`. Resolves once every thread of the process is held to it. */
+/** `fault` uses strace's syntax, as in `fdatasync:error=EIO`. Resolves once strace has attached to every thread. */
 export async function inject(pid: number, fault: string): Promise<Injection> {
   const words = ['-f', '-p', String(pid), '-e', `trace=${fault.slice(0, fault.indexOf(':'))}`, '-e', `inject=${fault}`]
   const child: ChildProcess = spawn('strace', words, { stdio: ['ignore', 'ignore', 'pipe'] })
@@ -31,9 +31,9 @@ export async function inject(pid: number, fault: string): Promise<Injection> {
       if (child.exitCode !== null || child.signalCode !== null) return
       const ended = once(child, 'exit')
       child.kill('SIGINT')
-      // strace lets go of one thread after the other, and may wait for ever for one that ends meanwhile. When it is killed, the kernel lets go
-      // of all.
-      const impatient = setTimeout(() => child.kill('SIGKILL'), LET_GO_MS)
+      // strace detaches from one thread at a time, and can hang if a thread exits meanwhile. Killing it makes the kernel detach all
+      // threads.
+      const impatient = setTimeout(() => child.kill('SIGKILL'), DETACH_MS)
       await ended
       clearTimeout(impatient)
     },

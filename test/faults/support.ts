@@ -1,4 +1,4 @@
-/** What tests of faults have in common: nodes as processes with a directory that goes with the test, and what lies on a disk. */
+/** Helpers for the fault tests: node processes, temporary directories, and inspection of files, health and metrics. */
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
@@ -11,18 +11,18 @@ import { freePort, NodeProcess } from '../support/node-process.ts'
 
 export const ROOT: string = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 
-/** What one test has begun, and the end of it undoes, the latest first. */
+/** The resources of one test. They are released in reverse order when the test ends. */
 export interface Place {
-  /** A directory that goes with the test. */
+  /** Creates a temporary directory. */
   directory(): Promise<string>
-  /** A node as a process, not started. */
+  /** Creates a node process without starting it. */
   node(dataDir: string, extra?: readonly string[]): Promise<NodeProcess>
   connect(bootstrap: string | readonly string[], options?: ConnectOptions): Promise<Tidemark>
-  /** Called at the end of the test, whatever becomes of it. */
+  /** Registers a cleanup, which runs whether the test passes or fails. */
   after(undo: () => unknown): void
 }
 
-/** For the tests of a file. */
+/** Call once per test file. */
 export function usePlace(): Place {
   const undoes: (() => unknown)[] = []
   afterEach(async () => {
@@ -49,12 +49,12 @@ export function usePlace(): Place {
   }
 }
 
-/** Says in the table what was measured. */
+/** Adds measurements to the result table of `npm run test:faults`. */
 export function showFigures({ task }: Pick<TestContext, 'task'>, figures: string): void {
   Object.assign(task.meta, { figures })
 }
 
-/** The files below a directory, with a digest of what is in each. */
+/** Returns a digest of each file under a directory. */
 export async function digestsOf(directory: string): Promise<ReadonlyMap<string, string>> {
   const entries = await readdir(directory, { recursive: true, withFileTypes: true })
   const paths = entries.filter((entry) => entry.isFile()).map((entry) => join(entry.parentPath, entry.name))
@@ -75,19 +75,19 @@ export async function digestsOf(directory: string): Promise<ReadonlyMap<string, 
   )
 }
 
-/** What a node says of its own state. */
+/** Returns the response of a node's `/healthz`. */
 export async function healthOf(
   address: string,
 ): Promise<{ readonly status: string; readonly reasons: { code: string; message: string }[] }> {
   return (await (await fetch(`http://${address}/healthz`)).json()) as { status: string; reasons: { code: string; message: string }[] }
 }
 
-/** The values of a topic's records, as texts. */
+/** Reads the values of all records of a topic as strings. */
 export async function valuesIn(tm: Tidemark, topic: string): Promise<string[]> {
   return (await Array.fromAsync(tm.consumer(topic, { start: 'earliest', end: 'now' }))).map(({ value }) => String(value))
 }
 
-/** Sends numbers to a topic, one after the other, until it is told to stop; resolves with those that were acknowledged. */
+/** Sends consecutive numbers to a topic until `stop` aborts, and returns the acknowledged values. */
 export async function sendUntil(stop: AbortSignal, tm: Tidemark, topic: string): Promise<string[]> {
   const acknowledged: string[] = []
   const producer = tm.producer()
@@ -98,20 +98,20 @@ export async function sendUntil(stop: AbortSignal, tm: Tidemark, topic: string):
   return acknowledged
 }
 
-/** Starts a node that must not come up; what it says, once it has ended with exit code 1. */
+/** Starts a node that is expected to exit with status 1, and returns its standard error. */
 export async function refusal(node: NodeProcess): Promise<string> {
   node.launch()
   expect(await node.ended()).toBe(1)
   return node.stderr
 }
 
-/** A number of a node's `/metrics`. */
+/** Reads one value from a node's `/metrics`. */
 export async function metricOf(address: string, name: string): Promise<number> {
   const text = await (await fetch(`http://${address}/metrics`)).text()
   return Number(new RegExp(`^${name} (\\d+)`, 'm').exec(text)?.[1])
 }
 
-/** What a process has in memory by now, and has had at most. Where there is /proc. */
+/** Returns the current and peak resident memory of a process. Needs /proc. */
 export function residentBytes(pid: number): { readonly now: number; readonly peak: number } {
   const status = readFileSync(`/proc/${pid}/status`, 'utf8')
   const read = (name: string): number => 1024 * Number(new RegExp(`^${name}:\\s+(\\d+) kB`, 'm').exec(status)?.[1])

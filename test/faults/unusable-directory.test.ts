@@ -1,4 +1,4 @@
-/** Data directories that a node cannot use, or finds in another place than it seems. */
+/** Data directories that a node cannot use, or that are symbolic links. */
 import { chmod, mkdir, rename, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
@@ -10,7 +10,7 @@ import { digestsOf, refusal, usePlace, valuesIn } from './support.ts'
 const place = usePlace()
 
 const isRoot = process.getuid?.() === 0
-/** On most systems nobody. */
+/** Runs a command as uid 65534, which is `nobody` on most systems. */
 const NOBODY = ['setpriv', '--reuid=65534', '--regid=65534', '--clear-groups']
 
 async function serveOnce(node: NodeProcess): Promise<void> {
@@ -28,7 +28,7 @@ async function expectKept(node: NodeProcess): Promise<void> {
   await node.stop()
 }
 
-/** The node says why it does not start and where, and what was there is as it was `before`. */
+/** Checks that the node refuses to start, reports the reason and the path, and leaves the files unchanged. */
 async function expectRefused(
   node: NodeProcess,
   dataDir: string,
@@ -41,7 +41,7 @@ async function expectRefused(
   expect(await digestsOf(dataDir)).toEqual(before)
 }
 
-/** A node that has served a directory by the name of a link to it, and stopped. */
+/** Returns a stopped node whose data directory is a symbolic link. */
 async function servedByLink(): Promise<{ readonly node: NodeProcess; readonly real: string; readonly link: string }> {
   const directory = await place.directory()
   const real = join(directory, 'real')
@@ -54,7 +54,7 @@ async function servedByLink(): Promise<{ readonly node: NodeProcess; readonly re
 }
 
 describe('E14 a data directory', () => {
-  it('on a file system that is read-only: an error that names it, exit code 1, nothing deleted, and all is well when it can be written again', async (context) => {
+  it('on a read-only file system fails with its path and status 1, stays unchanged, and works once it is writable', async (context) => {
     const directory = await place.directory()
     if (!canRun('mount', '-t', 'tmpfs', 'tmpfs', directory)) return context.skip('needs the right to mount a file system')
     place.after(() => canRun('umount', '--lazy', directory))
@@ -68,7 +68,7 @@ describe('E14 a data directory', () => {
     await expectKept(node)
   })
 
-  it('of another owner: an error that names it, exit code 1, and nothing deleted', async (context) => {
+  it('of another owner fails with its path and status 1, and stays unchanged', async (context) => {
     if (!isRoot || !canRun(NOBODY[0] as string, ...NOBODY.slice(1), process.execPath, '--version'))
       return context.skip('needs root, setpriv, and a Node that others may run')
     const directory = await place.directory()
@@ -77,7 +77,7 @@ describe('E14 a data directory', () => {
     const node = await place.node(dataDir)
     await serveOnce(node)
     const before = await digestsOf(dataDir)
-    // May look and not touch; then not even look.
+    // First readable but not writable, then not even readable.
     for (const mode of [0o755, 0o700]) {
       await chmod(dataDir, mode)
       node.wrapper = NOBODY
@@ -87,7 +87,7 @@ describe('E14 a data directory', () => {
     await expectKept(node)
   })
 
-  it('whose files are stale, as on a server of files that came back another: an error that names one, exit code 1, and nothing deleted', async (context) => {
+  it('with stale file handles (ESTALE, as on NFS) fails with a path and status 1, and stays unchanged', async (context) => {
     if (!canTrace()) return context.skip('needs strace')
     const dataDir = join(await place.directory(), 'data')
     const node = await place.node(dataDir)
@@ -101,7 +101,7 @@ describe('E14 a data directory', () => {
     await expectKept(node)
   })
 
-  it('that is a link to one is that one: it is served, and a second node by the other name is refused', async () => {
+  it('that is a symbolic link is served, and locked against a second node that uses the real path', async () => {
     const { node, real } = await servedByLink()
     await node.start()
     const second = await place.node(real)
@@ -110,7 +110,7 @@ describe('E14 a data directory', () => {
     await expectKept(second)
   })
 
-  it('that is a link to nothing: an error that names it, exit code 1; and what comes back in its place is served', async () => {
+  it('that is a dangling link fails with its path and status 1, and is served once the target is restored', async () => {
     const { node, real, link } = await servedByLink()
     await rename(real, `${real}.elsewhere`)
     expect(await refusal(node)).toContain(link)
@@ -118,7 +118,7 @@ describe('E14 a data directory', () => {
     await expectKept(node)
   })
 
-  it('whose name is that of a file: an error that names it, exit code 1', async () => {
+  it('that is a regular file fails with its path and status 1', async () => {
     const file = join(import.meta.dirname, 'README.md')
     const node = await place.node(file)
     expect(await refusal(node)).toContain(file)

@@ -1,4 +1,4 @@
-/** This version beside one that came after it: on its data directory, and in its cluster. */
+/** This version with the data directory of a newer version, and in a cluster with one. */
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
@@ -19,7 +19,10 @@ interface Stopped {
   readonly dataDir: string
 }
 
-/** A node that has served three records of `hurt` and three of `well`, stopped in order. `sources`: by the next version, at its feature level. */
+/**
+ * Returns a stopped node with three records in each of the topics `hurt` and `well`. With `sources`, the node runs the next version at its
+ * feature level.
+ */
 async function servedAndStopped(sources?: string, signal: NodeJS.Signals = 'SIGTERM'): Promise<Stopped> {
   const dataDir = join(await place.directory(), 'data')
   const node = await place.node(dataDir)
@@ -42,7 +45,7 @@ async function replaceText(path: string, from: string | RegExp, to: string): Pro
   await writeFile(path, text.replace(from, to))
 }
 
-/** Puts an entry behind the last of the node's metadata log, committed. */
+/** Appends a committed entry to the node's metadata log. */
 async function commit(dataDir: string, data: Buffer): Promise<Entry> {
   const store = await openLevelRaftStore(join(dataDir, 'controller'), nodeFiles)
   const { hardState, entries, compacted } = await store.load()
@@ -60,10 +63,10 @@ async function metadataEntries(dataDir: string): Promise<readonly Entry[]> {
   return entries
 }
 
-describe('E15 a node whose directory was left by a newer version', () => {
-  it('ends with exit code 1 at a record of the metadata that it does not know, skips none, and deletes nothing', async () => {
+describe('E15 a node whose data directory was written by a newer version', () => {
+  it('exits with status 1 on an unknown metadata record, without skipping it or deleting anything', async () => {
     const { node, dataDir } = await servedAndStopped()
-    // A batch of one record, whose only field is the hundredth of the union.
+    // A batch of one record whose only field is number 100, an unknown case of the union.
     const entry = await commit(dataDir, Buffer.from([0x0a, 0x04, 0xa2, 0x06, 0x01, 0x00]))
     const before = await digestsOf(join(dataDir, 'topics'))
     const said = await refusal(node)
@@ -73,7 +76,7 @@ describe('E15 a node whose directory was left by a newer version', () => {
     expect(await metadataEntries(dataDir)).toContainEqual(entry)
   })
 
-  it('ends with exit code 1 at a feature level that it does not know; the newer version goes on where it was', async () => {
+  it('exits with status 1 on an unknown feature level, and the newer version can still use the directory', async () => {
     const sources = await makeNextVersion(await place.directory())
     const { node, dataDir } = await servedAndStopped(sources)
     const older = await place.node(dataDir)
@@ -86,10 +89,10 @@ describe('E15 a node whose directory was left by a newer version', () => {
     expect(await valuesIn(await place.connect(node.address), 'hurt')).toEqual(['0', '1', '2'])
   })
 
-  it('ends with exit code 1 at an identity in another format, and leaves everything as it is', async () => {
+  it('exits with status 1 on an identity file of an unknown format, and changes nothing', async () => {
     const { node, dataDir } = await servedAndStopped()
     await replaceText(join(dataDir, 'meta.properties.json'), /"version":\s*\d+/, '"version":9')
-    // But for the lock, an empty file by another name at every start.
+    // Ignore the lock, an empty file whose name changes at every start.
     const left = async (): Promise<object[]> => [...(await digestsOf(dataDir))].filter(([path]) => !/lock\.\d+$/.test(path))
     const before = await left()
     expect(await refusal(node)).toContain(
@@ -101,7 +104,7 @@ describe('E15 a node whose directory was left by a newer version', () => {
   it.each([
     ['whose partition file is of another version', 'partition.json', /"version":\s*2/, '"version":9', 'CORRUPT_LOG'],
     ['whose checkpoint is of another version', 'checkpoint.json', /"version":\s*2/, '"version":9', 'CORRUPT_LOG'],
-  ])('takes a partition out of service %s, leaves it as it is, and serves the others', async (_how, file, from, to, code) => {
+  ])('takes a partition %s offline, leaves it unchanged, and serves the others', async (_how, file, from, to, code) => {
     const { node, dataDir } = await servedAndStopped()
     const hurt = join(dataDir, 'topics/hurt-0')
     await replaceText(join(hurt, file), from, to)
@@ -116,7 +119,7 @@ describe('E15 a node whose directory was left by a newer version', () => {
     expect(await digestsOf(hurt)).toEqual(before)
   })
 
-  it('takes a partition out of service whose newest batches, whole, are of a format it does not know, and cuts nothing', async () => {
+  it('takes a partition offline, without truncating it, if its last batches are complete but of an unknown format', async () => {
     const { node, dataDir } = await servedAndStopped(undefined, 'SIGKILL')
     const path = join(dataDir, 'topics/hurt-0', LOG)
     const content = await readFile(path)
@@ -132,7 +135,7 @@ describe('E15 a node whose directory was left by a newer version', () => {
 })
 
 describe('E15 two versions side by side', () => {
-  it('an older node that joins the cluster of a newer one ends, says why, and takes nothing of it', async () => {
+  it('an older node that joins a newer cluster exits, reports the reason, and stores none of its data', async () => {
     const directory = await place.directory()
     const { node: newer } = await servedAndStopped(await makeNextVersion(directory))
     await newer.start()

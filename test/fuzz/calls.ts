@@ -1,4 +1,4 @@
-/** The calls of the contract as inputs: which one, and its message. */
+/** Encodes a gRPC call as a fuzz input: a method selector and a message. */
 import type { MethodDefinition } from '@grpc/grpc-js'
 import { AccessService } from '../../protocol/gen/tidemark/v1/access.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
@@ -18,14 +18,15 @@ import type { Chance } from '../support/random.ts'
 import { contract, fieldsOf, noteFields, sampleMessage, sampleMessages, type Vocabulary } from './messages.ts'
 import { must } from './target.ts'
 
-/** Every call of the contract. */
+/** Every method of the gRPC API. */
 export const ALL_CALLS = [...contract]
   .flatMap((one) => (one.kind === 'service' ? one.methods : []))
   .filter(({ parent }) => parent.typeName.startsWith('tidemark.v1.'))
 
 /**
- * Those that applications make. What nodes answer each other is decoded by the same generated code, and they trust each other. Passwords
- * take time of the processor, which virtual time does not know: `test/client/auth/session.test.ts` has nodes that lie there.
+ * The methods that applications call. Responses between nodes use the same generated decoders, and nodes trust each other. Password methods
+ * are excluded because hashing takes real CPU time, which virtual time does not model; `test/client/auth/session.test.ts` tests invalid
+ * responses to them.
  */
 export const CLIENT_CALLS = ALL_CALLS.filter(
   ({ name, parent }) =>
@@ -60,7 +61,7 @@ const CODECS = new Map(
     .map((codec) => [codec.path, codec]),
 )
 
-/** How nodes and clients read and write the messages of a call. */
+/** Returns the codec that nodes and clients use for a method's messages. */
 export function codecOf({ parent, name }: Call): Codec {
   const codec = CODECS.get(`/${parent.typeName}/${name}`)
   must(codec !== undefined, `${name} has a codec`)
@@ -69,7 +70,7 @@ export function codecOf({ parent, name }: Call): Codec {
 
 const METHODS_MAX = 128
 
-/** The first byte says which call, the rest is the message. */
+/** The first byte selects the method, and the rest is the message. */
 export function callOf(input: Buffer, calls: readonly Call[]): { readonly method: Call; readonly message: Buffer } {
   return { method: calls[(input[0] ?? 0) % calls.length] as Call, message: input.subarray(1) }
 }
@@ -83,13 +84,13 @@ export function samples(calls: readonly Call[], side: Side, seed: number, each: 
   )
 }
 
-/** A sound message of any of the calls. */
+/** Returns a valid message of a random method. */
 export function sample(calls: readonly Call[], side: Side, chance: Chance, vocabulary?: Vocabulary): Buffer {
   const at = Math.floor(chance() * calls.length)
   return Buffer.concat([Buffer.from([at]), sampleMessage((calls[at] as Call)[side], chance, vocabulary)])
 }
 
-/** Fields of all calls, and those of them that were given a value. */
+/** Measures field coverage: which fields of the methods' messages were given a value. */
 export class FieldCount {
   readonly #calls: readonly Call[]
   readonly #side: Side
@@ -104,7 +105,7 @@ export class FieldCount {
     try {
       noteFields(method[this.#side], message, this.#seen)
     } catch {
-      // As far as it can be read.
+      // Count the fields that were readable before the error.
     }
   }
 

@@ -1,9 +1,9 @@
-/** The right checksum around whatever is inside, for each file of a data directory that has one: what lies behind it is reached only so. */
+/** Recomputes the checksum of each checksummed file format, so that mutated inputs reach the code behind the checksum check. */
 import { BATCH_HEADER_BYTES, readBatchSize, updateChecksum } from '../../protocol/batch-header.ts'
 import { crc32c } from '../../protocol/crc32c.ts'
 import { jsonFile } from '../../log/data-dir-files.ts'
 
-/** Of an object, whatever its fields are. What is none stays as it is. */
+/** For a JSON object with any fields. Other input is returned unchanged. */
 export function mendJson(input: Buffer): Buffer {
   try {
     const { version: _version, crc: _crc, ...fields } = JSON.parse(input.toString('utf8')) as Record<string, unknown>
@@ -13,7 +13,7 @@ export function mendJson(input: Buffer): Buffer {
   }
 }
 
-/** Of `leader-epoch-checkpoint`: its last line. */
+/** For `leader-epoch-checkpoint`, whose last line is the checksum. */
 export function mendEpochs(input: Buffer): Buffer {
   const end = input.lastIndexOf('crc ')
   if (end < 0) return input
@@ -21,7 +21,7 @@ export function mendEpochs(input: Buffer): Buffer {
   return Buffer.concat([lines, Buffer.from(`crc ${crc32c(lines)}\n`)])
 }
 
-/** Of a snapshot of producers. */
+/** For a producer snapshot. */
 export function mendSnapshot(input: Buffer): Buffer {
   if (input.length < 10) return input
   const out = Buffer.from(input)
@@ -30,7 +30,7 @@ export function mendSnapshot(input: Buffer): Buffer {
   return out
 }
 
-/** Of every batch of a segment, as far as each ends where the next begins. */
+/** For each batch of a segment, up to the first invalid length. */
 export function mendSegment(input: Buffer): Buffer {
   const out = Buffer.from(input)
   for (let at = 0; at + BATCH_HEADER_BYTES <= out.length; ) {

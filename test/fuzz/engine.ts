@@ -1,36 +1,39 @@
 /**
- * Runs a target many times and looks after every time: what it threw, how long it took, what it allocated.
+ * Runs a target on many inputs, and checks the errors, duration and allocations of each execution.
  *
- * The input of execution i is a function of (seed, target, i), so one execution can be made again by itself. The README says how each
- * property is measured and what that can miss.
+ * The input of execution i is a function of (seed, target, i), so a single execution can be reproduced. The README describes how each
+ * property is measured and what the measurement can miss.
  */
 import v8 from 'node:v8'
 import { streamOf } from '../support/random.ts'
 import { mutated } from './mutate.ts'
 import { isTypedError, type Target } from './target.ts'
 
-/** Buffers beyond 2 × input (and what a limit allows). */
+/** Buffer allowance in addition to twice the input and the target's output limit. */
 const BUFFER_SLACK_BYTES = 64 * 1024
-/** Objects on the heap: records, fields and errors are larger than the bytes that stand for them. */
+/** Heap allowance: decoded records, fields and errors are larger than their encoding. */
 const HEAP_SLACK_BYTES = 512 * 1024
 const HEAP_PER_BYTE = 256
-/** The first time may compile, or load, what later ones find, and a busy machine is slow: only what is above a bound five times in a row is. */
+/**
+ * A first run may include compilation or module loading, and a busy machine is slow, so an input fails only if it exceeds a bound five
+ * times in a row.
+ */
 const SLOW_MS = 100
 const SLOW_MS_PER_KIB = 5
 const REPEATS = 4
-/** What waits for others is not measured one by one; it has to end. */
+/** Timeout for concurrent executions, which are not measured individually. */
 const END_MS = 30_000
 
 export interface TargetResult {
   readonly name: string
   executions: number
-  /** Taken without an error. */
+  /** Inputs accepted without an error. */
   accepted: number
-  /** Refused with a typed error. */
+  /** Inputs rejected with a typed error. */
   refused: number
   /** Executions whose memory was measured. */
   measured: number
-  /** The most that one execution allocated beyond its input, in bytes. */
+  /** The largest allocation of one execution, in bytes. */
   buffersMaxBytes: number
   heapMaxBytes: number
   slowestMs: number
@@ -50,17 +53,17 @@ export interface Failure {
 export interface RunOptions {
   readonly executions: number
   readonly seed: number
-  /** Only this one of them. */
+  /** Runs only the execution with this number. */
   readonly at?: number | undefined
-  /** Of the corpus. */
+  /** Additional seed inputs from the corpus. */
   readonly corpus: readonly Buffer[]
-  /** Hears of every execution before it begins. */
+  /** Called before each execution. */
   readonly begins?: (at: number) => void
 }
 
 /** Executions between two turns of the event loop. */
 const TURN_EVERY = 1024
-/** A run ends early after so many different failures. */
+/** A run stops after this many distinct failures. */
 const FAILURES_MAX = 10
 
 export async function fuzz(target: Target, { executions, seed, at, corpus, begins = () => {} }: RunOptions): Promise<TargetResult> {
@@ -76,7 +79,7 @@ export async function fuzz(target: Target, { executions, seed, at, corpus, begin
         begins(i)
         const rest = execute(target, inputAt(target, seeds, seed, i), i, result)
         if (rest !== undefined) await rest
-        // What libraries leave for the next turn piles up where there is none.
+        // Yield regularly, or callbacks that libraries defer to the next turn would pile up.
         if (i % TURN_EVERY === 0) await new Promise(setImmediate)
       }
     result.elapsedMs = performance.now() - startMs
@@ -87,7 +90,7 @@ export async function fuzz(target: Target, { executions, seed, at, corpus, begin
   return result
 }
 
-/** The seeds first, as they are; then what becomes of them. */
+/** Returns the input of execution `at`: first the unmodified seeds, then mutated and freshly generated inputs. */
 export function inputAt(target: Target, seeds: readonly Buffer[], seed: number, at: number): Buffer {
   const whole = seeds[at]
   if (whole !== undefined) return whole
@@ -117,27 +120,27 @@ async function runSideBySide(
   await Promise.all(Array.from({ length: target.concurrency ?? 1 }, worker))
 }
 
-/** True when `work` ends before patience does. */
+/** Returns whether `work` finishes within `END_MS`. */
 async function endsInTime(work: Promise<unknown>): Promise<boolean> {
-  const patience = Promise.withResolvers<false>()
-  const timer = setTimeout(() => patience.resolve(false), END_MS)
+  const timeout = Promise.withResolvers<false>()
+  const timer = setTimeout(() => timeout.resolve(false), END_MS)
   try {
-    return await Promise.race([work.then(() => true), patience.promise])
+    return await Promise.race([work.then(() => true), timeout.promise])
   } finally {
     clearTimeout(timer)
   }
 }
 
-/** What one execution took. */
+/** The time and memory that one execution used. */
 interface Cost {
   readonly ms: number
-  /** Negative when a collection ran in between: it hides some of it. */
+  /** Negative if a garbage collection ran during the execution, which invalidates the measurement. */
   readonly buffers: number
   readonly heap: number
 }
 
 function costNow(): Cost {
-  // Cheaper than `process.memoryUsage()`, which asks the kernel as well. The external memory is that of array buffers for the most part.
+  // Cheaper than `process.memoryUsage()`, which also makes a system call. External memory consists mostly of array buffers.
   const { external_memory: buffers, used_heap_size: heap } = v8.getHeapStatistics()
   return { ms: performance.now(), buffers, heap }
 }
@@ -148,7 +151,7 @@ function costSince(before: Cost): Cost {
   return { ms, buffers: after.buffers - before.buffers, heap: after.heap - before.heap }
 }
 
-/** What an input may cost. */
+/** Returns the cost limits for an input. */
 function allowedFor(target: Target, input: Buffer): Cost {
   const paid = input.length + (target.outputBytesMax ?? 0)
   return {
@@ -162,7 +165,7 @@ function isWithin(cost: Cost, allowed: Cost): boolean {
   return cost.ms <= allowed.ms && cost.buffers <= allowed.buffers && cost.heap <= allowed.heap
 }
 
-/** Undefined when it is over at once. */
+/** Returns undefined if the execution completed synchronously. */
 function execute(target: Target, input: Buffer, at: number | undefined, result: TargetResult): Promise<void> | undefined {
   result.executions++
   const before = costNow()
@@ -171,7 +174,10 @@ function execute(target: Target, input: Buffer, at: number | undefined, result: 
   return weigh(target, input, at, costSince(before), result)
 }
 
-/** Looks at what an execution cost. What is above the bounds is done again, and the least counts; of time, what all threads had of a processor. */
+/**
+ * Checks the cost of an execution. An input that exceeds a limit is repeated and the minimum counts. Repeats measure the CPU time of all
+ * threads.
+ */
 function weigh(target: Target, input: Buffer, at: number | undefined, cost: Cost, result: TargetResult): Promise<void> | undefined {
   const allowed = allowedFor(target, input)
   if (!isWithin(cost, allowed)) return repeat(target, input, at, cost, result)
@@ -187,7 +193,7 @@ async function repeat(target: Target, input: Buffer, at: number | undefined, fir
     const before = costNow()
     await ignored(target, input)
     const again = costSince(before)
-    // A machine that stands still for a second makes everything slow by the clock.
+    // Use CPU time, because a stalled machine inflates the elapsed time.
     const { user, system } = process.cpuUsage(usedBefore)
     const isMeasured = again.buffers >= 0 && again.heap >= 0
     least = {
@@ -212,7 +218,7 @@ function noteCost({ ms, buffers, heap }: Cost, result: TargetResult): void {
   if (heap > result.heapMaxBytes) result.heapMaxBytes = heap
 }
 
-/** Runs an input and counts what came of it. Undefined when it was over at once: most decoders need no turn of the event loop. */
+/** Runs an input and counts its outcome. Returns undefined if it completed synchronously, as most decoders do. */
 function judge(target: Target, input: Buffer, at: number | undefined, result: TargetResult): Promise<void> | undefined {
   const failed = (error: unknown): void => note(target, input, at, error, result)
   try {
@@ -238,12 +244,12 @@ function fail(target: Target, input: Buffer, at: number | undefined, problem: st
   if (!isKnown) result.failures.push({ target: target.name, at, problem, input: Buffer.from(input) })
 }
 
-/** Once more, its outcome having been counted already. */
+/** Runs an input again without counting its outcome. */
 async function ignored(target: Target, input: Buffer): Promise<void> {
   try {
     await target.run(input)
   } catch {
-    // Known.
+    // The first run has already recorded the error.
   }
 }
 
@@ -252,7 +258,7 @@ function emptyResult(name: string): TargetResult {
   return { name, ...counts, failures: [], figures: {} }
 }
 
-/** Inputs as they are, for the corpus. */
+/** Runs unmodified inputs, such as those of the corpus. */
 export async function replay(target: Target, inputs: readonly Buffer[]): Promise<TargetResult> {
   const result = emptyResult(target.name)
   await target.open?.()

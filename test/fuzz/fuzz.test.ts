@@ -1,4 +1,4 @@
-/** The fuzzer itself: it finds what is planted, and what it once found is found no more. `npm run fuzz` does the executions. */
+/** Tests that the fuzzer detects injected bugs, and that earlier findings stay fixed. `npm run fuzz` does the actual fuzzing. */
 import { pbkdf2 } from 'node:crypto'
 import { readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -24,7 +24,7 @@ async function problemsOf(target: Target): Promise<string[]> {
 }
 
 describe('the fuzzer', () => {
-  it('takes errors of ours for what they are', async () => {
+  it('counts typed errors as rejections, not findings', async () => {
     const refusing = targetOf((input) => {
       if (input.length % 2 === 0) throw new TidemarkError('CORRUPT_BATCH')
     })
@@ -34,7 +34,7 @@ describe('the fuzzer', () => {
     expect(result.refused).toBeGreaterThan(100)
   })
 
-  it('finds an error that is none of ours, and one that blames ourselves', async () => {
+  it('reports an untyped error and an INTERNAL error', async () => {
     const untyped = targetOf((input) => {
       if (input.length < 20) throw new TypeError('too short')
     })
@@ -43,12 +43,12 @@ describe('the fuzzer', () => {
     expect(await problemsOf(internal)).toHaveLength(1)
   })
 
-  it('finds buffers bought for a length that was not checked', async () => {
+  it('reports a buffer that is allocated from an unchecked length', async () => {
     const generous = targetOf((input) => void Buffer.alloc(input.length === 0 ? 0 : (input[0] as number) << 16))
     expect(await problemsOf(generous)).toContainEqual(expect.stringContaining('allocates too much'))
   })
 
-  it('finds work that grows faster than its input', async () => {
+  it('reports superlinear work', async () => {
     const slow = targetOf((input) => {
       const begun = process.threadCpuUsage()
       while (input.length > 40 && process.threadCpuUsage(begun).user < 300_000);
@@ -57,7 +57,7 @@ describe('the fuzzer', () => {
     expect(failures).toMatchObject([{ problem: expect.stringContaining('takes too long') }])
   })
 
-  it('finds work that is slow in another thread', async () => {
+  it('reports slow work in another thread', async () => {
     const aside = targetOf(async () => {
       const begun = process.cpuUsage()
       while (process.cpuUsage(begun).user < 300_000) await promisify(pbkdf2)('', '', 100_000, 64, 'sha512')
@@ -67,7 +67,7 @@ describe('the fuzzer', () => {
     expect(failures.map(({ problem }) => problem)).toContainEqual(expect.stringContaining('takes too long'))
   })
 
-  it('does not take a machine that stands still for work', async () => {
+  it('does not count a stall without CPU use as work', async () => {
     const still = new Int32Array(new SharedArrayBuffer(4))
     const { failures } = await replay(
       targetOf(() => void Atomics.wait(still, 0, 0, 150)),
@@ -76,7 +76,7 @@ describe('the fuzzer', () => {
     expect(failures).toEqual([])
   })
 
-  it('finds a property that does not hold, and makes the same input again from its number', async () => {
+  it('reports a violated property, and reproduces the input from its execution number', async () => {
     const picky = targetOf((input) => must(!input.includes(0xff), 'no byte is 0xff'))
     const { failures } = await fuzz(picky, options)
     const [found] = failures
@@ -87,14 +87,14 @@ describe('the fuzzer', () => {
 
 describe('every decoder', () => {
   it.each(targets.filter(({ concurrency = 1 }) => concurrency === 1).map((target) => [target.name, target] as const))(
-    '%s keeps its promises over its seeds and some of what becomes of them',
+    '%s satisfies its properties for its seeds and some mutations',
     async (_name, target) => {
       const { failures } = await fuzz(target, { executions: 150, seed: 1, corpus: [] })
       expect(failures.map(({ at, problem }) => `execution ${at}: ${problem}`)).toEqual([])
     },
   )
 
-  it('a node stays, whatever comes on a connection', async () => {
+  it('a node survives arbitrary bytes on a connection', async () => {
     for (const target of targets.filter(({ name }) => name === 'connection')) {
       const { failures, executions } = await fuzz(target, { executions: 400, seed: 1, corpus: [] })
       expect(failures.map(({ at, problem }) => `execution ${at}: ${problem}`)).toEqual([])
@@ -102,7 +102,7 @@ describe('every decoder', () => {
     }
   })
 
-  it.each(readdirSync(corpus).map((name) => [name]))('%s keeps them over what was once found', async (name) => {
+  it.each(readdirSync(corpus).map((name) => [name]))('%s satisfies its properties for its corpus of earlier findings', async (name) => {
     const target = targets.find((one) => one.name === name)
     if (target === undefined) throw new Error(`test/fuzz/corpus/${name} is of no target`)
     const inputs = readdirSync(join(corpus, name)).map((file) => readFileSync(join(corpus, name, file)))
@@ -112,7 +112,7 @@ describe('every decoder', () => {
 
   it('S20 every field of every call is given a value', async () => {
     for (const target of targets.filter(({ name }) => name.startsWith('rpc-'))) {
-      // 40 messages of each call, of which there are 128 at most.
+      // 40 messages for each of at most 128 methods.
       const { failures, figures } = await fuzz(target, { executions: 40 * 128, seed: 1, corpus: [] })
       expect(failures.map(({ at, problem }) => `execution ${at}: ${problem}`)).toEqual([])
       expect(figures).toMatchObject({ 'fields reached': '100.0 %' })

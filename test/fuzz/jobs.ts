@@ -1,4 +1,4 @@
-/** Several processes that share the targets of a run, each playing one target at a time. */
+/** Distributes the targets of a run over several processes, each running one target at a time. */
 import { spawn } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -11,10 +11,10 @@ export interface Share {
   readonly executions: number
 }
 
-/** A result as it goes from process to process, and into files. */
+/** A result in serializable form. */
 export type Outcome = Omit<TargetResult, 'failures'> & { readonly failures: readonly Omit<Failure, 'input'>[] }
 
-/** What `--json` writes. */
+/** The output of `--json`. */
 export interface Counters {
   readonly seed: number
   readonly executions: number
@@ -22,21 +22,21 @@ export interface Counters {
   readonly targets: readonly Outcome[]
 }
 
-/** Plays the shares, the longest first, and hands on what came of each as it ends. True when every one came to its end. */
+/** Runs the shares, longest first, and calls `ended` with each outcome. Returns false if a process died without a result. */
 export async function playInProcesses(
   shares: readonly Share[],
   jobs: number,
   seed: number,
   ended: (outcome: Outcome) => void,
 ): Promise<boolean> {
-  // A small weight is a slow target.
+  // A low weight means a slow target.
   const cost = ({ target, executions }: Share): number => executions / (target.weight ?? 1)
   const left = [...shares].sort((a, b) => cost(b) - cost(a))
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-fuzz-jobs-'))
   let isWhole = true
   const worker = async (): Promise<void> => {
     for (let share = left.shift(); share !== undefined; share = left.shift()) {
-      const outcome = await playElsewhere(share, seed, join(directory, share.target.name))
+      const outcome = await runInChild(share, seed, join(directory, share.target.name))
       if (outcome === undefined) isWhole = false
       else ended(outcome)
     }
@@ -49,11 +49,11 @@ export async function playInProcesses(
   return isWhole
 }
 
-/** Undefined when the process died of it, having said why. */
-async function playElsewhere({ target, executions }: Share, seed: number, file: string): Promise<Outcome | undefined> {
+/** Returns undefined, after printing the reason, if the process died without a result. */
+async function runInChild({ target, executions }: Share, seed: number, file: string): Promise<Outcome | undefined> {
   const main = join(import.meta.dirname, 'main.ts')
   const args = ['--target', target.name, '--each', String(executions), '--seed', String(seed), '--json', file, '--quiet']
-  // The figures of a run are noted by the process that shares it out.
+  // Only the parent process records the results of a run.
   const env = { ...process.env, TIDEMARK_FIGURES: '' }
   const child = spawn(process.execPath, [main, ...args], { stdio: ['ignore', 'inherit', 'inherit'], env })
   const [code, signal] = await new Promise<[number | null, NodeJS.Signals | null]>((resolve) => child.on('close', (...end) => resolve(end)))

@@ -1,4 +1,7 @@
-/** Controllers as a node hears them: sound in all they say, but for one answer, or one kind of answer for a second. */
+/**
+ * A fake controller for the node under test. All its responses are valid, except for one fuzzed response (the "lie"), which may be repeated
+ * for a second.
+ */
 import { EventEmitter } from 'node:events'
 import * as grpc from '@grpc/grpc-js'
 import { encodeErrorDetail, ERROR_TRAILER } from '../../protocol/error-wire.ts'
@@ -34,24 +37,23 @@ export type Call = (typeof CALLS)[number]
 
 export interface Lie {
   readonly call: Call
-  /** The answer to the first request of this call is the lie, or to the second. */
+  /** Whether the first or the second request of this method gets the fuzzed response. */
   readonly at: 0 | 1
-  /** Every request is answered so for a while, not only one. */
+  /** Repeats the fuzzed response for `LASTS_MS`, instead of sending it once. */
   readonly isLasting: boolean
-  /** `error`: the call fails, and `bytes` are the detail that comes with it. */
+  /** With `error`, the call fails and `bytes` is its error detail. */
   readonly as: 'answer' | 'error'
   readonly bytes: Buffer
-  /** What the answer says of the metadata that has its change. */
+  /** The metadata version in the response's trailer. */
   readonly version: string | undefined
 }
 
 export const CLUSTER_ID = idOf(1)
-/** Where the one controller is: node 2. The node under test is node 1. */
+/** The address of the only controller, node 2. The node under test is node 1. */
 export const CONTROLLER = { host: 'c2', port: 9092 }
 export const NODE_EPOCH = 3
 export const PARTITION = { topicId: TOPIC_ID, partition: 0 }
 
-/** How long a lie lasts that does. */
 const LASTS_MS = 1000
 
 /** The committed metadata. */
@@ -68,8 +70,8 @@ export const BATCHES: readonly MetadataBatch[] = [
 
 const FENCED = new TidemarkError('FENCED_NODE_EPOCH')
 
-/** What the controller answers. */
-const SOUND: Readonly<Record<Call, (request: never) => object | TidemarkError>> = {
+/** The valid response to each method. */
+const VALID_RESPONSES: Readonly<Record<Call, (request: never) => object | TidemarkError>> = {
   registerNode: () => RegisterNodeResponse.fromPartial({ clusterId: CLUSTER_ID, nodeEpoch: NODE_EPOCH }),
   heartbeat: ({ nodeEpoch }: NodeHeartbeatRequest) =>
     nodeEpoch === NODE_EPOCH ? NodeHeartbeatResponse.fromPartial({ metadataVersion: BATCHES.length }) : FENCED,
@@ -89,9 +91,9 @@ const SOUND: Readonly<Record<Call, (request: never) => object | TidemarkError>> 
 type Answered = (error: grpc.ServiceError | null, response?: unknown) => void
 
 export class LyingControllers {
-  /** Requests by call. */
+  /** Request counts by method. */
   readonly asked = new Map<string, number>()
-  /** How often the lie was told. */
+  /** The number of fuzzed responses sent. */
   toldCount = 0
   #toldAtMs = 0
   readonly #world: TestWorld
@@ -102,7 +104,7 @@ export class LyingControllers {
     this.#lie = lie
   }
 
-  /** Something was asked after the lie that was not answered with it. */
+  /** Whether the node sent another request after the fuzzed responses. */
   get isAskedAgain(): boolean {
     return (this.asked.get(this.#lie.call) ?? 0) > this.#lie.at + this.toldCount
   }
@@ -135,11 +137,11 @@ export class LyingControllers {
     this.asked.set(name, before + 1)
     const { clock, timers } = this.#world.runtime
     if (name === this.#lie.call && this.#isLieDue(before, clock.now())) return this.#tell(call)
-    const sound = SOUND[name](request as never)
+    const sound = VALID_RESPONSES[name](request as never)
     if (TidemarkError.is(sound)) return call.fail(grpc.status.FAILED_PRECONDITION, sound.code, encodeErrorDetail(sound))
     const { fromOffset = 0, maxWaitMs = 0 } = request as Partial<FetchMetadataRequest>
     if (fromOffset < BATCHES.length) return call.succeed(sound)
-    // Nothing new: it waits.
+    // No new metadata: park the request.
     const timer = timers.after(maxWaitMs, () => call.succeed(sound))
     call.once('over', () => timer.cancel())
   }
@@ -162,7 +164,7 @@ export class LyingControllers {
   }
 }
 
-/** A call of grpc-js, as far as ours use it: it ends in a later turn, once. */
+/** The subset of a grpc-js call that tidemark uses. It completes once, asynchronously. */
 class UnaryCall extends EventEmitter {
   #answered: Answered | undefined
 

@@ -1,11 +1,11 @@
 /**
- * `npm run fuzz`: every decoder, with input that is made to break it. See README.md.
+ * `npm run fuzz`: runs every decoder on malformed input. See README.md.
  *
- *     npm run fuzz                                         the slice of CI: a million executions over all targets
- *     npm run fuzz -- --decoders --each 10000000 --jobs 2  so many of every decoder, in two processes
- *     npm run fuzz -- --whole --each 100000 --jobs 2       and of whole nodes, clients and partitions
+ *     npm run fuzz                                         a million executions over all targets
+ *     npm run fuzz -- --decoders --each 10000000 --jobs 2  executions per decoder, in two processes
+ *     npm run fuzz -- --whole --each 100000 --jobs 2       the same for whole nodes, clients and partitions
  *     npm run fuzz -- --target batch-read,varint --executions 1e6
- *     npm run fuzz -- --target batch-read --seed 7 --at 4711      one execution again, with whole stacks
+ *     npm run fuzz -- --target batch-read --seed 7 --at 4711      reproduce one execution, with full stack traces
  *     npm run fuzz -- --target batch-read --input file            one input
  *     npm run fuzz -- --json counters.json
  */
@@ -22,7 +22,7 @@ import type { Target } from './target.ts'
 import { targets } from './targets.ts'
 import { Watchdog } from './watchdog.ts'
 
-/** No execution takes so long, not even of a call that waits. */
+/** Watchdog timeout. Longer than any execution, including calls that wait. */
 const PATIENCE_MS = 60_000
 
 interface Flags {
@@ -41,28 +41,28 @@ interface Flags {
 }
 
 const flags = new Command('fuzz')
-  .option('--target <names>', 'only these, divided by commas')
-  .option('--skip <names>', 'not these')
-  .option('--decoders', 'only single decoders')
-  .option('--whole', 'only whole nodes, clients and partitions')
-  .option('--executions <count>', 'of all targets together, by their weights', '1000000')
-  .option('--each <count>', 'executions of every target')
-  .option('--seed <number>', 'everything else follows from it', '1')
-  .option('--jobs <count>', 'processes that share the targets', '1')
-  .option('--at <number>', 'only this execution')
-  .option('--input <file>', 'only this input, as it is')
-  .option('--json <file>', 'write the counters there')
-  .option('--quiet', 'say only what is found')
+  .option('--target <names>', 'run only these targets (comma-separated)')
+  .option('--skip <names>', 'skip these targets (comma-separated)')
+  .option('--decoders', 'run only the targets for single decoders')
+  .option('--whole', 'run only the targets for whole nodes, clients and partitions')
+  .option('--executions <count>', 'total executions, divided among the targets by weight', '1000000')
+  .option('--each <count>', 'executions per target')
+  .option('--seed <number>', 'seed that determines all inputs', '1')
+  .option('--jobs <count>', 'number of processes', '1')
+  .option('--at <number>', 'run only the execution with this number')
+  .option('--input <file>', 'run only the input in this file')
+  .option('--json <file>', 'write the counters to this file')
+  .option('--quiet', 'print only findings')
   .parse()
   .opts<Flags>()
 
 const seed = countOf('seed', flags.seed)
 const isOnce = flags.at !== undefined || flags.input !== undefined
 
-// A young generation that is seldom collected: a collection in the middle of an execution hides what it allocated.
+// Enlarge the young generation, because a collection during an execution hides its allocations.
 v8.setFlagsFromString('--min-semi-space-size=64')
 v8.setFlagsFromString('--max-semi-space-size=128')
-// Most executions end with an error, and its stack costs more than many a decoder. What is found is looked at again by itself.
+// Most executions throw, and capturing a stack costs more than many decoders. Reproducing a finding captures the full stack.
 Error.stackTraceLimit = isOnce ? 50 : 0
 
 function corpusOf(name: string): Buffer[] {
@@ -90,7 +90,7 @@ function chosenTargets(): readonly Target[] {
   )
 }
 
-/** By weight; at least 200 of each, and never less than asked for. */
+/** Divides the executions by weight, rounding up, with at least 200 per target. */
 function sharesOf(chosen: readonly Target[]): Share[] {
   const each = flags.each === undefined ? undefined : countOf('each', flags.each, 1)
   if (each !== undefined) return chosen.map((target) => ({ target, executions: each }))
@@ -99,7 +99,7 @@ function sharesOf(chosen: readonly Target[]): Share[] {
   return chosen.map((target) => ({ target, executions: Math.max(200, Math.ceil((wanted * (target.weight ?? 1)) / total)) }))
 }
 
-async function playHere(shares: readonly Share[], ended: (outcome: Outcome) => void): Promise<void> {
+async function runInThisProcess(shares: readonly Share[], ended: (outcome: Outcome) => void): Promise<void> {
   const at = flags.at === undefined ? undefined : countOf('at', flags.at)
   for (const { target, executions } of shares) {
     const watchdog = await Watchdog.open(`npm run fuzz -- --target ${target.name} --seed ${seed} --at {at}`, PATIENCE_MS)
@@ -117,7 +117,10 @@ async function playHere(shares: readonly Share[], ended: (outcome: Outcome) => v
 const startMs = performance.now()
 const shares = sharesOf(chosenTargets())
 const jobs = countOf('jobs', flags.jobs)
-/** The slice of CI is one suite. Of other runs each target is one, so that several can be added up. */
+/**
+ * A run over all targets, as in CI, is recorded as one suite. Other runs record each target separately, so that their results can be added
+ * up.
+ */
 const isSlice = [flags.each, flags.target, flags.skip, flags.decoders, flags.whole].every((flag) => flag === undefined)
 const secondsOf = (ms: number): number => Math.round(ms / 1000)
 const outcomes: Outcome[] = []
@@ -134,7 +137,7 @@ function ended(outcome: Outcome): void {
 
 let isWhole = true
 if (jobs > 1 && !isOnce) isWhole = await playInProcesses(shares, jobs, seed, ended)
-else await playHere(shares, ended)
+else await runInThisProcess(shares, ended)
 
 const sum = (count: (outcome: Outcome) => number): number => outcomes.reduce((total, outcome) => total + count(outcome), 0)
 const executions = sum((outcome) => outcome.executions)
@@ -155,5 +158,5 @@ if (flags.json !== undefined) {
   const counters: Counters = { seed, executions, found, targets }
   writeFileSync(flags.json, `${JSON.stringify(counters, undefined, 2)}\n`)
 }
-// What a client under test still waits for would keep the process.
+// Exit explicitly, because pending operations of a client under test would keep the process alive.
 process.exit(isWhole && found === 0 ? 0 : 1)

@@ -1,6 +1,6 @@
 /**
- * Messages of the contract as bytes, made from its descriptors: any field of any message, with numbers at their edges, names that exist
- * and names that do not, and lists that are long. And the other way: which fields of a message some bytes say something about.
+ * Generates encoded gRPC messages from the descriptors, with arbitrary fields, boundary numbers, known and unknown names, and lists. Also
+ * determines which fields an encoded message sets.
  */
 import { type DescField, type DescMessage, type FileRegistry, createFileRegistry, fromBinary, ScalarType } from '@bufbuild/protobuf'
 import { FileDescriptorSetSchema } from '@bufbuild/protobuf/wkt'
@@ -10,7 +10,7 @@ import { type Chance, pick, streamOf } from '../support/random.ts'
 
 export const contract: FileRegistry = createFileRegistry(fromBinary(FileDescriptorSetSchema, Buffer.from(DESCRIPTORS, 'base64')))
 
-/** What the fields of a message may say, besides what is made up. */
+/** Candidate values for string and bytes fields. */
 export interface Vocabulary {
   readonly texts: readonly string[]
   readonly bytes: readonly Buffer[]
@@ -51,7 +51,7 @@ const NUMBERS: readonly bigint[] = [
   2n ** 63n - 1n,
 ]
 
-/** What most numbers of sound messages are. */
+/** Typical values, used for most numeric fields. */
 const SMALL: readonly bigint[] = [0n, 1n, 1n, 2n, 3n, 7n, 100n, 1000n, 30_000n]
 
 const DEPTH_MAX = 5
@@ -62,7 +62,7 @@ export function messageOf(name: string): DescMessage {
   return found
 }
 
-/** Messages that are a function of the seed. */
+/** Generates messages deterministically from the seed. */
 export function sampleMessages(name: string, seed: number, count: number, vocabulary: Vocabulary = PLAIN): Buffer[] {
   const message = messageOf(name)
   return Array.from({ length: count }, (_, at) => sampleMessage(message, streamOf(seed, `${name} ${at}`), vocabulary))
@@ -108,7 +108,7 @@ function writeScalar(writer: BinaryWriter, number: number, type: ScalarType, cha
   else writer.tag(number, WireType.Varint).uint64(BigInt.asUintN(64, pick(chance, chance() < 0.95 ? SMALL : NUMBERS)))
 }
 
-/** `message.field` of every field that can be set in a message, those of messages within it included. */
+/** Returns `message.field` for every field of a message, including those of nested messages. */
 export function fieldsOf(message: DescMessage, found: Set<string> = new Set()): Set<string> {
   for (const field of message.fields) {
     const name = `${message.typeName}.${field.name}`
@@ -119,7 +119,7 @@ export function fieldsOf(message: DescMessage, found: Set<string> = new Set()): 
   return found
 }
 
-/** Adds the fields to which `bytes` gives a value that is not their default. Bytes that are no message end it. */
+/** Adds the fields that `bytes` sets to a non-default value to `seen`. Throws at the first malformed field. */
 export function noteFields(message: DescMessage, bytes: Uint8Array, seen: Set<string>): void {
   const fields = new Map(message.fields.map((field) => [field.number, field]))
   const reader = new BinaryReader(bytes)

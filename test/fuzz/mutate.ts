@@ -1,7 +1,7 @@
-/** Changes bytes in the ways that decoders fear: flipped bits, lengths that lie, numbers at the edges, pieces cut out, doubled and mixed. */
+/** Byte-level mutations: bit flips, wrong lengths, boundary numbers, and removed, duplicated or spliced ranges. */
 import { type Chance, pick } from '../support/random.ts'
 
-/** No input gets longer: what a decoder does to large inputs it does to these. */
+/** Maximum size of a mutated input. Larger inputs would exercise the same code. */
 export const INPUT_BYTES_MAX: number = 16 * 1024
 
 const EDGES: readonly bigint[] = [
@@ -25,12 +25,12 @@ const EDGES: readonly bigint[] = [
   -(2n ** 63n),
 ]
 
-/** Varints that are long, longer than they need to be, or without an end. */
+/** Varints that are maximal, overlong or unterminated. */
 const VARINTS: readonly Buffer[] = ['ffffffff0f', 'ffffffff07', '8080808000', 'ffffffffffffffffff01', 'ffffffffffffffffffff', '80'].map(
   (hex) => Buffer.from(hex, 'hex'),
 )
 
-/** What texts choke on. */
+/** Tokens that tend to break text parsers. */
 const WORDS: readonly Buffer[] = [
   'null',
   '-1',
@@ -120,7 +120,7 @@ const MUTATORS: readonly Mutator[] = [
   (input, chance) => Buffer.concat([input, Buffer.from(Array.from({ length: 1 + at(chance, 16) }, () => at(chance, 256)))]),
 ]
 
-/** One of the seeds with one to eight changes. */
+/** Returns a random seed with one to eight mutations. */
 export function mutated(chance: Chance, seeds: readonly Buffer[]): Buffer {
   let input = pick(chance, seeds)
   const changes = 1 + Math.floor(8 * chance() ** 3)

@@ -1,4 +1,4 @@
-/** What a run found, for people. */
+/** Prints the findings and the result table of a run. */
 import { createHash } from 'node:crypto'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
@@ -8,7 +8,7 @@ import type { Outcome } from './jobs.ts'
 
 const root = join(import.meta.dirname, '../..')
 
-/** Keeps the input of a failure, and says how to see it again. */
+/** Saves the input of a failure and prints the commands that reproduce it. */
 export function tell({ target, at, problem, input }: Failure, seed: number): void {
   const directory = join(root, 'test/fuzz/found', target)
   mkdirSync(directory, { recursive: true })

@@ -1,14 +1,16 @@
 /** Waiting on virtual time. */
 import type { TestWorld } from '../log/support.ts'
 
-/** Longer than a node or a client waits for anything before it asks again: in small steps at first, which is where most of it is over. */
+/**
+ * Clock steps that add up to more than any timeout or backoff of a node or client. They start small, because most operations finish early.
+ */
 const STEPS_MS = [
   ...Array.from({ length: 30 }, () => 20),
   ...Array.from({ length: 30 }, () => 250),
   ...Array.from({ length: 60 }, () => 1000),
 ]
 
-/** Lets time pass until `work` has settled; false when it never does. */
+/** Advances virtual time until `work` settles. Returns false if it does not. */
 export async function settles(world: TestWorld, work: Promise<unknown>): Promise<boolean> {
   let isOver = false
   const over = (): void => void (isOver = true)

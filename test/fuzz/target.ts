@@ -1,46 +1,49 @@
-/** What is fuzzed: a decoder of ours, what to begin from, and what it may throw. */
+/** The interface of a fuzz target: a decoder, its seed inputs, and the errors that it may throw. */
 import type { Chance } from '../support/random.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 export interface Target {
   readonly name: string
-  /** One sentence for the table: what is decoded, by which code. */
+  /** Describes what is decoded, and by which code. */
   readonly what: string
-  /** Plays a partition, a client or a node with what it has decoded: so slow that the long run has fewer of it. */
+  /** The target runs a whole partition, client or node on the input. Such targets are slow, so long runs give them fewer executions. */
   readonly isWhole?: boolean
-  /** Sound inputs, the same at every start. The first executions take them as they are, the others change them. `seed`: of the run. */
+  /** Valid inputs, derived deterministically from the run's `seed`. The first executions use them unchanged, and later ones mutate them. */
   seeds(seed: number): readonly Buffer[] | Promise<readonly Buffer[]>
   /**
-   * Decodes and, where there is an encoder, encodes again and compares. Whatever it throws that `isTyped` does not know is a finding. The
-   * second execution of an input must do what the first did.
+   * Decodes the input and, if there is an encoder, checks the round trip. Any error that `isTyped` rejects is a finding. Running an input
+   * twice must have the same effect.
    */
   run(input: Buffer): unknown
-  /** Makes what was changed whole again, so that what lies behind a checksum is reached. Done to every other input; with `fresh`, to one in four. */
+  /** Repairs the checksum of a mutated input. Applied to every second input, or every fourth if the target has `fresh`. */
   mend?(input: Buffer): Buffer
-  /** Another sound input, where changed ones seldom reach what lies behind the decoder. Every other execution takes one as it is; with `mend`, one in four. */
+  /**
+   * Generates a new valid input, for targets whose mutated inputs rarely pass the decoder. Used for every second execution, or every fourth
+   * if the target has `mend`.
+   */
   fresh?(chance: Chance): Buffer
-  /** Bytes of output that a limit of the decoder allows beyond what the input pays for. */
+  /** Output bytes that the decoder may allocate regardless of the input size. */
   readonly outputBytesMax?: number
-  /** Objects that one byte of input may stand for, in bytes of heap. Default `HEAP_PER_BYTE`. */
+  /** Heap bytes allowed per input byte. Default: `HEAP_PER_BYTE`. */
   readonly heapPerByte?: number
-  /** Share of the executions of a run over all targets; default 1. Slow ones have less. */
+  /** Relative share of the executions in a run over all targets. Default: 1; lower for slow targets. */
   readonly weight?: number
-  /** Executions that may be under way at a time; more than one: what they take can't be measured one by one. */
+  /** Number of concurrent executions. Above 1, time and memory are not measured per execution. */
   readonly concurrency?: number
-  /** Default: a `TidemarkError` that is no INTERNAL. */
+  /** Whether an error is an expected rejection. Default: any `TidemarkError` except INTERNAL. */
   isTyped?(error: unknown): boolean
-  /** What else a run found out, for the table. */
+  /** Additional statistics for the report. */
   figures?(): Readonly<Record<string, string | number>>
   open?(): Promise<void>
   close?(): Promise<void>
 }
 
-/** A failure of our own making has a code that says so: input must not be able to cause it. */
+/** INTERNAL indicates a bug, so no input may cause it. */
 export function isTypedError(error: unknown): boolean {
   return TidemarkError.is(error) && error.code !== 'INTERNAL'
 }
 
-/** A property that does not hold. */
+/** A violated property. */
 export class Finding extends Error {
   override readonly name = 'Finding'
 }
@@ -49,7 +52,10 @@ export function must(condition: unknown, what: string): asserts condition {
   if (!condition) throw new Finding(what)
 }
 
-/** What generated code throws of bytes that are no message. Its callers wrap it; targets that call it by itself know it by this. */
+/**
+ * Recognizes the errors that the generated protobuf code throws for malformed bytes. Production callers wrap them; targets that call it
+ * directly need this.
+ */
 export function isProtobufError(error: unknown): boolean {
   return (
     error instanceof Error &&

@@ -1,8 +1,8 @@
-/** Ends the process when an execution does not end: a decoder that goes round in circles lets nobody else have a say. */
+/** Kills the process if an execution hangs. It uses a separate thread, because a decoder in an infinite loop blocks the event loop. */
 import { once } from 'node:events'
 import { Worker } from 'node:worker_threads'
 
-/** What is under way, shared with the thread that watches. */
+/** Indexes into the state that is shared with the watchdog thread. */
 const NUMBER = 0
 const CHANGES = 1
 
@@ -15,7 +15,7 @@ export class Watchdog {
     this.#worker = new Worker(new URL('./watchdog-thread.ts', import.meta.url), { workerData, execArgv: [] })
   }
 
-  /** Watches once it resolves. `again`: what to type to see execution n again, with `{at}` for n. */
+  /** Starts the watchdog. `again` is the command that reproduces an execution, with `{at}` in place of its number. */
   static async open(again: string, patienceMs: number): Promise<Watchdog> {
     const watchdog = new Watchdog(again, patienceMs)
     await once(watchdog.#worker, 'message')

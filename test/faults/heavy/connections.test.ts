@@ -1,4 +1,4 @@
-/** Ten thousand connections that say nothing, a thousand that work, one node. */
+/** Ten thousand idle and one thousand active connections to one node. */
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
@@ -10,12 +10,12 @@ import { metricOf, residentBytes, showFigures, usePlace } from '../support.ts'
 
 const IDLE = 10_000
 const ACTIVE = 1000
-/** Opened at the same time: fewer than the kernel lets wait to be accepted. */
+/** Connections opened at once; fewer than the kernel's accept backlog. */
 const AT_ONCE = 200
-/** Files of a process that has them all, on either end. */
+/** File descriptors that the client process and the node each need. */
 const FILES = IDLE + 2 * ACTIVE
 
-/** The preface of HTTP/2, settings that change nothing, and the acknowledgement of the node's. */
+/** The HTTP/2 preface, an empty SETTINGS frame and a SETTINGS acknowledgement. */
 const HELLO = Buffer.concat([
   Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'),
   Buffer.from('000000040000000000', 'hex'),
@@ -35,7 +35,7 @@ async function openIdle(port: number): Promise<net.Socket> {
   const socket = net.connect(port, '127.0.0.1')
   await once(socket, 'connect')
   socket.write(HELLO)
-  // The node's own settings: it has taken it for what it is.
+  // Wait for the node's SETTINGS frame, which shows that it detected HTTP/2.
   await once(socket, 'data')
   return socket
 }
@@ -44,7 +44,7 @@ function connectionCount(address: string): Promise<number> {
   return metricOf(address, 'tidemark_node_connections')
 }
 
-/** Each sends and reads what it sent; a few tens at a time, as so many clients do by chance. */
+/** Each client sends a record and reads it back, `AT_ONCE` clients at a time. */
 async function everyoneWorks(clients: readonly Tidemark[], round: string): Promise<void> {
   for (let at = 0; at < clients.length; at += AT_ONCE)
     await Promise.all(
@@ -59,7 +59,7 @@ async function everyoneWorks(clients: readonly Tidemark[], round: string): Promi
     )
 }
 
-it(`E09 ${IDLE} idle connections cost little, ${ACTIVE} others work beside them, and what they cost comes back`, async (context) => {
+it(`E09 ${IDLE} idle connections use little memory, do not block ${ACTIVE} active ones, and release the memory on close`, async (context) => {
   if (process.platform !== 'linux') return context.skip('reads memory from /proc')
   const files = execFileSync('sh', ['-c', 'ulimit -Hn']).toString().trim()
   if (files !== 'unlimited' && Number(files) < FILES) return context.skip(`needs ${FILES} file descriptors, at most ${files} are allowed`)

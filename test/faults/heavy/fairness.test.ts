@@ -1,4 +1,4 @@
-/** One who takes or gives as much as goes, and the others. */
+/** Fairness between a client that consumes or produces as fast as it can and the other clients. */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { PartitionDescription, Tidemark } from '../../../client/index.ts'
@@ -8,7 +8,7 @@ import { showFigures, usePlace, valuesIn } from '../support.ts'
 
 const place = usePlace()
 
-/** What the others do meanwhile: so many records, each acknowledged by every replica in sync, and read by someone who follows. */
+/** Records that another application produces, with full replication, and consumes during the flood. */
 const OTHERS = 200
 const HOT_RECORDS = 500
 
@@ -16,7 +16,7 @@ async function threeNodes(): Promise<{ tm: Tidemark; cluster: ClusterProcess; le
   const cluster = await ClusterProcess.start(join(await place.directory(), 'cluster'))
   place.after(() => cluster.stop('SIGKILL'))
   const tm = await place.connect(cluster.addresses)
-  // All on the same leader, who has to be fair to them.
+  // Put both topics on the same leader, so that they compete.
   for (const topic of ['hot', 'other']) {
     await tm.admin.createTopic(topic, { partitions: 1, replicas: 3 })
     await tm.admin.cluster.reassign(topic, 0, [1, 2, 3])
@@ -29,13 +29,13 @@ async function partitionOf(tm: Tidemark, topic: string): Promise<PartitionDescri
   return (await tm.admin.describeTopic(topic)).partitions[0] as PartitionDescription
 }
 
-/** Every replica is in sync, or is again: on a machine that is too busy one may have fallen behind. */
+/** Waits for a full ISR, because a replica may fall behind on an overloaded machine. */
 async function isWhole(tm: Tidemark): Promise<void> {
   for (const topic of ['hot', 'other'])
     await expect.poll(async () => (await partitionOf(tm, topic)).isr.length, { timeout: 30_000 }).toBe(3)
 }
 
-/** Another application: sends to the other topic and follows it, until all of it went through. */
+/** Another application, which produces to the other topic and consumes all of its records. */
 async function others(addresses: readonly string[]): Promise<void> {
   const tm = await place.connect(addresses)
   const following = (async () => {
@@ -53,9 +53,9 @@ async function others(addresses: readonly string[]): Promise<void> {
 }
 
 describe('E13 fairness', () => {
-  it('a consumer that takes one partition byte by byte, over and over, holds up neither others nor replication', async (context) => {
+  it('a consumer that floods one partition with one-byte fetches blocks neither other clients nor replication', async (context) => {
     const { tm, cluster, leader } = await threeNodes()
-    // Small batches: a page of one byte is one of them.
+    // Keep the batches small, because a one-byte fetch returns one whole batch.
     const producer = tm.producer({ batchBytes: '1KiB' })
     await Promise.all(Array.from({ length: HOT_RECORDS }, (_, n) => producer.send('hot', { value: `${n}`.padEnd(900, 'x') })))
     const hot = hammer(leader, 'hot', HOT_RECORDS)
@@ -70,14 +70,14 @@ describe('E13 fairness', () => {
     showFigures(context, `${meanwhile} answers to the one while ${OTHERS} records of others were replicated and read`)
   })
 
-  it('a producer that floods one partition holds up neither the producers and consumers of others nor replication', async (context) => {
+  it('a producer that floods one partition blocks neither other clients nor replication', async (context) => {
     const { tm, cluster } = await threeNodes()
     const stop = new AbortController()
     const value = Buffer.alloc(20_000, 7)
     const flood = (async () => {
       const producer = tm.producer()
       let count = 0
-      // Waits where the client has no room for more.
+      // Sends wait when the client's buffer is full.
       for (const sends: Promise<unknown>[] = []; !stop.signal.aborted; count++) {
         sends.push(producer.send('hot', { value }))
         if (sends.length === 500) await Promise.all(sends.splice(0))

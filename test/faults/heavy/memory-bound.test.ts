@@ -1,4 +1,4 @@
-/** A node that may have 256 MiB, and producers that push large records into a thousand partitions as fast as they can. */
+/** A node that is limited to 256 MiB, and producers that send large records to a thousand partitions as fast as they can. */
 import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
@@ -8,12 +8,12 @@ const MIB = 1024 * 1024
 const LIMIT_BYTES = 256 * MIB
 const PARTITIONS = 1000
 const PRODUCERS = 4
-/** Of 1 MiB each. */
+/** Each record is 1 MiB. */
 const RECORDS = 128
-/** What the process takes that no setting bounds, on the heap of V8 and beside it. */
+/** V8 heap limit, for the memory that no setting bounds. */
 const HEAP_MIB = 96
 
-/** Settings of a node for so little. */
+/** Node settings for this memory limit. */
 const SETTINGS = [
   'limits.request_bytes=8MiB',
   'limits.produce_inflight_bytes=24MiB',
@@ -26,7 +26,7 @@ const SETTINGS = [
 
 const place = usePlace()
 
-/** A control group of the kernel that may have so much; undefined where this process may not make one. */
+/** Creates a cgroup with the memory limit. Returns undefined if that is not permitted. */
 function makeGroup(): string | undefined {
   for (const [root, limit] of [
     ['/sys/fs/cgroup/memory', 'memory.limit_in_bytes'],
@@ -40,7 +40,7 @@ function makeGroup(): string | undefined {
     }
     try {
       writeFileSync(join(path, limit), String(LIMIT_BYTES))
-      // Empty once the node is gone, which was begun later and so ends before.
+      // Cleanups run in reverse order, so the node has exited and the cgroup is empty by then.
       place.after(() => rmdirSync(path))
       return path
     } catch {
@@ -50,21 +50,21 @@ function makeGroup(): string | undefined {
   return undefined
 }
 
-/** How often the kernel ended a process of the group for its memory. */
+/** Returns the number of OOM kills in the cgroup. */
 function killCount(group: string): number {
   for (const file of ['memory.oom_control', 'memory.events']) {
     try {
       return Number(/^oom_kill (\d+)$/m.exec(readFileSync(join(group, file), 'utf8'))?.[1])
     } catch {
-      // The other version of control groups has the other file.
+      // cgroup v1 and v2 use different files.
     }
   }
   return Number.NaN
 }
 
-it('E06 a node of 256 MiB with a thousand partitions holds producers of large records back, says so, and is not killed', async (context) => {
+it('E06 a node with 256 MiB and a thousand partitions applies backpressure to producers of large records, reports it, and is not OOM-killed', async (context) => {
   if (process.platform !== 'linux') return context.skip('reads memory from /proc')
-  // Where there are no control groups, the peak of what is resident has to do.
+  // Without cgroups, only the peak resident size is checked.
   const group = makeGroup()
   const node = await place.node(join(await place.directory(), 'data'), SETTINGS)
   node.environment = { NODE_OPTIONS: `--max-old-space-size=${HEAP_MIB}` }
@@ -84,7 +84,7 @@ it('E06 a node of 256 MiB with a thousand partitions holds producers of large re
       return (await Promise.all(mine.map((n) => producer.send('large', { value, partition: n % PARTITIONS })))).length
     }),
   )
-  // One that the kernel has ended would be waited for in vain.
+  // Fail immediately if the node is OOM-killed, instead of waiting for the sends.
   const sent = await Promise.race([sending, died])
   expect(sent.reduce((sum, count) => sum + count, 0)).toBe(RECORDS)
   const refused = await metricOf(node.address, 'tidemark_produce_refused_total')

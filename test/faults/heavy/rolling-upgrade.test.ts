@@ -1,4 +1,4 @@
-/** A cluster that goes to a newer version, node by node, and back again, while a producer writes to it. */
+/** A rolling upgrade and downgrade of a cluster under write load. */
 import { expect, it } from 'vitest'
 import { ClusterProcess } from '../../support/cluster-process.ts'
 import { makeNextVersion } from '../next-version.ts'
@@ -6,7 +6,7 @@ import { ROOT, sendUntil, showFigures, usePlace, valuesIn } from '../support.ts'
 
 const place = usePlace()
 
-it('E15 three nodes go to the newer version and back, one at a time, and lose nothing that was acknowledged', async (context) => {
+it('E15 a rolling upgrade and downgrade of three nodes loses no acknowledged record', async (context) => {
   const directory = await place.directory()
   const next = await makeNextVersion(directory)
   const cluster = await ClusterProcess.start(directory)
@@ -23,7 +23,7 @@ it('E15 three nodes go to the newer version and back, one at a time, and lose no
       node.sources = sources
       await node.start()
       await expect.poll(isWhole, { timeout: 60_000 }).toBe(true)
-      // With both versions in it the cluster still decides.
+      // The quorum must still commit changes with mixed versions.
       await tm.admin.createTopic(`by-${sources === ROOT ? 'this' : 'next'}-${node.port}`, { partitions: 1, replicas: 3 })
     }
   }

@@ -1,4 +1,7 @@
-/** A node with many partitions and many clients that is killed, and they all come back at once. `TIDEMARK_FAULTS_PARTITIONS` says how many partitions. */
+/**
+ * A node with many partitions is killed, and all of its clients reconnect at once. `TIDEMARK_FAULTS_PARTITIONS` sets the number of
+ * partitions.
+ */
 import { once } from 'node:events'
 import { join } from 'node:path'
 import net from 'node:net'
@@ -8,17 +11,19 @@ import { healthOf, residentBytes, showFigures, usePlace } from '../support.ts'
 
 const PARTITIONS = Number(process.env['TIDEMARK_FAULTS_PARTITIONS'] ?? 5000)
 const CLIENTS = 200
-/** For what all partitions or all clients have to do with, on a machine that does much else. */
+/** Timeout for operations that involve all partitions or all clients, on a loaded machine. */
 const PATIENCE_MS = 180_000
-/** How long the port refuses everybody before the node is started again, and what one client may ask for meanwhile: one attempt at once, one after each pause. */
+/**
+ * How long the port drops connections before the node restarts, and the maximum number of attempts per client in that time, with backoff.
+ */
 const REFUSING_MS = 3000
 const ATTEMPTS_MAX = 30
-/** Of all attempts, in the tenth of a second that had the most. */
+/** Window for measuring the peak rate of connection attempts. */
 const PEAK_MS = 100
 
 const place = usePlace()
 
-/** Sends to its own partition, one record after the other, and reads it. */
+/** Produces records sequentially to its own partition, and consumes them. */
 class Client {
   readonly tm: Tidemark
   readonly partition: number
@@ -44,7 +49,7 @@ class Client {
   }
 }
 
-/** Accepts and cuts connections on a port for a while; when they came. */
+/** Accepts and drops connections on a port for `REFUSING_MS`. Returns the time of each attempt. */
 async function refuse(port: number): Promise<number[]> {
   const attempts: number[] = []
   const server = net.createServer((socket) => {
@@ -64,18 +69,18 @@ function peakOf(attempts: readonly number[]): number {
   return Math.max(...attempts.map((from) => attempts.filter((at) => at >= from && at < from + PEAK_MS).length))
 }
 
-it(`E12 a node that is killed with ${PARTITIONS} partitions and ${CLIENTS} clients: all of them get on, nothing is lost or twice, and they come back spread`, async (context) => {
+it(`E12 after a node with ${PARTITIONS} partitions and ${CLIENTS} clients is killed, all clients reconnect with backoff and resume without loss or duplicates`, async (context) => {
   if (process.platform !== 'linux') return context.skip('reads memory from /proc')
   const node = await place.node(join(await place.directory(), 'data'))
   await node.start()
   const admin = await place.connect(node.address)
   await admin.admin.createTopic('many', { partitions: PARTITIONS })
-  // Each has something to recover.
+  // Give every partition data to recover.
   const seeds = admin.producer()
   await Promise.all(Array.from({ length: PARTITIONS - CLIENTS }, (_, at) => seeds.send('many', { value: 'seed', partition: CLIENTS + at })))
 
   const stop = new AbortController()
-  // They share one process, and each begins by hearing of every partition.
+  // Use a long timeout, because the clients share one process and each first loads the metadata of every partition.
   const clients = await Promise.all(
     Array.from(
       { length: CLIENTS },
@@ -84,7 +89,7 @@ it(`E12 a node that is killed with ${PARTITIONS} partitions and ${CLIENTS} clien
   )
   const working = clients.map((client) => client.work(stop.signal))
   const reading = clients.map((client) => client.follow(stop.signal))
-  /** Who is not there yet, with what it has had acknowledged and read. */
+  /** Waits until every client satisfies `isThere`. A failure lists the others, with their acknowledged and read counts. */
   const everyone = (isThere: (client: Client) => boolean): Promise<void> =>
     expect
       .poll(
@@ -106,7 +111,7 @@ it(`E12 a node that is killed with ${PARTITIONS} partitions and ${CLIENTS} clien
   node.launch()
   await node.untilReady(PATIENCE_MS)
   const readyMs = performance.now() - startedMs
-  // Beyond what was under way when the node was killed.
+  // Require progress beyond the records that were in flight at the kill.
   await everyone((client) => client.read.length > (before.get(client) ?? 0) + 2)
   const onAgainMs = performance.now() - startedMs
   expect(await healthOf(node.address)).toMatchObject({ status: 'healthy', partitionCount: PARTITIONS })
@@ -120,7 +125,7 @@ it(`E12 a node that is killed with ${PARTITIONS} partitions and ${CLIENTS} clien
   const kept = await Array.fromAsync(admin.consumer('many', { start: 'earliest', end: 'now' }))
   expect(kept.filter(({ value }) => String(value) === 'seed')).toHaveLength(PARTITIONS - CLIENTS)
 
-  // Pauses between attempts grow, and clients do not keep step.
+  // Exponential backoff with jitter bounds the number of attempts.
   expect(attempts.length).toBeLessThan(CLIENTS * ATTEMPTS_MAX)
   const seconds = (ms: number): string => (ms / 1000).toFixed(1)
   showFigures(

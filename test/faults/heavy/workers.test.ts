@@ -1,4 +1,7 @@
-/** 200 workers, 100,000 jobs, one partition: all are done, and none is with two workers, whoever falls silent. */
+/**
+ * 200 workers process 100,000 jobs of one partition. Every job must finish and no two workers may hold the same job, even if workers or
+ * nodes fail.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -44,7 +47,7 @@ async function withNodes(count: number, work: (tm: Tidemark, cluster: ClusterPro
 }
 
 it(
-  'E10 200 workers share 100,000 jobs while some are killed, others stand still, and some jobs outlast their lease',
+  'E10 200 workers share 100,000 jobs while some are killed, others are paused, and some jobs outlast their lease',
   (context) =>
     withNodes(1, async (_tm, { addresses: [address = ''] }) => {
       const startedMs = performance.now()
@@ -68,7 +71,7 @@ it(
 )
 
 it(
-  'E10 200 workers share 100,000 jobs while the leader of their partition is killed, and then the next',
+  'E10 200 workers share 100,000 jobs across two failovers of their partition',
   (context) =>
     withNodes(3, async (tm, { addresses, nodes }) => {
       const startedMs = performance.now()

@@ -1,4 +1,4 @@
-/** Record batches: what producers send, what readers get, what compaction makes of them. */
+/** Record batches, as produced, consumed and rewritten by compaction. */
 import fc from 'fast-check'
 import { BatchBuilder } from '../../../protocol/batch-builder.ts'
 import {
@@ -18,7 +18,7 @@ import { RecordCursor } from '../../../protocol/record-cursor.ts'
 import { readVarint, varintSize, writeVarint } from '../../../protocol/varint.ts'
 import { must, type Target } from '../target.ts'
 
-/** What compressed records of a batch may grow to in these runs. */
+/** Decompression limit for these targets. */
 const PLAIN_BYTES_MAX = 64 * 1024
 
 const bytes = fc.option(fc.uint8Array({ maxLength: 40 }).map((array) => Buffer.from(array)))
@@ -48,7 +48,7 @@ async function seeds(seed: number): Promise<Buffer[]> {
   return fc.sample(batches, { seed, numRuns: 200 })
 }
 
-/** The right length and the right checksum around whatever is inside. */
+/** Repairs the length, magic byte and checksum of a batch. */
 function mendBatch(input: Buffer): Buffer {
   if (input.length < BATCH_HEADER_BYTES) return input
   const batch = Buffer.from(input)
@@ -63,7 +63,7 @@ const READ = { maxDecompressedBytes: PLAIN_BYTES_MAX }
 export const batchTargets: readonly Target[] = [
   {
     name: 'batch-read',
-    what: 'records out of batches, as a consumer reads them (splitBatches, readRecords)',
+    what: 'batches as a consumer reads them (splitBatches, readRecords)',
     seeds,
     mend: mendBatch,
     outputBytesMax: PLAIN_BYTES_MAX,
@@ -76,7 +76,7 @@ export const batchTargets: readonly Target[] = [
   },
   {
     name: 'batch-produce',
-    what: 'a batch as a node takes it from a producer (validateProducedBatch); what it takes uncompressed can be read',
+    what: 'a produced batch (validateProducedBatch); an accepted uncompressed batch is readable',
     seeds,
     mend: mendBatch,
     run(input) {
@@ -87,7 +87,7 @@ export const batchTargets: readonly Target[] = [
   },
   {
     name: 'batch-rewrite',
-    what: 'the records compaction walks, and the batch it writes with some of them (RecordCursor, withRecords)',
+    what: 'batches as compaction iterates and rewrites them (RecordCursor, withRecords)',
     seeds: async (seed) => (await seeds(seed)).filter((batch) => codecOf(readAttributes(batch)) === 0),
     mend: mendBatch,
     run(input) {
@@ -104,7 +104,7 @@ export const batchTargets: readonly Target[] = [
   },
   {
     name: 'varint',
-    what: 'variable-length integers; what is read is written as the same number',
+    what: 'variable-length integers, with a round trip',
     seeds: () => [0, 1, -1, 63, 64, 2 ** 31 - 1, -(2 ** 31), Number.MAX_SAFE_INTEGER, -Number.MAX_SAFE_INTEGER].map(varintOf),
     weight: 0.5,
     run(input) {
@@ -122,13 +122,13 @@ function varintOf(value: number): Buffer {
   return out
 }
 
-/** Each codec: what it is given to decompress, and what it makes of plain bytes. */
+/** One target per codec, for decompression and the round trip. */
 export const compressionTargets: readonly Target[] = COMPRESSIONS.filter((name) => name !== 'none').map((name): Target => {
   const codec = loadCodec(name)
   let loaded: Awaited<typeof codec>
   return {
     name: `compression-${name}`,
-    what: `frames of ${name}; never more than the limit comes out, and what was compressed comes back`,
+    what: `${name} frames; the output respects the limit and survives a round trip`,
     outputBytesMax: PLAIN_BYTES_MAX,
     weight: 0.5,
     async open() {

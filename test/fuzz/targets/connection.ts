@@ -1,4 +1,4 @@
-/** The bytes of a connection, in front of every decoder of ours: HTTP/2 frames, header blocks and the framing of gRPC, against the port of a real node. */
+/** Raw bytes sent to the port of a real node: HTTP/2 frames, header blocks and gRPC framing, the layers below tidemark's own decoders. */
 import net from 'node:net'
 import v8 from 'node:v8'
 import vm from 'node:vm'
@@ -14,7 +14,7 @@ const TYPE = { data: 0, headers: 1, priority: 2, reset: 3, settings: 4, push: 5,
 const END_STREAM = 0x1
 const END_HEADERS = 0x4
 
-/** `length`: what the frame claims; default: the truth. */
+/** `length` is the declared length, by default the real one. */
 function frame(type: number, flags: number, stream: number, payload: Buffer, length = payload.length): Buffer {
   const head = Buffer.alloc(9)
   head.writeUIntBE(length & 0xffffff, 0, 3)
@@ -30,7 +30,7 @@ function uint32(value: number): Buffer {
   return out
 }
 
-/** A string of a header block, not compressed. */
+/** An HPACK string without Huffman coding. */
 function plain(text: string): Buffer {
   const length = Buffer.byteLength(text)
   const rest = length - 127
@@ -38,7 +38,7 @@ function plain(text: string): Buffer {
   return Buffer.concat([Buffer.from(prefix), Buffer.from(text)])
 }
 
-/** A header that names itself. */
+/** An HPACK literal header with a literal name. */
 function header(name: string, value: string): Buffer {
   return Buffer.concat([Buffer.from([0]), plain(name), plain(value)])
 }
@@ -52,7 +52,7 @@ const MESSAGES = [
   Buffer.alloc(300, 0xff),
 ]
 
-/** `isOdd`: with headers that nobody sends. */
+/** `isOdd` adds unusual or invalid headers. */
 function headerBlock(chance: Chance, isOdd: boolean): Buffer {
   const odd = [
     () => header('x'.repeat(20), 'y'.repeat(Math.floor(chance() * 6000))),
@@ -63,7 +63,7 @@ function headerBlock(chance: Chance, isOdd: boolean): Buffer {
     () => header('UPPER', 'case'),
     () => header(':late', 'pseudo'),
     () => header('grpc-trace-bin', '!!!'),
-    // An index of the table that nobody filled, and a table larger than was offered.
+    // An index of a missing table entry, and a table size above the advertised limit.
     () => Buffer.from('ff8080808008', 'hex'),
     () => Buffer.from('3fffffff0f', 'hex'),
   ]
@@ -78,20 +78,20 @@ function headerBlock(chance: Chance, isOdd: boolean): Buffer {
   ])
 }
 
-/** A message as gRPC frames it, or nearly so. */
+/** A gRPC-framed message, sometimes with a wrong flag or length. */
 function framed(chance: Chance): Buffer {
   const message = pick(chance, MESSAGES)
   const claimed = chance() < 0.6 ? message.length : pick(chance, [0, 1, message.length + 1, 1 << 20, 2 ** 31, 2 ** 32 - 1])
   return Buffer.concat([Buffer.from([chance() < 0.8 ? 0 : pick(chance, [1, 2, 255])]), uint32(claimed), message])
 }
 
-/** In pieces, as large as chance has it. */
+/** Sometimes splits the bytes at a random position. */
 function pieces(chance: Chance, bytes: Buffer): Buffer[] {
   const cut = chance() < 0.6 ? bytes.length : Math.floor(chance() * (bytes.length + 1))
   return cut === bytes.length ? [bytes] : [bytes.subarray(0, cut), bytes.subarray(cut)]
 }
 
-/** Most of them only lie to gRPC: HTTP/2 ends a connection at its first mistake. */
+/** Most calls are invalid only at the gRPC level, because HTTP/2 closes the connection at the first protocol error. */
 function call(chance: Chance, stream: number): Buffer[] {
   const isOdd = chance() < 0.2
   const [block = Buffer.alloc(0), ...others] = isOdd ? pieces(chance, headerBlock(chance, true)) : [headerBlock(chance, false)]
@@ -101,7 +101,7 @@ function call(chance: Chance, stream: number): Buffer[] {
   const messages = Array.from({ length: 1 + Math.floor(chance() * 2) }, () => framed(chance))
   for (const piece of pieces(chance, Buffer.concat(messages))) frames.push(frame(TYPE.data, 0, stream, piece))
   if (chance() < 0.8) frames.push(frame(TYPE.data, END_STREAM, stream, Buffer.alloc(0)))
-  // After the end, too.
+  // Data after the end of the stream.
   if (isOdd && chance() < 0.3) frames.push(frame(TYPE.data, 0, stream, framed(chance)))
   return frames
 }
@@ -124,7 +124,7 @@ function anyFrame(chance: Chance): Buffer {
   return frame(type, Math.floor(chance() * 256), stream, payload, chance() < 0.9 ? payload.length : pick(chance, [0, 16_384, 0xffffff]))
 }
 
-/** All that a client sends on a connection. */
+/** Generates all the bytes that a client sends on one connection. */
 function conversation(chance: Chance): Buffer {
   const parts: Buffer[] = [PREFACE, frame(TYPE.settings, 0, 0, Buffer.alloc(0))]
   const isSound = chance() < 0.5
@@ -144,11 +144,11 @@ const HTTP1 = [
   'HELO\r\n',
 ].map((text) => Buffer.from(text))
 
-/** Connections between two looks at the node. */
-const LOOK_EVERY = 512
-/** When a client ends its connection: by then most of what it asked is answered. */
-const SAYS_NO_MORE_MS = 30
-/** What connections may leave behind, all of them together. */
+/** Number of connections between checks of the node. */
+const CHECK_EVERY = 512
+/** Delay before the client ends its connection. Most requests have a response by then. */
+const END_AFTER_MS = 30
+/** Maximum memory growth over all connections. */
 const KEPT_BYTES_MAX = 64 * 1024 * 1024
 
 v8.setFlagsFromString('--expose-gc')
@@ -166,7 +166,7 @@ class PortUnderFire {
   }
 
   async open(): Promise<void> {
-    // Some connections in which nothing makes sense any more are closed by the node only when it looks after them.
+    // Use a short keepalive, because the node closes some desynchronized connections only on a keepalive timeout.
     const limits = { fetchMaxWaitMs: 20, requestBytesMax: 1024 * 1024, keepaliveIntervalMs: 2000, keepaliveTimeoutMs: 1000 }
     this.#node = await startTidemark({ config: { limits } })
     this.#crash = undefined
@@ -187,24 +187,26 @@ class PortUnderFire {
     const answer = await this.#send(input)
     this.#note(answer)
     must(this.#crash === undefined, `the node lives: ${this.#crash instanceof Error ? this.#crash.stack : String(this.#crash)}`)
-    if (this.#count++ % LOOK_EVERY === 0) await this.#look()
+    if (this.#count++ % CHECK_EVERY === 0) await this.#look()
   }
 
-  /** What comes back until the connection is gone. The node closes it when there comes no more, if not before. */
+  /**
+   * Sends the input and returns all bytes received until the connection closes. The node must close it after end-of-stream at the latest.
+   */
   #send(input: Buffer): Promise<Buffer> {
     const { promise, resolve } = Promise.withResolvers<Buffer>()
     const chunks: Buffer[] = []
     const socket = net.connect(this.#node?.port ?? 0, '127.0.0.1')
     socket.on('data', (chunk: Buffer) => chunks.push(chunk))
-    // What is reset is closed.
+    // A reset also emits 'close'.
     socket.on('error', () => {})
     socket.on('close', () => resolve(Buffer.concat(chunks)))
     socket.write(input)
-    setTimeout(() => socket.end(), SAYS_NO_MORE_MS)
+    setTimeout(() => socket.end(), END_AFTER_MS)
     return promise
   }
 
-  /** The kinds of frames that came, each once. */
+  /** Counts each frame type in the response once. */
   #note(answer: Buffer): void {
     const names = Object.keys(TYPE)
     const seen = new Set<string>()
@@ -213,7 +215,7 @@ class PortUnderFire {
     for (const one of seen) this.#frames.set(one, (this.#frames.get(one) ?? 0) + 1)
   }
 
-  /** The node answers others, and has kept nothing of it all. */
+  /** Checks that the node still serves other clients and has not leaked memory. */
   async #look(): Promise<void> {
     const tm = await this.#node?.connect()
     const { nodes } = (await tm?.admin.describeCluster()) ?? { nodes: [] }
@@ -233,7 +235,7 @@ const port = new PortUnderFire()
 export const connectionTargets: readonly Target[] = [
   {
     name: 'connection',
-    what: 'the bytes of a connection to a real node: it lives, closes what it must, answers others and keeps nothing',
+    what: 'raw bytes on a connection to a real node, which must survive, close the connection, serve other clients and not leak memory',
     isWhole: true,
     open: () => port.open(),
     close: () => port.close(),

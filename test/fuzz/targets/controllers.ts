@@ -1,12 +1,12 @@
 /**
- * What controllers answer a node that is none: from the bytes of an answer to the node's place in the cluster.
+ * Fuzzed controller responses to a broker-only node, from decoding to the node's cluster membership.
  *
- * What an answer may be, and what is asked of the node then:
- * - No message of the contract, or one that no controller sends (an epoch of 0, another partition than was asked about): for the decoder and the caller to refuse.
- *   The node asks again, and gets what it wanted once it is answered soundly.
- * - Committed metadata, the records of FetchMetadata: a majority has agreed on it, so its meaning is trusted. What cannot follow on what the node knows is an
- *   invariant, and ends the node in order: with DATA_DIR_INVALID and the sentence that is broken.
- * - A decision about the node (it is of another cluster, another has its place): ends it with the code of that.
+ * The expected behavior depends on the response:
+ * - Malformed or impossible (an epoch of 0, a partition that was not requested): the decoder or the caller rejects it. The node retries,
+ *   and succeeds once it gets a valid response.
+ * - Committed metadata (the records of FetchMetadata): a majority has agreed on it, so it is trusted. If it contradicts the node's state,
+ *   the node shuts down cleanly with DATA_DIR_INVALID and the violated invariant.
+ * - A decision about the node (wrong cluster, replaced by another process): the node exits with that error code.
  */
 import { NodeLifecycle } from '../../../broker/node/node-lifecycle.ts'
 import { ClusterTime } from '../../../broker/membership/cluster-time.ts'
@@ -38,10 +38,13 @@ const { config: CONFIG } = loadNodeConfig({ flags: { node_id: '1', roles: 'broke
 const IDENTITY = { clusterId: '', nodeId: 1, directoryId: idOf(2001), starts: 1, imageOf: '', madeAtMs: 0, claimedBy: '' }
 const NODE = { clusterId: CLUSTER_ID, nodeId: 1, nodeEpoch: NODE_EPOCH }
 
-/** In the second that a lie lasts. Heartbeats of a node that waits to be let in come more often. */
+/**
+ * Maximum number of requests during the second of repeated fuzzed responses. Heartbeats are exempt, because a fenced node sends them more
+ * often.
+ */
 const ASKED_MAX = 30
 
-/** What a node does that leads to a call; resolves when it has what it wanted. */
+/** A node operation that makes a call. Resolves when the operation has succeeded. */
 type Use = (link: NodeLifecycle, world: TestWorld) => Promise<unknown>
 
 const live: Use = async (link) => {
@@ -55,7 +58,7 @@ const live: Use = async (link) => {
   await link.enter()
 }
 
-/** In a cluster already. */
+/** Runs `use` on a node that already has the cluster's metadata. */
 function knowing(use: Use): Use {
   return (link, world) => {
     for (const [offset, batch] of BATCHES.entries()) link.view.apply(offset, batch)
@@ -84,7 +87,7 @@ const USES: Readonly<Record<Call, Use>> = {
     }
     const changer = new IsrChanger({ controller, runtime, node: () => NODE })
     changer.propose(partition, { leaderEpoch: 0, partitionEpoch: 0, isr: [{ nodeId: 1, nodeEpoch: 0 }] })
-    // Told that something newer is decided, it waits for the metadata.
+    // If the request is rejected as stale, the node waits for new metadata instead of retrying.
     const isSuperseded = (): boolean => lines.some(({ event }) => event === 'isr.refused')
     runtime.timers.after(5000, () => isSuperseded() && resolve())
     await promise
@@ -138,13 +141,14 @@ class NodeAmongLiars {
       directory: { noteClaim: async () => {}, leaveCluster: async () => IDENTITY, hasLogs: async () => true },
       time: new ClusterTime(world.runtime),
     })
-    // What is loaded then takes time of the real clock, and the node's would be over.
+    // Preload the modules, because a lazy import takes real time, during which the node's virtual timeouts would expire.
     await link.loadChannels()
     let end: Error | undefined
     void link.failed.then((error) => (end = error))
     const work = USES[lie.call](link, world).catch((error: Error) => void (end ??= error))
     const isOver = await settles(world, work)
-    // What a majority has agreed on may leave a cluster without a name or a node without its registration, or go on and on.
+    // Fuzzed metadata is trusted, so it may change the cluster id, drop the node's registration or add batches. The operation then need not
+    // finish.
     const { clusterId, nodes, version } = link.view.image
     const isAstray = clusterId !== CLUSTER_ID || nodes.get(1)?.nodeEpoch !== NODE_EPOCH || version > BATCHES.length
     must(isOver || (isAstray && controllers.isAskedAgain), `after a lie about ${lie.call} a node gets what it wants, or ends`)
@@ -169,7 +173,10 @@ class NodeAmongLiars {
   }
 }
 
-/** Neither a code of the contract nor what another node said. A newer node's code, and an answer that cannot be decoded, are INTERNAL as well. */
+/**
+ * Whether an error indicates a bug: it is neither a typed error nor received from another node. An unknown code from a newer node and an
+ * undecodable response are also INTERNAL, but are not bugs.
+ */
 function isOurFault(error: unknown): boolean {
   if (error === undefined || isTypedError(error)) return false
   if (typeof error === 'string') return false
@@ -183,7 +190,7 @@ function describe(error: unknown): string {
 
 const VERSIONS = [undefined, undefined, undefined, '1', '5', '0', '-1', 'x', '9007199254740993'] as const
 
-/** The first byte says which call, the second how and when the lie is told; the rest is the lie. */
+/** The first byte selects the method, and the second how and when the fuzzed response is sent. The rest is the response. */
 function lieOf(input: Buffer): Lie {
   const [call = 0, how = 0] = input
   return {
@@ -227,7 +234,7 @@ const node = new NodeAmongLiars()
 export const controllerTargets: readonly Target[] = [
   {
     name: 'controller-answers',
-    what: 'what controllers answer a node (NodeLifecycle and who asks through it): it comes into the cluster, or ends with a code that says why',
+    what: 'controller responses to a node (NodeLifecycle and its callers), which must join the cluster or exit with a typed error',
     isWhole: true,
     open: () => node.open(),
     close: () => node.close(),

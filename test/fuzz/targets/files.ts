@@ -1,4 +1,4 @@
-/** The small files of a data directory, one by one. */
+/** One target for each small file of a data directory. */
 import { isDeepStrictEqual } from 'node:util'
 import { type Checkpoint, parseCheckpoint, serializeCheckpoint } from '../../../log/checkpoint.ts'
 import { readIdentity, takeCleanShutdown, writeIdentity } from '../../../log/directory-owner.ts'
@@ -31,7 +31,7 @@ async function fileWith(path: string, content: Buffer): Promise<MemoryFiles> {
   return files
 }
 
-/** JSON, and nothing that our files hold. */
+/** Valid JSON of the wrong shape. */
 const OTHER_JSON: readonly Buffer[] = ['null', '[]', '1', '"x"', '{"version":null}'].map((one) => text(one))
 
 const IDENTITY = `${DATA}/meta.properties.json`
@@ -47,8 +47,8 @@ const CHECKPOINT: Checkpoint = {
   compaction: { cleanOffset: 900, sparseBelow: 900, tombstonesUntilMs: 1 },
 }
 
-/** What is returned for a file that is not taken, as what is thrown for one. */
-function taken<T>(parsed: T | undefined): T {
+/** Converts a parser's `undefined` result into a typed rejection. */
+function accepted<T>(parsed: T | undefined): T {
   if (parsed === undefined) throw new TidemarkError('CORRUPT_LOG')
   return parsed
 }
@@ -56,7 +56,7 @@ function taken<T>(parsed: T | undefined): T {
 export const fileTargets: readonly Target[] = [
   {
     name: 'checkpoint',
-    what: 'checkpoint.json of a partition (parseCheckpoint); what is taken is written as the same',
+    what: 'checkpoint.json of a partition (parseCheckpoint), with a round trip',
     seeds: () => [
       serializeCheckpoint(CHECKPOINT),
       text('{"version":1,"logStartOffset":0,"recoveryOffset":0,"activeSinceMs":0,"segments":[]}'),
@@ -74,7 +74,7 @@ export const fileTargets: readonly Target[] = [
   },
   {
     name: 'leader-epochs',
-    what: 'leader-epoch-checkpoint (LeaderEpochs.parse); what is taken is written as the same',
+    what: 'leader-epoch-checkpoint (LeaderEpochs.parse), with a round trip',
     seeds: () => [
       text('0', '2', '0 0', '5 100', ''),
       text('0', '0', ''),
@@ -85,42 +85,42 @@ export const fileTargets: readonly Target[] = [
     ],
     mend: mendEpochs,
     run(input) {
-      const epochs = taken(LeaderEpochs.parse(input))
+      const epochs = accepted(LeaderEpochs.parse(input))
       must(isDeepStrictEqual(LeaderEpochs.parse(epochs.serialize())?.entries, epochs.entries), 'the same epochs')
     },
   },
   {
     name: 'producer-snapshot',
-    what: 'the snapshot of the producers (ProducerState.parse); what is taken can be written',
+    what: 'a producer snapshot (ProducerState.parse); an accepted snapshot can be serialized again',
     seeds: () => [producerSnapshot(), new ProducerState().serialize(0)],
     mend: mendSnapshot,
     run(input) {
-      const state = taken(ProducerState.parse(input))
+      const state = accepted(ProducerState.parse(input))
       const again = ProducerState.parse(state.serialize(Number.MAX_SAFE_INTEGER))
       must(again !== undefined, 'what was taken can be written and taken again')
     },
   },
   {
     name: 'offset-index',
-    what: 'an offset index (OffsetIndex.parse); what is taken finds a position in the log for every offset',
+    what: 'an offset index (OffsetIndex.parse); every lookup returns a position within the segment',
     seeds: () => [Buffer.from('0000000500000001000000060000006400000009000000c8', 'hex')],
     run(input) {
-      const index = taken(OffsetIndex.parse(input, 1000))
+      const index = accepted(OffsetIndex.parse(input, 1000))
       for (const offset of [0, 5, 6, 2 ** 31 - 1]) must(index.lookup(offset) >= 0 && index.lookup(offset) <= 1000, 'a position in the log')
     },
   },
   {
     name: 'time-index',
-    what: 'a time index (TimeIndex.parse); what is taken finds no offset below 0',
+    what: 'a time index (TimeIndex.parse); no lookup returns a negative offset',
     seeds: () => [Buffer.from('000000010203040500000007000000010203040600000009', 'hex')],
     run(input) {
-      const index = taken(TimeIndex.parse(input))
+      const index = accepted(TimeIndex.parse(input))
       for (const ms of [0, 0x0102030405, 2 ** 52]) must((index.lastBefore(ms)?.relativeOffset ?? 0) >= 0, 'an offset')
     },
   },
   {
     name: 'data-dir-identity',
-    what: 'meta.properties.json and clean-shutdown of a data directory (readIdentity, takeCleanShutdown); an identity is written as the same',
+    what: 'meta.properties.json and clean-shutdown of a data directory (readIdentity, takeCleanShutdown), with a round trip of the identity',
     seeds: () => [
       text('{"version":1,"clusterId":"","nodeId":1,"directoryId":"AAAAAAAAAAAAAAAAAAAAAA"}', ''),
       text('{"version":1,"clusterId":"AAAAAAAAAAAAAAAAAAAAAA","nodeId":7,"directoryId":"x"}', ''),

@@ -1,4 +1,4 @@
-/** Requests of Kafka's protocol, in every version that is served. */
+/** Kafka protocol requests, in every supported version. */
 import { isDeepStrictEqual } from 'node:util'
 import { APIS, APIS_BY_KEY, type Api, supportsVersion } from '../../../broker/transport/kafka/apis.ts'
 import { readRequestHeader } from '../../../broker/transport/kafka/frames.ts'
@@ -11,7 +11,7 @@ import { must, type Target } from '../target.ts'
 
 const LENGTH_BYTES = 4
 
-/** A sound request for each version, without its length. */
+/** A valid request for each version, without the length prefix. */
 function seeds(seed: number): Buffer[] {
   return APIS.flatMap(({ schema, versions: [first, last] }) =>
     Array.from({ length: last - first + 1 }, (_, at) => {
@@ -25,7 +25,7 @@ function decode({ schema }: Api, version: number, reader: WireReader): Message<F
   return codecOf<Fields>(schema.request, version, version >= schema.flexible).read(reader)
 }
 
-/** Decoded, encoded and decoded again it is the same. */
+/** Decodes a request and checks that it survives a round trip. */
 function run(input: Buffer): void {
   const reader = new WireReader(input)
   const { apiKey, version } = readRequestHeader(reader)

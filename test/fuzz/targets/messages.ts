@@ -1,13 +1,15 @@
-/** The messages of every call as their receiver reads them. Nothing comes of them: that is in `requests.ts`, `responses.ts` and others. */
+/**
+ * Decodes the messages of every gRPC method without acting on them. `requests.ts`, `responses.ts` and other targets cover their handling.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { decodeRequest } from '../../../broker/transport/grpc/requests.ts'
 import { ALL_CALLS, callOf, codecOf, sample, samples } from '../calls.ts'
 import { Finding, isProtobufError, isTypedError, must, type Target } from '../target.ts'
 
-/** Reads a message, writes what it says and reads that. */
+/** Checks that a decoded message survives a round trip. */
 function readTwice(message: Buffer, read: (message: Buffer) => unknown, write: (value: unknown) => Buffer): void {
   const value = read(message)
-  // As gRPC takes it over into its frame: what is written may be pieces.
+  // Copy the output as gRPC does into its frame, because the encoder may return a scattered message.
   const written = write(value)
   const frame = Buffer.alloc(written.length)
   written.copy(frame)
@@ -20,7 +22,10 @@ function readTwice(message: Buffer, read: (message: Buffer) => unknown, write: (
   must(isDeepStrictEqual(again, value), 'what was taken is written as the same')
 }
 
-/** Fetched batches are pieces. An empty field of them is read as one empty piece, and no pieces are written as no field. */
+/**
+ * Fetched batches are lists of buffers. An empty field decodes to one empty buffer, but an empty list encodes to no field, so normalize
+ * before comparing.
+ */
 function withoutEmptyPieces(response: unknown): unknown {
   const { partitions = [] } = response as { partitions?: { batches?: Buffer | Buffer[] }[] }
   for (const result of partitions) if (Array.isArray(result.batches)) result.batches = result.batches.filter(({ length }) => length > 0)
@@ -30,7 +35,7 @@ function withoutEmptyPieces(response: unknown): unknown {
 export const messageTargets: readonly Target[] = [
   {
     name: 'request-messages',
-    what: 'the requests of every call, as a node reads them (decodeRequest); what is taken is written as the same',
+    what: 'the requests of every method, as a node decodes them (decodeRequest), with a round trip',
     seeds: (seed) => samples(ALL_CALLS, 'input', seed, 40),
     fresh: (chance) => sample(ALL_CALLS, 'input', chance),
     run(input) {
@@ -41,10 +46,10 @@ export const messageTargets: readonly Target[] = [
   },
   {
     name: 'response-messages',
-    what: 'the answers of every call, as clients and other nodes read them; what is taken is written as the same',
+    what: 'the responses of every method, as clients and nodes decode them, with a round trip',
     seeds: (seed) => samples(ALL_CALLS, 'output', seed, 40),
     fresh: (chance) => sample(ALL_CALLS, 'output', chance),
-    // Whatever a decoder of answers throws, gRPC fails the call with it. A length or a number that cannot be is a RangeError.
+    // gRPC fails the call with any error of a response decoder. An impossible length or number is a RangeError.
     isTyped: (error) => isTypedError(error) || isProtobufError(error) || error instanceof RangeError,
     run(input) {
       const { method, message } = callOf(input, ALL_CALLS)

@@ -1,4 +1,4 @@
-/** What controllers keep and say to each other, and what groups are made of. */
+/** The stored state and messages of controllers, and the records of consumer groups. */
 import { isDeepStrictEqual } from 'node:util'
 import { decodeRecord, encodeRecord } from '../../../broker/groups/group-records.ts'
 import { TopicPatterns } from '../../../broker/groups/topic-patterns.ts'
@@ -23,7 +23,9 @@ import { type Chance, pick } from '../../support/random.ts'
 import { isProtobufError, isTypedError, must, type Target } from '../target.ts'
 import { messageFrom } from './quorum.ts'
 
-/** Records that contradict what is known stop a node, with the sentence that says so: going on would be to disagree with the others. */
+/**
+ * Records that contradict the metadata image violate an invariant and stop the node, because continuing would diverge from the other nodes.
+ */
 const stopsOrRefuses = (error: unknown): boolean => isTypedError(error) || error instanceof InvariantViolation || isProtobufError(error)
 
 const sampleOf = (name: string, chance: Chance): Buffer => sampleMessage(messageOf(name), chance)
@@ -37,7 +39,7 @@ const sealed = (content: Buffer): Buffer => {
 const raftTargets: readonly Target[] = [
   {
     name: 'raft-entry',
-    what: 'an entry of the metadata log (decodeEntry); what is taken is written as the same',
+    what: 'an entry of the metadata log (decodeEntry), with a round trip',
     seeds: (seed) => sampleMessages('tidemark.v1.QuorumEntry', seed, 150),
     fresh: (chance) => sampleOf('tidemark.v1.QuorumEntry', chance),
     run(input) {
@@ -49,7 +51,7 @@ const raftTargets: readonly Target[] = [
     name: 'raft-message',
     what: 'a message of another controller (decodeRequest, messageFromWire, isWellFormed)',
     seeds: (seed) => sampleMessages('tidemark.v1.QuorumMessage', seed, 150),
-    // Of those that are made of any fields hardly one is well-formed.
+    // Messages with random fields are rarely well-formed.
     fresh: (chance) => (chance() < 0.8 ? messageFrom(chance) : sampleOf('tidemark.v1.QuorumMessage', chance)),
     run(input) {
       const wire = decodeRequest(QuorumService.send, input)
@@ -62,7 +64,7 @@ const raftTargets: readonly Target[] = [
   },
   {
     name: 'quorum-state',
-    what: 'the promises in the store of a quorum, behind their checksum (decodeState); what is taken is written as the same',
+    what: 'the persistent Raft state, after its checksum check (decodeState), with a round trip',
     seeds: () => [
       encodeState(NEW_STATE),
       encodeState({
@@ -103,7 +105,7 @@ const raftTargets: readonly Target[] = [
   },
 ]
 
-/** An image with maps that can be compared: those of its own keep what they hold to themselves. */
+/** Converts an image to plain maps, because its own map class has private contents that a deep comparison cannot see. */
 function contentOf({ topics, topicNamesById, ...image }: MetadataImage): object {
   return { ...image, topics: new Map(topics), topicNamesById: new Map(topicNamesById) }
 }
@@ -111,7 +113,7 @@ function contentOf({ topics, topicNamesById, ...image }: MetadataImage): object 
 const metadataTargets: readonly Target[] = [
   {
     name: 'metadata-records',
-    what: 'batches of metadata records onto an empty image (MetadataBatch, applyBatch); what they make comes back from its snapshot',
+    what: 'metadata batches applied to an empty image (MetadataBatch, applyBatch), with a round trip through a snapshot',
     seeds: (seed) => sampleMessages('tidemark.v1.MetadataBatch', seed, 200),
     fresh: (chance) => sampleOf('tidemark.v1.MetadataBatch', chance),
     isTyped: stopsOrRefuses,
@@ -131,7 +133,7 @@ const metadataTargets: readonly Target[] = [
   },
 ]
 
-/** Two pieces of an input: how long the first is stands in its first two bytes. */
+/** Splits an input in two. Its first two bytes are the length of the first part. */
 function halves(input: Buffer): [Buffer, Buffer] {
   const length = input.length < 2 ? 0 : input.readUInt16BE(0)
   return [input.subarray(2, 2 + length), input.subarray(2 + length)]
@@ -148,7 +150,7 @@ const patterns = new TopicPatterns()
 const groupTargets: readonly Target[] = [
   {
     name: 'group-record',
-    what: 'records of __consumer_offsets: groups, members with their assignments, offsets (decodeRecord); what is taken is written as the same',
+    what: 'group, member and offset records of __consumer_offsets (decodeRecord), with a round trip',
     seeds(seed) {
       const keys = sampleMessages('tidemark.v1.GroupRecordKey', seed, 60)
       return ['GroupRecordValue', 'MemberRecordValue', 'OffsetRecordValue'].flatMap((name) =>
@@ -175,7 +177,7 @@ const groupTargets: readonly Target[] = [
       ['^orders-.*$', 'a|b', '(?i)x{3,5}', '[[:alpha:]]+', '(a+)+$', '\\p{Greek}', '^(?:orders|events)\\..+$'].map((one) =>
         Buffer.from(one),
       ),
-    // Compiling an expression makes a program of up to a thousand instructions, however short it is.
+    // Even a short expression can compile to a thousand instructions.
     outputBytesMax: 16 * 1024,
     weight: 0.05,
     run(input) {

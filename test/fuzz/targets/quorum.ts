@@ -1,9 +1,11 @@
 /**
- * What other controllers say to a voter of the quorum: from the bytes on a stream to its log, which goes on.
+ * Fuzzed Raft messages to a voter, from the bytes on a stream to its log, which must keep working.
  *
- * Refused or dropped is what is no message, has numbers that cannot be, is of another cluster or another disk, comes late or twice. None of it breaks an invariant.
- * Trusted is the meaning of what others say was agreed on: entries they commit, snapshots, and what they say this controller has acknowledged. Where that cannot be
- * (metadata that does not follow on what is known, acknowledged entries that are not on this disk) the controller must not go on, and ends with a code that says why.
+ * The voter rejects or drops messages that are malformed, have impossible numbers, come from another cluster or data directory, or are late
+ * or duplicated. None of them may violate an invariant.
+ *
+ * It trusts committed entries, snapshots, and claims about what it has acknowledged. If those contradict its state (inconsistent metadata,
+ * or acknowledged entries that are not on its disk), it must stop with a typed error.
  */
 import { EventEmitter } from 'node:events'
 import type * as grpc from '@grpc/grpc-js'
@@ -30,7 +32,7 @@ const SELF = 1
 const OTHERS = [2, 3] as const
 const VOTERS = [SELF, ...OTHERS].map((nodeId) => voter(nodeId, idOf(2000 + nodeId)))
 const TERM = 3
-/** Entries 2 to 6 have these terms; entry 1 is the snapshot with which every cluster begins. */
+/** The terms of entries 2 to 6. Entry 1 is the initial snapshot of every cluster. */
 const TERMS = [1, 1, 2, 2, 3]
 const COMMITTED = 5
 const HEARTBEAT_MS = 20
@@ -56,7 +58,7 @@ const STATE: RaftState = {
 
 const ROLES = ['follower', 'candidate', 'leader'] as const
 
-/** A controller with two others, whom the run plays. */
+/** The controller under test. The fuzzer acts as its two peers. */
 class Voter {
   failure: Error | undefined
   readonly #world: TestWorld
@@ -102,7 +104,7 @@ class Voter {
     return this.#log.status
   }
 
-  /** Lets time pass; what is under way gets its turns, one for several ticks. */
+  /** Advances virtual time, yielding to the event loop every few ticks. */
   async pass(ms: number): Promise<void> {
     for (let passedMs = HEARTBEAT_MS; passedMs <= ms; passedMs += HEARTBEAT_MS) {
       this.#world.time.advance(HEARTBEAT_MS)
@@ -110,7 +112,7 @@ class Voter {
     }
   }
 
-  /** Makes it what `role` says, as a sound quorum would. */
+  /** Brings the voter into `role` with valid messages. */
   async become(role: (typeof ROLES)[number]): Promise<void> {
     if (role === 'follower') return
     await this.pass(2 * ELECTION_MS)
@@ -134,7 +136,7 @@ class Voter {
     this.#log.receiver.receive(makeMessage({ type, from: 2, to: SELF, term }), sender)
   }
 
-  /** Everything on one stream, as it comes from the network. Returns what the stream ended with. */
+  /** Delivers the messages on one stream. Returns the error that ended the stream, if any. */
   hearAll(messages: readonly Buffer[]): TidemarkError | undefined {
     const call = Object.assign(new EventEmitter(), { sendMetadata: () => {} })
     let refusal: TidemarkError | undefined
@@ -192,13 +194,16 @@ class VoterUnderFire {
   }
 }
 
-/** An invariant of ours is never broken by what others say, or we would end a controller for it. A committed batch that cannot be decoded does end it. */
+/**
+ * A peer's message must not be able to violate an invariant, because that would stop the controller. An undecodable committed batch does
+ * stop it.
+ */
 function endsInOrder(error: unknown): boolean {
   if (!TidemarkError.is(error) || error.code === 'INTERNAL') return false
   return error.code !== 'STORAGE_FAILED' || isProtobufError(error.cause)
 }
 
-/** Messages, each behind its length. */
+/** Splits an input into length-prefixed messages. */
 function piecesOf(input: Buffer): Buffer[] {
   const pieces: Buffer[] = []
   for (let at = 0; at + 2 <= input.length; ) {
@@ -234,7 +239,7 @@ const TYPES: readonly MessageType[] = [
   ...['snapshot', 'timeoutNow', 'transferLeader', 'readIndex', 'readIndexResponse'],
 ] as MessageType[]
 
-/** A message that a voter takes, as bytes. */
+/** Generates an encoded, well-formed Raft message. */
 export function messageFrom(chance: Chance): Buffer {
   const type = pick(chance, TYPES)
   const small = (): number => Math.floor(chance() * 10)
@@ -279,7 +284,7 @@ const voterUnderFire = new VoterUnderFire()
 export const quorumTargets: readonly Target[] = [
   {
     name: 'quorum-messages',
-    what: 'what other controllers send to a voter (the Quorum service, RaftLog): it goes on, or ends with a code that says why',
+    what: 'Raft messages to a voter (the Quorum service, RaftLog), which must continue or stop with a typed error',
     isWhole: true,
     seeds: (seed) => Array.from({ length: 200 }, (_, at) => streamFrom(streamOf(seed, `stream ${at}`))),
     fresh: streamFrom,

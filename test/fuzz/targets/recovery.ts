@@ -1,4 +1,4 @@
-/** A partition after a kill, one of whose files is not what it was: damaged, or a lie with the right checksum. */
+/** Recovery of a partition after a kill, with one file either corrupt or wrong despite a valid checksum. */
 import fc from 'fast-check'
 import { type Checkpoint, parseCheckpoint, serializeCheckpoint } from '../../../log/checkpoint.ts'
 import { CHECKPOINT_FILE, LEADER_EPOCHS_FILE, LOG_SUFFIX, PARTITION_FILE, SNAPSHOT_SUFFIX } from '../../../log/file-names.ts'
@@ -14,7 +14,10 @@ const CONFIG = configOf({ segmentBytes: 640, indexIntervalBytes: 200 })
 
 const LOG_END = 9
 
-/** The data directory of a node that was killed, with a partition of three segments: few records, because each of them is read several times in an execution. */
+/**
+ * The data directory of a killed node, with a partition of three segments. It has few records, because each execution reads them several
+ * times.
+ */
 async function killedNode(): Promise<MemoryFiles> {
   const world = createWorld()
   const log = await openOrders(await openDir(world), CONFIG)
@@ -24,7 +27,7 @@ async function killedNode(): Promise<MemoryFiles> {
   return world.files.crash(() => true)
 }
 
-/** By the end of a file's name. */
+/** Checksum repair functions by file name suffix. */
 const MENDS: readonly (readonly [string, (content: Buffer) => Buffer])[] = [
   [CHECKPOINT_FILE, mendJson],
   [LEADER_EPOCHS_FILE, mendEpochs],
@@ -32,7 +35,10 @@ const MENDS: readonly (readonly [string, (content: Buffer) => Buffer])[] = [
   [LOG_SUFFIX, mendSegment],
 ]
 
-/** `truth` with some of its numbers changed, to others that are in it, or near, and perhaps without a segment: no change of bytes gets so far often. */
+/**
+ * Replaces some numbers of `truth` with nearby, boundary or other values from it, and may drop a segment. Byte mutations rarely produce
+ * such plausible checkpoints.
+ */
 export function lieAbout(truth: Checkpoint, chance: Chance): Checkpoint {
   const numbers = [
     truth.logStartOffset,
@@ -57,7 +63,7 @@ export function lieAbout(truth: Checkpoint, chance: Chance): Checkpoint {
   }
 }
 
-/** The first byte says which file is changed, the rest is what it holds then. */
+/** The first input byte selects the file to replace, and the rest is its new content. */
 class KilledPartition {
   #files = new MemoryFiles()
   #names: readonly string[] = []
@@ -86,7 +92,7 @@ class KilledPartition {
     return mend === undefined ? input : Buffer.concat([input.subarray(0, 1), mend(input.subarray(1))])
   }
 
-  /** A checkpoint that lies. */
+  /** Generates a well-formed but wrong checkpoint. */
   fresh(chance: Chance): Buffer {
     must(this.#checkpoint !== undefined, 'the partition is open')
     return Buffer.concat([Buffer.from([this.#names.indexOf(CHECKPOINT_FILE)]), serializeCheckpoint(lieAbout(this.#checkpoint, chance))])
@@ -100,7 +106,7 @@ class KilledPartition {
     const log = await openOrders(await openDir(world), CONFIG)
     must(log.logStartOffset <= log.logEndOffset, 'a log does not end before it begins')
     must(changed.endsWith(LOG_SUFFIX) || log.logEndOffset === LOG_END, `whole records are not cut off, whatever ${changed} says`)
-    // Below `sparseBelow`, which nothing but the checkpoint knows, offsets may be missing.
+    // Offsets below `sparseBelow` may be missing, and only the checkpoint records that bound.
     await (log.compactor.sparseBelow > log.logStartOffset ? recordsOf(log) : contentOf(log))
     must((await put(log, 'more')) >= 0, 'what was opened takes records')
   }
@@ -121,7 +127,7 @@ export const recoveryTargets: readonly Target[] = [
     mend: (input) => killed.mend(input),
     fresh: (chance) => killed.fresh(chance),
     run: (input) => killed.run(input),
-    // Every record of the partition is an object, and so is every call to its files, however small the input is.
+    // Every record and every file system call allocates, regardless of the input size.
     outputBytesMax: 64 * 1024,
     weight: 0.004,
   },

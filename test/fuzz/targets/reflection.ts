@@ -1,4 +1,4 @@
-/** What tools such as grpcurl ask to learn what can be called. */
+/** gRPC server reflection requests, as sent by tools such as grpcurl. */
 import { Reflection } from '../../../broker/transport/grpc/reflection.ts'
 import { DESCRIPTORS } from '../../../protocol/gen/descriptors.ts'
 import { messageOf, sampleMessage, sampleMessages, type Vocabulary } from '../messages.ts'
@@ -25,10 +25,10 @@ const reflection = new Reflection()
 export const reflectionTargets: readonly Target[] = [
   {
     name: 'reflection',
-    what: 'a request of server reflection (Reflection.answer)',
+    what: 'a server reflection request (Reflection.respond)',
     seeds: (seed) => sampleMessages(REQUEST, seed, 60, WORDS),
     fresh: (chance) => sampleMessage(messageOf(REQUEST), chance, WORDS),
-    // An answer may be the whole contract.
+    // A response may contain all descriptors.
     outputBytesMax: DESCRIPTORS.length,
     weight: 0.3,
     isTyped: (error) => isTypedError(error) || isProtobufError(error),

@@ -1,4 +1,4 @@
-/** What leaders answer their followers: from the bytes to the log of a follower, which goes on whatever it was told. */
+/** Fuzzed leader responses to a follower, from decoding to the follower's log, which must keep working. */
 import type { Partition } from '../../../broker/partitions/partition.ts'
 import { PartitionRegistry } from '../../../broker/partitions/partition-registry.ts'
 import { ReplicaFetcher, type ReplicaStreamEvents } from '../../../broker/partitions/replication/replica-fetcher.ts'
@@ -20,7 +20,7 @@ import { must, type Target } from '../target.ts'
 const FOLLOWER = 1
 const LEADER = 2
 const LEADER_EPOCH = 3
-/** The log begins at 0, has the epochs 0 and 1, and ends here. */
+/** The end offset of the follower's log, which starts at 0 and has the leader epochs 0 and 1. */
 const LOG_END = 4
 
 const METADATA = {
@@ -36,7 +36,7 @@ const METADATA = {
   changedVersion: 1,
 }
 
-/** More than a follower waits after any answer, in steps, so that its disk gets its turns. */
+/** In total, longer than any backoff of a follower. Time advances in steps, so that disk operations can complete. */
 const STEPS = 40
 const STEP_MS = 100
 
@@ -62,7 +62,7 @@ async function followerFiles(): Promise<MemoryFiles> {
   return world.files.crash(() => true)
 }
 
-/** One follower of one partition; the run is its leader. */
+/** A follower of one partition. The fuzzer acts as its leader. */
 class Follower {
   readonly requests: ReplicaFetchRequest[] = []
   readonly #world: TestWorld
@@ -126,12 +126,12 @@ class Follower {
     return this.#partition
   }
 
-  /** Why its log could not be opened, or not again. */
+  /** The error from opening or reopening its log. */
   get failure(): TidemarkError | undefined {
     return this.#registry.failures()[0]?.error
   }
 
-  /** Lets time pass until it has asked `count` times and nothing of it is under way; false when it never does. */
+  /** Advances virtual time until the follower has sent `count` requests and its partition is idle. Returns false on timeout. */
   async hasAsked(count: number): Promise<boolean> {
     for (let step = 0; step < STEPS; step++) {
       if (this.requests.length >= count && !this.partition.isChanging) return true
@@ -141,7 +141,10 @@ class Follower {
     return false
   }
 
-  /** `isMeant`: of what was asked. An answer to anything else is passed over, and the silence ends with the stream. */
+  /**
+   * `isMeant` gives the response the request's correlation id. Otherwise the follower ignores the response, and the stream is broken to end
+   * its wait.
+   */
   answer(response: ReplicaFetchResponseMessage, isMeant: boolean): void {
     this.#events?.received(isMeant ? { ...response, correlationId: this.requests[0]?.correlationId ?? 0 } : response)
     if (!isMeant) this.break(new TidemarkError('UNAVAILABLE', 'the leader is silent'))
@@ -181,7 +184,7 @@ class FollowerUnderFire {
     await log.flush()
     await batchesOf(log)
     this.#note(world, log)
-    // A code that this version does not know is INTERNAL too.
+    // An unknown error code from the leader also maps to INTERNAL.
     const blamed = world.lines.find(
       ({ event, fields }) => event === 'replica.postponed' && (fields as { code: string }).code === 'INTERNAL',
     )
@@ -196,7 +199,7 @@ class FollowerUnderFire {
     return Object.fromEntries(this.#seen)
   }
 
-  /** What it has made of the answer. */
+  /** Counts the follower's reactions to the response. */
   #note({ lines }: TestWorld, log: PartitionLog): void {
     const events = new Set(lines.map(({ event }) => event).filter((event) => event.startsWith('replica.')))
     if (log.logEndOffset > LOG_END && !events.has('replica.begun-anew')) events.add('appended')
@@ -204,7 +207,7 @@ class FollowerUnderFire {
   }
 }
 
-/** As the stream does, which breaks over what cannot be decoded. */
+/** Decodes a response like the real stream, which breaks on undecodable data. */
 function decoded(input: Buffer): ReplicaFetchResponseMessage | TidemarkError {
   try {
     return decodeReplicaFetchResponse(input)
@@ -253,7 +256,7 @@ function answerOf(chance: Chance): Buffer {
 export const replicaTargets: readonly Target[] = [
   {
     name: 'replica-answers',
-    what: 'what a leader answers a follower (ReplicaFetcher): its log stays a log, and it asks again',
+    what: 'leader responses to a follower (ReplicaFetcher), which must keep its log consistent and fetch again',
     isWhole: true,
     open: () => follower.open(),
     seeds: (seed) => [
@@ -263,7 +266,7 @@ export const replicaTargets: readonly Target[] = [
     fresh: answerOf,
     run: (input) => follower.run(input),
     figures: () => follower.figures(),
-    // A data directory is opened each time.
+    // Each execution opens a data directory.
     outputBytesMax: 64 * 1024,
     weight: 0.01,
   },

@@ -1,4 +1,4 @@
-/** Every call with any message: requests to a real node over its port. */
+/** Sends fuzzed requests for every gRPC method to the port of a real node. */
 import http2 from 'node:http2'
 import { decodeRequest } from '../../../broker/transport/grpc/requests.ts'
 import { decodeErrorDetail, ERROR_TRAILER } from '../../../protocol/error-wire.ts'
@@ -10,23 +10,23 @@ import { ALL_CALLS, callOf, type Codec, codecOf, FieldCount, sample, samples } f
 import type { Vocabulary } from '../messages.ts'
 import { must, type Target } from '../target.ts'
 
-/** When a node is to end a call, whatever it waits for: fetches and heartbeats park for as long as they ask for. */
+/** The deadline of each call. Fetches and heartbeats are otherwise parked for as long as they request. */
 const DEADLINE_S = 5
-/** What is not ended by then is a call that was forgotten. */
+/** A call without a status by this time has been lost by the node. */
 const CALL_TIMEOUT_MS = 20_000
 const DEADLINE_EXCEEDED = '4'
-/** A process that is given no time lets every call be late. What counts is late in so many ticks: four of the five seconds awake. */
+/** A starved process misses every deadline. A timeout counts only if the event loop ran for four of the five seconds, measured in ticks. */
 const TICK_MS = 100
 const TICKS_ENOUGH = 40
-/** Answered when a controller that is let in has caught up, which one that is nowhere never does. */
+/** Responds when an added controller has caught up, which a nonexistent one never does. */
 const ALTER_QUORUM = '/tidemark.v1.Cluster/AlterQuorum'
 
-/** Of the messages that cannot be decoded one in so many goes over the connection all the same. */
+/** Every nth undecodable message is still sent to the node. */
 const SENT_ANYWAY_EVERY = 16
 
 type Request = { readonly maxWaitMs?: number }
 
-/** A message as the decoder of the node has it, or what that throws. */
+/** Decodes a request as the node does, and returns it or the decoder's error. */
 function requestOf(codec: Codec, message: Buffer): Request | TidemarkError {
   try {
     return decodeRequest(codec, message) as Request
@@ -36,7 +36,7 @@ function requestOf(codec: Codec, message: Buffer): Request | TidemarkError {
   }
 }
 
-/** Whether a call may go on until its deadline: it asks for that, or waits for something that may never be. Every other ends by itself. */
+/** Whether a call may legitimately run until its deadline: it is a long poll, or waits for something that may never happen. */
 function mayWait(path: string, request: Request): boolean {
   return (request.maxWaitMs ?? 0) > 0 || path === ALTER_QUORUM
 }
@@ -120,7 +120,7 @@ class NodeUnderFire {
     const { path } = codec
     const request = requestOf(codec, message)
     const refusal = request instanceof TidemarkError ? request : undefined
-    // What the decoder of the node refuses comes no further: that it is answered so is looked at often enough.
+    // Undecodable requests never reach a handler, so a sample is enough to check the node's response to them.
     if (refusal !== undefined && this.#undecodable++ % SENT_ANYWAY_EVERY !== 0) throw refusal
     const asked = this.#ticks
     const error = await this.#ask(path, message)
@@ -136,7 +136,7 @@ class NodeUnderFire {
     if (error !== undefined) throw error
   }
 
-  /** The error in the status of a call; undefined when there is none, `late` when its deadline ended it. */
+  /** Makes a call. Returns its error, undefined on success, or `late` if its deadline expired. */
   #ask(path: string, message: Buffer): Promise<TidemarkError | 'late' | undefined> {
     const session = this.#session
     must(session !== undefined && !session.destroyed, 'the node keeps its connection')
@@ -152,7 +152,7 @@ class NodeUnderFire {
     stream.end(Buffer.concat([head, message]))
     stream.resume()
     return new Promise((resolve, reject) => {
-      const look = (headers: http2.IncomingHttpHeaders): void => {
+      const onHeaders = (headers: http2.IncomingHttpHeaders): void => {
         if (headers['grpc-status'] === undefined) return
         const detail = headers[ERROR_TRAILER]
         if (headers['grpc-status'] === '0') resolve(undefined)
@@ -160,7 +160,7 @@ class NodeUnderFire {
         else if (typeof detail === 'string') resolve(decodeErrorDetail(Buffer.from(detail, 'base64')))
         else reject(new Error(`${path} ends with the bare status ${JSON.stringify([headers['grpc-status'], headers['grpc-message']])}`))
       }
-      stream.on('headers', look).on('response', look).on('trailers', look)
+      stream.on('headers', onHeaders).on('response', onHeaders).on('trailers', onHeaders)
       stream.on('error', (error) => reject(new Error(`${path}: the stream failed: ${error.message}`)))
       stream.on('close', () => reject(new Error(`${path} ends without a status`)))
       stream.setTimeout(CALL_TIMEOUT_MS, () => {
@@ -176,7 +176,7 @@ const node = new NodeUnderFire()
 export const requestTargets: readonly Target[] = [
   {
     name: 'rpc-requests',
-    what: 'every call of the contract with any message, over a real connection to a real node: each is answered, with a code of ours',
+    what: 'requests for every gRPC method, sent to a real node; each must get a response or a typed error',
     isWhole: true,
     open: () => node.open(),
     close: () => node.close(),

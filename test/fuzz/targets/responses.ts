@@ -1,4 +1,4 @@
-/** Every call of a client, answered with any message by a node that lies. */
+/** Fuzzed responses to every call that the client makes. */
 import { ClusterClient } from '../../../client/cluster-client.ts'
 import { Tidemark } from '../../../client/connect.ts'
 import type { Connection, StreamEvents, Transport } from '../../../client/transport/transport.ts'
@@ -23,7 +23,7 @@ import type { Vocabulary } from '../messages.ts'
 import { settles } from '../settles.ts'
 import { must, type Target } from '../target.ts'
 
-/** A client whose every call is answered with whatever message the run has for it. */
+/** Runs a client against a transport that returns the fuzzed message for one method. */
 class ClientUnderFire {
   readonly #fields = new FieldCount(CLIENT_CALLS, 'output')
 
@@ -38,7 +38,7 @@ class ClientUnderFire {
     const world = createWorld()
     const askedMs: number[] = []
     const transport = hostileTransport(method, message, () => {
-      // What nobody asked for is not reached.
+      // Fields count as covered only if the client actually made the call.
       if (askedMs.length === 0) this.#fields.note(method, message)
       askedMs.push(world.time.nowMs)
     })
@@ -57,18 +57,18 @@ class ClientUnderFire {
   }
 }
 
-/** How long a client tries, on virtual time. */
+/** The client's timeout, in virtual time. */
 const PATIENCE_MS = 2000
-/** Of one kind, by one use, in half a second. */
+/** Maximum number of requests per method and operation in half a second. */
 const ASKED_MAX = 12
-/** They wait at the node, and the next one is sent as soon as one is answered. */
+/** Long polls, which are sent again as soon as a response arrives. */
 const FETCHES: ReadonlySet<string> = new Set(['fetch', 'fetchStream', 'workStream'])
 
 type Use = (tm: Tidemark, world: TestWorld) => Promise<unknown>
 
 const send: Use = (tm) => tm.producer({ deliveryTimeout: PATIENCE_MS }).send('orders', { key: 'k', value: 'v' })
 
-/** What an application does that leads to a call. */
+/** For each method, the client operations that call it. */
 const USES: Readonly<Record<string, readonly Use[]>> = {
   describeCluster: [({ admin }) => admin.describeCluster()],
   describeTopics: [({ admin }) => admin.listTopics(), ({ admin }) => admin.describeTopic('orders'), send],
@@ -111,9 +111,9 @@ const USES: Readonly<Record<string, readonly Use[]>> = {
   fetchStream: [firstMessage],
   workStream: [handleJobs, takeJob],
   work: [({ admin }) => admin.queues.retryNow(QUEUE)],
-  listDeadLetters: [(tm, world) => tm.admin.queues.deadLetters.list(QUEUE, { onLetter: () => {}, signal: patience(world) })],
-  redriveDeadLetters: [(tm, world) => tm.admin.queues.deadLetters.redrive(QUEUE, { max: 3, signal: patience(world) })],
-  dropDeadLetters: [(tm, world) => tm.admin.queues.deadLetters.drop(QUEUE, { rate: 10, signal: patience(world) })],
+  listDeadLetters: [(tm, world) => tm.admin.queues.deadLetters.list(QUEUE, { onLetter: () => {}, signal: timeoutSignal(world) })],
+  redriveDeadLetters: [(tm, world) => tm.admin.queues.deadLetters.redrive(QUEUE, { max: 3, signal: timeoutSignal(world) })],
+  dropDeadLetters: [(tm, world) => tm.admin.queues.deadLetters.drop(QUEUE, { rate: 10, signal: timeoutSignal(world) })],
   describeQueues: [({ admin }) => admin.queues.describe()],
   peekJobs: [({ admin }) => admin.queues.peek(QUEUE, 0)],
   resetQueue: [({ admin }) => admin.queues.reset(QUEUE, 'earliest')],
@@ -122,7 +122,7 @@ const USES: Readonly<Record<string, readonly Use[]>> = {
   fetch: [firstMessage],
 }
 
-function patience({ runtime }: TestWorld): AbortSignal {
+function timeoutSignal({ runtime }: TestWorld): AbortSignal {
   const abort = new AbortController()
   runtime.timers.after(PATIENCE_MS, () => abort.abort())
   return abort.signal
@@ -132,25 +132,26 @@ const start = { offset: () => 0n }
 const QUEUE = { topic: 'orders', group: 'g' }
 
 async function handleJobs(tm: Tidemark, world: TestWorld): Promise<void> {
-  await tm.queue('orders', { group: 'g' }).work(() => {}, { signal: patience(world), closeTimeout: 500 })
+  await tm.queue('orders', { group: 'g' }).work(() => {}, { signal: timeoutSignal(world), closeTimeout: 500 })
 }
 
 async function takeJob(tm: Tidemark, world: TestWorld): Promise<void> {
-  for await (const job of tm.queue('orders', { group: 'g' }).receive({ signal: patience(world) })) {
+  for await (const job of tm.queue('orders', { group: 'g' }).receive({ signal: timeoutSignal(world) })) {
     await job.ack()
     return
   }
 }
 
-/** Stops at a message, at the end of patience, or where the answers lead to nothing. */
+/** Consumes until the first message, a timeout or an error. */
 async function firstMessage(tm: Tidemark, world: TestWorld): Promise<unknown> {
-  for await (const message of tm.consumer('orders', { start, partitions: [0], stallTimeout: 500, signal: patience(world) })) return message
+  for await (const message of tm.consumer('orders', { start, partitions: [0], stallTimeout: 500, signal: timeoutSignal(world) }))
+    return message
   return undefined
 }
 
-/** Joins a group and commits where it was told to begin. */
+/** Joins a group and commits the assigned start offsets. */
 async function membership(tm: Tidemark, world: TestWorld): Promise<unknown> {
-  const consumer = tm.consumer('orders', { group: 'g', start, closeTimeout: 500, signal: patience(world) })
+  const consumer = tm.consumer('orders', { group: 'g', start, closeTimeout: 500, signal: timeoutSignal(world) })
   consumer.on('assigned', ({ partitions }) => consumer.commit(partitions))
   for await (const message of consumer) return message
   return undefined
@@ -167,8 +168,8 @@ const TOPIC = {
   maxMessageBytes: 1_000_000,
 }
 
-/** What the calls that are not the one under test are answered with: one node, and a topic of two partitions. */
-const SOUND: Readonly<Record<string, unknown>> = {
+/** Valid responses for the methods that are not under test: one node, and a topic with two partitions. */
+const VALID_RESPONSES: Readonly<Record<string, unknown>> = {
   describeCluster: DescribeClusterResponse.fromPartial({ clusterId: 'c', controllerId: 1, metadataVersion: 1, nodes: [NODE] }),
   describeTopics: DescribeTopicsResponse.fromPartial({ metadataVersion: 1, nodes: [NODE], topics: [TOPIC] }),
   describeQuorum: DescribeQuorumResponse.fromPartial({ leaderId: 1, term: 1, committedIndex: 1 }),
@@ -186,10 +187,10 @@ const SOUND: Readonly<Record<string, unknown>> = {
   commitOffsets: CommitOffsetsResponse.fromPartial({ partitions: PARTITIONS.map(({ partition }) => ({ partition })) }),
 }
 
-/** `asked`: hears of every answer under test. */
+/** `asked` is called for every fuzzed response. */
 function hostileTransport(method: Call, message: Buffer, asked: () => void): Transport {
   const name = method.localName
-  /** As grpc-js does: what cannot be decoded fails the call with a bare INTERNAL. */
+  /** As in grpc-js, an undecodable response fails the call with a plain INTERNAL. */
   const answer = (): unknown => {
     asked()
     try {
@@ -207,7 +208,7 @@ function hostileTransport(method: Call, message: Buffer, asked: () => void): Tra
         if (name !== stream && `${name}Stream` !== stream) return events.closed(new TidemarkError('UNAVAILABLE'))
         try {
           const response = answer() as object
-          // An answer to another request than was asked is passed over: most of these answer the one that was.
+          // The client ignores responses with an unknown correlation id, so give most of them the right one.
           events.message((message.length % 8 === 0 ? response : { ...response, correlationId }) as In)
         } catch (error) {
           events.closed(TidemarkError.from(error))
@@ -220,7 +221,7 @@ function hostileTransport(method: Call, message: Buffer, asked: () => void): Tra
     call: async (called) => {
       await new Promise(setImmediate)
       if (called === name) return answer() as never
-      const sound = SOUND[called]
+      const sound = VALID_RESPONSES[called]
       if (sound === undefined) throw new TidemarkError('UNAVAILABLE')
       return sound as never
     },
@@ -233,7 +234,7 @@ function hostileTransport(method: Call, message: Buffer, asked: () => void): Tra
 
 const client = new ClientUnderFire()
 
-/** What answers say. */
+/** Field values for the responses. */
 const ANSWERS: Vocabulary = {
   texts: ['orders', 'g', '', 'm', '127.0.0.1', 'murmur3', 'x'.repeat(300), 'UNAVAILABLE', 'NOT_CONTROLLER', 'DISK_FULL', 'NEW_CODE'],
   bytes: [batchOf(['a', 'b']), Buffer.alloc(16, 1), Buffer.alloc(0), Buffer.from('ff', 'hex')],
@@ -242,23 +243,26 @@ const ANSWERS: Vocabulary = {
 export const responseTargets: readonly Target[] = [
   {
     name: 'rpc-responses',
-    what: 'every call of a client, answered with any message: it ends with a result or an error of ours',
+    what: 'responses to every client call; each operation must end with a result or a typed error',
     isWhole: true,
     seeds: (seed) => samples(CLIENT_CALLS, 'output', seed, 40, ANSWERS),
     fresh: (chance) => sample(CLIENT_CALLS, 'output', chance, ANSWERS),
-    // What is loaded later takes time of the real clock, and the client's would be over.
+    // Preload the codecs, because a lazy import takes real time, during which the client's virtual timeouts would expire.
     open: async () => void (await Promise.all(COMPRESSIONS.map(loadCodec))),
     run: (input) => client.run(input),
     isTyped: isClientError,
     figures: () => client.figures(),
-    // What a client does in its seconds, however short the answer is.
+    // The client's retries allocate, regardless of the response size.
     outputBytesMax: 16 * 1024,
     concurrency: 128,
     weight: 0.04,
   },
 ]
 
-/** A code of a newer node, and an answer that cannot be decoded, are INTERNAL as well; what the client stumbles over has a cause. */
+/**
+ * An unknown code from a newer node and an undecodable response are also INTERNAL. An INTERNAL error from a client bug differs in having an
+ * untyped cause.
+ */
 function isClientError(error: unknown): boolean {
   if (!TidemarkError.is(error)) return false
   return error.code !== 'INTERNAL' || error.cause === undefined || isClientError(error.cause)

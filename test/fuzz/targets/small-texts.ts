@@ -1,4 +1,4 @@
-/** Short texts that people write, one target for each parser: what one takes the others refuse. */
+/** Short strings that users type. Each parser has its own target, because one parser's valid inputs are invalid for the others. */
 import { pairOf, wholeNumber } from '../../../cli/terminal/arguments.ts'
 import { parseConsumeFormat } from '../../../cli/records/consume-format.ts'
 import { parseOffsetRange } from '../../../cli/records/consume-offset.ts'
@@ -20,7 +20,7 @@ interface Parser {
 
 const PARSERS: Readonly<Record<string, Parser>> = {
   duration: {
-    what: 'a duration (parseDuration); what is taken is written as the same',
+    what: 'a duration (parseDuration), with a round trip',
     seeds: ['30s', '1.5h', '500', '100ms', '7d', ' 2 W '],
     parse(text) {
       const ms = parseDuration(text, 'x')
@@ -28,7 +28,7 @@ const PARSERS: Readonly<Record<string, Parser>> = {
     },
   },
   size: {
-    what: 'a size (parseSize); what is taken is written as the same',
+    what: 'a size (parseSize), with a round trip',
     seeds: ['1.5GiB', '1024', '64KiB', '10MB', '1b'],
     parse(text) {
       const bytes = parseSize(text, 'x')
@@ -38,7 +38,7 @@ const PARSERS: Readonly<Record<string, Parser>> = {
   'topic-name': { what: 'the name of a topic (validateTopicName)', seeds: ['orders', 'a.b_c-1', '__x'], parse: validateTopicName },
   'group-id': { what: 'the name of a group (validateGroupId)', seeds: ['billing', 'a b/ü'], parse: validateGroupId },
   bootstrap: {
-    what: 'the addresses of a cluster (parseBootstrap); what is taken is taken again as the same',
+    what: 'bootstrap addresses (parseBootstrap); parsing is idempotent',
     seeds: ['tidemark://host:9092,[::1]', 'a:1,b:2', 'localhost', '10.0.0.1:9092'],
     parse(text) {
       const addresses = parseBootstrap(text)
@@ -46,7 +46,7 @@ const PARSERS: Readonly<Record<string, Parser>> = {
     },
   },
   address: {
-    what: 'an address as nodes tell it (splitAddress); what is taken is written as the same',
+    what: 'an address as nodes report it (splitAddress), with a round trip',
     seeds: ['host:9092', '[::1]:1', '10.0.0.1:65535'],
     parse(text) {
       const address = splitAddress(text)
@@ -56,18 +56,18 @@ const PARSERS: Readonly<Record<string, Parser>> = {
     },
   },
   'offset-range': {
-    what: 'where `consume` begins and ends (parseOffsetRange)',
+    what: 'the offset range of `consume` (parseOffsetRange)',
     seeds: ['5:+10', '@2026-11-20T10:00:00Z:end', '-1h', 'start', ':end', '+5', '5:10'],
     parse: (text) => parseOffsetRange(text, NOW),
   },
   'reset-target': {
-    what: 'where `group reset` puts a group (parseTarget)',
+    what: 'the target of `group reset` (parseTarget)',
     seeds: ['@-1h', 'earliest', 'latest', '+5', '-3', 'orders:0=5,a:1=2', '7'],
     parse: (text) => parseTarget(text, NOW),
   },
-  selection: { what: 'the partitions that a command means (selectionOf)', seeds: ['orders:0,2', 'orders'], parse: selectionOf },
+  selection: { what: 'the partition selection of a command (selectionOf)', seeds: ['orders:0,2', 'orders'], parse: selectionOf },
   'consume-format': {
-    what: 'how `consume` prints a record (parseConsumeFormat)',
+    what: 'the output format of `consume` (parseConsumeFormat)',
     seeds: ['%t %p %o\\n', '%k=%v', '%%', '%h %T'],
     parse: parseConsumeFormat,
   },
@@ -78,7 +78,7 @@ const PARSERS: Readonly<Record<string, Parser>> = {
     parse: (text) => must(Number.isSafeInteger(wholeNumber(text, 'x')), 'a whole number'),
   },
   json: {
-    what: 'a value of a topic of JSON, as a consumer reads it (json)',
+    what: 'a JSON record value, as a consumer decodes it (json)',
     seeds: ['{"a":[1,null,"x"]}', '"x"', '1e3', 'true'],
     parse: (text) => json().decode(Buffer.from(text)),
   },

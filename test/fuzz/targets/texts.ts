@@ -1,4 +1,4 @@
-/** What people write: settings of nodes and topics, the file of a node, arguments of commands, addresses. */
+/** User-written text: node and topic settings, configuration files and command-line arguments. */
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -27,7 +27,7 @@ function nodeConfigOf(text: string): void {
   loadNodeConfig({ flags })
 }
 
-/** The commands of `tidemark`, each of which stops where it would begin to do something. */
+/** The `tidemark` commands, with their actions replaced by no-ops. */
 class Commands {
   #program: Command | undefined
 
@@ -50,7 +50,7 @@ class Commands {
 const commands = new Commands()
 let directory = ''
 
-/** In memory where there is such a place: most of the time went into a file that is written to be read once. */
+/** Uses a directory in memory if possible, because writing the input file otherwise dominates the run time. */
 function temporaryDirectory(): Promise<string> {
   return mkdtemp(join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'tidemark-fuzz-'))
 }
@@ -58,22 +58,22 @@ function temporaryDirectory(): Promise<string> {
 export const textTargets: readonly Target[] = [
   {
     name: 'node-config',
-    what: 'settings of a node as flags, `key=value` a line (loadNodeConfig)',
+    what: 'node settings as flags, one `key=value` per line (loadNodeConfig)',
     seeds: () => [
       ...Object.entries(NODE_SETTINGS).map(([key, { defaultText }]) => Buffer.from(`${key}=${defaultText}`)),
       ...texts('voters=1@10.0.0.1:9092,2@[::1]:9092\nnode_id=1\nadvertise=h:1', 'roles=broker, controller\njoin=a:1,b:2'),
     ],
-    // Every setting is parsed each time, and a wrong name is compared with each.
+    // Each execution parses every setting, and compares an unknown name with all known ones.
     outputBytesMax: 8 * 1024,
     weight: 0.1,
     run: (input) => nodeConfigOf(input.toString('utf8')),
   },
   {
     name: 'config-file',
-    what: 'the file of a node, read from its path (loadFromFlags)',
+    what: "a node's configuration file (loadFromFlags)",
     async open() {
       directory = await temporaryDirectory()
-      // The parser warns of tags it does not know.
+      // The YAML parser emits warnings for unknown tags.
       process.removeAllListeners('warning')
     },
     close: () => rm(directory, { recursive: true }),
@@ -87,7 +87,7 @@ export const textTargets: readonly Target[] = [
         '- - - -',
         'a: &x\n  b: *x\n',
       ),
-    // The tree that the parser makes of the text, with the place of each word.
+    // The parser builds a syntax tree with the position of every token.
     heapPerByte: 8192,
     weight: 0.01,
     async run(input) {
@@ -109,7 +109,7 @@ export const textTargets: readonly Target[] = [
   },
   {
     name: 'cli-contexts',
-    what: 'the file in which a user keeps clusters by name (readContexts); what is taken is written as the same',
+    what: "the file of a user's named clusters (readContexts), with a round trip",
     async open() {
       directory = await temporaryDirectory()
       process.env['XDG_CONFIG_HOME'] = directory
@@ -131,7 +131,7 @@ export const textTargets: readonly Target[] = [
   },
   {
     name: 'cli-arguments',
-    what: 'the words of a command, divided by spaces, up to where it would begin (createProgram, commander)',
+    what: 'space-separated command-line arguments, parsed but not executed (createProgram, commander)',
     open: () => commands.open(),
     seeds: () =>
       texts(
@@ -144,14 +144,14 @@ export const textTargets: readonly Target[] = [
         'log verify /x',
       ),
     isTyped: (error) => isTypedError(error) || error instanceof CommanderError,
-    // A help text is made of all there is, whatever was asked.
+    // Building a help text allocates, regardless of the input size.
     outputBytesMax: 64 * 1024,
     weight: 0.02,
     run: (input) => commands.run(input.toString('utf8').split(' ')),
   },
   {
     name: 'error-detail',
-    what: 'the error in the trailer of a failed call (decodeErrorDetail); what is taken is written as the same',
+    what: 'the error in the trailer of a failed call (decodeErrorDetail), with a round trip',
     seeds: (seed) => sampleMessages('tidemark.v1.ErrorDetail', seed, 50),
     run(input) {
       const error = decodeErrorDetail(input)
