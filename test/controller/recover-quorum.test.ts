@@ -89,7 +89,7 @@ it('permanently rejects the lost controllers, even two at once, and admits them 
   expect((await (old[0] as MemoryRaftStore).load()).generation).toBe(1)
 })
 
-it('is not undone by one lost controller and one that has abandoned its state, when both are isolated from the rest', async () => {
+it('is not undone by a lost controller and a reset controller that reach only each other', async () => {
   const { stores } = await recovered()
   const hub = new Hub()
   const [, second, third] = stores as [MemoryRaftStore, MemoryRaftStore, MemoryRaftStore]

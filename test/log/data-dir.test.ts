@@ -40,7 +40,7 @@ describe('a data directory', () => {
     expect(joined.owner.identity).toEqual({ ...claimed, clusterId: CLUSTER, starts: expect.any(Number) })
   })
 
-  it('records that another directory has its node id, until it leaves the cluster', async () => {
+  it('records the address of another process that claims its node id, until it leaves the cluster', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const claimed = await dir.owner.claim(1)
