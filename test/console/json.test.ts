@@ -59,7 +59,7 @@ describe('jsonSpans', () => {
     }
   })
 
-  it('tells keys from values', () => {
+  it('distinguishes keys from values', () => {
     const spans = jsonSpans('{"a" : "b:", "c": [-1, null]}').filter(({ kind }) => kind !== 'plain')
     expect(spans.map(({ kind, text }) => `${kind} ${text}`)).toEqual(['key "a"', 'string "b:"', 'key "c"', 'number -1', 'literal null'])
   })

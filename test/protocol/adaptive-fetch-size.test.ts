@@ -3,7 +3,7 @@ import { AdaptiveFetchSize } from '../../protocol/adaptive-fetch-size.ts'
 
 const MIB = 1024 * 1024
 
-/** Asks one after the other, as much as the pace allows, over a link of so many bytes a second. Returns how long the last answer took. */
+/** Sends sequential fetches of the allowed size over a link of the given bandwidth. Returns the duration of the last response. */
 function ask(pace: AdaptiveFetchSize, bytesPerSecond: number, count: number, startMs = 0): number {
   let nowMs = startMs
   let tookMs = 0
@@ -17,11 +17,11 @@ function ask(pace: AdaptiveFetchSize, bytesPerSecond: number, count: number, sta
   return tookMs
 }
 
-it.each([50_000, 100_000, 1_000_000, 5_000_000])('over %i bytes a second an answer takes no more than two seconds', (rate) => {
+it.each([50_000, 100_000, 1_000_000, 5_000_000])('at %i bytes per second a response takes at most two seconds', (rate) => {
   expect(ask(new AdaptiveFetchSize(16 * MIB), rate, 12)).toBeLessThanOrEqual(2001)
 })
 
-it('a fast link is asked for everything after a few answers, also when it was slow before', () => {
+it('a fast link reaches the full fetch size after a few responses, even if it was slow before', () => {
   const pace = new AdaptiveFetchSize(16 * MIB)
   ask(pace, 1e9, 2)
   expect(pace.bytes).toBe(16 * MIB)
@@ -31,7 +31,7 @@ it('a fast link is asked for everything after a few answers, also when it was sl
   expect(pace.bytes).toBe(16 * MIB)
 })
 
-it('a node that had nothing to answer with for long says nothing about the link', () => {
+it('a long poll that waited for records does not affect the bandwidth estimate', () => {
   const pace = new AdaptiveFetchSize(16 * MIB)
   const { bytes } = pace
   pace.onResponse({ bytes: 100, requestedAtMs: 0, nowMs: 60_000, mayHaveWaited: true })

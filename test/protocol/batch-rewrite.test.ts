@@ -10,7 +10,7 @@ import { RecordCursor } from '../../protocol/record-cursor.ts'
 const T = 1_800_000_000_000
 const PRODUCER = { id: 7, epoch: 2, baseSequence: 40 }
 
-/** Four records with offsets 100 to 103, of a producer, in epoch 3. */
+/** Four records of an idempotent producer, with offsets 100 to 103, in epoch 3. */
 function fourRecords(): Buffer {
   const builder = new BatchBuilder()
   for (let n = 0; n < 4; n++) builder.append(Buffer.from(`k${n}`), n === 2 ? null : Buffer.from(`v${n}`), T + n)
@@ -26,7 +26,7 @@ function placesOf(batch: Buffer): { start: number; end: number; key: string }[] 
   return places
 }
 
-describe('a cursor over records', () => {
+describe('a record cursor', () => {
   it('finds the parts of every record', () => {
     fc.assert(
       fc.property(
@@ -70,7 +70,7 @@ describe('a cursor over records', () => {
     )
   })
 
-  it('ends with a code of ours, and in time, whatever the bytes', () => {
+  it('terminates quickly on arbitrary bytes, and fails only with a tidemark error', () => {
     const sound = fourRecords()
     fc.assert(
       fc.property(
@@ -94,7 +94,7 @@ describe('a cursor over records', () => {
   })
 })
 
-describe('a batch with fewer records', () => {
+describe('a batch rewritten with fewer records', () => {
   it('keeps offsets, producer, sequence and epoch, and can be read', async () => {
     const batch = fourRecords()
     const places = placesOf(batch)
@@ -118,7 +118,7 @@ describe('a batch with fewer records', () => {
     ])
   })
 
-  it('of none keeps them too, and has neither codec nor horizon', async () => {
+  it('keeps them when it is empty too, without a codec or delete horizon', async () => {
     const builder = new BatchBuilder()
     builder.append(Buffer.from('k'), Buffer.from('v'), T)
     builder.append(Buffer.from('k'), null, T + 9)
@@ -142,13 +142,13 @@ describe('a batch with fewer records', () => {
     expect(isChecksumValid(batch)).toBe(true)
   })
 
-  it('keeps the mark of a time that the node stamped', () => {
+  it('keeps the log append time flag', () => {
     const batch = fourRecords()
     stampAppendTime(batch, 0, T + 50)
     expect(readBatchHeader(withoutRecords(batch))).toMatchObject({ attributes: 0x08, maxTimestamp: T + 50 })
   })
 
-  it('has its delete horizon where the base timestamp was, which no producer may send', () => {
+  it('stores its delete horizon in place of the base timestamp, which producers may not do', () => {
     const batch = fourRecords()
     const records = batch.subarray(61)
     const rewritten = withRecords(batch, { records, recordCount: 4, maxTimestamp: T + 3, deleteHorizonMs: T + 1000 })

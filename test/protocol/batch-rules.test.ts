@@ -8,7 +8,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 
 const T = 1_700_000_000_000
 
-/** Where the fields are, by hand from the layout. */
+/** Field positions, derived from the format independently of the product's code. */
 const AT = {
   batchLength: 8,
   crc: 17,
@@ -35,7 +35,7 @@ function renewChecksum(batch: Buffer): Buffer {
   return batch
 }
 
-/** A batch of the given records, written as hex by hand, with a header that fits them. */
+/** A batch of the given hex-encoded records, with a matching header. */
 function batchOf(
   recordsHex: string,
   fields: { count?: number; baseTimestamp?: number; maxTimestamp?: number; attributes?: number } = {},
@@ -59,7 +59,7 @@ function batchOf(
 const SOUND = '10 00 00 00 02 6b 02 76 00'
 
 describe('the bytes of a batch', () => {
-  it('are those of the format, with null fields, headers, earlier times and a producer', () => {
+  it('match the format, with null fields, headers, decreasing timestamps and a producer', () => {
     const builder = new BatchBuilder()
     builder.append(Buffer.from('k1'), null, T, [
       ['h', Buffer.from('x')],
@@ -74,7 +74,7 @@ describe('the bytes of a batch', () => {
     expect(builder.buildSync('none', { id: 258, epoch: 3, baseSequence: 5 }).toString('hex')).toBe(header + producer + first + second)
   })
 
-  it('are not more than the builder announced', () => {
+  it('do not exceed the size that the builder reported', () => {
     const field = fc.option(
       fc.uint8Array({ maxLength: 300 }).map((bytes) => Buffer.from(bytes)),
       { nil: null },
@@ -94,14 +94,14 @@ describe('the bytes of a batch', () => {
 })
 
 describe('a builder', () => {
-  it.each([Number.NaN, Number.POSITIVE_INFINITY, -1, 1.5, 2 ** 53])('refuses %d as a timestamp, and goes on', (timestampMs) => {
+  it.each([Number.NaN, Number.POSITIVE_INFINITY, -1, 1.5, 2 ** 53])('rejects %d as a timestamp, and stays usable', (timestampMs) => {
     const builder = new BatchBuilder()
     expect(codeOf(() => builder.append(null, null, timestampMs))).toBe('INVALID_TIMESTAMP')
     builder.append(null, null, 5)
     expect(readBatchHeader(builder.buildSync())).toMatchObject({ recordCount: 1, maxTimestamp: 5 })
   })
 
-  it('keeps times that lie as far apart as dates can', async () => {
+  it('preserves timestamps across the whole date range', async () => {
     const builder = new BatchBuilder()
     for (const timestampMs of [8.64e15, 0]) builder.append(null, null, timestampMs)
     const batch = builder.buildSync()
@@ -109,7 +109,7 @@ describe('a builder', () => {
     expect((await readRecords(batch)).map(({ timestampMs }) => timestampMs)).toEqual([8.64e15, 0])
   })
 
-  it('has no empty batch to give', () => {
+  it('does not build an empty batch', () => {
     expect(codeOf(() => new BatchBuilder().buildSync())).toBe('INTERNAL')
   })
 })
@@ -156,7 +156,7 @@ describe('a produced batch is refused', () => {
     expect(codeOf(() => validateProducedBatch(spoil(batchOf(SOUND))))).toBe(code)
   })
 
-  it('not for a latest timestamp that is too early: it gets the right one', () => {
+  it('not for a max timestamp that is too low, which is corrected', () => {
     const batch = batchOf('10 00 02 00 02 6b 02 76 00')
     const claimed = readBatchHeader(batch).maxTimestamp
     validateProducedBatch(batch)
@@ -193,7 +193,7 @@ describe('a produced batch is refused', () => {
     expect(codeOf(() => validateProducedBatch(batchOf(SOUND), { needsKeys: true }))).toBe('none')
   })
 
-  it('or can be read, whatever its bytes', async () => {
+  it('or is readable, for arbitrary bytes', async () => {
     const builder = new BatchBuilder()
     for (let n = 0; n < 4; n++) builder.append(Buffer.from(`k${n}`), Buffer.alloc(9, n), T + n, [['h', Buffer.from('x')]])
     const sound = builder.buildSync()
@@ -206,7 +206,7 @@ describe('a produced batch is refused', () => {
         const code = codeOf(() => validateProducedBatch(batch))
         expect(code).toMatch(/^(none|CORRUPT_BATCH|INVALID_RECORD|INVALID_TIMESTAMP|UNSUPPORTED_COMPRESSION)$/)
         const { attributes } = readBatchHeader(sound)
-        // Compressed ones are trusted to their checksum.
+        // Compressed batches are verified only by their checksum.
         if (code === 'none' && batch.readInt16BE(AT.attributes) === attributes) expect(await readRecords(batch)).toHaveLength(4)
       }),
       { numRuns: 3000 },
@@ -215,14 +215,14 @@ describe('a produced batch is refused', () => {
 })
 
 describe('a reader', () => {
-  it('does not believe offsets that repeat, go back or pass the last one', async () => {
+  it('rejects offsets that repeat, decrease or exceed the last offset', async () => {
     const second = (offsetDelta: string): string => `${SOUND} 10 00 00 ${offsetDelta} 02 6b 02 76 00`
     const offsetsOf = async (hex: string): Promise<number[]> => (await readRecords(batchOf(hex, { count: 2 }))).map(({ offset }) => offset)
     expect(await offsetsOf(second('02'))).toEqual([0, 1])
     for (const delta of ['00', '01', '04']) await expect(offsetsOf(second(delta))).rejects.toMatchObject({ code: 'CORRUPT_BATCH' })
   })
 
-  it('takes batches that compaction left with gaps, or with nothing', async () => {
+  it('accepts batches that compaction left sparse or empty', async () => {
     const batch = batchOf('10 00 00 06 02 6b 02 76 00', { count: 1 })
     batch.writeInt32BE(9, AT.lastOffsetDelta)
     patchBatch(renewChecksum(batch), 0, 100, 0)
@@ -232,27 +232,27 @@ describe('a reader', () => {
     expect(await readRecords(renewChecksum(empty))).toEqual([])
   })
 
-  it('passes over control batches', async () => {
+  it('skips control batches', async () => {
     const batch = batchOf(SOUND, { attributes: 0x20 })
     expect(isControl(readBatchHeader(batch).attributes)).toBe(true)
     expect(await readRecords(batch)).toEqual([])
   })
 
-  it('hands out slices of the batch', async () => {
+  it('returns slices of the batch', async () => {
     const batch = batchOf(SOUND)
     const [record] = await readRecords(batch)
     expect(record?.value?.buffer).toBe(batch.buffer)
     expect(record?.value?.byteOffset).toBe(batch.byteOffset + batch.length - 2)
   })
 
-  it('checks the checksum unless told not to', async () => {
+  it('verifies the checksum unless that is disabled', async () => {
     const batch = batchOf(SOUND)
     batch[batch.length - 2] = 0x77
     await expect(readRecords(batch)).rejects.toMatchObject({ code: 'CORRUPT_BATCH', message: expect.stringContaining('checksum') })
     expect((await readRecords(batch, { checkCrc: false }))[0]?.value?.toString()).toBe('w')
   })
 
-  it('allocates nothing for a count that cannot be true', async () => {
+  it('allocates nothing for an impossible record count', async () => {
     for (const count of [2 ** 31 - 1, -1]) {
       const claim = expect.stringContaining(`claims ${count} records`)
       await expect(readRecords(batchOf(SOUND, { count }))).rejects.toMatchObject({ code: 'CORRUPT_BATCH', message: claim })

@@ -48,7 +48,7 @@ function slowCrc32c(bytes: Uint8Array): number {
 }
 
 describe('variable-length integers', () => {
-  it('come back as they were written, in as many bytes as announced', () => {
+  it('survive a round trip, with the predicted size', () => {
     const value = fc.oneof(
       fc.integer(),
       fc.maxSafeInteger().map((n) => Math.trunc(n / 4) || 0),
@@ -75,8 +75,8 @@ describe('variable-length integers', () => {
 })
 
 describe('a record batch', () => {
-  it('has the bytes that the format asks for', () => {
-    // Written by hand from the layout: one record, key "k", value "v", timestamp 1000, no producer.
+  it('has the bytes that the format specifies', () => {
+    // Derived from the format, not from the builder: one record, key "k", value "v", timestamp 1000, no producer.
     const record = '10' + '00' + '00' + '00' + '02' + '6b' + '02' + '76' + '00'
     const attributes = '0000' + '00000000' + '00000000000003e8' + '00000000000003e8' + 'ffffffffffffffff' + 'ffff' + 'ffffffff' + '00000001'
     const crc = slowCrc32c(Buffer.from(attributes + record, 'hex'))
@@ -85,7 +85,7 @@ describe('a record batch', () => {
     expect(oneRecord().toString('hex')).toBe('0000000000000000' + '0000003a' + 'ffffffff' + '02' + crc + attributes + record)
   })
 
-  it('gives back the records it was built from, whatever the codec', async () => {
+  it('returns the records it was built from, with every codec', async () => {
     const bytes = fc.option(
       fc.uint8Array({ maxLength: 40 }).map((array) => Buffer.from(array)),
       { nil: null },
@@ -116,7 +116,7 @@ describe('a record batch', () => {
     )
   })
 
-  it('keeps its checksum right when offset, epoch, time or producer are set', () => {
+  it('keeps a valid checksum when offset, epoch, time or producer are set', () => {
     const batch = oneRecord()
     patchBatch(batch, 0, Number.MAX_SAFE_INTEGER - 1, 2 ** 31 - 1)
     expect(isChecksumValid(batch)).toBe(true)
@@ -132,20 +132,20 @@ describe('a record batch', () => {
     })
   })
 
-  it('takes the append time for every record', async () => {
+  it('uses the log append time for every record', async () => {
     const batch = oneRecord()
     stampAppendTime(batch, 0, 777)
     expect((await readRecords(batch))[0]?.timestampMs).toBe(777)
   })
 
-  it('is split off others that lie behind it', () => {
+  it('is split from the batches that follow it', () => {
     expect(splitBatches(Buffer.concat([oneRecord(), oneRecord(), oneRecord()]))).toHaveLength(3)
     expect(() => splitBatches(Buffer.concat([oneRecord(), oneRecord().subarray(0, 30)]))).toThrow(
       expect.objectContaining({ code: 'CORRUPT_BATCH' }),
     )
   })
 
-  it('that claims an impossible size is not believed', () => {
+  it('with an impossible size is rejected', () => {
     const batch = oneRecord()
     for (const claim of [0, 48, -1, 2 ** 31 - 1]) {
       batch.writeInt32BE(claim, 8)
@@ -168,12 +168,12 @@ describe('a record batch', () => {
     expect(() => validateProducedBatch(batch)).toThrow(expect.objectContaining({ code }))
   })
 
-  it('with a lying record inside a right checksum is refused', () => {
+  it('with a malformed record and a valid checksum is rejected', () => {
     for (let position = 61; position < oneRecord().length; position++) {
       const batch = oneRecord()
       batch[position] = 0x7f
       renewChecksum(batch)
-      // The attributes of a record, its timestamp and its bytes may be anything; its lengths may not.
+      // Any attributes, timestamp and payload bytes are valid in a record, but its lengths are checked.
       const isFree = [62, 63, 66, 68].includes(position)
       expect(
         codeOf(() => validateProducedBatch(batch)),
@@ -182,7 +182,7 @@ describe('a record batch', () => {
     }
   })
 
-  it('mutated at random is read or refused with a code of ours, quickly', async () => {
+  it('mutated at random is quickly decoded or rejected with a tidemark error', async () => {
     const builder = new BatchBuilder()
     for (let n = 0; n < 5; n++) builder.append(Buffer.from(`k${n}`), Buffer.alloc(20, n), 1000 + n, [['h', Buffer.from('x')]])
     const sound = Buffer.from(builder.buildSync())
@@ -215,7 +215,7 @@ function renewChecksum(batch: Buffer): void {
 }
 
 describe('decompression', () => {
-  it.each(['gzip', 'zstd', 'snappy', 'lz4'] as const)('of %s stops at the bound', async (compression) => {
+  it.each(['gzip', 'zstd', 'snappy', 'lz4'] as const)('of %s stops at the limit', async (compression) => {
     const builder = new BatchBuilder()
     builder.append(null, Buffer.alloc(8 * 1024 * 1024), 1)
     const batch = await builder.build(compression)
@@ -223,7 +223,7 @@ describe('decompression', () => {
     await expect(readRecords(batch, { maxDecompressedBytes: 1024 * 1024 })).rejects.toMatchObject({ code: 'LIMIT_EXCEEDED' })
   })
 
-  it.each(['gzip', 'zstd', 'snappy', 'lz4'] as const)('of a broken %s stream says so', async (compression) => {
+  it.each(['gzip', 'zstd', 'snappy', 'lz4'] as const)('of a corrupt %s stream reports an error', async (compression) => {
     const builder = new BatchBuilder()
     builder.append(null, Buffer.from('some words that go on for a while, and on, and on'), 1)
     const batch = Buffer.from(await builder.build(compression))
@@ -235,7 +235,7 @@ describe('decompression', () => {
 })
 
 describe('sequences', () => {
-  it('go from 2^31 - 1 on to 0', () => {
+  it('wrap from 2^31 - 1 to 0', () => {
     expect(sequenceAfter(2 ** 31 - 1, 1)).toBe(0)
     expect(sequenceAfter(2 ** 31 - 3, 5)).toBe(2)
     expect(sequenceAfter(10, 3)).toBe(13)

@@ -28,14 +28,14 @@ function codeOf(work: () => unknown): string {
   }
 }
 
-/** A text with repeats near and far, and one that has none. */
+/** One text with near and distant repetitions, and one without any. */
 const PLAIN = 'tidemark keeps records; tidemark keeps records; tidemark keeps them in order'
 const SEQUENCES = '2b000000 ff09 746964656d61726b206b65657073207265636f7264733b20 1800 14d0 7468656d20696e206f72646572'
 
-/** What 100,000 zeros are as two blocks of an lz4 frame, the second one repeating what the first one put out. */
+/** 100,000 zeros as an lz4 frame of two blocks, where the second references the output of the first. */
 const LINKED_ZEROS = `04224d18 4440 5e 0b010000 1f 00 0100 ${'ff'.repeat(256)} e7 50 0000000000 92000000 1f 00 0100 ${'ff'.repeat(135)} 0e 50 0000000000 00000000 d339cec9`
 
-describe('streams made by other programs are read:', () => {
+describe('reads streams produced by other programs:', () => {
   it.each([
     ['lz4', 'lz4 1.9.4', `04224d18 6440 a7 ${SEQUENCES} 00000000 8d436080`],
     ['lz4', 'lz4 -BX, with block checksums', `04224d18 7440 bd ${SEQUENCES} 009db48a 00000000 8d436080`],
@@ -52,7 +52,7 @@ describe('streams made by other programs are read:', () => {
       '1f8b08000000000000032bc94c49cd4d2cca56c84e4d2d2856284a4dce2f4a29b65628214ebc2423355721334f0128995a0400a52bf3c74c000000',
     ],
     [
-      // By hand: 76 bytes; a literal of 24, a copy of 39 from 24 back, a literal of 13.
+      // Encoded from the format: 76 bytes; a literal of 24, a copy of 39 from 24 back, a literal of 13.
       'snappy',
       'a bare block',
       '4c 5c 746964656d61726b206b65657073207265636f7264733b20 9a 1800 30 7468656d20696e206f72646572',
@@ -67,25 +67,25 @@ describe('streams made by other programs are read:', () => {
     expect(decompress(name, hex).toString()).toBe(PLAIN)
   })
 
-  it('lz4 -BD, with blocks that repeat earlier ones', () => {
+  it('lz4 -BD, with linked blocks', () => {
     expect(decompress('lz4', LINKED_ZEROS).equals(Buffer.alloc(100_000))).toBe(true)
   })
 })
 
 describe('streams for other programs', () => {
-  it('are lz4 frames of independent blocks with the content size, below the block size they name', () => {
+  it('are lz4 frames with the content size and independent blocks within the declared block size', () => {
     const frame = codec('lz4').compress(Buffer.from(PLAIN))
     expect(frame.subarray(0, 14).toString('hex')).toBe('04224d18' + '68' + '50' + '4c00000000000000')
     expect(frame.subarray(15).toString('hex')).toBe(`${SEQUENCES} 00000000`.replaceAll(' ', ''))
   })
 
-  it('are snappy in the framing of Java', () => {
+  it('are snappy with the Java framing', () => {
     expect(codec('snappy').compress(Buffer.from('abc')).toString('hex')).toBe(
       '82534e4150505900' + '0000000100000001' + '00000005' + '0308616263',
     )
   })
 
-  it('have the numbers of the record format', () => {
+  it('use the codec ids of the record format', () => {
     expect(NAMES.map(codecNumber)).toEqual([1, 2, 3, 4])
     expect(compressionOfNumber(4)).toBe('zstd')
     expect(codeOf(() => compressionOfNumber(5))).toBe('UNSUPPORTED_COMPRESSION')
@@ -93,7 +93,7 @@ describe('streams for other programs', () => {
 })
 
 describe.each(NAMES)('%s', (name) => {
-  it('gives back what it was given', () => {
+  it('round-trips its input', () => {
     const words = fc.array(fc.constantFrom('tide', 'mark', 'a', 'zzzzzzzzzzzzzzzzzzzz', '\0\0\0\0\0'), { maxLength: 200 })
     const plain = fc.oneof(
       words.map((some) => Buffer.from(some.join(''))),
@@ -106,7 +106,7 @@ describe.each(NAMES)('%s', (name) => {
     )
   })
 
-  it('takes inputs around the sizes of its blocks', () => {
+  it('handles inputs around its block sizes', () => {
     const pattern = Buffer.from(Array.from({ length: 700_000 }, (_, index) => (index * index) >>> 11))
     for (const edge of [1, 32_768, 65_536, (1 << 18) - 16, 1 << 18, 600_000]) {
       for (const bytes of [edge - 1, edge, edge + 1]) {
@@ -116,20 +116,20 @@ describe.each(NAMES)('%s', (name) => {
     }
   })
 
-  it('S03 makes as many bytes as allowed and not one more', () => {
+  it('S03 decompresses up to the limit and not one byte more', () => {
     const packed = codec(name).compress(Buffer.alloc(100_000))
     expect(codec(name).decompress(packed, 100_000)).toHaveLength(100_000)
     expect(codeOf(() => codec(name).decompress(packed, 99_999))).toBe('LIMIT_EXCEEDED')
   })
 
-  it('keeps little memory for small batches', () => {
+  it('retains little memory for small batches', () => {
     const packed = Array.from({ length: 64 }, () => codec(name).compress(Buffer.from(PLAIN)))
     const plain = packed.map((one) => codec(name).decompress(one, MIB))
     const kept = new Set([...packed, ...plain].map(({ buffer }) => buffer))
     expect([...kept].reduce((sum, { byteLength }) => sum + byteLength, 0)).toBeLessThan(512 * 1024)
   })
 
-  it('does the same for those who wait', async () => {
+  it('gives the same results asynchronously', async () => {
     const plain = Buffer.from(PLAIN.repeat(500))
     const packed = await compressAsync(name, plain)
     expect(packed.length).toBeLessThan(plain.length / 10)
@@ -139,7 +139,7 @@ describe.each(NAMES)('%s', (name) => {
     await expect(decompressAsync(name, packed.subarray(0, -9), MIB)).rejects.toMatchObject({ code: 'CORRUPT_BATCH' })
   })
 
-  it('answers damage and truncation with a code of ours, and at once', () => {
+  it('fails immediately with a tidemark error on corruption and truncation', () => {
     const sound = codec(name).compress(Buffer.from(PLAIN.repeat(20)))
     const change = fc.record({ at: fc.nat(sound.length - 1), byte: fc.nat(255) })
     const changes = fc.array(change, { maxLength: 4 })
@@ -156,7 +156,7 @@ describe.each(NAMES)('%s', (name) => {
   })
 })
 
-describe('a stream that lies is refused:', () => {
+describe('rejects an inconsistent stream:', () => {
   it.each([
     ['a literal whose length is negative as 32 bits', '04 fc faffffff 000000'],
     ['a literal longer than the block', '08 0c 6161'],
@@ -173,7 +173,7 @@ describe('a stream that lies is refused:', () => {
     expect(codeOf(() => decompress('snappy', hex))).toBe('CORRUPT_BATCH')
   })
 
-  it('snappy: more bytes than the block could hold, before there is room for them', () => {
+  it('snappy: a length that the block cannot hold, before allocating memory', () => {
     expect(() => decompress('snappy', 'ffff03 00 61')).toThrow(
       expect.objectContaining({ code: 'CORRUPT_BATCH', message: expect.stringContaining('a block of 5 bytes claims to hold 65535') }),
     )
@@ -195,15 +195,15 @@ describe('a stream that lies is refused:', () => {
     expect(codeOf(() => decompress('lz4', hex))).toBe('CORRUPT_BATCH')
   })
 
-  it('lz4: content of another size than claimed', () => {
+  it('lz4: content that differs from the declared size', () => {
     const frame = codec('lz4').compress(Buffer.from(PLAIN))
-    // Both the size and the checksum of the header, which is that of 75 bytes instead of 76.
+    // Uses the size and header checksum of a 75-byte content instead of 76.
     const other = codec('lz4').compress(Buffer.from(PLAIN.slice(1)))
     expect(codeOf(() => codec('lz4').decompress(Buffer.concat([other.subarray(0, 15), frame.subarray(15)]), MIB))).toBe('CORRUPT_BATCH')
   })
 
-  it('lz4: independent blocks that repeat earlier ones', () => {
-    // The flags without "linked", and the checksum that belongs to them.
+  it('lz4: independent blocks that reference earlier ones', () => {
+    // The flags without "linked", and the matching checksum.
     expect(codeOf(() => decompress('lz4', LINKED_ZEROS.replace('4440 5e', '6440 a7')))).toBe('none')
     const linked = '04224d18 4440 5e 02000000 1061 06000000 1062 0200 1061 00000000 00000000'
     expect(decompress('lz4', linked).toString()).toBe('abababa')
@@ -211,7 +211,7 @@ describe('a stream that lies is refused:', () => {
   })
 })
 
-it('a codec nobody knows is refused by name', async () => {
+it('an unknown codec is rejected by name', async () => {
   await expect(loadCodec('brotli' as 'gzip')).rejects.toMatchObject({ code: 'UNSUPPORTED_COMPRESSION' })
   expect(codeOf(() => codecNumber('brotli' as 'gzip'))).toBe('UNSUPPORTED_COMPRESSION')
 })

@@ -3,7 +3,7 @@ import { deadLetterSources, deadLetterTopicOptions, deadLetterTopics, originOf }
 
 const PARTITIONS = Array.from({ length: 20 }, () => ({ replicas: [1, 2] }))
 
-it('a dead-letter topic inherits no setting that could make it lose or refuse letters', () => {
+it('a dead-letter topic inherits no setting that could make it lose or reject dead letters', () => {
   const configs = {
     'cleanup.policy': 'compact',
     durability: 'none',

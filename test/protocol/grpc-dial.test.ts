@@ -10,7 +10,7 @@ import { nodeClock } from '../../runtime/node.ts'
 import { startTidemark } from '../../testing/index.ts'
 import { TcpProxy } from '../integration/tcp-proxy.ts'
 
-it('J23 a node that accepts a connection and then says nothing is given up, and the next call dials anew', async () => {
+it('J23 a connection to a node that accepts it but stays silent is abandoned, and the next call reconnects', async () => {
   const mute = net.createServer(() => {}).listen(0, '127.0.0.1')
   await once(mute, 'listening')
   const client = dialGrpc(`127.0.0.1:${(mute.address() as net.AddressInfo).port}`, CHANNEL_OPTIONS, nodeClock)
@@ -26,12 +26,12 @@ it('J23 a node that accepts a connection and then says nothing is given up, and 
   const [next] = (await second) as [net.Socket]
   client.close()
   expect(await again).toMatchObject({ code: 14 })
-  // Nor is any of them left open.
+  // Neither connection is left open.
   await Promise.all([stuck, next].map((socket) => once(socket.resume(), 'close')))
   mute.close()
 })
 
-it('a node that has answered keeps its connection, however long nothing is asked', async () => {
+it('a connection to a node that has responded stays open, however long it is idle', async () => {
   const node = await startTidemark()
   let count = 0
   const gate = net.createServer((near) => {
@@ -53,13 +53,13 @@ it('a node that has answered keeps its connection, however long nothing is asked
   await node.close()
 })
 
-it('a connection lives as long as bytes pass, either way, however late the answers to pings come behind them', async () => {
+it('a connection stays open while bytes flow in either direction, even if they delay ping responses', async () => {
   await using node = await startTidemark({ config: { limits: { keepaliveIntervalMs: 500, keepaliveTimeoutMs: 500 } } })
   const proxy = await TcpProxy.start(node.port)
   proxy.slowDown(200_000)
   const options = { ...CHANNEL_OPTIONS, 'grpc.keepalive_time_ms': 500, 'grpc.keepalive_timeout_ms': 500 }
   const channels = new PeerChannels(nodeClock, (address, _options, clock) => dialGrpc(address, options, clock))
-  // Each is named in the answer.
+  // The response repeats each name.
   const names = Array.from({ length: 2000 }, (_, n) => String(n).padStart(200, 'x'))
   const about = { host: '127.0.0.1', port: proxy.port }
   const { response } = await channels.call(about, ClusterService.describeTopics, metadataRequest(names), { timeoutMs: 60_000 })
@@ -86,7 +86,7 @@ it('a half-open connection is replaced even if every call times out before the k
   const ask = (timeoutMs: number): Promise<unknown> => channels.call(target, ClusterService.describeCluster, {}, { timeoutMs })
   await ask(10_000)
   upstreams[0]?.destroy()
-  // The interval stands for the time that a client spends on other nodes.
+  // The interval simulates the time that a client spends on other nodes.
   await vi.waitFor(() => ask(400), { interval: 700, timeout: 20_000 })
   expect(upstreams.length).toBeGreaterThan(1)
   channels.close()

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { frameOf } from '../../protocol/grpc-frame.ts'
 import { ScatterMessage } from '../../protocol/scatter-message.ts'
 
-it('a frame holds large pieces themselves and joins small ones', () => {
+it('a frame references large pieces without copying, and joins small ones', () => {
   const large = Buffer.alloc(5000, 'l')
   const message = new ScatterMessage([Buffer.from('ab'), Buffer.alloc(0), large, Buffer.from('c'), Buffer.from('d')])
   const [head, middle, tail, ...rest] = frameOf(message)

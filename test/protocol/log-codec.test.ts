@@ -36,14 +36,14 @@ const fetchResponse = fc.record({
   ),
 })
 
-/** What grpc-js does with the result of a serialiser. */
+/** Frames the result of a serialiser as grpc-js does. */
 function framed(message: Buffer): Buffer {
   const output = Buffer.alloc(message.length)
   message.copy(output, 0)
   return output
 }
 
-describe('the codec of the hot messages', () => {
+describe('the codec for hot-path messages', () => {
   it('writes produce requests that the generated code reads, and the other way round', () => {
     fc.assert(
       fc.property(produceRequest, (message) => {
@@ -66,7 +66,7 @@ describe('the codec of the hot messages', () => {
     )
   })
 
-  it('hands out slices of the message, not copies', () => {
+  it('returns slices of the message, not copies', () => {
     const message = framed(
       encodeProduceRequest({
         correlationId: 1,
@@ -78,7 +78,7 @@ describe('the codec of the hot messages', () => {
     expect(decodeProduceRequest(message).partitions[0]?.batch.buffer).toBe(message.buffer)
   })
 
-  it('refuses what is not a message with a code of ours', () => {
+  it('rejects invalid input with a tidemark error', () => {
     fc.assert(
       fc.property(bytes, (garbage) => {
         for (const decode of [decodeProduceRequest, decodeFetchResponse])
@@ -88,7 +88,7 @@ describe('the codec of the hot messages', () => {
     )
   })
 
-  it('skips fields it does not know, and refuses numbers beyond 2^53', () => {
+  it('skips unknown fields, and rejects numbers beyond 2^53', () => {
     const unknown = Buffer.from('f2070361626308 01'.replace(' ', ''), 'hex')
     expect(decodeProduceRequest(unknown).correlationId).toBe(1)
     expect(() => decodeProduceRequest(Buffer.from('08ffffffffffffffffff01', 'hex'))).toThrow(
@@ -97,7 +97,7 @@ describe('the codec of the hot messages', () => {
   })
 })
 
-describe('a damaged message', () => {
+describe('a corrupt message', () => {
   const request = framed(
     encodeProduceRequest({
       correlationId: 2 ** 40,
@@ -123,7 +123,7 @@ describe('a damaged message', () => {
     [response, decodeFetchResponse],
   ] as const
 
-  it('is decoded or refused with a code of ours, whatever changed', () => {
+  it('is decoded or rejected with a tidemark error, whatever changed', () => {
     const change = fc.tuple(fc.nat(1000), fc.nat(255))
     fc.assert(
       fc.property(fc.constantFrom(...decoders), fc.array(change, { maxLength: 4 }), fc.nat(1000), ([sound, decode], changes, length) => {
@@ -159,8 +159,8 @@ describe('a damaged message', () => {
     expect(codeOf(() => decodeFetchResponse(watermark('8080808080808010')))).toBe('INVALID_REQUEST')
   })
 
-  it('with fields of another type than known skips them, as the generated code does', () => {
-    // Field 5 as a number, a fixed 32 and a fixed 64 nobody knows, a group nobody knows, then partition 6.
+  it('skips fields with an unexpected wire type, as the generated code does', () => {
+    // Field 5 as a varint, an unknown fixed32, an unknown fixed64, an unknown group, then partition 6.
     const inner = '2801' + '7d01020304' + '790102030405060708' + '7b0801 7c'.replace(' ', '') + '1806'
     const bytes = Buffer.from(`22${(inner.length / 2).toString(16)}${inner}`, 'hex')
     expect(decodeProduceRequest(bytes).partitions).toEqual(ProduceRequest.decode(bytes).partitions)

@@ -9,7 +9,7 @@ function framed(bytes: Buffer, flags = 0): Buffer {
   return Buffer.concat([header, bytes])
 }
 
-/** Bytes that tell which message they are of, and where they lie in it. */
+/** Bytes that identify their message and their position in it. */
 function contentOf(length: number, seed: number): Buffer {
   return Buffer.from(Uint8Array.from({ length }, (_, at) => (at * 31 + seed) % 251))
 }
@@ -26,15 +26,15 @@ function readerOf(options: Partial<MessageReaderOptions> = {}) {
   return { reader, read, failures }
 }
 
-/** As a socket does that reads into memory that is used again. */
+/** Simulates a socket that reuses its read buffer. */
 function land(reader: MessageReader, bytes: Buffer): void {
   const memory = Buffer.from(bytes)
   reader.push(memory)
   memory.fill(0xff)
 }
 
-describe('a reader of messages', () => {
-  it('gives every message as it was sent, however the connection cuts them, and whatever is read next into the same memory', () => {
+describe('a message reader', () => {
+  it('returns every message intact, however the stream is chunked and even if the read buffer is reused', () => {
     const lengths = fc.array(fc.oneof(fc.nat(300), fc.constantFrom(0, 65_536, 65_537, 200_000)), { minLength: 1, maxLength: 6 })
     const cuts = fc.array(fc.oneof(fc.integer({ min: 1, max: 12 }), fc.integer({ min: 1, max: 150_000 })), { minLength: 1, maxLength: 8 })
     fc.assert(
@@ -43,7 +43,7 @@ describe('a reader of messages', () => {
         const sent = messageLengths.map((length, seed) => contentOf(length, seed))
         const stream = Buffer.concat(sent.map((bytes, n) => framed(bytes, n)))
         const [shortestCut = 1] = cutLengths.toSorted((a, b) => a - b)
-        // Thousands of tiny reads prove nothing more.
+        // Thousands of tiny reads would add no coverage.
         const step = Math.max(1, Math.floor(stream.length / 2000 / shortestCut))
         for (let at = 0, turn = 0; at < stream.length; turn++) {
           const chunk = stream.subarray(at, at + step * (cutLengths[turn % cutLengths.length] as number))
@@ -59,14 +59,14 @@ describe('a reader of messages', () => {
     )
   })
 
-  it('takes no memory for a message that claims more than there may be', () => {
+  it('allocates nothing for a message whose declared size exceeds the limit', () => {
     const { reader, read, failures } = readerOf({ maxBytes: 1000 })
     reader.push(Buffer.from([0, 0, 0, 3, 233, 1]))
     expect(read).toEqual([])
     expect(failures).toMatchObject([{ code: 'INVALID_REQUEST', message: 'a message claims 1001 bytes, at most 1000 are allowed' }])
   })
 
-  it('asks for room before a large message, and goes on once there is some', () => {
+  it('requests memory before a large message, and continues once it is granted', () => {
     let room = 0
     const { reader, read } = readerOf({ hasRoom: (bytes) => bytes <= room })
     const large = contentOf(100_000, 1)
@@ -80,7 +80,7 @@ describe('a reader of messages', () => {
     expect(read[1]?.bytes.equals(large)).toBe(true)
   })
 
-  it('keeps what has come while it is paused', () => {
+  it('buffers the bytes that arrive while it is paused', () => {
     let isPaused = true
     const { reader, read } = readerOf({ isPaused: () => isPaused })
     land(reader, Buffer.concat([framed(Buffer.from('one')), framed(Buffer.from('two'))]))

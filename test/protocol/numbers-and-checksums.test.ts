@@ -23,7 +23,7 @@ describe('variable-length integers', () => {
     expect(readVarint({ buffer, position: 0, end })).toBe(value)
   })
 
-  it('of any safe size come back, in as many bytes as announced', () => {
+  it('of any safe size survive a round trip, with the predicted size', () => {
     const near = fc
       .tuple(
         fc.constantFrom(2 ** 6, 2 ** 13, 2 ** 20, 2 ** 27, 2 ** 30, 2 ** 34, 2 ** 41, 2 ** 48),
@@ -58,7 +58,7 @@ describe('CRC-32C', () => {
     expect(crc32c(bytes)).toBe(checksum)
   })
 
-  it('is the same from any start to any end, also across several windows', () => {
+  it('is correct for any range, even across several windows', () => {
     const bytes = Buffer.from(Array.from({ length: 300_000 }, (_, index) => (index * index) >>> 7))
     for (const [start, end] of [
       [0, 300_000],
@@ -73,14 +73,14 @@ describe('CRC-32C', () => {
       expect(crc32c(Buffer.from(bytes.subarray(start, end)))).toBe(pieces)
     }
   })
-  it('comes from native code only if that computes the same', () => {
+  it('uses native code only if that gives the same result', () => {
     const bytes = Buffer.from(Array.from({ length: 5000 }, (_, index) => (index * 31) >>> 2))
     const expected = crc32c(bytes, 3, 4999, 17)
     const calls: number[] = []
     const slowly: Crc32c = (piece, seed = 0) => {
       calls.push(piece.length)
       let checksum = seed
-      // Short pieces are always computed here.
+      // Short pieces never use the native code.
       for (let at = 0; at < piece.length; at += 100) checksum = crc32c(piece, at, Math.min(at + 100, piece.length), checksum)
       return checksum
     }

@@ -30,7 +30,7 @@ describe('the partition of a key', () => {
     )
   })
 
-  it('lies within the partitions, for a long key too', () => {
+  it('is within the partition count, even for a long key', () => {
     const key = fc.uint8Array({ maxLength: 40 }).map((bytes) => Buffer.from(bytes))
     fc.assert(
       fc.property(key, fc.integer({ min: 1, max: 10_000 }), fc.constantFrom('murmur3' as const, 'murmur2' as const), (one, count, name) => {
@@ -42,15 +42,15 @@ describe('the partition of a key', () => {
     expect(partitionForKey('murmur3', Buffer.alloc(300_000, 'x'), 7)).toBe((referenceMurmur3(Buffer.alloc(300_000, 'x')) % 2 ** 31) % 7)
   })
 
-  it('of none is a mistake of the caller', () => {
+  it('among zero partitions is a caller bug', () => {
     expect(() => partitionForKey('murmur3', Buffer.from('a'), 0)).toThrow(/partition/)
   })
 
-  it('sees the bytes of the key, also those that are no text', () => {
+  it('depends on the raw bytes of the key, including non-text bytes', () => {
     expect(murmur3(Buffer.from([0xff, 0xfe, 0x80, 0x00]))).not.toBe(murmur3(Buffer.from([0x7f, 0x7e, 0x00, 0x00])))
   })
 
-  it('never changes: records of a key must stay together for ever', () => {
+  it('never changes, because the records of a key must stay in one partition', () => {
     const golden = Array.from({ length: 12 }, (_, n) => [
       partitionForKey('murmur3', Buffer.from(`key-${n}`), 12),
       partitionForKey('murmur2', Buffer.from(`key-${n}`), 12),
@@ -118,7 +118,7 @@ describe('the partition of a key', () => {
   })
 })
 
-/** From the description of the algorithm, in whole 64-bit steps. */
+/** Follows the description of the algorithm, with 64-bit arithmetic. */
 function referenceMurmur3(bytes: Uint8Array): number {
   const mask = 0xffffffffn
   const rotate = (value: bigint, bits: bigint): bigint => ((value << bits) | (value >> (32n - bits))) & mask

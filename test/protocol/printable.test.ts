@@ -12,6 +12,6 @@ it.each([
   expect(printable(text)).toBe(shown)
 })
 
-it('what is kept stays', () => {
+it('characters on the keep list are not escaped', () => {
   expect(printable('a\n\tb\u001b', '\n\t')).toBe('a\n\tb\\u001b')
 })

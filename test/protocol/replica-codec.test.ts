@@ -30,14 +30,14 @@ const response = fc.record({
   ),
 })
 
-/** What grpc-js does with the result of a serialiser. */
+/** Frames the result of a serialiser as grpc-js does. */
 function framed(message: Buffer): Buffer {
   const output = Buffer.alloc(message.length)
   message.copy(output, 0)
   return output
 }
 
-it('answers to followers are written as the generated code reads them, and the other way round', () => {
+it('writes replica fetch responses that the generated code reads, and the other way round', () => {
   fc.assert(
     fc.property(response, (message) => {
       const joined = { ...message, partitions: message.partitions.map((one) => ({ ...one, batches: Buffer.concat(one.batches) })) }

@@ -4,7 +4,7 @@ import { FetchRequest, ProduceResponse } from '../../protocol/gen/tidemark/v1/lo
 import { type FetchResponseMessage, type LogHandlers, logService, type ProduceRequestMessage } from '../../protocol/log-codec.ts'
 import { inPieces, scatter } from '../../protocol/scatter-message.ts'
 
-/** The codec's messages through a client and a server of grpc-js alone. */
+/** Sends the codec's messages through a plain grpc-js client and server. */
 
 interface TypedClient extends grpc.Client {
   produce(request: ProduceRequestMessage, callback: grpc.requestCallback<ProduceResponse>): grpc.ClientUnaryCall
@@ -36,7 +36,7 @@ function fetchResponse(correlationId: number): FetchResponseMessage {
   return { correlationId, partitions: [{ ...result, batches }] }
 }
 
-/** A node that notes what it was sent; its unary produce is unavailable `failures` times first. */
+/** A server that records its requests. The first `failures` unary produce calls fail as unavailable. */
 async function start(seen: ProduceRequestMessage[], failures = 0, options: grpc.ChannelOptions = {}): Promise<TypedClient> {
   let failuresLeft = failures
   const answer = (request: ProduceRequestMessage): ProduceResponse => {
@@ -76,7 +76,7 @@ function asPromise<T>(call: (callback: grpc.requestCallback<T>) => unknown): Pro
   return new Promise((resolve, reject) => call((error, response) => (error ? reject(error) : resolve(response as T))))
 }
 
-it('requests and answers cross unary calls unharmed', async () => {
+it('requests and responses pass through unary calls intact', async () => {
   const seen: ProduceRequestMessage[] = []
   const client = await start(seen)
   await asPromise<ProduceResponse>((callback) => client.produce(produceRequest(1), callback))
@@ -86,7 +86,7 @@ it('requests and answers cross unary calls unharmed', async () => {
   expect(response).toEqual({ ...expected, partitions: [{ ...expected.partitions[0], batches: [Buffer.concat(batches)] }] })
 })
 
-it('requests and answers cross streams unharmed, many in flight', async () => {
+it('requests and responses pass through streams intact, with many in flight', async () => {
   const seen: ProduceRequestMessage[] = []
   const client = await start(seen)
   const produce = client.produceStream()
@@ -140,7 +140,7 @@ it('a request that cannot be decoded fails the call, and the next one works', as
   expect(seen).toHaveLength(1)
 })
 
-it('a serialiser gives a buffer to whoever does not ask for pieces', () => {
+it('a serialiser returns a buffer to callers that do not request pieces', () => {
   const pieces = [Buffer.from('ab'), Buffer.alloc(0), Buffer.from('cde')]
   const serialize = (): Buffer => scatter(pieces)
   expect(inPieces(serialize, undefined)).toMatchObject({ length: 5, pieces })

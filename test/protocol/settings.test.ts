@@ -54,7 +54,7 @@ describe('durations and sizes', () => {
 })
 
 describe('topic settings', () => {
-  it('have defaults that pass their own rules', () => {
+  it('have defaults that pass validation', () => {
     expect(DEFAULT_TOPIC_CONFIG).toMatchObject({
       durability: 'fsync',
       partitioner: 'murmur3',
@@ -86,14 +86,14 @@ describe('topic settings', () => {
     expect(() => checkTopicConfig(texts)).toThrow(message)
   })
 
-  it('of Kafka that only tune change nothing', () => {
+  it('that only tune Kafka have no effect', () => {
     const defaults = Object.entries(KEPT_SETTINGS).flatMap(([key, { defaultText }]) =>
       defaultText === undefined ? [] : [[key, defaultText]],
     )
     expect(parseTopicConfig({ ...Object.fromEntries(defaults), 'flush.ms': '5' })).toEqual(DEFAULT_TOPIC_CONFIG)
   })
 
-  it('know "unlimited", also in the form of -1', () => {
+  it('accept "unlimited", also written as -1', () => {
     expect(parseTopicConfig({ 'retention.ms': '-1' }).retentionMs).toBe(Number.POSITIVE_INFINITY)
     expect(parseTopicConfig({ 'retention.bytes': 'unlimited' }).retentionBytes).toBe(Number.POSITIVE_INFINITY)
   })
@@ -103,18 +103,18 @@ describe('topic settings', () => {
     ['compact', true, false],
     ['delete,compact', true, true],
     ['compact,delete', true, true],
-  ])('say with %j what happens to old data', (policy, compacted, limited) => {
+  ])('derive the cleanup of old data from %j', (policy, compacted, limited) => {
     const config = parseTopicConfig({ 'cleanup.policy': policy, 'min.cleanable.dirty.ratio': '0.25' })
     expect([isCompacted(config), isRetentionLimited(config), config.minCleanableDirtyRatio]).toEqual([compacted, limited, 0.25])
   })
 
-  it('of a name too long to be a slip of the hand are refused without a guess', () => {
+  it('with a name too long to be a typo are rejected without a suggestion', () => {
     const name = `retention.ms${'x'.repeat(1_000_000)}`
     expect(() => parseTopicConfig({ [name]: '1' })).toThrow(expect.objectContaining({ code: 'INVALID_CONFIG' }))
     expect(() => parseTopicConfig({ [name]: '1' })).not.toThrow(/did you mean/)
   })
 
-  it('each fill a field of their own', () => {
+  it('each map to their own field', () => {
     const fields = Object.values(TOPIC_SETTINGS).map(({ field }) => field)
     expect(new Set(fields).size).toBe(fields.length)
   })
@@ -133,7 +133,7 @@ describe('topic names', () => {
 })
 
 describe('errors', () => {
-  it('have numbers of their own', () => {
+  it('have unique numbers', () => {
     const numbers = Object.values(ERRORS).map(({ number }) => number)
     expect(new Set(numbers).size).toBe(numbers.length)
   })
@@ -146,7 +146,7 @@ describe('errors', () => {
     expect(sections).toHaveLength(Object.keys(ERRORS).length)
   })
 
-  it('cross the wire', () => {
+  it('survive the wire format', () => {
     const error = new TidemarkError('NOT_LEADER', 'go there', {
       retryAfterMs: 5,
       leader: { nodeId: 2, leaderEpoch: 7, host: 'h', port: 9 },
@@ -161,7 +161,7 @@ describe('errors', () => {
     expect(decodeErrorDetail(Buffer.from('ffff', 'hex'))).toBeUndefined()
   })
 
-  it.each(Object.keys(ERRORS) as ErrorCode[])('%s comes back from the wire as it went', (code) => {
+  it.each(Object.keys(ERRORS) as ErrorCode[])('%s survives a round trip through the wire format', (code) => {
     const error = new TidemarkError(code, 'what happened', { retryAfterMs: 7 })
     expect(decodeErrorDetail(encodeErrorDetail(error))).toMatchObject({
       code,
@@ -172,7 +172,7 @@ describe('errors', () => {
     })
   })
 
-  it('that are not ours are no detail, whatever the bytes', () => {
+  it('from other sources are never decoded as a detail, whatever the bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
         const error = decodeErrorDetail(Buffer.from(bytes))
@@ -200,7 +200,7 @@ describe('errors', () => {
     'Received RST_STREAM with code 2 triggered by internal client error: Session closed with error code 2',
     'Received RST_STREAM with code 0 (Call ended without gRPC status)',
     'Bandwidth exhausted or memory limit exceeded',
-  ])('a connection that broke is UNAVAILABLE, whatever it is called: %s', (details) => {
+  ])('a broken connection is UNAVAILABLE, however it is reported: %s', (details) => {
     expect(errorOfStatus(13, details)).toMatchObject({ code: 'UNAVAILABLE', retriable: true })
   })
 

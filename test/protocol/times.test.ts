@@ -40,7 +40,7 @@ describe('a time', () => {
     [1000.5, '1970-01-01T00:00:01.001Z'],
     [-5, '1970-01-01T00:00:00.000Z'],
     ['1969-12-31', '1970-01-01T00:00:00.000Z'],
-  ])('%j is %s, in whichever zone the person is', (time, expected) => {
+  ])('%j is %s in every local time zone', (time, expected) => {
     expect(iso(time)).toBe(expected)
   })
 
@@ -69,7 +69,7 @@ describe('a time', () => {
     [Number.NaN, /NaN is not a time/],
     [Number.POSITIVE_INFINITY, /too large/],
     [new Date('never'), /Invalid Date is not a time/],
-  ])('%j is refused, with what to write', (time, message) => {
+  ])('%j is rejected with a hint on the format', (time, message) => {
     expect(() => iso(time)).toThrow(expect.objectContaining({ code: 'INVALID_TIMESTAMP', message: expect.stringMatching(message) }))
   })
 })

@@ -23,7 +23,7 @@ afterEach(async () => {
 
 describeFiles('real files', async () => ({ files: nodeFiles, directory: await createDirectory() }))
 
-it('a file that is closed twice, or used after, does not touch the one that has its number by then', async () => {
+it('closing a file twice, or using it after close, does not affect a file that has reused its descriptor', async () => {
   const directory = await createDirectory()
   const closed = await nodeFiles.open(join(directory, 'closed'), 'create')
   await closed.close()
@@ -34,26 +34,26 @@ it('a file that is closed twice, or used after, does not touch the one that has 
   await other.close()
 })
 
-it('the drive is flushed on macOS, where a sync leaves data in its cache, and nowhere else', async () => {
+it('the drive cache is flushed only on macOS, where fsync does not flush it', async () => {
   expect([flushOf('linux'), flushOf('win32')]).toEqual([undefined, undefined])
   const directory = await createDirectory()
   const opened = vi.spyOn(nodeFiles, 'open')
   await flushOf('darwin')?.(directory)
   await flushOf('darwin')?.(directory)
-  // By a file that has something to write each time.
+  // The flush uses a file that has data to write each time.
   expect(opened.mock.calls).toEqual(Array(2).fill([join(directory, 'flushed'), 'create']))
   opened.mockRestore()
   expect(await readFile(join(directory, 'flushed'))).toHaveLength(1)
 })
 
-/** A process that tries to take the lock, says `held` or `refused <code>`, and stays. */
+/** Starts a process that tries to take the lock, prints `held` or `refused <code>`, and keeps running. */
 function startLocker(path: string, isOrphan = false): ChildProcess {
   const code = `
     import { nodeFiles } from ${JSON.stringify(join(import.meta.dirname, '../../runtime/node-files.ts'))}
     nodeFiles.lock(${JSON.stringify(path)}).then(() => console.log('held'), (error) => console.log('refused ' + error.code))
     setInterval(() => {}, 1000)`
   const command = [process.execPath, '--input-type=module', '-e', code]
-  // The shell turns into a program that never asks how its child ended.
+  // The shell execs a program that never reaps its child.
   const [program = '', ...args] = isOrphan ? ['sh', '-c', '"$0" "$@" & exec sleep 60', ...command] : command
   const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'inherit'] })
   children.push(child)
@@ -65,8 +65,8 @@ async function answerOf(child: ChildProcess): Promise<string> {
   return data.toString().trim()
 }
 
-describe('the lock of real files', () => {
-  it('names the process that holds it, and is taken over at once when that was killed', async () => {
+describe('the lock on the real file system', () => {
+  it('names the process that holds it, and is taken over immediately after that process is killed', async () => {
     const path = join(await createDirectory(), 'lock')
     const child = startLocker(path)
     expect(await answerOf(child)).toBe('held')
@@ -76,7 +76,7 @@ describe('the lock of real files', () => {
     await (await nodeFiles.lock(path)).release()
   })
 
-  it.runIf(process.platform === 'linux')('is taken over from a killed process that nobody has buried', async () => {
+  it.runIf(process.platform === 'linux')('is taken over from a zombie process', async () => {
     const path = join(await createDirectory(), 'lock')
     expect(await answerOf(startLocker(path, true))).toBe('held')
     const holder = Number((await readFile(`${path}.1`, 'utf8')).split(' ')[0])
@@ -85,13 +85,13 @@ describe('the lock of real files', () => {
     expect(await readFile(`/proc/${holder}/stat`, 'utf8')).toContain(' Z ')
   })
 
-  it('does not take a process id that was used again for the holder', async () => {
+  it('does not mistake a reused process id for the holder', async () => {
     const path = join(await createDirectory(), 'lock')
     await writeFile(`${path}.1`, `${process.ppid} 1 00000000-0000-0000-0000-000000000000\n`)
     await (await nodeFiles.lock(path)).release()
   })
 
-  it.each(['', 'garbage', '-5 1 x', '99999999999 1 x'])('does not take %j for a holder', async (content) => {
+  it.each(['', 'garbage', '-5 1 x', '99999999999 1 x'])('does not treat %j as a holder', async (content) => {
     const path = join(await createDirectory(), 'lock')
     await writeFile(`${path}.7`, content)
     const lock = await nodeFiles.lock(path)
@@ -99,7 +99,7 @@ describe('the lock of real files', () => {
     expect(await readdir(join(path, '..'))).toEqual(['lock.8'])
   })
 
-  it('knows a directory by any of its names', async () => {
+  it('recognizes a directory by any of its paths', async () => {
     const directory = await createDirectory()
     await symlink(directory, `${directory}-alias`)
     directories.push(`${directory}-alias`)

@@ -16,7 +16,7 @@ it('are never the same twice', () => {
   expectRandom()
 })
 
-it('come from elsewhere where the system has no file for them, no descriptor is free, or the file is another', () => {
+it('use a fallback if the random device is missing, no descriptor is free, or the path is a different file', () => {
   vi.spyOn(fs, 'openSync').mockImplementation(() => {
     throw Object.assign(new Error('too many open files'), { code: 'EMFILE' })
   })

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { Semaphore } from '../../runtime/semaphore.ts'
 
-it('lets so many work at the same time, in the order in which they came, whoever comes between a release and the one it wakes', async () => {
+it('limits concurrency and admits in arrival order, even if a caller arrives between a release and the wake-up', async () => {
   const semaphore = new Semaphore(2)
   const begun: number[] = []
   let atWork = 0
@@ -13,7 +13,7 @@ it('lets so many work at the same time, in the order in which they came, whoever
     await Promise.resolve()
     atWork--
     semaphore.release()
-    // Comes before the one that was woken has got its turn.
+    // Arrives before the woken waiter has run.
     if (id < 10) await work(id + 100)
   }
   await Promise.all(Array.from({ length: 20 }, (_, id) => work(id)))

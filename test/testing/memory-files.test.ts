@@ -29,7 +29,7 @@ async function withFile(path: string, content: string): Promise<MemoryFiles> {
 }
 
 describe('memory files', () => {
-  it('lose in a crash the bytes that were not synced, also overwritten and cut ones', async () => {
+  it('lose unsynced writes, overwrites and truncations in a crash', async () => {
     const files = await withFile('/d/a', 'abcdef')
     const handle = await files.open('/d/a', 'readWrite')
     await handle.write([Buffer.from('XY')], 1)
@@ -39,7 +39,7 @@ describe('memory files', () => {
     expect(await contentOf(files.crash(), '/d/a')).toBe('abcdef')
   })
 
-  it('keep in a crash what was synced', async () => {
+  it('keep synced data in a crash', async () => {
     const files = await withFile('/d/a', 'abc')
     const handle = await files.open('/d/a', 'readWrite')
     await handle.write([Buffer.from('def')], 3)
@@ -56,7 +56,7 @@ describe('memory files', () => {
     expect(await contentOf(files.crash(), '/d/a')).toBe('abc')
   })
 
-  it('lose in a crash the names that were not synced, and undo renames and removals', async () => {
+  it('lose unsynced directory entries in a crash, and undo renames and removals', async () => {
     const files = await withFile('/d/a', 'abc')
     await (await files.open('/d/new', 'create')).close()
     await files.rename('/d/a', '/d/b')
@@ -64,7 +64,7 @@ describe('memory files', () => {
     expect(await files.crash().list('/d')).toEqual(['a'])
   })
 
-  it('may keep the first so many changes of the names, each whole and in the order they were made', async () => {
+  it('may keep a prefix of the directory changes, each applied atomically and in order', async () => {
     const files = await withFile('/d/a', 'one')
     await (await files.open('/d/b', 'create')).close()
     await files.rename('/d/a', '/d/c')
@@ -76,7 +76,7 @@ describe('memory files', () => {
     expect(await Promise.all([0, 1, 2, 3].map(namesAfter))).toEqual([['a'], ['a', 'b'], ['b', 'c'], ['c']])
   })
 
-  it('keep everything when only the process dies, and still lose it when the power goes after that', async () => {
+  it('keep unsynced data when only the process dies, and lose it in a later power loss', async () => {
     const files = await withFile('/d/a', 'abc')
     const handle = await files.open('/d/a', 'readWrite')
     await handle.write([Buffer.from('def')], 3)
@@ -85,7 +85,7 @@ describe('memory files', () => {
     expect(await contentOf(next.crash(), '/d/a')).toBe('abc')
   })
 
-  it('are copied as they are, and go on by themselves', async () => {
+  it('can be copied, and the copies are independent', async () => {
     const files = await withFile('/d/a', 'abc')
     const handle = await files.open('/d/a', 'readWrite')
     await handle.write([Buffer.from('def')], 3)
@@ -107,18 +107,18 @@ describe('memory files', () => {
     expect(content).toBe('x'.repeat(512) + '\0'.repeat(512) + 'x'.repeat(512))
   })
 
-  it('may have lost a truncation and kept what was written before it', async () => {
+  it('may lose a truncation and keep the data written before it', async () => {
     const files = await withFile('/d/a', '')
     const handle = await files.open('/d/a', 'readWrite')
     await handle.write([Buffer.alloc(1024, 'x')], 0)
     await handle.truncate(100)
-    // Two directories, two sectors, and not the truncation.
+    // Keep two directories and two sectors, but not the truncation.
     const answers = [true, true, true, true, false]
     const isKept = (): boolean => answers.shift() ?? false
     expect(await contentOf(files.crash(isKept), '/d/a')).toBe('x'.repeat(1024))
   })
 
-  it('give up what a sync failed on: no later one makes it durable', async () => {
+  it('discard data whose fsync failed, so that no later fsync makes it durable', async () => {
     const files = await withFile('/d/a', 'abc')
     const handle = await files.open('/d/a', 'readWrite')
     await handle.write([Buffer.from('def')], 3)
@@ -129,7 +129,7 @@ describe('memory files', () => {
     expect(await contentOf(files.crash(), '/d/a')).toBe('abc')
   })
 
-  it('take the first part of a write that does not fit, and say ENOSPC', async () => {
+  it('write the part that fits, and fail with ENOSPC', async () => {
     const files = await withFile('/d/a', 'abc')
     files.capacityBytes = 5
     const handle = await files.open('/d/a', 'readWrite')
@@ -139,7 +139,7 @@ describe('memory files', () => {
     await handle.write([Buffer.from('ABC')], 0)
   })
 
-  it('fail the calls they are told to fail', async () => {
+  it('fail calls with injected errors', async () => {
     const files = await withFile('/d/a', 'abc')
     files.inject({ operation: 'datasync', code: 'EIO', pathEnd: '/a', after: 1 })
     files.inject({ operation: 'write', code: 'EIO', tornBytes: 2 })

@@ -26,7 +26,7 @@ function indexOf(...rules: Partial<Acl>[]): AclIndex {
 
 const QUESTION: AuthorizationRequest = { principal: 'User:a', host: '10.0.0.1', operation: 'read', type: 'topic', name: 'orders' }
 
-describe('the rules', () => {
+describe('ACLs', () => {
   it.each<[string, Partial<Acl>[], Partial<AuthorizationRequest>, boolean]>([
     ['allow nothing that no rule allows', [], {}, false],
     ['allow what one allows', [{}], {}, true],
@@ -47,14 +47,14 @@ describe('the rules', () => {
     expect(indexOf(...rules).decide({ ...QUESTION, ...question }).isAllowed).toBe(isAllowed)
   })
 
-  it('S18 are found among a hundred thousand by the beginnings of the name alone', () => {
+  it('S18 are found among a hundred thousand by name prefixes alone', () => {
     const index = indexOf(...Array.from({ length: 100_000 }, (_, n) => ({ resourceName: `team-${n}-`, prefixed: true })))
     const isAllowed = (name: string): boolean => index.decide({ ...QUESTION, name }).isAllowed
     expect(['team-99999-orders', 'team-0-', 'team-100000-orders', 'team-0'].map(isAllowed)).toEqual([true, true, false, false])
   })
 })
 
-/** The same without an index. */
+/** A reference implementation without an index. */
 function naive(rules: readonly Acl[], { principal, host, operation, type, name }: AuthorizationRequest): boolean {
   const implied: Record<string, string[]> = { describe: ['read', 'write', 'delete', 'alter'], 'describe-configs': ['alter-configs'] }
   const fitting = rules.filter(
@@ -88,8 +88,8 @@ const question: fc.Arbitrary<AuthorizationRequest> = fc.record({
   name,
 })
 
-describe('S24 rules that come and go', () => {
-  it('say what a plain look at those that are left says, also after a snapshot', () => {
+describe('S24 ACLs that are added and removed', () => {
+  it('give the same decisions as a scan of the remaining ACLs, even after a snapshot', () => {
     const step = fc.record({ acl, removed: fc.nat(2).map((n) => n === 0), isReloaded: fc.nat(9).map((n) => n === 0) })
     fc.assert(
       fc.property(fc.array(step, { maxLength: 40 }), fc.array(question, { minLength: 5, maxLength: 20 }), (steps, questions) => {
@@ -112,7 +112,7 @@ describe('S24 rules that come and go', () => {
     )
   })
 
-  it('go with their user, and leave those of others', () => {
+  it('are deleted with their user, without affecting those of other users', () => {
     const of = (principal: string) => ({ entry: { $case: 'acl' as const, value: { ...READ, principal } }, removed: false })
     const alter = (image: MetadataImage, request: Parameters<typeof alterAccess>[1]): MetadataImage =>
       applyBatch(image, image.version, { records: [...alterAccess(image, request).records] }).image

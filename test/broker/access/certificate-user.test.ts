@@ -1,4 +1,4 @@
-/** S16: certificates whose subjects look alike and are not. Each is made and parsed, as one from a client is. */
+/** S16: certificates with similar but distinct subjects. Each is encoded and parsed like a client certificate. */
 import { createSecureContext } from 'node:tls'
 import { X509Certificate } from 'node:crypto'
 import type { PeerCertificate } from 'node:tls'
@@ -14,17 +14,17 @@ function parsed(commonName: string): PeerCertificate {
   return new X509Certificate(cert).toLegacyObject() as unknown as PeerCertificate
 }
 
-it('S16 a certificate stands for its common name, whatever that looks like', () => {
+it('S16 a certificate maps to its common name, whatever characters that contains', () => {
   expect(certificateUser(parsed('billing'), 'common-name')).toBe('billing')
   expect(certificateUser(parsed('x,CN=admin'), 'common-name')).toBe('x,CN=admin')
   expect(certificateUser(parsed('x\nCN=admin'), 'common-name')).toBe('x\nCN=admin')
 })
 
-it('S16 a subject is written so that no part of it passes for two', () => {
+it('S16 a subject is escaped so that no attribute can be read as two', () => {
   expect(certificateUser(parsed('x,O=admins'), 'subject')).toBe('CN=x\\,O\\=admins')
 })
 
-it('S16 a certificate with two names, or none, stands for nobody', () => {
+it('S16 a certificate with two common names, or none, maps to no principal', () => {
   for (const subject of [{ CN: ['app', 'admin'] }, {}, { O: 'admin' }, undefined])
     expect(certificateUser({ subject } as unknown as PeerCertificate, 'common-name')).toBeUndefined()
 })

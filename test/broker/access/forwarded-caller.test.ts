@@ -1,4 +1,4 @@
-/** A caller that one node describes to another has the same permissions there, for as long as its credential is valid. */
+/** A forwarded caller has the same permissions on the receiving node, for as long as its credential is valid. */
 import { expect, it } from 'vitest'
 import { FULL_ACCESS, NODE_ACCESS } from '../../../broker/access/access.ts'
 import { encodeCaller } from '../../../broker/access/forwarded-caller.ts'
@@ -29,7 +29,7 @@ it('waits for the metadata that the forwarding node had, and applies ACLs with t
   ])
 })
 
-it('does not take a credential for revoked while this node is behind', async () => {
+it("does not treat a credential as revoked while this node's metadata is behind", async () => {
   const { leader, guard, header } = await setUp()
   const refused = guard.forwarded(header).catch((error: unknown) => error)
   await leader.time.advance(5000)
@@ -45,7 +45,7 @@ it('refuses a token that was replaced under the same name, also for a call that 
   await expect(guard.forwarded(header)).rejects.toMatchObject({ code: 'UNAUTHENTICATED' })
 })
 
-it('tells a node from the client of a node without authentication, and refuses a malformed description', async () => {
+it('distinguishes a node from the client of a node without authentication, and rejects a malformed description', async () => {
   const { guard } = await setUp()
   expect(await guard.forwarded(encodeCaller(NODE_ACCESS, undefined, 0))).toBe(NODE_ACCESS)
   expect(await guard.forwarded(encodeCaller(FULL_ACCESS, 'billing', 0))).toBe(FULL_ACCESS)

@@ -14,7 +14,7 @@ function basic(user: string, password: string): string {
   return `Basic ${Buffer.from(`${user}:${password}`).toString('base64')}`
 }
 
-it('who shows nothing is let in only when something is allowed to strangers', async () => {
+it('a client without credentials is admitted only if anonymous clients have some permission', async () => {
   const metadata = new GuardedMetadata()
   const guard = await metadata.guard()
   await expect(guard.admit(PEER, undefined)).rejects.toMatchObject({ code: 'UNAUTHENTICATED' })
@@ -24,7 +24,7 @@ it('who shows nothing is let in only when something is allowed to strangers', as
   expect(await (await metadata.guard({ mode: 'optional' })).admit(PEER, undefined)).toMatchObject({ principal: 'User:ANONYMOUS' })
 })
 
-it('a password counts as it is shown, colons and all, and anything else is refused', async () => {
+it('a password is used exactly as presented, including colons, and anything else is rejected', async () => {
   const metadata = new GuardedMetadata()
   const guard = await metadata.guard()
   guard.secured(PEER)
@@ -34,7 +34,7 @@ it('a password counts as it is shown, colons and all, and anything else is refus
     await expect(guard.admit(PEER, shown), shown).rejects.toMatchObject({ code: 'UNAUTHENTICATED' })
 })
 
-it('tells when what a caller logged in with is changed, has expired, or was gone before', async () => {
+it('reports when the credential of a caller changes, expires or was already removed', async () => {
   const metadata = new GuardedMetadata()
   const guard = await metadata.guard()
   const tokenOf = (name: string, expiresMs = 0): AccessEntry => ({
@@ -60,7 +60,7 @@ it('tells when what a caller logged in with is changed, has expired, or was gone
   expect(ends).toEqual(['one UNAUTHENTICATED', 'two UNAUTHENTICATED'])
 })
 
-it('knows which connections others could read', async () => {
+it('identifies connections that are open to eavesdropping', async () => {
   const guard = await new GuardedMetadata().guard()
   guard.secured('10.0.0.2:1')
   const peers = ['10.0.0.2:1', '10.0.0.2:2', '127.0.0.1:3', '::1:4', '::ffff:127.0.0.1:5']

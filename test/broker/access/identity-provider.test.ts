@@ -1,4 +1,4 @@
-/** S11: an identity provider on this machine, tokens that it made, and some that it did not. */
+/** S11: a local OIDC provider, with genuine and forged tokens. */
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { exportJWK, generateKeyPair, SignJWT } from 'jose'
@@ -52,8 +52,8 @@ function token(issuer: string, claims: Record<string, unknown> = {}, key = keys.
   return new SignJWT(payload).setProtectedHeader({ alg: 'RS256', kid: 'one' }).sign(key)
 }
 
-describe('S11 a token of the identity provider', () => {
-  it('names its user until it expires', async () => {
+describe('S11 an OIDC token', () => {
+  it('authenticates its user until it expires', async () => {
     const { issuer, provider } = await providerWith()
     await expect(provider.check(await token(issuer))).resolves.toEqual({ user: 'app', credential: undefined, expiresMs: NOW_MS + 60_000 })
   })
@@ -66,12 +66,12 @@ describe('S11 a token of the identity provider', () => {
     ['comes from another provider', { iss: 'https://login.example.com' }],
     ['names nobody', { sub: '' }],
     ['names a list', { sub: ['app', 'admin'] }],
-  ])('counts for nothing when it %s', async (_, claims) => {
+  ])('is rejected when it %s', async (_, claims) => {
     const { issuer, provider } = await providerWith()
     await expect(provider.check(await token(issuer, claims))).rejects.toMatchObject({ code: 'UNAUTHENTICATED' })
   })
 
-  it('counts for nothing with the signature of another, with none, or with the public key as a shared secret', async () => {
+  it('is rejected if it is signed by another key, unsigned, or signed with the public key as a shared secret', async () => {
     const { issuer, provider } = await providerWith()
     const refused = { code: 'UNAUTHENTICATED' }
     await expect(provider.check(await token(issuer, {}, otherKeys.privateKey))).rejects.toMatchObject(refused)
@@ -87,13 +87,13 @@ describe('S11 a token of the identity provider', () => {
   })
 })
 
-describe('S11 an identity provider', () => {
+describe('S11 an OIDC provider', () => {
   it.each<[string, Faults]>([
     ['describes another one', { issuer: 'https://login.example.com' }],
     ['has its keys in a file', { keysAt: 'file:///etc/hostname' }],
     ['has its keys where they come without TLS', { keysAt: 'http://login.example.com/keys' }],
     ['answers with an error and keys', { keysStatus: 500 }],
-  ])('that %s is not believed, and not asked further', async (_, faults) => {
+  ])('that %s is not trusted, and receives no further requests', async (_, faults) => {
     const { issuer, provider } = await providerWith(faults)
     await expect(provider.check(await token(issuer))).rejects.toMatchObject({ code: 'UNAVAILABLE' })
   })

@@ -14,7 +14,7 @@ function tokenOf(token: string, expiresMs = 0): AccessEntry {
 }
 
 describe('a password', () => {
-  it('lets in until it is changed, and nobody learns whether a user exists', async () => {
+  it('authenticates until it is changed, and failures do not reveal whether a user exists', async () => {
     const metadata = new GuardedMetadata()
     const { logins } = await metadata.guard()
     metadata.change(await passwordOf('app', 'old'))
@@ -26,7 +26,7 @@ describe('a password', () => {
     expect(await logins.checkPassword('app', 'new')).toMatchObject({ user: 'app' })
   })
 
-  it('of the first administrator comes from a file, as any editor saves it', async () => {
+  it('of the first administrator is read from a file, however an editor saved it', async () => {
     const texts = { bom: Buffer.from('\uFEFFgeheim\r\n'), utf16: Buffer.from('\uFEFFgeheim\r\n', 'utf16le'), plain: Buffer.from('geheim') }
     for (const [name, bytes] of Object.entries(texts)) {
       const metadata = new GuardedMetadata()
@@ -39,7 +39,7 @@ describe('a password', () => {
 })
 
 describe('a session', () => {
-  it('is known by every node, for an hour, and no longer than the password', async () => {
+  it('is valid on every node for an hour, or until the password changes', async () => {
     const metadata = new GuardedMetadata()
     const [one, other] = [await metadata.guard(), await metadata.guard()]
     metadata.change(await passwordOf('app', 'x'))
@@ -52,7 +52,7 @@ describe('a session', () => {
     expect(() => other.logins.checkToken(next)).toThrow('the password was changed')
   })
 
-  it('cannot be made up, nor changed', async () => {
+  it('cannot be forged or modified', async () => {
     const metadata = new GuardedMetadata()
     const { logins } = await metadata.guard()
     metadata.change(await passwordOf('app', 'x'))
@@ -65,7 +65,7 @@ describe('a session', () => {
   })
 })
 
-it('a token of the cluster lets in until it expires or is taken away', async () => {
+it('a cluster token authenticates until it expires or is revoked', async () => {
   const metadata = new GuardedMetadata()
   const { logins } = await metadata.guard()
   metadata.change(tokenOf('tmk_a', metadata.time.now() + 1000))
@@ -78,7 +78,7 @@ it('a token of the cluster lets in until it expires or is taken away', async () 
   expect(() => logins.checkToken('tmk_b')).toThrow('unknown token')
 })
 
-it('an address that fails again and again has to wait, and others do not', async () => {
+it('an address with repeated failures is throttled, and other addresses are not', async () => {
   const metadata = new GuardedMetadata()
   const { logins } = await metadata.guard()
   for (let count = 0; count < 21; count++) logins.failed('10.0.0.1', wrongPassword())
@@ -88,10 +88,10 @@ it('an address that fails again and again has to wait, and others do not', async
   logins.checkRateLimit('10.0.0.1')
 })
 
-describe('log-ins that have begun', () => {
+describe('pending logins', () => {
   const exchange = { exchange: {} as never, mechanism: 'SCRAM-SHA-256' } as const
 
-  it('are found once, by their own address, for half a minute', async () => {
+  it('can be resumed once, from the same address, within 30 seconds', async () => {
     const time = new VirtualTime()
     const begun = new PendingExchanges({ clock: time, random: nodeRandom })
     const [one, two] = [begun.add('a', exchange), begun.add('a', exchange)]
@@ -102,7 +102,7 @@ describe('log-ins that have begun', () => {
     expect(begun.take('a', two)).toBeUndefined()
   })
 
-  it('are bounded by address and forgotten in time', async () => {
+  it('are limited per address and expire', async () => {
     const time = new VirtualTime()
     const begun = new PendingExchanges({ clock: time, random: nodeRandom })
     for (let count = 0; count < 2000; count++) begun.add('a', exchange)

@@ -18,14 +18,14 @@ function caller(user: string, clientId?: string): QuotaCaller {
   return { access: { principal: `User:${user}` }, clientId }
 }
 
-/** Quotas and the time they go by. */
+/** Creates quotas and the clock that they use. */
 function quotasOf(...rates: readonly Rate[]): { readonly quotas: Quotas; readonly time: ManualTime } {
   const time = new ManualTime()
   const now = (): number => time.nowMs
   return { quotas: new Quotas({ now, monotonic: now }, entriesOf(rates)), time }
 }
 
-describe('which quota counts', () => {
+describe('the applicable quota', () => {
   const all: readonly Rate[] = [
     ['ann', 'app', 1],
     ['ann', '', 2],
@@ -37,7 +37,7 @@ describe('which quota counts', () => {
     [undefined, '', 8],
   ]
 
-  it('is the one that Kafka takes: of user and client, then of the user, then of the client, names before defaults', () => {
+  it("follows Kafka's precedence: user and client, then user, then client, with names before defaults", () => {
     for (const [at] of all.entries()) {
       const left = entriesOf(all.slice(at))
       const quotaOf = (user: string | undefined, clientId: string | undefined) => {
@@ -48,12 +48,12 @@ describe('which quota counts', () => {
     }
   })
 
-  it('is passed over where it does not limit what is asked for', () => {
+  it('is skipped if it does not limit the requested rate', () => {
     const quotaOf = (user: string | undefined) => ({ limits: user === undefined ? { producer_byte_rate: 5 } : { consumer_byte_rate: 1 } })
     expect(matchQuota(quotaOf, 'producer_byte_rate', 'ann', 'app')).toMatchObject({ bytesPerSecond: 5, user: undefined })
   })
 
-  it('is a default for each of its own: one client does not use up what another has', () => {
+  it('applies a default to each client separately', () => {
     const { quotas } = quotasOf([undefined, '', 100])
     quotas.count('producer_byte_rate', caller('ann', 'greedy'), 5000)
     expect(quotas.waitMs('producer_byte_rate', caller('ann', 'greedy'))).toBe(40_000)
@@ -68,8 +68,8 @@ describe('which quota counts', () => {
   })
 })
 
-describe('how long one has to wait', () => {
-  it('follows from how much there was too much, and ends when the average is the quota again', () => {
+describe('the throttle time', () => {
+  it('depends on the excess, and ends when the average is back at the quota', () => {
     const { quotas, time } = quotasOf([undefined, 'app', 1000])
     const app = caller('ANONYMOUS', 'app')
     quotas.count('producer_byte_rate', app, 10_000)
@@ -83,7 +83,7 @@ describe('how long one has to wait', () => {
     expect(quotas.waitMs('producer_byte_rate', app)).toBe(0)
   })
 
-  it('counts reading and writing apart', () => {
+  it('counts reads and writes separately', () => {
     const { quotas } = quotasOf([undefined, 'app', 1000])
     const app = caller('ANONYMOUS', 'app')
     quotas.count('consumer_byte_rate', app, 20_000)
@@ -91,7 +91,7 @@ describe('how long one has to wait', () => {
     expect(quotas.waitMs('consumer_byte_rate', app)).toBe(10_000)
   })
 
-  it('lets a consumer have a second’s worth at once, or what it has saved up, and nothing while it has to wait', () => {
+  it('lets a consumer read one second of quota or its accumulated credit, and nothing while it is throttled', () => {
     const { quotas, time } = quotasOf([undefined, 'app', 1000])
     const app = caller('ANONYMOUS', 'app')
     expect(quotas.readableBytes(app)).toBe(10_000)
@@ -103,7 +103,7 @@ describe('how long one has to wait', () => {
     expect(quotas.readableBytes(app)).toBe(1000)
   })
 
-  it('begins anew when the quota changes, and is nothing when it is gone', () => {
+  it('is reset when the quota changes, and is zero when the quota is removed', () => {
     const { quotas } = quotasOf([undefined, 'app', 1])
     const app = caller('ANONYMOUS', 'app')
     quotas.count('producer_byte_rate', app, 1_000_000)

@@ -1,4 +1,4 @@
-/** The client's part of SCRAM, written from RFC 5802 and 7677 and not from ours. */
+/** A SCRAM client, written from RFC 5802 and 7677 independently of the product's implementation. */
 import { createHash, createHmac, pbkdf2Sync } from 'node:crypto'
 
 export class ScramClient {
@@ -15,7 +15,7 @@ export class ScramClient {
     this.#digest = mechanism === 'SCRAM-SHA-256' ? 'sha256' : 'sha512'
   }
 
-  /** What follows the first answer of a node. `repeated` stands before the nonce. */
+  /** Builds the client-final message from the server-first message. `repeated` is prepended to the nonce. */
   last(answer: string, repeated = ''): string {
     const [, nonce = '', salt = '', iterations = ''] = /^r=([^,]+),s=([^,]+),i=(\d+)$/.exec(answer) ?? []
     const bytes = this.#digest === 'sha256' ? 32 : 64
@@ -29,7 +29,7 @@ export class ScramClient {
     return `${said},p=${proof.toString('base64')}`
   }
 
-  /** Whether the node knows the password too. */
+  /** Verifies the server signature, which proves that the node has the credential. */
   believes(answer: string): boolean {
     return answer === `v=${this.#signature}`
   }

@@ -1,4 +1,4 @@
-/** S04, S09: what a node makes of the messages of a log-in by SCRAM, sound and unsound ones. */
+/** S04, S09: how a node handles valid and invalid SCRAM messages. */
 import { beforeAll, describe, expect, it } from 'vitest'
 import { ScramExchange, type Secrets, secretsOf } from '../../../broker/access/scram-exchange.ts'
 import { saltPassword, SCRAM_MECHANISMS, type ScramMechanism } from '../../../protocol/scram.ts'
@@ -14,7 +14,7 @@ beforeAll(async () => {
     secrets.set(mechanism, secretsOf(mechanism, await saltPassword(mechanism, 'pencil', SALT, 4096), SALT, 4096))
 })
 
-/** Whoever asks has the password `pencil`. */
+/** Every user has the password `pencil`. */
 function exchange(mechanism: ScramMechanism = 'SCRAM-SHA-256', asked: string[] = []): ScramExchange {
   return new ScramExchange(
     mechanism,
@@ -30,7 +30,7 @@ const FIRST = 'n,,n=user,r=rOprNGfwEbeRWgbNEkqO'
 const LAST = `c=biws,r=rOprNGfwEbeRWgbNEkqO${NONCE},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=`
 
 describe('S09 an exchange', () => {
-  it('goes as the example of RFC 7677 says', () => {
+  it('matches the example in RFC 7677', () => {
     const one = exchange()
     expect(one.begin(FIRST)).toBe(`r=rOprNGfwEbeRWgbNEkqO${NONCE},s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096`)
     expect(one.isProven).toBe(false)
@@ -38,7 +38,7 @@ describe('S09 an exchange', () => {
     expect([one.user, one.isProven]).toEqual(['user', true])
   })
 
-  it.each(SCRAM_MECHANISMS)('by %s lets in who knows the password, and proves that the node knows it', (mechanism) => {
+  it.each(SCRAM_MECHANISMS)('by %s authenticates a client with the password, and proves that the node has the credential', (mechanism) => {
     const [one, client] = [exchange(mechanism), new ScramClient('user', 'pencil', mechanism)]
     expect(client.believes(one.finish(client.last(one.begin(client.first))))).toBe(true)
     const [other, guesser] = [exchange(mechanism), new ScramClient('user', 'pencils', mechanism)]
@@ -46,7 +46,7 @@ describe('S09 an exchange', () => {
     expect(other.isProven).toBe(false)
   })
 
-  it('takes the nonce as old versions of librdkafka write it, and in no other way', () => {
+  it('accepts the nonce format of old librdkafka versions, and no other variation', () => {
     const [one, client] = [exchange(), new ScramClient('user', 'pencil')]
     expect(client.believes(one.finish(client.last(one.begin(client.first), 'rOprNGfwEbeRWgbNEkqO')))).toBe(true)
     const other = exchange()
@@ -54,7 +54,7 @@ describe('S09 an exchange', () => {
     expect(() => other.finish(last)).toThrow('does not match the exchange')
   })
 
-  it('takes names with the characters that RFC 5802 writes otherwise', () => {
+  it('accepts names with characters that RFC 5802 escapes', () => {
     for (const name of ['a,b=c', '=2C', 'žluťoučký 東京']) {
       const asked: string[] = []
       exchange('SCRAM-SHA-256', asked).begin(new ScramClient(name, '').first)
@@ -62,7 +62,7 @@ describe('S09 an exchange', () => {
     }
   })
 
-  it('lets nobody log in as somebody else', () => {
+  it('does not allow authenticating as another user', () => {
     expect(() => exchange().begin('n,a=admin,n=user,r=abc')).toThrow('the authorization identity must equal the user name')
     const one = exchange()
     one.begin('n,a=user,n=user,r=abc')
@@ -70,7 +70,7 @@ describe('S09 an exchange', () => {
   })
 })
 
-describe('S04, S09 an exchange ends', () => {
+describe('S04, S09 an exchange fails', () => {
   it.each([
     ['a nonce that is not the one of the node', LAST.replace(NONCE, `${NONCE}x`)],
     ['the nonce of the client alone', LAST.replace(NONCE, '')],
@@ -80,7 +80,7 @@ describe('S04, S09 an exchange ends', () => {
     ['a proof that stops', LAST.replace('AndVQ=', '')],
     ['no proof', LAST.replace(/,p=.*/, '')],
     ['nothing', ''],
-  ])('with %s, and nobody is let in by what comes then', (_, last) => {
+  ])('with %s, and later messages do not authenticate', (_, last) => {
     const one = exchange()
     one.begin(FIRST)
     expect(() => one.finish(last)).toThrow(expect.objectContaining({ code: 'UNAUTHENTICATED' }))
@@ -99,7 +99,7 @@ describe('S04, S09 an exchange ends', () => {
     expect(() => exchange().begin(first)).toThrow(message)
   })
 
-  it('with messages out of order, and with messages that come twice', () => {
+  it('with reordered or duplicate messages', () => {
     expect(() => exchange().finish(LAST)).toThrow('unexpected client-final message')
     const one = exchange()
     one.begin(FIRST)
@@ -108,7 +108,7 @@ describe('S04, S09 an exchange ends', () => {
     expect(() => one.finish(LAST)).toThrow('unexpected client-final message')
   })
 
-  it('with a clear error, whatever is sent', () => {
+  it('with a clear error for arbitrary input', () => {
     const refused = (run: () => unknown): void => {
       try {
         run()

@@ -23,7 +23,7 @@ async function sessionFrom({ logins }: Guard): Promise<{ readonly token: string;
 
 const admit = (guard: Guard, token: string): Promise<unknown> => guard.admit('10.0.0.1:5000', `Bearer ${token}`)
 
-it('old and new nodes accept the sessions of each other, and the stored key is not enough once all are upgraded', async () => {
+it("old and new nodes accept each other's sessions, and the stored key is not enough once all are upgraded", async () => {
   const metadata = new GuardedMetadata()
   metadata.change(password)
   metadata.register(1, versionWithLevel('0.1.0'))

@@ -1,4 +1,4 @@
-/** A guard on metadata that the test changes, with time that passes when it is told to. */
+/** A guard with test-controlled metadata and a manual clock. */
 import { Audit } from '../../../broker/access/audit/audit.ts'
 import { Guard } from '../../../broker/access/guard.ts'
 import type { NodeSecret } from '../../../broker/access/node-secret.ts'

@@ -8,7 +8,7 @@ import { parseSize } from '../../../protocol/units.ts'
 const entryOf = (sources: ConfigSources, key: string) => loadNodeConfig(sources).entries.find((entry) => entry.key === key)
 const invalid = (message: RegExp) => expect.objectContaining({ code: 'INVALID_CONFIG', message: expect.stringMatching(message) })
 
-describe('where a setting comes from', () => {
+describe('setting precedence', () => {
   const flags = { data_dir: 'by-flag' }
   const environment = { TIDEMARK_DATA_DIR: 'by-environment' }
   const file = { data_dir: 'by-file' }
@@ -40,7 +40,7 @@ describe('where a setting comes from', () => {
     expect(sources.map((source) => loadNodeConfig(source).config.limits.fetchBytesMax)).toEqual(sources.map(() => 2 * 1024 * 1024))
   })
 
-  it('leaves variables of others alone', () => {
+  it('ignores unrelated environment variables', () => {
     expect(() => loadNodeConfig({ environment: { TIDEMARK_SERVICE_HOST: 'x', TIDEMARK_BOOTSTRAP: 'y' } })).not.toThrow()
   })
 })
@@ -68,7 +68,7 @@ describe('values', () => {
     expect(parseListenAddress('listen', text)).toEqual(address)
   })
 
-  it.each(['', 'nowhere', '127.0.0.1:', '127.0.0.1:99999', '::1:9092', 'a b:1'])('%j is no address', (text) => {
+  it.each(['', 'nowhere', '127.0.0.1:', '127.0.0.1:99999', '::1:9092', 'a b:1'])('%j is not an address', (text) => {
     expect(() => parseListenAddress('listen', text)).toThrow(invalid(/listen is/))
   })
 
@@ -81,7 +81,7 @@ describe('values', () => {
     ['roles', 'broker', /requires `join`/],
     ['retention_check', '1ms', /100ms to 1d/],
     ['limits.fetch_bytes', '3 bananas', /a size such as/],
-  ])('%s=%s is refused with what is allowed', (key, text, message) => {
+  ])('%s=%s is rejected, and the error lists the allowed values', (key, text, message) => {
     expect(() => loadNodeConfig({ flags: { [key]: text } })).toThrow(invalid(message))
   })
 })
@@ -91,7 +91,7 @@ describe('keys', () => {
     [{ flags: { listne: '1' } }, /unknown setting "listne" \(flag\); did you mean listen\?/],
     [{ file: { limits: { fetch_byte: 1 } }, filePath: 'my.yaml' }, /"limits\.fetch_byte" \(my\.yaml\); did you mean limits\.fetch_bytes\?/],
     [{ file: { completely_else: 1 } }, /unknown setting "completely_else"/],
-  ])('that nobody knows are refused: %j', (sources, message) => {
+  ])('that are unknown are rejected: %j', (sources, message) => {
     expect(() => loadNodeConfig(sources)).toThrow(invalid(message))
   })
 
@@ -99,7 +99,7 @@ describe('keys', () => {
     expect(() => loadNodeConfig({ file, filePath: 'my.yaml' })).toThrow(invalid(/my\.yaml: expected a mapping of settings/))
   })
 
-  it('that hold themselves, as an alias of YAML can, are no settings', () => {
+  it('that contain themselves, as YAML aliases allow, are rejected', () => {
     const file: Record<string, unknown> = {}
     file.limits = file
     expect(() => loadNodeConfig({ file })).toThrow(expect.objectContaining({ code: 'INVALID_CONFIG' }))
@@ -111,11 +111,11 @@ describe('keys', () => {
 })
 
 describe('listening', () => {
-  it.each(['127.0.0.1:1', '127.9.9.9:1', 'localhost:1', '[::1]:1'])('on %s needs nobody to insist', (listen) => {
+  it.each(['127.0.0.1:1', '127.9.9.9:1', 'localhost:1', '[::1]:1'])('on %s needs no opt-in', (listen) => {
     expect(() => loadNodeConfig({ flags: { listen } })).not.toThrow()
   })
 
-  it.each(['0.0.0.0:1', '[::]:1', '192.168.1.4:1', 'example.com:1'])('on %s is refused unless it is meant', (listen) => {
+  it.each(['0.0.0.0:1', '[::]:1', '192.168.1.4:1', 'example.com:1'])('on %s is rejected without an explicit opt-in', (listen) => {
     expect(() => loadNodeConfig({ flags: { listen } })).toThrow(expect.objectContaining({ code: 'INSECURE_LISTEN' }))
     expect(loadNodeConfig({ flags: { listen, insecure: 'true' } }).config.insecure).toBe(true)
   })
@@ -135,11 +135,11 @@ describe('listening', () => {
     ['0.0.0.0:9092,10.0.0.1:9092', /9092 appears twice/],
     ['127.0.0.1:9092,', /expected an address/],
     [Array.from({ length: 10 }, (_, at) => `127.0.0.1:${9000 + at}`).join(), /at most 9 addresses/],
-  ])('on %s is refused, whatever is allowed', (listen, message) => {
+  ])('on %s is rejected even with an opt-in', (listen, message) => {
     expect(() => loadNodeConfig({ flags: { listen, insecure: 'true' } })).toThrow(invalid(message))
   })
 
-  it('on several ports is refused if one of them is open to others and nobody means it', () => {
+  it('on several ports is rejected if one is exposed without an opt-in', () => {
     const listen = '127.0.0.1:1,0.0.0.0:2'
     expect(() => loadNodeConfig({ flags: { listen } })).toThrow(expect.objectContaining({ code: 'INSECURE_LISTEN' }))
   })
@@ -148,7 +148,7 @@ describe('listening', () => {
 describe('TLS', () => {
   const files = { 'tls.cert': 'node.pem', 'tls.key': 'node.key' }
 
-  it('is required where there is a certificate, unless tls.mode says otherwise', () => {
+  it('is required if a certificate is configured, unless tls.mode overrides that', () => {
     const tlsOf = (more = {}) => loadNodeConfig({ flags: { ...files, ...more } }).config.tls
     expect(tlsOf()).toEqual({ cert: 'node.pem', key: 'node.key', ca: '', isRequired: true, clientAuth: 'none' })
     expect(tlsOf({ 'tls.mode': 'optional' })?.isRequired).toBe(false)
@@ -159,11 +159,11 @@ describe('TLS', () => {
     [{ 'tls.mode': 'required' }, /tls\.mode requires tls\.cert/],
     [{ 'tls.cert': 'node.pem' }, /requires tls\.key/],
     [{ ...files, 'tls.client_auth': 'need' }, /tls\.client_auth=need requires tls\.ca/],
-  ])('is refused if it says less than it seems to: %j', (flags, message) => {
+  ])('rejects a misleading configuration: %j', (flags, message) => {
     expect(() => loadNodeConfig({ flags })).toThrow(invalid(message))
   })
 
-  it('with certificates from all clients lets a node listen beyond this machine', () => {
+  it('with mandatory client certificates lets a node listen beyond loopback', () => {
     const flags = { ...files, listen: '0.0.0.0:9092', 'tls.ca': 'ca.pem', 'tls.client_auth': 'need' }
     expect(() => loadNodeConfig({ flags })).not.toThrow()
     for (const less of [{ 'tls.mode': 'optional' }, { 'tls.client_auth': 'want' }])
@@ -171,18 +171,18 @@ describe('TLS', () => {
   })
 })
 
-describe('what others are told', () => {
+describe('the advertised address', () => {
   const listen = '0.0.0.0:9092'
   const load = (flags: Readonly<Record<string, string>>) => loadNodeConfig({ flags: { listen, insecure: 'true', ...flags } })
 
   it.each(['0.0.0.0:9092', '[::]:9092', '[0:0:0:0:0:0:0:0]:9092', 'example.com:0', 'example.com:9092,0.0.0.0:9092'])(
-    'must be something they can dial: %s is not',
+    'must be connectable: %s is not',
     (advertise) => {
       expect(() => load({ advertise })).toThrow(invalid(/clients cannot connect to/))
     },
   )
 
-  it('has an address for each port at most, unless all come to one port', () => {
+  it('has at most one address per port, unless there is a single port', () => {
     const advertise = 'a:1,b:2,c:3'
     expect(() => load({ listen: '0.0.0.0:1,0.0.0.0:2', advertise })).toThrow(invalid(/advertise has 3 addresses but listen has only 2/))
     expect(() => load({ listen: '0.0.0.0:1,0.0.0.0:2,0.0.0.0:3,0.0.0.0:4', advertise })).not.toThrow()
@@ -190,20 +190,20 @@ describe('what others are told', () => {
   })
 
   it.each([{ join: '10.0.0.1:9092' }, { voters: '2@10.0.0.2:9092', roles: 'broker' }])(
-    'has to be said where there are other nodes: %j',
+    'is required in a multi-node cluster: %j',
     (flags) => {
       expect(() => load(flags)).toThrow(invalid(/0\.0\.0\.0:9092 .* set advertise/))
       expect(() => load({ ...flags, advertise: '10.0.0.9:9092' })).not.toThrow()
     },
   )
 
-  it.each([{}, { voters: '1@10.0.0.1:9092,2@10.0.0.2:9092' }])('need not be said where it is known, or nobody asks: %j', (flags) => {
+  it.each([{}, { voters: '1@10.0.0.1:9092,2@10.0.0.2:9092' }])('is optional if it is known or not needed: %j', (flags) => {
     expect(() => load(flags)).not.toThrow()
   })
 })
 
-describe('the table', () => {
-  it('has defaults that pass its own rules, and every setting reaches the config', () => {
+describe('the settings table', () => {
+  it('has valid defaults, and every setting reaches the config', () => {
     expect(loadNodeConfig({}).config.tls).toBeUndefined()
     const { config, entries } = loadNodeConfig({
       flags: { 'tls.cert': 'a', 'tls.key': 'b', 'auth.oidc_issuer': 'https://login.example.com', 'auth.oidc_audience': 'c' },
@@ -221,7 +221,7 @@ describe('the table', () => {
     [{ 'auth.oidc_issuer': 'http://login.example.com', 'auth.oidc_audience': 'a' }, /expected an https URL/],
     [{ 'auth.oidc_issuer': 'https://login.example.com' }, /requires auth\.oidc_audience/],
     [{ 'auth.admins': ';', 'auth.admin_password_file': 'a' }, /requires at least one user in auth\.admins/],
-  ])('refuses rights that nobody could keep, or that say less than they seem to: %j', (flags, problem) => {
+  ])('rejects unenforceable or misleading access settings: %j', (flags, problem) => {
     expect(() => loadNodeConfig({ flags })).toThrow(problem)
   })
 
@@ -231,7 +231,7 @@ describe('the table', () => {
     expect(requestBytes).toBeGreaterThan(type.max)
   })
 
-  it('gives configs that nobody can change', () => {
+  it('produces immutable configs', () => {
     const config = defaultNodeConfig({ nodeId: 3, limits: { fetchBytesMax: 5 } })
     expect(config).toMatchObject({ nodeId: 3, limits: { fetchBytesMax: 5, openFilesMax: 4096 } })
     expect([Object.isFrozen(config), Object.isFrozen(config.limits), Object.isFrozen(loadNodeConfig({}).config)]).toEqual([

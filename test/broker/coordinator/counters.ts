@@ -1,9 +1,9 @@
-/** The smallest state a coordinator can keep: a number under each key, to which requests add. */
+/** A minimal coordinator state: one counter per key, which requests increment. */
 import type { Decision, Entity, EntityKind } from '../../../broker/coordinator/shard.ts'
 
 export interface CounterRecord {
   readonly key: string
-  /** Null: the counter is gone. */
+  /** Null if the counter was deleted. */
   readonly value: number | null
 }
 
@@ -12,7 +12,7 @@ export class Counter implements Entity<CounterRecord> {
   writtenOffset = 0
   changedOffset = 0
   value = 0
-  /** What the shard said last. */
+  /** The last change time that the shard reported. */
   changedAtMs: number | undefined
   isDismissed = false
 
@@ -36,7 +36,7 @@ export class Counter implements Entity<CounterRecord> {
     this.isDismissed = true
   }
 
-  /** Answers the new value. */
+  /** The response is the new value. */
   add(count: number): Decision<CounterRecord, number> {
     return { records: [{ key: this.key, value: this.value + count }], respond: () => this.value }
   }

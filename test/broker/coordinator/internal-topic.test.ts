@@ -1,4 +1,4 @@
-/** With how many replicas the topic of a coordinator begins. */
+/** The initial replication factor of a coordinator's internal topic. */
 import { expect, it } from 'vitest'
 import { InternalTopic, type InternalTopicParts } from '../../../broker/coordinator/internal-topic.ts'
 import { alterNodes } from '../../../controller/metadata/alter-nodes.ts'
@@ -8,7 +8,9 @@ import type { CreateTopicsRequest } from '../../../controller/requests.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/internal-topics.ts'
 import { clusterOf, commit, createContext } from '../../controller/fixtures.ts'
 
-/** Replicas of each partition once the topic was needed, in a cluster that began with three voters; `voters` are those of now. */
+/**
+ * The replicas of each partition after the topic's first use, in a cluster that started with three voters. `voters` are the current voters.
+ */
 async function replicasIn(before: MetadataImage, voters: readonly number[]): Promise<number | undefined> {
   let image = before
   const send = async (name: string, request: unknown): Promise<unknown> => {
@@ -29,15 +31,15 @@ async function replicasIn(before: MetadataImage, voters: readonly number[]): Pro
   return topic.metadata?.partitions[0]?.replicas.length
 }
 
-it('the state of a coordinator is kept on all of three nodes', async () => {
+it('in a three-node cluster, coordinator state is replicated to all nodes', async () => {
   expect(await replicasIn(clusterOf(3), [1, 2, 3])).toBe(3)
 })
 
-it('the topic waits for a voter that has yet to register: one copy is too few for three nodes', async () => {
+it('topic creation waits for an unregistered voter, because one replica is too few for three nodes', async () => {
   await expect(replicasIn(clusterOf(2), [1, 2, 3])).rejects.toMatchObject({ code: 'COORDINATOR_NOT_AVAILABLE' })
 })
 
-it('the topic waits neither for a node that is being drained nor for one that was removed', async () => {
+it('topic creation does not wait for a draining or removed node', async () => {
   const image = clusterOf(3)
   const drained = commit(image, alterNodes(image, { nodes: [{ nodeId: 3, action: 'drain' }] }))
   expect(await replicasIn(drained, [1, 2, 3])).toBe(1)

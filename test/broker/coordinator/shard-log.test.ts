@@ -4,7 +4,7 @@ import type { Partition } from '../../../broker/partitions/partition.ts'
 import { ownTime } from '../../../runtime/shared-time.ts'
 import { ReplicaCluster } from '../partitions/replication/replica-cluster.ts'
 
-it('a shard cannot be read from a log that takes some of its records back meanwhile, as when the disk is full', async () => {
+it('loading a shard fails if the log rolls back records in the meantime, as on a full disk', async () => {
   const cluster = new ReplicaCluster(5, 1)
   await cluster.begin({ 'min.insync.replicas': '1' })
   const [node] = cluster.nodes

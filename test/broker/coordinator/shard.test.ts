@@ -1,4 +1,4 @@
-/** One shard: what a change promises, and what of that survives the leader. */
+/** The guarantees of a change to one shard, and which of them survive a failover. */
 import { describe, expect, it } from 'vitest'
 import { Shard } from '../../../broker/coordinator/shard.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -39,7 +39,7 @@ const codeOf = (change: Promise<unknown>): Promise<string> =>
   )
 
 describe('a change', () => {
-  it('is seen by the next request at once, and answered when it is committed', async () => {
+  it('is visible to the next request immediately, and is acknowledged once committed', async () => {
     const { shard, time } = await openActive()
     const answers: number[] = []
     void shard.change('a', (counter) => counter.add(2)).then((value) => answers.push(value))
@@ -51,7 +51,7 @@ describe('a change', () => {
     expect(answers).toEqual([2, 2])
   })
 
-  it('leaves nothing behind when it is refused', async () => {
+  it('has no effect when it is rejected', async () => {
     const { shard } = await openActive()
     const refused = shard.change('a', () => {
       throw new TidemarkError('INVALID_REQUEST')
@@ -60,7 +60,7 @@ describe('a change', () => {
     expect(shard.entities.size).toBe(0)
   })
 
-  it('that removes the last record of a key has the key forgotten, and whoever asks for it waits until that is committed', async () => {
+  it('that removes the last record of a key drops the key, and requests for it wait for the commit', async () => {
     const { shard, time } = await openActive()
     void shard.change('a', (counter) => counter.add(1))
     void shard.change('a', (counter) => counter.remove())
@@ -73,7 +73,7 @@ describe('a change', () => {
     expect(told).toBe(0)
   })
 
-  it('gives the entity a new version, unless it is mere progress', async () => {
+  it('gives the entity a new version, unless it only records progress', async () => {
     const { shard } = await openActive()
     const versionOf = (): number | undefined => shard.entities.get('a')?.changedOffset
     void shard.change('a', (counter) => counter.add(1))
@@ -84,7 +84,7 @@ describe('a change', () => {
     expect(versionOf()).toBeGreaterThan(version as number)
   })
 
-  it('that is too large for one batch is written in pieces, each decided anew', async () => {
+  it('that is too large for one batch is written in parts, each evaluated again', async () => {
     const { shard, log, time } = await openActive()
     const left = Array.from({ length: 5000 }, (_, index): CounterRecord => ({ key: 'a', value: index + 1 }))
     const done = shard.changeInPieces('a', ({ value }) => left.slice(value))
@@ -95,7 +95,7 @@ describe('a change', () => {
   })
 })
 
-it('a shard that takes over counts times from later on: the former leader may have gone on for a while', async () => {
+it('a shard starts its timeouts later after a failover, because the former leader may have continued for a while', async () => {
   const time = new VirtualTime()
   const written = { batches: [[COUNTERS.encode({ key: 'a', value: 3 })]], committedCount: 1 }
   const { shard, loaded } = openShard(time, streamOf(1, 'log'), written, 60_000)
@@ -104,7 +104,7 @@ it('a shard that takes over counts times from later on: the former leader may ha
   expect(shard.entities.get('a')?.changedAtMs).toBeGreaterThanOrEqual(60_000)
 })
 
-it('whoever waits for an entity is sent away when the shard is closed', async () => {
+it('requests that wait for an entity are released when the shard is closed', async () => {
   const { shard } = await openActive()
   void shard.change('a', (counter) => counter.add(1)).catch(() => {})
   const counter = shard.entities.get('a')
@@ -114,10 +114,10 @@ it('whoever waits for an entity is sent away when the shard is closed', async ()
 })
 
 /**
- * Leaders change, writes are taken back or take too long; two keys are counted up all the while. A counter never goes back below what was
- * answered, whoever leads, and never has more than was asked for.
+ * Two counters are incremented while leaders change and writes are rolled back or time out. Under any leader, a counter never falls below
+ * an acknowledged value and never exceeds the requested total.
  */
-it.each(Array.from({ length: 30 }, (_, seed) => seed))('an answer that was given holds for every later leader (seed %i)', async (seed) => {
+it.each(Array.from({ length: 30 }, (_, seed) => seed))('an acknowledged result holds for every later leader (seed %i)', async (seed) => {
   const chance = streamOf(seed, 'faults')
   const time = new VirtualTime()
   const told = new Map([
@@ -156,7 +156,7 @@ it.each(Array.from({ length: 30 }, (_, seed) => seed))('an answer that was given
     if (chance() < 0.04) log.takeBack()
     if (chance() < 0.04) log.timeOut()
     await time.advance(Math.floor(chance() * 20))
-    // What was taken back is no longer in the log: only another shard may go on.
+    // The rolled-back records are no longer in the log, so only a new shard may continue.
     if (failures.length > 0 || chance() < 0.03) takeOver()
   }
   takeOver()

@@ -11,7 +11,7 @@ import { silentLog } from '../../../runtime/node.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
 import { type Counter, type CounterRecord, COUNTERS } from './counters.ts'
 
-/** A log that is read as fast as the test wants. */
+/** A log whose reads complete under the control of the test. */
 class HeldLog implements ShardLog {
   readonly read: Deferred<void> = createDeferred<void>()
   readonly epoch: number
@@ -33,13 +33,13 @@ class HeldLog implements ShardLog {
   async replay(apply: (key: Buffer | null, value: Buffer | null) => void, isOver: () => boolean): Promise<number> {
     this.isOver = isOver
     await this.read.promise
-    // Each epoch finds another counter.
+    // Each epoch loads a different counter.
     apply(Buffer.from(`c${this.epoch}`), Buffer.from(String(this.epoch)))
     return 1
   }
 }
 
-/** A node that may lead partition 0 of `__counters`, which has no other. */
+/** A node that may lead the only partition of `__counters`. */
 function setUp() {
   const time = new VirtualTime()
   const partition = { partition: 0, isLeader: true, isRetired: false, leaderEpoch: 1 }
@@ -87,7 +87,7 @@ function setUp() {
     activated,
     ticked,
     shards,
-    /** The metadata of the topic has changed. */
+    /** Signals a change of the topic's metadata. */
     tell: (): void => {
       for (const listener of listeners) listener({} as never, { changedTopics: [topic], removedTopics: [] } as never)
     },
@@ -103,7 +103,7 @@ const keysOf = (shard: CounterShard | undefined): string[] => [...(shard?.entiti
 const add = (shard: CounterShard, key: string): Promise<number> => shard.change(key, (counter) => counter.add(1))
 
 describe('the shards of a node', () => {
-  it('are opened for what it leads, and can be worked on when their log is read', async () => {
+  it('are opened for the partitions it leads, and are usable once their log is loaded', async () => {
     const { shards, logs, time, activated, ticked } = setUp()
     const shard = shards.existingShardOf('c')
     expect(() => shard.checkActive()).toThrow(expect.objectContaining({ code: 'COORDINATOR_LOAD_IN_PROGRESS', retriable: true }))
@@ -118,7 +118,7 @@ describe('the shards of a node', () => {
     expect(keysOf(shard)).toEqual(['c1'])
   })
 
-  it('follow the metadata without being asked', async () => {
+  it('follow metadata changes without a request', async () => {
     const { shards, partition, metadata, time, logs, tell } = setUp()
     partition.isLeader = false
     await time.advance(0)
@@ -134,7 +134,7 @@ describe('the shards of a node', () => {
     expect(shards.loading()).toEqual([])
   })
 
-  it('tell whoever comes to the wrong node which one is right', () => {
+  it('name the correct node in response to a misdirected request', () => {
     const { shards, partition, metadata } = setUp()
     partition.isLeader = false
     expect(() => shards.existingShardOf('c')).toThrow(expect.objectContaining({ code: 'COORDINATOR_LOAD_IN_PROGRESS' }))
@@ -145,18 +145,18 @@ describe('the shards of a node', () => {
     expect(() => shards.existingShardOf('c')).toThrow(expect.objectContaining({ code: 'COORDINATOR_NOT_AVAILABLE' }))
   })
 
-  it('are not given out by a node that may have been deposed without knowing it', () => {
+  it('are not served by a node that may have been deposed unnoticed', () => {
     const { shards, isOutOfDate } = setUp()
     shards.existingShardOf('c')
     isOutOfDate()
     expect(() => shards.existingShardOf('c')).toThrow(expect.objectContaining({ code: 'COORDINATOR_NOT_AVAILABLE' }))
   })
 
-  it('know what the newest leadership read, though an older one is read later (K42)', async () => {
+  it('keep the state loaded for the latest leader epoch, even if an older load finishes later (K42)', async () => {
     const { shards, logs, partition, activated, time } = setUp()
     shards.review()
     const first = shards.existingShardOf('c')
-    // Two notifications in a row: each is a leadership of its own.
+    // Two consecutive notifications, each for a separate leader epoch.
     partition.leaderEpoch = 2
     shards.review()
     partition.leaderEpoch = 3
@@ -167,7 +167,7 @@ describe('the shards of a node', () => {
     await time.advance(0)
     const present = shards.existingShardOf('c')
     expect(keysOf(present)).toEqual(['c3'])
-    // What the earlier ones still read goes nowhere.
+    // The results of the earlier loads are discarded.
     logs[0]?.read.resolve()
     logs[1]?.read.resolve()
     await time.advance(0)
@@ -177,7 +177,7 @@ describe('the shards of a node', () => {
     expect(() => first.checkActive()).toThrow(expect.objectContaining({ code: 'NOT_COORDINATOR' }))
   })
 
-  it('are dropped when leadership goes, with whoever waits', async () => {
+  it('are dropped with their waiting requests when leadership is lost', async () => {
     const { shards, logs, partition, metadata, time } = setUp()
     const shard = shards.existingShardOf('c')
     logs[0]?.read.resolve()
@@ -192,7 +192,7 @@ describe('the shards of a node', () => {
     expect(shards.active()).toEqual([])
   })
 
-  it('are read again when a write was taken back, and not when nobody knows yet whether it is committed', async () => {
+  it('are reloaded after a rolled-back write, but not after a write with an unknown outcome', async () => {
     const { shards, logs, time } = setUp()
     const shard = shards.existingShardOf('c')
     logs[0]?.read.resolve()
@@ -211,11 +211,11 @@ describe('the shards of a node', () => {
     expect(next).not.toBe(shard)
     logs[1]?.read.resolve()
     await time.advance(0)
-    // As it is in the log.
+    // The state matches the log.
     expect(next.entities.get('c1')?.value).toBe(1)
   })
 
-  it('are read again when a write was taken back that nobody waits for any more', async () => {
+  it('are reloaded after a rolled-back write that no request waits for', async () => {
     const { shards, logs, time } = setUp()
     const shard = shards.existingShardOf('c')
     logs[0]?.read.resolve()
@@ -229,7 +229,7 @@ describe('the shards of a node', () => {
     expect(shard.isActive).toBe(false)
   })
 
-  it('are read again after a while when the log could not be read', async () => {
+  it('are reloaded after a delay if the log could not be read', async () => {
     const { shards, logs, time } = setUp()
     const shard = shards.existingShardOf('c')
     logs[0]?.read.reject(new TidemarkError('CORRUPT_LOG'))
@@ -244,7 +244,7 @@ describe('the shards of a node', () => {
     expect(keysOf(shards.existingShardOf('c'))).toEqual(['c1'])
   })
 
-  it('are all closed in the end, and none is opened after that', async () => {
+  it('are all closed on shutdown, and none is opened afterwards', async () => {
     const { shards, logs, time } = setUp()
     const shard = shards.existingShardOf('c')
     logs[0]?.read.resolve()

@@ -1,9 +1,8 @@
 /**
- * A replicated log as a shard sees it, in virtual time.
+ * A simulated replicated log for a shard, on virtual time.
  *
- * Fault model: commits come late and in order; a write may be taken back before it is committed (a full disk); a leader may be deposed
- * without knowing it, and goes on writing what is never committed; the next leader has everything that was committed, and any part of what
- * was not.
+ * Fault model: commits are delayed but ordered. A write may be rolled back before it commits (a full disk). A leader may be deposed
+ * unnoticed and keep writing records that never commit. The next leader has all committed records and any part of the uncommitted ones.
  */
 import type { EncodedRecord, ShardLog } from '../../../broker/coordinator/shard-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -15,10 +14,10 @@ interface Waiter {
   readonly reached: (error: TidemarkError | undefined) => void
 }
 
-/** What a new leader begins with. */
+/** The initial log of a new leader. */
 export interface LogSuccession {
   readonly batches: readonly (readonly EncodedRecord[])[]
-  /** How many of them are committed. */
+  /** The number of committed batches. */
   readonly committedCount: number
 }
 
@@ -29,9 +28,9 @@ export class SimLog implements ShardLog {
   #committedCount: number
   #waiters: Waiter[] = []
   #isDeposed = false
-  /** Told from the first moment on in which others may lead. */
+  /** Cleared as soon as another node may lead. */
   #isLeading = true
-  /** Answers before anything is committed: a mistake to be found. */
+  /** Injected bug that the simulation must detect: responds before the commit. */
   readonly #isHasty: boolean
 
   constructor(time: VirtualTime, chance: Chance, { batches, committedCount }: LogSuccession, isHasty: boolean) {
@@ -70,7 +69,7 @@ export class SimLog implements ShardLog {
     return end
   }
 
-  /** Another one leads from now on; this one does not know. What was not committed may be lost, or some of it. */
+  /** Fails over without notifying this leader. Some or all uncommitted batches may be lost. */
   succeed(): LogSuccession {
     this.#isLeading = false
     const uncommitted = this.#batches.length - this.#committedCount
@@ -78,13 +77,13 @@ export class SimLog implements ShardLog {
     return { batches: this.#batches.slice(0, kept), committedCount: this.#committedCount }
   }
 
-  /** It learns that it does not lead any more. */
+  /** Notifies this log that it is no longer the leader. */
   depose(): void {
     this.#isDeposed = true
     this.#reject(() => true, new TidemarkError('NOT_LEADER'))
   }
 
-  /** The disk is full: what is not committed is taken back. False when there is nothing. */
+  /** Simulates a full disk by rolling back uncommitted batches. Returns false if there are none. */
   takeBack(): boolean {
     if (!this.#isLeading || this.#batches.length === this.#committedCount) return false
     this.#batches.length = this.#committedCount
@@ -92,7 +91,7 @@ export class SimLog implements ShardLog {
     return true
   }
 
-  /** Nobody knows in time whether what waits is committed. */
+  /** Times out the pending writes with an unknown outcome. */
   timeOut(): void {
     this.#reject(() => true, new TidemarkError('REQUEST_TIMED_OUT'))
   }
@@ -101,7 +100,7 @@ export class SimLog implements ShardLog {
     const count = this.#batches.length
     const last = this.#batches.at(-1)
     this.#time.after(between(this.#chance, 1, this.#chance() < 0.05 ? 3000 : 30), () => {
-      // Taken back meanwhile, and others stand in its place.
+      // The batch was rolled back in the meantime and replaced by others.
       if (!this.#isLeading || this.#batches[count - 1] !== last || count <= this.#committedCount) return
       this.#committedCount = count
       const done = this.#waiters.filter(({ offset }) => offset <= count)

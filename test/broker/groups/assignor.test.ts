@@ -19,12 +19,12 @@ function sizes(assignment: Assignment): number[] {
   return [...assignment.values()].map(({ size }) => size)
 }
 
-/** Partitions that somebody had and does not have any more. */
+/** The number of partitions that were taken from their previous owner. */
 function movedCount(before: readonly Subscriber[], after: Assignment): number {
   return before.flatMap(({ memberId, target }) => [...target].filter((key) => !after.get(memberId)?.has(key))).length
 }
 
-/** Random members over random topics, with what they were meant to have before: some of it theirs alone, some not. */
+/** Random members and topics with previous target assignments, which may overlap. */
 const groups = fc
   .record({
     counts: fc.array(fc.integer({ min: 1, max: 12 }), { minLength: 1, maxLength: 4 }),
@@ -61,7 +61,7 @@ function checkComplete(subscribers: readonly Subscriber[], partitionCounts: Read
   }
 }
 
-/** The smallest sum of squared loads: over all ways to give each partition to a subscriber. */
+/** The minimum sum of squared loads over all assignments of partitions to subscribers. */
 function leastSquares(subscribers: readonly Subscriber[], partitionCounts: ReadonlyMap<string, number>): number {
   const wanted = [...partitionCounts].flatMap(([topicId, count]) => {
     const interested = subscribers.flatMap(({ topicIds }, index) => (topicIds.has(topicId) ? [index] : []))
@@ -82,7 +82,7 @@ function leastSquares(subscribers: readonly Subscriber[], partitionCounts: Reado
 }
 
 describe('each assignor', () => {
-  it.each(['uniform', 'range'] as const)('%s gives every partition somebody reads to exactly one of its readers', (assignor) => {
+  it.each(['uniform', 'range'] as const)('%s assigns every subscribed partition to exactly one of its subscribers', (assignor) => {
     fc.assert(
       fc.property(groups, ({ partitionCounts, subscribers }) => {
         checkComplete(subscribers, partitionCounts, assign(assignor, subscribers, partitionCounts))
@@ -91,7 +91,7 @@ describe('each assignor', () => {
     )
   })
 
-  it.each(['uniform', 'range'] as const)('%s answers the same whatever the order of the members', (assignor) => {
+  it.each(['uniform', 'range'] as const)('%s does not depend on the order of the members', (assignor) => {
     fc.assert(
       fc.property(groups, ({ partitionCounts, subscribers }) => {
         const there = assign(assignor, subscribers, partitionCounts)
@@ -102,7 +102,7 @@ describe('each assignor', () => {
     )
   })
 
-  it('the one most members name counts, and uniform when they are as many', () => {
+  it('the assignor that most members request is used, and uniform wins a tie', () => {
     expect(mostRequested(['range', 'uniform', 'range'])).toBe('range')
     expect(mostRequested(['range', 'uniform'])).toBe('uniform')
     expect(mostRequested([])).toBe('uniform')
@@ -144,7 +144,7 @@ describe('uniform', () => {
     )
   })
 
-  it('differs by one at most among members with the same topics, and moves no more than that takes', () => {
+  it('differs by at most one among members with the same topics, with minimal movement', () => {
     const alike = groups.map(({ partitionCounts, subscribers }) => {
       const topicIds = new Set(partitionCounts.keys())
       return { partitionCounts, subscribers: subscribers.map((subscriber) => ({ ...subscriber, topicIds })) }
@@ -155,7 +155,7 @@ describe('uniform', () => {
         const after = assign('uniform', subscribers, partitionCounts)
         const least = Math.floor(total / subscribers.length)
         for (const size of sizes(after)) expect(size === least || size === Math.ceil(total / subscribers.length)).toBe(true)
-        // Those who have most keep one more, as many of them as there are shares with one more.
+        // The members that had the most partitions keep the remainder, one each.
         const had = subscribers.map(({ target }) => target.size).sort((a, b) => b - a)
         const needed = had.reduce((sum, size, place) => sum + Math.max(0, size - least - (place < total % subscribers.length ? 1 : 0)), 0)
         expect(movedCount(subscribers, after)).toBe(needed)
@@ -170,7 +170,7 @@ describe('uniform', () => {
     expect(loads.filter((load) => load === 0)).toHaveLength(3)
   })
 
-  it('relieves a member by way of another that reads what the last one cannot', () => {
+  it('balances through an intermediate member when subscriptions prevent a direct transfer', () => {
     const partitionCounts = new Map([
       [T[0], 2],
       [T[1], 2],
@@ -186,7 +186,7 @@ describe('uniform', () => {
 })
 
 describe('range', () => {
-  it('gives the same numbers of several topics to the same member', () => {
+  it('assigns the same partition numbers of several topics to the same member', () => {
     const partitionCounts = new Map([
       [T[0], 7],
       [T[1], 7],
@@ -201,7 +201,7 @@ describe('range', () => {
     ])
   })
 
-  it('goes by the name that outlives a restart', () => {
+  it('orders members by instance id, which survives a restart', () => {
     const named = (memberId: string, name: string): Subscriber => ({ ...member(memberId), name })
     const before = assign('range', [named('x', 'first'), named('y', 'second')], new Map([[T[0], 4]]))
     const after = assign('range', [named('z', 'first'), named('y', 'second')], new Map([[T[0], 4]]))

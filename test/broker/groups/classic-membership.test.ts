@@ -19,7 +19,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 const SESSION_MS = 10_000
 const REBALANCE_MS = 60_000
 
-/** A group whose members speak in turn. */
+/** A group whose members send their requests in turn. */
 class Group {
   state: ClassicState = NO_MEMBERS
   nowMs = 1000
@@ -49,7 +49,7 @@ class Group {
     return decision
   }
 
-  /** Has all of them join, and the leader give each its own name. */
+  /** Joins all members. The leader gives each its own name as its assignment. */
   settle(...memberIds: string[]): this {
     for (const memberId of memberIds) this.join(memberId)
     if (this.state.phase === 'joining') for (const memberId of memberIds) this.join(memberId)
@@ -91,7 +91,7 @@ function codeOf(act: () => unknown): string {
 }
 
 describe('a new group', () => {
-  it('waits a little for more members, and longer while they come', () => {
+  it('waits briefly for more members, and extends the wait while they join', () => {
     const group = new Group()
     group.joinDelayMs = 500
     group.join('a')
@@ -108,7 +108,7 @@ describe('a new group', () => {
     expect(joinResponse(group.state, group.caller('b'), 'g')).toMatchObject({ generation: 1, leaderId: 'a', members: [] })
   })
 
-  it('counts nobody who has yet to come back with the id it was given, and waits for it', () => {
+  it('waits for a pending member to rejoin with its assigned id, and does not count it until then', () => {
     const group = new Group()
     expect(group.join('a', { requiresKnownMemberId: true })).toMatchObject({ memberId: 'a', mustRejoin: true })
     expect(group.state.members.size).toBe(0)
@@ -122,7 +122,7 @@ describe('a new group', () => {
     expect(group.state.pending.size).toBe(0)
   })
 
-  it('takes no more members than it may have', () => {
+  it('enforces its maximum size', () => {
     const group = new Group().settle('a')
     group.membersMax = 2
     group.join('b', { requiresKnownMemberId: true })
@@ -131,7 +131,7 @@ describe('a new group', () => {
 })
 
 describe('an assignment', () => {
-  it('reaches the others once the leader has made it', () => {
+  it('reaches the other members once the leader has computed it', () => {
     const group = new Group()
     group.join('a')
     group.join('b')
@@ -145,12 +145,12 @@ describe('an assignment', () => {
   it.each([
     ['another generation', { generation: 7 }, 'ILLEGAL_GENERATION'],
     ['another protocol', { protocol: 'sticky' }, 'INCONSISTENT_GROUP_PROTOCOL'],
-  ])('is not given for %s', (_, more, code) => {
+  ])('is not returned for %s', (_, more, code) => {
     const group = new Group().settle('a')
     expect(codeOf(() => group.sync('a', more))).toBe(code)
   })
 
-  it('takes in only members that fetch it in time', () => {
+  it('includes only members that fetch it in time', () => {
     const group = new Group()
     group.join('a')
     group.join('b')
@@ -161,7 +161,7 @@ describe('an assignment', () => {
     expect(group.state.phase).toBe('joining')
   })
 
-  it('goes on under the next coordinator', () => {
+  it('survives a coordinator failover', () => {
     const group = new Group().settle('a', 'b')
     group.state = restoreState(group.state.generation, generationOf(group.state))
     expect([group.assigned('a'), group.assigned('b')]).toEqual(['a', 'b'])
@@ -170,7 +170,7 @@ describe('an assignment', () => {
 })
 
 describe('members', () => {
-  it('choose the protocol that all of them speak and most like best', () => {
+  it('choose the protocol that all support and most prefer', () => {
     const group = new Group()
     const speaking = (...names: string[]) => ({ protocols: names.map((name) => ({ name, metadata: Buffer.from(name) })) })
     group.join('a', speaking('x', 'range', 'sticky'))
@@ -186,7 +186,7 @@ describe('members', () => {
     expect(codeOf(() => group.join('d', { protocolType: 'connect' }))).toBe('INCONSISTENT_GROUP_PROTOCOL')
   })
 
-  it('learn by their heartbeat that somebody comes or goes, and may still commit until the next generation begins', () => {
+  it('are notified of a rebalance by their heartbeat, and may commit until the next generation starts', () => {
     const group = new Group().settle('a', 'b')
     const old = group.caller('b')
     group.join('c')
@@ -199,7 +199,7 @@ describe('members', () => {
     expect(codeOf(() => checkCommit(group.state, group.caller('b'), 'g'))).toBe('REBALANCE_IN_PROGRESS')
   })
 
-  it('disturb the others only when they lead or want something else', () => {
+  it('trigger a rebalance on rejoining only if they are the leader or their subscription changed', () => {
     const group = new Group().settle('a', 'b')
     group.join('b')
     expect(group.state.phase).toBe('stable')
@@ -211,7 +211,7 @@ describe('members', () => {
     expect(group.state.phase).toBe('joining')
   })
 
-  it('are left behind when they are silent, or do not join again in time', () => {
+  it('are removed when they are silent, or do not rejoin in time', () => {
     const group = new Group().settle('a', 'b', 'c')
     group.pass(SESSION_MS, 'c')
     group.join('a')
@@ -223,7 +223,7 @@ describe('members', () => {
     expect(group.state).toMatchObject({ phase: 'empty', generation: 3 })
   })
 
-  it('that leave have the others divide the work anew', () => {
+  it('that leave trigger a rebalance', () => {
     const group = new Group().settle('a', 'b')
     group.state = leave(group.state, group.caller('a'), group.context)
     group.join('b')
@@ -231,7 +231,7 @@ describe('members', () => {
     expect(codeOf(() => leave(group.state, group.caller('a'), group.context))).toBe('UNKNOWN_MEMBER_ID')
   })
 
-  it('whose connection is lost while they wait are not counted on', () => {
+  it('whose connection is lost while they wait do not count as joined', () => {
     const group = new Group().settle('a', 'b')
     group.join('c')
     group.join('a')
@@ -255,7 +255,7 @@ describe('a static member', () => {
     return group
   }
 
-  it('keeps its assignment when another process takes its place, and the former one is turned away', () => {
+  it('keeps its assignment when another process replaces it, and the former process is fenced', () => {
     const group = staticGroup()
     expect(group.join('a2', { ...STATIC, memberId: '' })).toMatchObject({ memberId: 'a2', replacedId: 'a' })
     expect(group.state.phase).toBe('stable')
@@ -264,13 +264,13 @@ describe('a static member', () => {
     expect(codeOf(() => checkHeartbeat(group.state, { ...group.caller('a'), ...STATIC }, 'g'))).toBe('FENCED_INSTANCE_ID')
   })
 
-  it('has the work divided anew when its new process wants other topics', () => {
+  it('triggers a rebalance when its new process subscribes to other topics', () => {
     const group = staticGroup()
     group.join('a2', { ...STATIC, memberId: '', protocols: [{ name: 'range', metadata: writeSubscription(['payments']) }] })
     expect(group.state).toMatchObject({ phase: 'syncing', generation: 2 })
   })
 
-  it('keeps its place while it does not join again, until its session ends', () => {
+  it('stays a member without rejoining until its session expires', () => {
     const group = staticGroup()
     group.join('b')
     group.pass(REBALANCE_MS)
@@ -280,7 +280,7 @@ describe('a static member', () => {
     expect([...group.state.members.keys()]).toEqual(['b'])
   })
 
-  it('can be taken out by its name alone', () => {
+  it('can be removed by its instance id alone', () => {
     const group = staticGroup()
     group.state = leave(group.state, { memberId: '', instanceId: 'one' }, group.context)
     expect(group.state.phase).toBe('empty')

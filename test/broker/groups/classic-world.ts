@@ -1,14 +1,16 @@
 /**
- * Kafka consumers of a group and its coordinators in virtual time, with everything that goes wrong between them; and what must hold all the same.
+ * Simulates the Kafka consumers and coordinators of a group on virtual time, injects faults and checks invariants.
  *
- * Fault model: requests and answers are late or lost, and a client that gets no answer closes its connection; coordinators change at any moment, and the former one
- * goes on for a while without knowing; writes that are not committed are lost, kept or taken back; members die, leave, restart, pause and go on.
+ * Fault model: requests and responses are delayed or lost, and a client that gets no response closes its connection. The coordinator can
+ * fail over at any time, and the former one continues unaware for a while. Uncommitted writes are lost, kept or rolled back. Members die,
+ * leave, restart, pause and resume.
  *
- * Whenever it can be seen:
- * - no partition is given to two members of one generation, save to a process that takes the place of another;
- * - nothing is committed by a member of a generation after one of a later generation has got its assignment;
- * - a coordinator that takes over has the offsets that were acknowledged, or what was sent since.
- * In the end, when nothing goes wrong any more: one generation has all members, and each partition belongs to one of them.
+ * Checked whenever observable:
+ * - No partition is assigned to two members of one generation, except to a process that replaces another.
+ * - No member commits after a member of a later generation has received its assignment.
+ * - A new coordinator has the acknowledged offsets, or offsets that were sent since.
+ *
+ * After the faults stop, one generation must contain all members, and each partition must belong to one of them.
  */
 import { Shard } from '../../../broker/coordinator/shard.ts'
 import type { ClassicEnvironment, PendingResponse } from '../../../broker/groups/classic-group.ts'
@@ -32,17 +34,17 @@ const SESSION_MS = 6000
 const REBALANCE_MS = 10_000
 const BEAT_MS = 1000
 const ANSWER_MS = 2000
-/** The latest a request may arrive. */
+/** The maximum delay of a request. */
 const LATE_MS = 5000
-/** How long a coordinator goes on at most without knowing that it is none any more. */
+/** The maximum time for which a deposed coordinator continues unaware. */
 const UNAWARE_MS = 2000
 const HEAL_MS = 60_000
 
-/** Mistakes to be found. */
+/** Bugs that the simulation must detect. */
 export interface ClassicMistakes {
-  /** Answers are not held back until what they tell of is committed. */
+  /** Sends responses before their changes are committed. */
   readonly isHasty?: boolean
-  /** Whoever commits may do so. */
+  /** Accepts every offset commit, without fencing. */
   readonly isUnfenced?: boolean
 }
 
@@ -81,7 +83,7 @@ class Coordinator {
     return this.shard.change(GROUP, decide)
   }
 
-  /** What a member waited for, once everything is committed that it tells of. */
+  /** Resolves with a pending response once the changes that it reports are committed. */
   async told<Answer>(later: PendingResponse<Answer>): Promise<Answer> {
     const answer = await later
     await this.change(() => ({ records: [], respond: () => undefined }))
@@ -125,7 +127,7 @@ class Consumer {
     this.isPaused = false
   }
 
-  /** Says so before it goes, unless it has a place to come back to. */
+  /** Leaves the group before stopping, unless the consumer is a static member. */
   async leave(): Promise<void> {
     this.isDead = true
     const { memberId, instanceId } = this
@@ -140,7 +142,7 @@ class Consumer {
         while (!this.isDead) await this.#work()
       } catch (error) {
         const { code } = TidemarkError.from(error)
-        // Of two processes with one name the earlier one gives up.
+        // Of two processes with the same instance id, the earlier one exits.
         if (code === 'FENCED_INSTANCE_ID') this.isDead = true
         if (code === 'UNKNOWN_MEMBER_ID') this.memberId = ''
         this.assigned.clear()
@@ -241,9 +243,9 @@ export class ClassicWorld {
   #idCount = 0
   #isCalm = false
   #failure: string | undefined
-  /** The latest generation of which somebody has an assignment. */
+  /** The latest generation in which a member has received an assignment. */
   #generation = 0
-  /** By generation and partition: to whom it was given. */
+  /** The assigned consumer, by generation and partition. */
   readonly #given = new Map<string, Consumer>()
   readonly #attempts = new Map<number, Attempt[]>()
 
@@ -263,7 +265,7 @@ export class ClassicWorld {
     return new Promise((resolve) => this.time.after(ms, resolve))
   }
 
-  /** Asks whoever the client takes for the coordinator. */
+  /** Sends a request to the node that the client assumes is the coordinator. */
   ask<Answer>(call: (target: Coordinator, signal: AbortSignal) => Promise<Answer>, timeoutMs: number = ANSWER_MS): Promise<Answer> {
     const connection = new AbortController()
     return new Promise((resolve, reject) => {
@@ -289,7 +291,7 @@ export class ClassicWorld {
     })
   }
 
-  /** A consumer has got its assignment. */
+  /** Called when a consumer has received its assignment. */
   given(consumer: Consumer): void {
     const { generation, instanceId, assigned } = consumer
     this.#generation = Math.max(this.#generation, generation)
@@ -344,7 +346,7 @@ export class ClassicWorld {
     }
   }
 
-  /** Plays `faultMs` of trouble, then peace. Throws what does not hold. */
+  /** Injects faults for `faultMs`, then lets the group recover. Throws if an invariant is violated. */
   async play(faultMs: number): Promise<void> {
     const untilMs = this.time.nowMs + faultMs
     while (this.time.nowMs < untilMs) {
@@ -435,7 +437,7 @@ export class ClassicWorld {
   }
 }
 
-/** Whatever arrives after a later attempt was acknowledged was sent after it, or was on its way for long. */
+/** A commit that arrives after a later attempt was acknowledged was either sent after that attempt or delayed. */
 function isReplaced(one: Attempt, later: Attempt): boolean {
   return later.ackedMs !== undefined && later.sentMs > (one.ackedMs ?? one.sentMs + LATE_MS)
 }

@@ -1,4 +1,4 @@
-/** The timers of a coordinator, on a partition that takes records or refuses them. */
+/** The timers of a coordinator, on a partition that accepts or rejects writes. */
 import { expect, it } from 'vitest'
 import type { InternalTopic } from '../../../broker/coordinator/internal-topic.ts'
 import { GroupCoordinator } from '../../../broker/groups/coordinator.ts'
@@ -15,7 +15,7 @@ import { clusterOf, commit, createContext } from '../../controller/fixtures.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
 import { beatOf } from './support.ts'
 
-/** Where the groups are kept, alone on its node. */
+/** The partition that stores the groups. It is the only one on its node. */
 class OffsetsPartition {
   readonly partition = 0
   readonly isLeader = true
@@ -50,7 +50,7 @@ function imageWithGroups(): MetadataImage {
   return commit(image, createTopics(image, { topics: [wanted], validateOnly: false }, createContext()))
 }
 
-it('members that went silent while nothing could be written are removed, and reported, once it can be', async () => {
+it('members that expire while the log is unwritable are removed and reported once writes succeed', async () => {
   const time = new VirtualTime()
   const partition = new OffsetsPartition()
   const removed: unknown[] = []

@@ -86,8 +86,8 @@ const records: fc.Arbitrary<GroupRecord> = fc.oneof(
   }),
 )
 
-describe('a record of a group', () => {
-  it('is read as it was written', () => {
+describe('a group record', () => {
+  it('survives a round trip', () => {
     fc.assert(
       fc.property(records, (record) => {
         const { key, value } = encodeRecord(record)
@@ -97,20 +97,20 @@ describe('a record of a group', () => {
     )
   })
 
-  it('has the key of what it is about, whatever its value, so that compaction keeps the last one', () => {
+  it('is keyed by its subject regardless of its value, so that compaction keeps the latest', () => {
     fc.assert(
       fc.property(records, (record) => {
         expect(encodeRecord({ ...record, value: null }).key).toEqual(encodeRecord(record).key)
       }),
     )
-    // These bytes are on disks.
+    // These bytes are a stored format and must not change.
     const key = (record: GroupRecord): string => encodeRecord(record).key.toString('hex')
     expect(key({ kind: 'group', group: 'g', value: null })).toBe('0a01671001')
     expect(key({ kind: 'member', group: 'g', memberId: 'm', value: null })).toBe('0a01671a016d')
     expect(key({ kind: 'offset', group: 'g', topicId: 'A', partition: 3, value: null })).toBe('0a016722050a01411003')
   })
 
-  it('that is damaged is told from a mistake of our own', () => {
+  it('that is corrupt is distinguished from an internal error', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), fc.uint8Array({ maxLength: 60 }), (key, value) => {
         try {
@@ -123,7 +123,7 @@ describe('a record of a group', () => {
     )
   })
 
-  it('that names a topic by something else than its id is damaged: its partitions could not be told apart', () => {
+  it('that refers to a topic by anything but its id is corrupt, because its partitions would be ambiguous', () => {
     const record: GroupRecord = { kind: 'offset', group: 'g', topicId: 'orders', partition: 3, value: null }
     expect(() => decodeRecord(encodeRecord(record).key, null)).toThrow(expect.objectContaining({ code: 'CORRUPT_LOG' }))
   })

@@ -30,8 +30,8 @@ class KafkaGroup extends TestGroup {
   }
 }
 
-describe('a heartbeat that says only what has changed', () => {
-  it('leaves all else as it was', () => {
+describe('a heartbeat with only the changed fields', () => {
+  it('leaves the other fields unchanged', () => {
     const group = new KafkaGroup()
     const joined = group.say({ ...JOINS, memberId: 'a', rackId: 'r1', assignor: 'range', instanceId: 'one' })
     expect(joined).toMatchObject({ kafka: true, rackId: 'r1', assignor: 'range', instanceId: 'one', sessionTimeoutMs: SESSION_MS })
@@ -40,7 +40,7 @@ describe('a heartbeat that says only what has changed', () => {
     expect(group.has('a')).toEqual(['other-0'])
   })
 
-  it('lets go of nothing, unless it says what the member has', () => {
+  it('releases no partitions unless it lists the owned ones', () => {
     const group = new KafkaGroup()
     group.say({ ...JOINS, memberId: 'a' })
     group.say({ ...JOINS, memberId: 'b' })
@@ -51,7 +51,7 @@ describe('a heartbeat that says only what has changed', () => {
     expect([group.has('a'), group.letsGoOf('a'), group.has('b').length]).toEqual([kept, [], 2])
   })
 
-  it('lets go of what was taken away before the member joined again with nothing', () => {
+  it('releases revoked partitions when the member rejoins with none', () => {
     const group = new KafkaGroup()
     group.say({ ...JOINS, memberId: 'a' })
     group.say({ ...JOINS, memberId: 'b' })
@@ -63,13 +63,13 @@ describe('a heartbeat that says only what has changed', () => {
 })
 
 describe('a member that leaves', () => {
-  it('need not know its epoch', () => {
+  it('does not need its current epoch', () => {
     const group = new KafkaGroup()
     group.say({ ...JOINS, memberId: 'a' })
     expect(group.say({ memberId: 'a', memberEpoch: 0, intent: 'leave' })).toBeUndefined()
   })
 
-  it('is told when it is none', () => {
+  it('receives an error if it is not a member', () => {
     const group = new KafkaGroup()
     group.say({ ...JOINS, memberId: 'a', instanceId: 'one' })
     const leave = { memberId: 'b', intent: 'leave' } as const

@@ -9,7 +9,7 @@ function group(counts: Readonly<Record<string, number>> = { orders: 4 }): TestGr
   return new TestGroup(new TestTopics(counts))
 }
 
-/** Each settles as often as it takes until nobody has to let go of anything. */
+/** Settles every member repeatedly until no revocation is pending. */
 function settleAll(made: TestGroup): void {
   for (let round = 0; round < 5; round++) for (const memberId of [...made.state.members.keys()]) made.settle(memberId)
 }
@@ -23,7 +23,7 @@ describe('a member that joins', () => {
     expect(made.state.epoch).toBe(1)
   })
 
-  it('gets what another has only when that one has let go of it, and not a moment earlier', () => {
+  it('gets a partition of another member only after that member has released it', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     const all = made.settle('a')
@@ -31,14 +31,14 @@ describe('a member that joins', () => {
     expect(made.has('b')).toEqual([])
     expect(pendingOf(made.member('b'))).toHaveLength(2)
     expect(made.letsGoOf('a')).toEqual(['orders-2', 'orders-3'])
-    // It does not know yet that it shall let go: that it holds less says nothing.
+    // The member has not seen the revocation yet, so its shorter owned list releases nothing.
     made.beat({ memberId: 'a', memberEpoch: all.epoch, owned: [] })
     expect(made.letsGoOf('a')).toHaveLength(2)
-    // It knows, and is not done.
+    // The member has seen the revocation but has not completed it.
     const { epoch, held } = made.member('a')
     made.beat({ memberId: 'a', memberEpoch: epoch, owned: held.keys() })
     expect(made.letsGoOf('a')).toHaveLength(2)
-    // One after the other.
+    // The member releases the partitions one at a time.
     made.beat({ memberId: 'a', memberEpoch: epoch, owned: [0, 1, 3].map((partition) => made.topics.key('orders', partition)) })
     expect(made.has('b')).toEqual(['orders-2'])
     made.settle('a')
@@ -46,7 +46,7 @@ describe('a member that joins', () => {
     expect(made.has('a')).toEqual(['orders-0', 'orders-1'])
   })
 
-  it('does not disturb who keeps what it has', () => {
+  it('does not disturb members whose assignment is unchanged', () => {
     const made = group({ orders: 6 })
     made.beat({ memberId: 'a' })
     made.beat({ memberId: 'b' })
@@ -60,7 +60,7 @@ describe('a member that joins', () => {
     expect(made.has('c')).toHaveLength(2)
   })
 
-  it('may join again, as when the answer was lost, and has the same partitions since now', () => {
+  it('may rejoin, as after a lost response, and is assigned the same partitions afresh', () => {
     const made = group()
     const first = made.beat({ memberId: 'a' })
     const again = made.beat({ memberId: 'a' })
@@ -69,7 +69,7 @@ describe('a member that joins', () => {
     expect(again?.epoch).toBeGreaterThan(first?.epoch ?? 0)
   })
 
-  it('waits in reserve when there are more members than partitions, and steps in when one leaves', () => {
+  it('is on standby when there are more members than partitions, and takes over when one leaves', () => {
     const made = group({ orders: 2 })
     for (const memberId of ['a', 'b', 'c']) made.beat({ memberId })
     settleAll(made)
@@ -87,7 +87,7 @@ describe('a member that joins', () => {
     expect(() => made.beat({ memberId: 'b' })).toThrow(expect.objectContaining({ code: 'GROUP_MAX_SIZE_REACHED' }))
   })
 
-  it('cannot hold anything already', () => {
+  it('cannot already own partitions', () => {
     const made = group()
     const owned = [made.topics.key('orders', 0)]
     expect(() => made.beat({ memberId: 'a', owned })).toThrow(expect.objectContaining({ code: 'INVALID_REQUEST' }))
@@ -104,7 +104,7 @@ describe('a member that stays', () => {
     expect(made.written).toHaveLength(count)
   })
 
-  it('waits for what is new to it, unless that came while its heartbeat was being answered', async () => {
+  it('waits for an assignment change, unless one occurred while its heartbeat was being handled', async () => {
     const timers = new VirtualTime()
     const made = group()
     const live = new LiveGroup('billing')
@@ -124,7 +124,7 @@ describe('a member that stays', () => {
     await park()
   })
 
-  it('is refused when nobody knows it, when it comes with an epoch it cannot have, and when it claims what is not its own', () => {
+  it("is rejected if it is unknown, has an impossible epoch or claims another member's partitions", () => {
     const made = group()
     expect(() => made.beat({ memberId: 'a', memberEpoch: 3 })).toThrow(expect.objectContaining({ code: 'UNKNOWN_MEMBER_ID' }))
     made.beat({ memberId: 'a' })
@@ -140,7 +140,7 @@ describe('a member that stays', () => {
     )
   })
 
-  it('releases nothing with a heartbeat that was under way for long', () => {
+  it('releases nothing with a delayed heartbeat', () => {
     const made = group({ orders: 2 })
     made.beat({ memberId: 'a' })
     const early = made.settle('a')
@@ -151,7 +151,7 @@ describe('a member that stays', () => {
     expect(made.has('a')).toHaveLength(2)
     made.beat({ memberId: 'b' })
     expect(made.letsGoOf('a')).toHaveLength(1)
-    // From before it had both: it says truly that it does not hold the second one, as it was then.
+    // This heartbeat predates the second partition, so it correctly does not list that partition as owned.
     expect(early.epoch).toBeLessThan(late.epoch)
     expect(() => made.beat({ memberId: 'a', memberEpoch: early.epoch, owned: [] })).toThrow(
       expect.objectContaining({ code: 'FENCED_MEMBER_EPOCH' }),
@@ -160,7 +160,7 @@ describe('a member that stays', () => {
     expect(made.letsGoOf('a')).toHaveLength(1)
   })
 
-  it('gets back in another epoch what it was told to let go of, and begins anew there', () => {
+  it('regains a revoked partition in a new epoch, and restarts there', () => {
     const made = group({ orders: 2 })
     made.beat({ memberId: 'a' })
     made.settle('a')
@@ -173,7 +173,7 @@ describe('a member that stays', () => {
     expect(made.member('a').held.get(key)?.assigned).not.toBe(before)
   })
 
-  it('may change what it subscribes to', () => {
+  it('may change its subscription', () => {
     const made = group({ orders: 2, payments: 2 })
     made.beat({ memberId: 'a' })
     made.settle('a', { topics: ['payments'] })
@@ -183,7 +183,7 @@ describe('a member that stays', () => {
     expect(made.letsGoOf('a')).toEqual([])
   })
 
-  it('decides with the others how partitions are assigned', () => {
+  it('chooses the assignor together with the other members', () => {
     const made = group({ orders: 4 })
     made.beat({ memberId: 'a', assignor: 'range' })
     made.beat({ memberId: 'b', assignor: 'range' })
@@ -199,7 +199,7 @@ describe('a member that stays', () => {
 })
 
 describe('a member that leaves', () => {
-  it('gives what it had to the others at once', () => {
+  it('has its partitions reassigned immediately', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     made.beat({ memberId: 'b' })
@@ -208,7 +208,7 @@ describe('a member that leaves', () => {
     expect(made.has('b')).toHaveLength(4)
   })
 
-  it('may say so twice, and only with what it knew last', () => {
+  it('may repeat the request, but only with its latest epoch', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     made.beat({ memberId: 'b' })
@@ -221,7 +221,7 @@ describe('a member that leaves', () => {
     expect(made.beat({ memberId: 'a', memberEpoch: epoch, intent: 'leave' })).toBeUndefined()
   })
 
-  it('is remembered as the last one, with the time', () => {
+  it('records the time if it was the last member', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     made.nowMs += 500
@@ -234,7 +234,7 @@ describe('a member that leaves', () => {
 })
 
 describe('a static member', () => {
-  it('keeps its partitions while it restarts, and nobody else notices', () => {
+  it('keeps its partitions while it restarts, without affecting other members', () => {
     const made = group()
     made.beat({ memberId: 'a1', instanceId: 'a' })
     made.beat({ memberId: 'b1', instanceId: 'b' })
@@ -248,11 +248,11 @@ describe('a static member', () => {
     expect(made.has('a2')).toEqual(had)
     expect(made.state.members.has('a1')).toBe(false)
     expect(made.member('b1')).toEqual(other)
-    // Commits of the former process know other epochs.
+    // Commits from the previous process carry other epochs.
     expect([...(again?.held.values() ?? [])].map(({ assigned }) => assigned)).toEqual(had.map(() => again?.epoch))
   })
 
-  it('keeps its place against a second process with the same instance id, and fences it once it has taken over', () => {
+  it('keeps its membership against a second process with the same instance id, and is fenced after a takeover', () => {
     const made = group()
     made.beat({ memberId: 'a1', instanceId: 'a' })
     expect(() => made.beat({ memberId: 'a2', instanceId: 'a' })).toThrow(
@@ -265,7 +265,7 @@ describe('a static member', () => {
     )
   })
 
-  it('may come back itself', () => {
+  it('may rejoin as the same member', () => {
     const made = group()
     made.beat({ memberId: 'a1', instanceId: 'a' })
     made.beat({ memberId: 'a1', instanceId: 'a', memberEpoch: 1, intent: 'leave-for-a-while' })
@@ -274,7 +274,7 @@ describe('a static member', () => {
     expect(made.has('a1')).toHaveLength(4)
   })
 
-  it('has let go of everything it was told to when it leaves', () => {
+  it('releases all revoked partitions when it leaves', () => {
     const made = group({ orders: 2 })
     made.beat({ memberId: 'a1', instanceId: 'a' })
     made.settle('a1')
@@ -283,7 +283,7 @@ describe('a static member', () => {
     expect(made.has('b')).toHaveLength(1)
   })
 
-  it('gives up at once, while it is away, what is meant for others', () => {
+  it('immediately releases partitions that are reassigned while it is absent', () => {
     const made = group({ orders: 2 })
     made.beat({ memberId: 'a1', instanceId: 'a' })
     made.beat({ memberId: 'a1', instanceId: 'a', memberEpoch: 1, intent: 'leave-for-a-while' })
@@ -291,7 +291,7 @@ describe('a static member', () => {
     expect(made.has('b')).toHaveLength(1)
   })
 
-  it('is what only members with an instance id can be', () => {
+  it('requires an instance id to leave temporarily', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     expect(() => made.beat({ memberId: 'a', memberEpoch: 1, intent: 'leave-for-a-while' })).toThrow(
@@ -305,7 +305,7 @@ describe('topics that change', () => {
     made.write(rebalanceForTopics(made.state, made.context()))
   }
 
-  it('bring new partitions to the group when they grow', () => {
+  it('add their new partitions to the group when they grow', () => {
     const made = group({ orders: 2 })
     made.beat({ memberId: 'a' })
     made.beat({ memberId: 'b' })
@@ -315,12 +315,12 @@ describe('topics that change', () => {
     expect([made.has('a').length, made.has('b').length]).toEqual([3, 3])
   })
 
-  it('are read from their start by a group at work; not what its members did not want before, nor what came while it had none', () => {
+  it('have new partitions read from the start by an active group, except for new subscriptions and partitions added while it was empty', () => {
     const made = group({ orders: 1, payments: 1 })
     const begun = (): string[] => [...made.state.offsets].map(([key, { offset }]) => `${made.nameOf(key)} at ${offset}`)
     made.beat({ memberId: 'a' })
     made.topics.grow('orders', 2)
-    // The member comes before the coordinator has looked at its topics anew.
+    // The member joins before the coordinator has refreshed its topics.
     made.beat({ memberId: 'b', topics: ['orders', 'payments'] })
     expect(begun()).toEqual(['orders-1 at 0'])
     made.write(removeMembers(made.state, ['a', 'b'], made.context()))
@@ -329,7 +329,7 @@ describe('topics that change', () => {
     expect(begun()).toEqual(['orders-1 at 0'])
   })
 
-  it('are joined when they come to be, by name and by pattern', () => {
+  it('are assigned when they are created, for subscriptions by name and by pattern', () => {
     const made = group({})
     made.beat({ memberId: 'a', topics: ['payments'], topicPattern: 'orders-.*' })
     expect(made.has('a')).toEqual([])
@@ -340,7 +340,7 @@ describe('topics that change', () => {
     expect(made.has('a')).toEqual(['payments-0', 'orders-de-0', 'orders-de-1'])
   })
 
-  it('are let go of when they are gone, and a new one of the same name is another', () => {
+  it('are revoked when deleted, and a recreated topic counts as a different one', () => {
     const made = group({ orders: 1 })
     made.beat({ memberId: 'a' })
     made.settle('a')
@@ -354,7 +354,7 @@ describe('topics that change', () => {
     expect([...made.member('a').held.keys()]).toEqual([made.topics.key('orders', 0)])
   })
 
-  it('change nothing when they change nothing', () => {
+  it('have no effect if the change is irrelevant to the group', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     const count = made.written.length
@@ -364,7 +364,7 @@ describe('topics that change', () => {
 })
 
 describe('sessions', () => {
-  it('end for a member that is silent, and for one that does not let go', () => {
+  it('expire for a silent member, and for one that does not release revoked partitions', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     made.settle('a')
@@ -374,7 +374,7 @@ describe('sessions', () => {
     expect(made.sessions.expired(made.state.members, made.nowMs)).toEqual([{ memberId: 'a', why: 'silent' }])
     made.settle('a')
     made.beat({ memberId: 'b' })
-    // Its time begins when it says that it knows; that it has let go may come a session later.
+    // The timeout starts when the member acknowledges the revocation. Its report of the release may take one more session timeout.
     for (let at = 0; at < 10; at++) {
       expect(made.sessions.expired(made.state.members, made.nowMs)).toEqual([])
       made.nowMs += 10_000
@@ -387,7 +387,7 @@ describe('sessions', () => {
     expect(made.has('b')).toHaveLength(4)
   })
 
-  it('leave a member all its time to let go while the answer that tells it to may be the next one', () => {
+  it('do not start the revocation timeout before the member may have received the revocation', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     const { epoch, held } = made.settle('a')
@@ -401,7 +401,7 @@ describe('sessions', () => {
     expect(made.sessions.expired(made.state.members, made.nowMs)).toEqual([])
   })
 
-  it('keep the place of a static member that died for the process that asks for it', () => {
+  it('keep the membership of a dead static member for the process that tries to take over', () => {
     const made = group()
     made.beat({ memberId: 'a1', instanceId: 'a' })
     made.nowMs += 28_000
@@ -410,7 +410,7 @@ describe('sessions', () => {
     expect(made.sessions.expired(made.state.members, made.nowMs)).toEqual([{ memberId: 'a1', why: 'succeeded' }])
   })
 
-  it('begin anew with another coordinator', () => {
+  it('restart under a new coordinator', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     made.nowMs += 29_000
@@ -425,8 +425,8 @@ describe('sessions', () => {
   })
 })
 
-describe('what is written', () => {
-  it('is all there is: another coordinator has the same state', () => {
+describe('the written records', () => {
+  it('are sufficient for another coordinator to rebuild the same state', () => {
     const made = group({ orders: 5, payments: 3 })
     made.beat({ memberId: 'a', instanceId: 'a', topicPattern: 'pay.*', clientId: 'client' })
     made.beat({ memberId: 'b' })

@@ -26,7 +26,7 @@ class CommittingGroup extends TestGroup {
     return { nowMs: this.nowMs, topics: this.topics, offsetsMax: () => this.offsetsMax, retentionMs: 7 * DAY_MS }
   }
 
-  /** To orders-0 unless it says otherwise, in the epoch in which the member was given it. */
+  /** Commits to orders-0 by default, with the epoch in which the partition was assigned to the member. */
   commit(memberId: string, wanted: Wanted | readonly Wanted[], more: Partial<Commit> = {}): CommitResult[] {
     const partitions = [wanted].flat().map((one): PartitionCommit => {
       const whole = {
@@ -72,8 +72,8 @@ function codes(results: readonly CommitResult[]): (string | undefined)[] {
   return results.map(({ error }) => error?.code)
 }
 
-describe('a commit of a member', () => {
-  it('is kept with its metadata and leader epoch, and answered with what is committed', () => {
+describe('a commit by a member', () => {
+  it('is stored with its metadata and leader epoch, and returns the committed offset', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     expect(made.commit('a', { offset: 7, leaderEpoch: 3, metadata: 'checkpoint' })).toEqual([
@@ -91,13 +91,13 @@ describe('a commit of a member', () => {
     })
   })
 
-  it('is fenced when the partition is not its own (M28)', () => {
+  it('is fenced if the member does not own the partition (M28)', () => {
     const made = group({ orders: 2 })
     made.beat({ memberId: 'a' })
     made.settle('a')
     made.beat({ memberId: 'b' })
     const given = made.assigned('a', 1)
-    // It is told to let go of it, and commits what it has done before it does.
+    // The partition is being revoked, and the member commits its progress before releasing it.
     expect(codes(made.commit('a', { partition: 1, offset: 5 }))).toEqual([undefined])
     made.settle('a')
     expect(codes(made.commit('b', { partition: 1, offset: 6 }))).toEqual([undefined])
@@ -106,7 +106,7 @@ describe('a commit of a member', () => {
     expect([made.offset('orders', 0), made.offset('orders', 1)]).toEqual([undefined, 6])
   })
 
-  it('that knows only its epoch is taken in the present one, in an older one for what it has held since', () => {
+  it('with only a member epoch is accepted in the current epoch, or in an older one for partitions owned since then', () => {
     const made = group({ orders: 2 })
     made.beat({ memberId: 'a' })
     const memberEpoch = made.settle('a').epoch
@@ -125,7 +125,7 @@ describe('a commit of a member', () => {
     expect(inEpoch(made.member('a').epoch + 1)).toEqual(['STALE_MEMBER_EPOCH', 'STALE_MEMBER_EPOCH'])
   })
 
-  it('is fenced when the partition was away in between', () => {
+  it('is fenced if the partition was revoked in between', () => {
     const made = group({ orders: 2 })
     made.beat({ memberId: 'a' })
     made.settle('a')
@@ -137,7 +137,7 @@ describe('a commit of a member', () => {
     expect(codes(made.commit('a', { partition: 1, offset: 5 }))).toEqual([undefined])
   })
 
-  it('is refused as a whole when nobody knows the member', () => {
+  it('is rejected as a whole if the member is unknown', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     expect(() => made.commit('b', { offset: 1 })).toThrow(expect.objectContaining({ code: 'UNKNOWN_MEMBER_ID' }))
@@ -170,7 +170,7 @@ describe('a commit of a member', () => {
     expect(made.offset()).toBe(1)
   })
 
-  it('may be repeated, and does not go back (J24, K41)', () => {
+  it('may be repeated, and does not move the offset backwards (J24, K41)', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     made.commit('a', { offset: 5 })
@@ -182,7 +182,7 @@ describe('a commit of a member', () => {
     expect(made.offset()).toBe(3)
   })
 
-  it('moves the time of the last progress only when it moves the offset', () => {
+  it('updates the last progress time only when it advances the offset', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     made.commit('a', { offset: 5 })
@@ -191,7 +191,7 @@ describe('a commit of a member', () => {
     expect(made.state.offsets.get(made.topics.key('orders', 0))).toMatchObject({ progressTimeMs: 1_000_000, commitTimeMs: 1_000_100 })
   })
 
-  it('is refused when the group has as many offsets as it may', () => {
+  it('is rejected when the group has reached its offset limit', () => {
     const made = group({ orders: 4 })
     made.offsetsMax = 2
     expect(
@@ -207,7 +207,7 @@ describe('a commit of a member', () => {
 })
 
 describe('a commit without a member', () => {
-  it('makes the group when there is none', () => {
+  it('creates the group if it does not exist', () => {
     const made = group()
     made.commit('', { offset: 4 })
     made.rebuild()
@@ -227,7 +227,7 @@ describe('offsets of a topic that was created again (K29)', () => {
 })
 
 describe('a reset', () => {
-  it('fences the member that has the partition: what it commits of before is refused', () => {
+  it('fences the owner of the partition, so that its stale commits are rejected', () => {
     const made = group({ orders: 2 })
     made.beat({ memberId: 'a' })
     made.settle('a')
@@ -236,14 +236,14 @@ describe('a reset', () => {
     made.reset(0, 10)
     expect(codes(made.commit('a', { offset: 60, assignedEpoch: before }))).toEqual(['STALE_MEMBER_EPOCH'])
     expect(made.offset()).toBe(10)
-    // It learns of another epoch, and begins again there; the other partition is as it was.
+    // The member receives a new epoch and restarts the partition. The other partition is unchanged.
     expect(made.member('a').epoch).toBe(made.state.epoch)
     expect(made.assigned('a', 1)).toBe(other)
     expect(codes(made.commit('a', { offset: 11 }))).toEqual([undefined])
     made.rebuild()
   })
 
-  it('lets nobody commit who is letting go', () => {
+  it('rejects commits from a member that is releasing the partition', () => {
     const made = group({ orders: 2 })
     made.beat({ memberId: 'a' })
     made.settle('a')
@@ -285,7 +285,7 @@ describe('expiry', () => {
     expect(made.state.isGone).toBe(true)
   })
 
-  it('counts from the last commit where no member ever was', () => {
+  it('counts from the last commit if the group never had members', () => {
     const made = group()
     made.commit('', [{ offset: 4 }, { partition: 1, offset: 4 }])
     made.nowMs += 5 * DAY_MS
@@ -296,7 +296,7 @@ describe('expiry', () => {
     expect(made.state.isGone).toBe(false)
   })
 
-  it('does not come while the same offset is committed again and again', () => {
+  it('does not occur while the same offset is committed repeatedly', () => {
     const made = group()
     for (let hour = 0; hour < 24 * 9; hour++) {
       made.commit('', { offset: 4 })
@@ -304,14 +304,14 @@ describe('expiry', () => {
       expect(made.offset()).toBe(4)
       made.nowMs += DAY_MS / 24
     }
-    // The group, and the offset about twice in three days.
+    // One group record, plus the offset about twice every three days.
     expect(made.written.length).toBeLessThan(20)
     made.nowMs += 7 * DAY_MS
     expire(made)
     expect(made.state.isGone).toBe(true)
   })
 
-  it('takes from a group at work what no member reads any more', () => {
+  it('removes the offsets of an active group for topics that no member reads', () => {
     const made = group({ orders: 1, payments: 1 })
     made.beat({ memberId: 'a' })
     made.commit('a', { offset: 4 })
@@ -323,11 +323,11 @@ describe('expiry', () => {
     expect([made.offset(), made.offset('payments')]).toEqual([undefined, 2])
   })
 
-  it('takes what belongs to a topic that is gone, and keeps what belongs to one that is not known yet', () => {
+  it('removes offsets of a deleted topic, and keeps those of a topic that is not known yet', () => {
     const made = group({ orders: 1 })
     made.commit('', { offset: 4 })
     const seen = made.topics.version
-    // A node that is behind: it has not heard of the topic.
+    // Simulates a node whose metadata does not include the topic yet.
     made.topics.remove('orders')
     made.topics.version = seen - 1
     expire(made)
@@ -350,7 +350,7 @@ describe('deleting', () => {
     expect(made.state.isGone).toBe(true)
   })
 
-  it('removes offsets of topics that nobody reads, and no others', () => {
+  it('removes only offsets of topics that no member reads', () => {
     const made = group({ orders: 1, payments: 1 })
     made.commit('', [{ offset: 4 }, { topic: 'payments', offset: 5 }])
     made.beat({ memberId: 'a' })

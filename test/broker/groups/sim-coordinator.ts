@@ -1,4 +1,4 @@
-/** A coordinator of the simulation: the real shard and the real decisions, on a simulated log. */
+/** A simulated coordinator: the real shard and group logic on a simulated log. */
 import { Shard } from '../../../broker/coordinator/shard.ts'
 import type { GroupShard } from '../../../broker/groups/coordinator.ts'
 import type { GroupRecord, GroupState, Member } from '../../../broker/groups/group-state.ts'
@@ -22,14 +22,14 @@ import type { TestTopics } from './support.ts'
 export const GROUP = 'billing'
 const TICK_MS = 100
 
-/** Mistakes to be found, made where requests come in. */
+/** Bugs that the simulation must detect, injected where requests arrive. */
 export interface Mistakes {
-  /** Of what a member says. */
+  /** Alters the heartbeat of a member. */
   readonly beat?: (beat: Heartbeat, state: GroupState) => Heartbeat
   readonly commit?: (commit: Commit, state: GroupState) => Commit
-  /** Answers are not held back until what they tell of is committed. */
+  /** Sends responses before their changes are committed. */
   readonly isHasty?: boolean
-  /** A coordinator that takes over takes members for silent since before. */
+  /** A new coordinator counts the time before the failover towards session timeouts. */
   readonly forgetsGrace?: boolean
 }
 
@@ -41,7 +41,7 @@ export interface CoordinatorParts {
   readonly mistakes: Mistakes
   readonly broken: (coordinator: SimCoordinator, error: TidemarkError) => void
   readonly loaded: (coordinator: SimCoordinator) => void
-  /** It takes a commit; whether that will be committed is to be seen. */
+  /** Called when the coordinator accepts an offset commit, which may not be committed to the log yet. */
   readonly accepted: (coordinator: SimCoordinator, commit: Commit) => void
 }
 
@@ -126,7 +126,7 @@ export class SimCoordinator implements MemberTarget {
     this.#write(({ state }) => (state.members.size === 0 ? [] : rebalanceForTopics(state, this.#context())))
   }
 
-  /** It learns that it is none any more, or has to begin anew. */
+  /** Called when the coordinator is deposed or must reload. */
   close(): void {
     this.#stop()
     this.log.depose()
@@ -148,7 +148,7 @@ export class SimCoordinator implements MemberTarget {
   }
 }
 
-/** Members of the simulation commit one partition at a time. */
+/** Simulated members commit one partition at a time. */
 export function keyOf({ partitions: [first] }: Commit): PartitionKey {
   return partitionKey(first?.topicId ?? '', first?.partition ?? 0)
 }

@@ -1,17 +1,20 @@
 /**
- * Members of a group and its coordinators in virtual time, with everything that goes wrong between them; and what must hold all the same.
+ * Simulates the members and coordinators of a group on virtual time, injects faults and checks invariants.
  *
- * Fault model: requests and answers are late, lost and doubled; coordinators change at any moment, and the former one goes on for a while
- * without knowing; writes that are not committed are lost, kept or taken back; members die, leave, restart, are paused and go on; topics
- * are made, grow and go; offsets are reset.
+ * Fault model: requests and responses are delayed, lost and duplicated. The coordinator can fail over at any time, and the former one
+ * continues unaware for a while. Uncommitted writes are lost, kept or rolled back. Members die, leave, restart, pause and resume. Topics
+ * are created, grown and deleted. Offsets are reset.
  *
- * After every event:
- * - no partition is held by two members that are awake and within their session;
- * - no partition is given to two members in the same epoch. Whenever it can be seen:
- * - a commit is taken only from the member that holds the partition;
- * - an offset that was acknowledged never goes back, save by a reset: not for who asks, nor for the next coordinator;
- * - a coordinator that takes over has the state of the former one, where nothing was lost. In the end, when nothing goes wrong any more:
- *   every partition is held by one member, as evenly as possible.
+ * Checked after every event:
+ * - No partition is held by two members that are running and within their session.
+ * - No partition is assigned to two members in the same epoch.
+ *
+ * Checked whenever observable:
+ * - A commit is accepted only from the member that holds the partition.
+ * - An acknowledged offset never decreases except by a reset, either for readers or for the next coordinator.
+ * - A new coordinator has the state of the former one, unless writes were lost.
+ *
+ * After the faults stop, every partition must be held by one member, distributed as evenly as possible.
  */
 import type { GroupState } from '../../../broker/groups/group-state.ts'
 import type { Commit } from '../../../broker/groups/offsets.ts'
@@ -25,9 +28,9 @@ import { keyOf, type Mistakes, SimCoordinator } from './sim-coordinator.ts'
 import { type LogSuccession, SimLog } from '../coordinator/sim-log.ts'
 import { checkState, TestTopics } from './support.ts'
 
-/** How long a coordinator goes on at most without knowing that it is none any more. */
+/** The maximum time for which a deposed coordinator continues unaware. */
 const UNAWARE_MS = 2000
-/** Within this all must be well again: sessions, the longest handler, a few rounds of heartbeats. */
+/** The deadline for recovery. It covers session timeouts, the slowest handler and a few heartbeat rounds. */
 const HEAL_MS = 120_000
 
 const TIMES: MemberTimes = {
@@ -50,7 +53,7 @@ export class SimWorld implements MemberWorld {
   readonly #network: Chance
   readonly #mistakes: Mistakes
   #current: SimCoordinator
-  /** Former coordinators that do not know it. */
+  /** Deposed coordinators that have not been notified yet. */
   #unaware: SimCoordinator[] = []
   #memberCount = 0
   #isCalm = false
@@ -72,7 +75,7 @@ export class SimWorld implements MemberWorld {
     return this.#checks.acknowledgedCount
   }
 
-  /** Plays `faultMs` of trouble, then peace. Throws what does not hold. */
+  /** Injects faults for `faultMs`, then lets the group recover. Throws if an invariant is violated. */
   async play(faultMs: number): Promise<void> {
     const untilMs = this.time.nowMs + faultMs
     while (this.time.nowMs < untilMs) {
@@ -88,7 +91,7 @@ export class SimWorld implements MemberWorld {
     }
   }
 
-  /** Sends a request to whoever the sender takes for the coordinator. */
+  /** Sends a request to the node that the sender assumes is the coordinator. */
   request<T>(call: (coordinator: SimCoordinator) => Promise<T>, done: (value: T) => void, failed: (error: TidemarkError) => void): void {
     const copies = this.#isCalm ? 1 : this.#network() < 0.04 ? 0 : this.#network() < 0.05 ? 2 : 1
     for (let copy = 0; copy < copies; copy++) {
@@ -136,7 +139,7 @@ export class SimWorld implements MemberWorld {
     })
   }
 
-  /** Another node leads; the former one learns of it later. */
+  /** Fails over to another node. The former coordinator is notified later. */
   #takeOver(): void {
     this.takeoverCount++
     const former = this.#current
@@ -151,7 +154,7 @@ export class SimWorld implements MemberWorld {
     })
   }
 
-  /** A write was taken back: what the coordinator knows is not what is in its log. */
+  /** A write was rolled back, so the coordinator's state no longer matches its log. */
   #brokenCoordinator(coordinator: SimCoordinator, { code }: TidemarkError): void {
     if (coordinator !== this.#current || code === 'NOT_LEADER') return
     const succession = coordinator.log.succeed()
@@ -228,7 +231,7 @@ export class SimWorld implements MemberWorld {
   }
 
   #checkAccepted(coordinator: SimCoordinator, commit: Commit): void {
-    // What a former coordinator takes is never committed.
+    // Offsets accepted by a deposed coordinator are never committed.
     if (coordinator !== this.#current) return
     const other = this.members.find((member) => member.memberId !== commit.memberId && member.believes(keyOf(commit)))
     if (other !== undefined) this.#broke(`a commit of ${commit.memberId} to ${keyOf(commit)} is taken, which ${other.memberId} holds`)
@@ -236,7 +239,7 @@ export class SimWorld implements MemberWorld {
 
   #checkLoaded(coordinator: SimCoordinator, former: string | undefined): void {
     const { state } = coordinator
-    // Another one has taken over while it read, and more was committed since.
+    // Another coordinator took over during the load, and has committed more since.
     if (coordinator !== this.#current) return
     try {
       if (state !== undefined) checkState(state)
@@ -251,7 +254,7 @@ export class SimWorld implements MemberWorld {
     this.#failure ??= what
   }
 
-  /** Every partition that somebody wants is held by one member, and those with the same topics hold as many, give or take one. */
+  /** Whether every subscribed partition is held by one member, and members with the same topics differ by at most one partition. */
   #isWell(): boolean {
     if (this.#failure !== undefined) throw new Error(this.#failure)
     this.members = this.members.filter(({ isGone }) => !isGone)
@@ -268,7 +271,7 @@ export class SimWorld implements MemberWorld {
     return awake.every((one) => awake.every((other) => one.topics.join() !== other.topics.join() || one.held.size - other.held.size <= 1))
   }
 
-  /** Another process with the same instance id is at work. */
+  /** Whether another process with the same instance id is active. */
   #isTurnedAway({ instanceId, epoch }: SimMember): boolean {
     return instanceId !== '' && epoch === 0 && this.members.some((other) => other.instanceId === instanceId && other.epoch > 0)
   }
@@ -285,7 +288,7 @@ function chanceStream(chance: Chance): Chance {
   return streamOf(Math.floor(chance() * 2 ** 32), 'member')
 }
 
-/** The same for the same state. */
+/** Serializes the state so that equal states give equal strings. */
 function textOf(state: GroupState | undefined): string {
   if (state === undefined) return 'nothing'
   const members = [...state.members.values()].map(({ memberId, instanceId, topics, epoch, away, target, held }) => {

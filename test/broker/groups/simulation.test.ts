@@ -5,10 +5,10 @@ import { SimWorld } from './sim-world.ts'
 
 const FAULT_MS = 60_000
 const SEEDS = 40
-/** Each found something that is mended: docs/internals/findings.md. */
+/** Regression seeds. Each found a bug that has been fixed; see docs/internals/findings.md. */
 const SEEDS_THAT_FAILED = [456, 1183, 2020, 2086]
 
-/** Why the seed fails, if it does. */
+/** Returns the failure for the seed, or undefined if it passes. */
 async function problemOf(seed: number, mistakes: Mistakes = {}): Promise<string | undefined> {
   const world = new SimWorld(seed, mistakes)
   try {
@@ -19,9 +19,9 @@ async function problemOf(seed: number, mistakes: Mistakes = {}): Promise<string 
   }
 }
 
-describe('a group whatever happens', () => {
+describe('a group under random faults', () => {
   it.each([...Array.from({ length: SEEDS }, (_, index) => index + 1), ...SEEDS_THAT_FAILED])(
-    'keeps its promises (seed %i)',
+    'preserves its invariants (seed %i)',
     async (seed) => {
       const world = new SimWorld(seed)
       await world.play(FAULT_MS)
@@ -32,7 +32,7 @@ describe('a group whatever happens', () => {
 })
 
 describe('a run', () => {
-  it('depends on nothing but its seed', async () => {
+  it('depends only on its seed', async () => {
     const runs = [new SimWorld(7), new SimWorld(7)]
     for (const world of runs) await world.play(FAULT_MS)
     const [one, other] = runs.map(({ eventCount, acknowledgedCount, takeoverCount }) => ({ eventCount, acknowledgedCount, takeoverCount }))
@@ -40,7 +40,7 @@ describe('a run', () => {
   })
 })
 
-/** Each is a mistake a coordinator could make, and has to be found. */
+/** Coordinator bugs that the simulation must detect. */
 const MISTAKES: Readonly<Record<string, Mistakes>> = {
   'M28: commits are not fenced': {
     commit: (commit, state) => {
@@ -66,7 +66,7 @@ const MISTAKES: Readonly<Record<string, Mistakes>> = {
 }
 
 describe('the simulation', () => {
-  it.each(Object.entries(MISTAKES))('finds that %s', async (_, mistakes) => {
+  it.each(Object.entries(MISTAKES))('detects that %s', async (_, mistakes) => {
     for (let seed = 1; seed <= 200; seed++) if ((await problemOf(seed, mistakes)) !== undefined) return
     expect.fail('200 seeds, and nothing was noticed')
   })

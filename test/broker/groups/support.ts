@@ -1,4 +1,4 @@
-/** A group as the coordinator drives it, without a log: every decision goes through the bytes of its records. */
+/** Drives a group as the coordinator does, but without a log. Every decision is encoded to record bytes and decoded again. */
 import { expect } from 'vitest'
 import { decodeRecord, encodeRecord } from '../../../broker/groups/group-records.ts'
 import { type GroupRecord, GroupState, type Member } from '../../../broker/groups/group-state.ts'
@@ -75,7 +75,7 @@ export function beatOf({ owned, ...rest }: Beat): Heartbeat {
 export class TestGroup {
   readonly topics: TestTopics
   readonly sessions = new Sessions()
-  /** All of them, as bytes. */
+  /** All written records, encoded. */
   readonly written: { readonly key: Buffer; readonly value: Buffer | null }[] = []
   state = new GroupState('billing')
   nowMs = 1_000_000
@@ -90,7 +90,7 @@ export class TestGroup {
     return { nowMs, topics, membersMax, knownEpoch: this.sessions.knownEpoch(memberId) }
   }
 
-  /** What a member does; returns it as it is afterwards. */
+  /** Sends a heartbeat and returns the updated member. */
   beat(beat: Beat): Member | undefined {
     const whole = beatOf(beat)
     this.write(heartbeat(this.state, whole, this.context(beat.memberId)))
@@ -98,7 +98,7 @@ export class TestGroup {
     return this.state.members.get(beat.memberId)
   }
 
-  /** The member tells that it knows its present epoch and holds just what it is assigned. */
+  /** The member acknowledges its current epoch and reports that it owns exactly its assignment. */
   settle(memberId: string, more: Partial<Heartbeat> = {}): Member {
     const { epoch, instanceId, topics } = this.member(memberId)
     return this.beat({ memberId, memberEpoch: epoch, instanceId, topics, owned: assignedTo(this.member(memberId)), ...more }) as Member
@@ -110,7 +110,7 @@ export class TestGroup {
     return member as Member
   }
 
-  /** `topic-partition` of what the member is assigned. */
+  /** The member's assignment as `topic-partition` strings. */
   has(memberId: string): string[] {
     return assignedTo(this.member(memberId)).map((key) => this.nameOf(key))
   }
@@ -133,7 +133,7 @@ export class TestGroup {
     checkState(this.state)
   }
 
-  /** Another coordinator takes over: all it has is what was written. */
+  /** Simulates a failover by rebuilding the state from the written records. */
   rebuild(): void {
     const state = new GroupState(this.state.group)
     for (const { key, value } of this.written) state.apply(decodeRecord(key, value))
@@ -152,7 +152,7 @@ export function assignedTo({ held }: Member): PartitionKey[] {
   return [...held].flatMap(([key, { revoked }]) => (revoked === 0 ? [key] : []))
 }
 
-/** What holds of every group at any time. */
+/** Checks the invariants that hold for every group. */
 export function checkState({ epoch, members, emptySinceMs }: GroupState): void {
   const holders = new Set<PartitionKey>()
   const targets = new Set<PartitionKey>()

@@ -8,7 +8,7 @@ beforeAll(() => patterns.load())
 
 const refused = expect.objectContaining({ code: 'INVALID_REGULAR_EXPRESSION' })
 
-describe('a pattern of topics', () => {
+describe('a topic pattern', () => {
   it.each([
     ['orders-.*', 'orders-de', true],
     ['orders-.*', 'my-orders-de', false],
@@ -21,17 +21,17 @@ describe('a pattern of topics', () => {
     expect(patterns.matches(pattern, name)).toBe(isMatch)
   })
 
-  it.each(['(', 'a(?=b)', '\\1', 'x'.repeat(257), '(?:.?){999}'])('that cannot be used is refused: %s', (pattern) => {
+  it.each(['(', 'a(?=b)', '\\1', 'x'.repeat(257), '(?:.?){999}'])('that is unsupported is rejected: %s', (pattern) => {
     expect(() => patterns.check(pattern)).toThrow(refused)
   })
 
-  it('that makes others go back and forth takes no longer for it', () => {
+  it('that causes catastrophic backtracking in other engines matches quickly', () => {
     // A backtracking engine would need more than 2^200 steps here.
     expect(patterns.matches('(a+)+b', 'a'.repeat(249))).toBe(false)
     expect(patterns.matches('(a|a)*c', 'a'.repeat(249))).toBe(false)
   })
 
-  it('never finds internal topics', () => {
+  it('never matches internal topics', () => {
     const { image } = applyRecords(
       clusterOf(1),
       { record: { $case: 'topic', value: { name: 'orders', topicId: idOf(1), internal: false, changedVersion: 0 } } },

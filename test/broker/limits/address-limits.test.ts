@@ -8,7 +8,7 @@ function limitsOf(openMax: number, perSecondMax: number): { readonly limits: Add
   return { limits: new AddressLimits({ openMax, perSecondMax }, { now, monotonic: now }), time }
 }
 
-it('an address has so many connections open, and others come in all the same', () => {
+it('limits the open connections per address, without affecting other addresses', () => {
   const { limits } = limitsOf(2, 100)
   expect([limits.enter('a'), limits.enter('a')]).toEqual([undefined, undefined])
   expect(limits.enter('a')).toMatch(/^2 connections from one address are open/)
@@ -17,7 +17,7 @@ it('an address has so many connections open, and others come in all the same', (
   expect(limits.enter('a')).toBeUndefined()
 })
 
-it('an address opens so many connections in a second, also if it closes them at once', () => {
+it('limits the connection rate per address, even if connections are closed immediately', () => {
   const { limits, time } = limitsOf(100, 3)
   const open = (): string | undefined => {
     const refusal = limits.enter('a')

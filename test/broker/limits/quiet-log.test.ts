@@ -3,7 +3,7 @@ import { quietLog } from '../../../broker/limits/quiet-log.ts'
 import { silentLog } from '../../../runtime/node.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
 
-it('says once a minute what many do, and then how many they were', async () => {
+it('logs a repeated event once a minute, followed by its count', async () => {
   const time = new VirtualTime()
   const lines: unknown[] = []
   const log = quietLog({ ...silentLog, info: (event, fields) => void lines.push([event, fields]) }, time)

@@ -1,4 +1,4 @@
-/** The budget for decoded records: who gets memory, who waits, and what is reclaimed. */
+/** The memory budget for decoded records: admission, waiting and reclamation. */
 import { expect, it, vi } from 'vitest'
 import { ReadLease, ReadMemory } from '../../../broker/limits/read-memory.ts'
 import { RecordMerge } from '../../../broker/records/record-merge.ts'

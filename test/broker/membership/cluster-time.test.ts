@@ -14,14 +14,14 @@ function start(ownAheadMs: number) {
 
 const told = (atLeastMs: number, atMostMs = atLeastMs, clockCount = 3) => ({ atLeastMs, atMostMs, clockCount })
 
-describe('the time on a node', () => {
-  it('is not known until a controller has told it: nothing is old enough for anything, and what happens is noted by the own clock', () => {
+describe('cluster time on a node', () => {
+  it('is unknown until a controller reports it, so nothing expires and events use the local clock', () => {
     const { time } = start(HOUR_MS)
     time.update(undefined)
     expect([time.atLeast(), time.atMost(), time.skew]).toEqual([undefined, NOW + HOUR_MS, undefined])
   })
 
-  it('goes on from what was told last, whatever the own clock says, also when a controller does not know it any more', () => {
+  it('advances from the last report regardless of the local clock, even if a controller no longer has a time', () => {
     const { time, pass } = start(-HOUR_MS)
     time.update(told(NOW, NOW + 5))
     pass(1000)
@@ -33,13 +33,13 @@ describe('the time on a node', () => {
     ['is ahead', 2 * HOUR_MS, told(NOW), { kind: 'ahead', differenceMs: 2 * HOUR_MS }],
     ['is behind', -2 * HOUR_MS, told(NOW), { kind: 'behind', differenceMs: 2 * HOUR_MS }],
     ['is one of two that disagree', 0, told(NOW, NOW + HOUR_MS, 2), { kind: 'undecided', differenceMs: HOUR_MS }],
-  ])('says when the own clock %s', (_how, ownAheadMs, answer, expected) => {
+  ])('reports when the local clock %s', (_how, ownAheadMs, answer, expected) => {
     const { time } = start(ownAheadMs)
     time.update(answer)
     expect(time.skew).toMatchObject(expected)
   })
 
-  it('lets nothing go by a time that has come out of nowhere until it has lasted an hour, and takes it back at once', () => {
+  it('expires nothing after a time jump until the jump has lasted an hour, and follows a correction immediately', () => {
     const { time, pass } = start(0)
     time.update(told(NOW, NOW, 1))
     for (let minute = 1; minute <= 60; minute++) {
@@ -64,7 +64,7 @@ describe('the time on a node', () => {
     expect(ahead.atMost()).toBe(NOW)
   })
 
-  it('makes nothing of what a heartbeat takes on its way, nor of the only clock there is', () => {
+  it('does not report skew for heartbeat latency, or for the only clock in the cluster', () => {
     const { time } = start(20_000)
     time.update(told(NOW))
     expect(time.skew).toBeUndefined()

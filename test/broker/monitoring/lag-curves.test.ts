@@ -10,7 +10,7 @@ function look(curves: LagCurves, point: number, lags: Readonly<Record<string, nu
   curves.end(point)
 }
 
-it('remembers the last hour of whoever was behind, and forgets what was before', () => {
+it('keeps the last hour for lagging groups, and drops older samples', () => {
   const curves = new LagCurves()
   for (let at = 0; at < HOUR_POINTS + 5; at++) look(curves, FIRST + at, { billing: at, done: 0 })
   const last = FIRST + HOUR_POINTS + 4
@@ -26,7 +26,7 @@ it('remembers the last hour of whoever was behind, and forgets what was before',
   expect(new Set(curves.curveOf('billing', last + HOUR_POINTS).records)).toEqual(new Set([0]))
 })
 
-it('says nothing of the time in which a group was not here, and keeps what it knows of one that has moved', () => {
+it('has no samples for the time a group was on another node, and keeps those of a group that has moved', () => {
   const curves = new LagCurves()
   look(curves, FIRST, {})
   look(curves, FIRST + 1, { billing: 0 })
@@ -42,18 +42,18 @@ it('says nothing of the time in which a group was not here, and keeps what it kn
   expect([curves.curveOf('billing', FIRST + HOUR_POINTS + 4).times, curves.curveCount]).toEqual([[], 0])
 })
 
-it('tells what is not known from nothing, leaves out points that were missed, and a look that is not over', () => {
+it('distinguishes unknown from zero, and omits missed and unfinished samples', () => {
   const curves = new LagCurves()
   look(curves, FIRST, { billing: 7 })
   look(curves, FIRST + 3, { billing: Number.NaN })
   curves.begin(FIRST + 4)
   expect(curves.curveOf('billing', FIRST + 4)).toEqual({ times: [FIRST * 30, (FIRST + 3) * 30], records: [7, null], ms: [7000, null] })
-  // The clock was put back: what is yet to come is not shown.
+  // The clock was set back, so future samples are hidden.
   expect(curves.curveOf('billing', FIRST + 1).records).toEqual([7])
   expect(curves.curveOf('billing', FIRST + 200).times).toEqual([])
 })
 
-it('keeps curves of ten thousand and no more', () => {
+it('keeps at most ten thousand curves', () => {
   const curves = new LagCurves()
   look(curves, FIRST, Object.fromEntries(Array.from({ length: 10_100 }, (_, at) => [`group-${at}`, 1])))
   expect(curves.curveCount).toBe(10_000)

@@ -5,7 +5,7 @@ import { createWorld } from '../../log/support.ts'
 
 const HOUR_POINTS = 360
 
-it('remembers the last hour before anybody looks, and forgets what was before', () => {
+it('keeps the last hour even before the first query, and drops older samples', () => {
   const { time, runtime } = createWorld()
   const counters = new Counters()
   const traffic = new Traffic(counters, runtime)

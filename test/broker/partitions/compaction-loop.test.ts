@@ -51,7 +51,7 @@ async function until(isSo: () => boolean): Promise<void> {
 }
 
 describe('the compaction loop', () => {
-  it('compacts one log after the other, the dirtiest first, and none that need it not', async () => {
+  it('compacts one log at a time, dirtiest first, and skips clean logs', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const a = await partitionOf(world, dir, 'a', 2, 5)
@@ -60,7 +60,7 @@ describe('the compaction loop', () => {
     const { loop, counters } = loopOver(world, [a, b, c])
     world.time.advance(1000)
     await until(() => counters.runCount === 2)
-    // Now a is all but clean, and b has four times as much that is new.
+    // Now a is almost clean, and b has four times as much new data.
     await putKeyed(a.log, [['k0', BIG]])
     await putKeyed(a.log, [['k0', BIG]])
     await roll(a.log, world)
@@ -76,7 +76,7 @@ describe('the compaction loop', () => {
     await loop.close()
   })
 
-  it('reports what fails, has damage seen to, and goes on with the others', async () => {
+  it('reports failures, hands corruption to its handler and continues with the other logs', async () => {
     const world = createWorld()
     const damaged: string[] = []
     const dir = await openDir(world, { damaged: ({ topic }) => void damaged.push(topic) })
@@ -94,14 +94,14 @@ describe('the compaction loop', () => {
     })
     expect(damaged).toEqual(['a'])
     expect(compactedIn(world)).toEqual(['b'])
-    // Once is enough.
+    // The failure is handled only once.
     world.time.advance(1000)
     for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
     expect(counters.failedCount).toBe(1)
     await loop.close()
   })
 
-  it('ends what is under way when it is closed', async () => {
+  it('aborts a running compaction when it is closed', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const a = await partitionOf(world, dir, 'a', 2, 20)

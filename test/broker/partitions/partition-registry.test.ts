@@ -16,7 +16,7 @@ const NOTHING = {
   changedGroups: [],
 }
 
-it('a replica that is taken from a node and given back, twice before the node gets to it, is opened in the end', async () => {
+it('a replica that is removed and reassigned twice before the node processes the changes is eventually opened', async () => {
   const cluster = new ReplicaCluster(31)
   await cluster.begin()
   const registry = cluster.nodes[2]?.running?.registry
@@ -27,7 +27,7 @@ it('a replica that is taken from a node and given back, twice before the node ge
   expect(registry?.peekById(here.topicId, 0)).toBeDefined()
 })
 
-it('a copy that turns out damaged while it is cut is fetched anew as soon as nobody counts on it', async () => {
+it('a replica found corrupt during truncation is fetched again as soon as it is no longer trusted', async () => {
   const cluster = new ReplicaCluster(5)
   await cluster.begin()
   const leader = cluster.nodes[cluster.state.leader - 1]
@@ -60,7 +60,7 @@ it('a copy that turns out damaged while it is cut is fetched anew as soon as nob
   expect(follower.partition?.log.logEndOffset).toBe(leader.partition?.log.logEndOffset)
 })
 
-it('a node has opened its partitions though more topics are created all the time', async () => {
+it('a node finishes opening its partitions while topics are continuously created', async () => {
   const cluster = new ReplicaCluster(7)
   await cluster.begin()
   const [node] = cluster.nodes

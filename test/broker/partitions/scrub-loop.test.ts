@@ -1,4 +1,4 @@
-/** When what is read to find damage: over logs that are only as much as the loop looks at. */
+/** The scheduling of the scrub loop, tested with stub logs. */
 import { expect, it } from 'vitest'
 import { Counters } from '../../../broker/limits/counters.ts'
 import type { Partition } from '../../../broker/partitions/partition.ts'
@@ -17,7 +17,7 @@ interface Read {
   readonly bytes: number
 }
 
-/** Partitions of so many bytes each. */
+/** Partitions of the given sizes in bytes. */
 class Rig {
   readonly time = new VirtualTime()
   readonly counters = new Counters()
@@ -50,7 +50,7 @@ class Rig {
   }
 }
 
-it('reads everything once in a period, spread over it', async () => {
+it('reads everything once per period, spread evenly', async () => {
   const rig = new Rig([10 * MIB, 0, 20 * MIB, 30 * MIB])
   await rig.time.advance(HOUR_MS + 70_000)
   expect(['p0', 'p1', 'p2', 'p3'].map((name) => rig.bytesOf(name))).toEqual([10 * MIB, 0, 20 * MIB, 30 * MIB])
@@ -60,15 +60,15 @@ it('reads everything once in a period, spread over it', async () => {
   expect(half / MIB).toBeLessThan(35)
 })
 
-it('reads no more in a second than it may, however much there is', async () => {
+it('stays within its rate limit, however much data there is', async () => {
   const rig = new Rig([8000 * MIB])
   await rig.time.advance(160_000)
-  // The first minute is a pause.
+  // The loop is idle for the first minute.
   expect(rig.counters.scrubbedBytes / MIB).toBeGreaterThan(95)
   expect(rig.counters.scrubbedBytes / MIB).toBeLessThanOrEqual(101)
 })
 
-it('reads little data more often, and a node without any nothing at all', async () => {
+it('scrubs small amounts of data more often, and reads nothing on an empty node', async () => {
   const rig = new Rig([1000, 2000])
   await rig.time.advance(10 * 60_000)
   expect(rig.counters.scrubPassCount).toBeGreaterThan(2)
@@ -78,7 +78,7 @@ it('reads little data more often, and a node without any nothing at all', async 
   expect(empty.time.eventCount).toBeLessThan(100)
 })
 
-it('passes over what is being cut or is gone, and stops when it is closed', async () => {
+it('skips logs that are being truncated or were removed, and stops when it is closed', async () => {
   const rig = new Rig([MIB, MIB, MIB])
   const [first, second] = rig.partitions
   if (first === undefined || second === undefined) throw new Error('there are three')

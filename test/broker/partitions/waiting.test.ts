@@ -10,7 +10,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Clock, Timer, Timers } from '../../../runtime/runtime.ts'
 import { collectGarbage } from '../../support/garbage.ts'
 
-/** Time that passes when told to. */
+/** A manually advanced clock with timers. */
 class VirtualTime implements Clock, Timers {
   nowMs = 0
   #pending: { atMs: number; run: () => void }[] = []
@@ -102,7 +102,7 @@ describe('deadlines', () => {
 })
 
 describe('acknowledgements that wait for an offset', () => {
-  it('are given in order, up to the offset reached', () => {
+  it('are released in order, up to the offset reached', () => {
     const waiters = new OffsetWaiters()
     const told: number[] = []
     for (const offset of [3, 5, 5, 9]) waiters.add(offset, 100, (error) => told.push(error === undefined ? offset : -offset))
@@ -138,7 +138,7 @@ describe('acknowledgements that wait for an offset', () => {
     expect(told.at(-1)).toBe('3 undefined')
   })
 
-  it('of a duplicate wait with the first copy, also when later ones wait already', () => {
+  it('for a duplicate wait with the original batch, even if later ones are already waiting', () => {
     const waiters = new OffsetWaiters()
     const told: number[] = []
     waiters.add(10, 100, () => told.push(10))
@@ -148,7 +148,7 @@ describe('acknowledgements that wait for an offset', () => {
   })
 })
 
-it('of any number of appends that wait to be committed all bytes are told', () => {
+it('report all bytes for any number of uncommitted appends', () => {
   const acks = new Acknowledgements()
   for (let endOffset = 1; endOffset <= 5000; endOffset++) acks.appended(endOffset, 10)
   expect([acks.committed(500), acks.committed(5000), acks.committed(5000)]).toEqual([5000, 45_000, 0])
@@ -174,7 +174,7 @@ describe('parked fetches', () => {
     expect(completed).toBe(1)
   })
 
-  it('complete at their deadline, and not when forgotten', () => {
+  it('complete at their deadline, unless they were removed', () => {
     const time = new VirtualTime()
     const purgatory = new Purgatory(time, time, 10)
     const completed: string[] = []
@@ -196,7 +196,7 @@ describe('parked fetches', () => {
 })
 
 describe('a byte budget', () => {
-  it('takes what fits, one request always when empty, and says when to come back', () => {
+  it('admits what fits, always admits one request when empty, and returns a retry delay', () => {
     const time = new VirtualTime()
     const budget = new ByteBudget('test bytes', 100, time)
     expect(budget.fits(500)).toBe(true)
@@ -210,7 +210,7 @@ describe('a byte budget', () => {
     expect(budget.usedBytes).toBe(0)
   })
 
-  it('warns at 70 %, once, until it was calm again', () => {
+  it('warns once at 70 %, and again only after usage has dropped', () => {
     const time = new VirtualTime()
     const warnings: string[] = []
     const log = { debug() {}, info() {}, warn: (event: string) => warnings.push(event), error() {} }
@@ -226,7 +226,7 @@ describe('a byte budget', () => {
     expect(warnings).toHaveLength(2)
   })
 
-  it('gives those who come anew no more than those who wait were given', async () => {
+  it('does not favour new requests over waiting ones', async () => {
     const budget = new ByteBudget('test bytes', 100, new VirtualTime())
     const wait = (bytes: number): unknown => budget.whenRoom(bytes, () => budget.take(bytes))
     budget.take(90)
@@ -244,7 +244,7 @@ describe('a byte budget', () => {
     expect(aheadBytes, 'two were let in').toBe(40)
   })
 
-  it('lets in who waits for room, in order, each once there is room for it', async () => {
+  it('admits waiters in order, each as soon as it fits', async () => {
     const budget = new ByteBudget('test bytes', 100, new VirtualTime())
     const letIn: string[] = []
     const wait = (name: string, bytes: number): (() => void) =>
@@ -270,8 +270,8 @@ describe('a byte budget', () => {
   })
 })
 
-describe('memory of answers', () => {
-  it('lets fetches wait in line while a connection, or the node, has too much unsent', () => {
+describe('response memory', () => {
+  it('queues fetches while a connection or the node has too much unsent data', () => {
     const node = new ResponseMemory(100)
     const [one, other] = [new ResponseShare(node, 60), new ResponseShare(node, 60)]
     const order: string[] = []
@@ -295,7 +295,7 @@ describe('memory of answers', () => {
     expect(node.usedBytes).toBe(0)
   })
 
-  it('lets who holds nothing read a little at a time while others fill the node', () => {
+  it('lets a connection with no unsent data make small reads while others exhaust the node budget', () => {
     const node = new ResponseMemory(100)
     const [idle, reader] = [new ResponseShare(node, 1000), new ResponseShare(node, 1000)]
     idle.take(100)

@@ -12,7 +12,7 @@ const start = ({ offset, attempt }: GrantedLease): Settlement => ({
   outcome: { kind: 'extend', leaseMs: 30, isStart: true },
 })
 
-/** Exactly when the leases end. */
+/** Runs at the exact expiry time of the leases. */
 function expireLeases(played: Played): void {
   played.nowMs += played.wanted.leaseMs
   played.write(applyTimeouts(played.state, played.nowMs))
@@ -62,7 +62,7 @@ it('one crash isolates no job, and takes none of its attempts', () => {
   expect(played.bury()).toEqual([0, 1])
 })
 
-it('the expiry of a suspect that was never started is no attempt', () => {
+it('the expiry of a suspect that was never started does not count as an attempt', () => {
   const played = new Played(2)
   Object.assign(played.wanted, { attemptsMax: 2, reportsStart: true })
   played.work('a', 2)

@@ -1,4 +1,4 @@
-/** Which record is copied as the one that was given up. The node leads its partition. */
+/** Which record is copied to the dead-letter topic. The node is the leader of the record's partition. */
 import { expect, it } from 'vitest'
 import type { Broker } from '../../../broker/broker.ts'
 import { DeadLetterWriter } from '../../../broker/queues/dead-letters.ts'
@@ -14,7 +14,10 @@ const PLACE = { group: 'mailers', topicId: 'AAAAAAAAAAAAAAAAAAAAAA', partition: 
 const JOBS = { queueId: PLACE, leaderEpoch: 3, jobs: [{ offset: 7, attempts: 5, reason: 'no' }] }
 const COPIED = new TidemarkError('BUSY')
 
-/** Has record 7 of a leader epoch, and refuses to make a topic for dead letters: whoever gets so far has found the record. */
+/**
+ * Holds record 7 in the given leader epoch, and rejects creation of the dead-letter topic. Reaching that error shows that the record was
+ * found.
+ */
 function lettersWith({ epoch = 3, highWatermark = 8, isKnown = true }): DeadLetterWriter {
   const batch = batchOf(['x'])
   patchBatch(batch, 0, 7, epoch)
@@ -51,12 +54,12 @@ it('a record is copied when its leader has it', async () => {
 })
 
 it.each([{ highWatermark: 7 }, { isKnown: false }])(
-  'a record does not count as deleted while its leader cannot say: %o',
+  'a record does not count as deleted while its leader cannot confirm that: %o',
   async (partition) => {
     await expect(lettersWith(partition).copy(JOBS)).rejects.toMatchObject({ code: 'OFFSET_NOT_AVAILABLE', retriable: true })
   },
 )
 
-it('a record that has taken the queueId of a lost one is not copied for it', async () => {
+it('a record that replaced a lost record is not copied in its place', async () => {
   await expect(lettersWith({ epoch: 4 }).copy(JOBS)).resolves.toEqual(new Set())
 })

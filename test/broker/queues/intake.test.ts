@@ -40,7 +40,7 @@ function hotKey(allowsBacklogs = true): { played: Played; done: number[] } {
 }
 
 describe('a blocked key with more jobs than the queue tracks', () => {
-  it('holds up no other key, and its own jobs follow in order', () => {
+  it('blocks no other key, and its own jobs follow in order', () => {
     const { played, done } = hotKey()
     expect(done).toEqual([500, 501, 502, 503, 504])
     expect(played.state.trackedCount).toBe(10)
@@ -50,7 +50,7 @@ describe('a blocked key with more jobs than the queue tracks', () => {
     expect(played.state.progress).toMatchObject({ startOffset: 505, backlogs: [], totals: { completed: 505, compacted: 0 } })
   })
 
-  it('holds up the others while a node does not know backlogs', () => {
+  it('blocks the other keys while a node does not support backlogs', () => {
     expect(hotKey(false).done).toEqual([])
   })
 
@@ -60,7 +60,7 @@ describe('a blocked key with more jobs than the queue tracks', () => {
     expect(QueueProgressValue.decode(value as Buffer)).toMatchObject({ startOffset: 0, nextOffset: 10, scannedOffset: 505 })
   })
 
-  it('is counted in full by a purge, and is forgotten by a reset', () => {
+  it('is counted in full by a purge, and is cleared by a reset', () => {
     expect(purge(hotKey().played.state, { from: 0, upTo: 510 }, 0).purged).toBe(505)
     const { played } = hotKey()
     played.write(restart(played.state, 503, 1))

@@ -1,4 +1,4 @@
-/** The workers at one partition, with a coordinator that answers as the test says. */
+/** The workers of one partition, with a scripted coordinator. */
 import { randomBytes } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { Deadlines } from '../../../broker/limits/deadlines.ts'
@@ -55,12 +55,12 @@ function requestAt(time: VirtualTime): JobRequest {
   }
 }
 
-it('a job whose record the node does not have goes back, and does not count as deleted', async () => {
+it('a job whose record the node does not have is released, and does not count as deleted', async () => {
   const time = new VirtualTime()
   const asked: RoundRequest['calls'][number]['settlements'][number][] = []
   const queue = queueWith(time, {
     isPaused: false,
-    // The node was deposed: the next leader has taken in a sixth record.
+    // The node was deposed, and the next leader has added a sixth record.
     decide: ({ calls }) => {
       asked.push(...calls.flatMap(({ settlements }) => settlements))
       const answers = calls.map(({ wanted }) => ({
@@ -77,7 +77,7 @@ it('a job whose record the node does not have goes back, and does not count as d
   expect(asked).toEqual([{ offset: 5, attempt: 1, outcome: { kind: 'return' } }])
 })
 
-it('a job that nobody waits for any more goes back, also when the node has ceased to lead the partition meanwhile', async () => {
+it('a job whose worker has stopped waiting is released, even if the node has lost leadership in the meantime', async () => {
   const time = new VirtualTime()
   const returned: number[] = []
   let isLeader = true
@@ -104,12 +104,12 @@ it('a job that nobody waits for any more goes back, also when the node has cease
   expect(returned).toEqual([4])
 })
 
-it('while the group is paused it only settles, and asks no more than once where the work begins', async () => {
+it('while the group is paused, it only settles jobs and requests the start position at most once', async () => {
   const time = new VirtualTime()
   const asked: (readonly [settled: number, wanted: number])[] = []
   const queue = queueWith(time, {
     isPaused: true,
-    // A lease has run out, so that there would be something to ask for at any time.
+    // A lease has expired, so there would always be work to request.
     decide: ({ calls }) => {
       for (const { settlements, wanted } of calls) asked.push([settlements.length, wanted.max])
       return Promise.resolve({ answers: calls.map(() => ({ lost: [], leased: [] })), ...NO_MORE, hasMore: true, nextChangeMs: 0 })
@@ -150,7 +150,7 @@ it('workers that wait while the group is paused are served as soon as it is resu
   expect(wanted).toEqual([0, 1])
 })
 
-it('asks for the same again until the coordinator answers, and gives back what nobody waits for any more', async () => {
+it('retries the same request until the coordinator responds, and releases jobs that no worker waits for', async () => {
   const time = new VirtualTime()
   const rounds: (number | undefined)[] = []
   const returned: number[] = []
@@ -173,7 +173,7 @@ it('asks for the same again until the coordinator answers, and gives back what n
   expect(returned).toEqual([4])
 })
 
-it('workers need not wait for the coordinator when another node leads the partition by now', async () => {
+it('workers do not wait for the coordinator once another node leads the partition', async () => {
   const time = new VirtualTime()
   let isLeader = true
   const queue = queueWith(time, {

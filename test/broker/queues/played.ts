@@ -1,4 +1,4 @@
-/** A partition and the state of a queue on it, driven as the leader of the partition does. Every record is encoded and decoded. */
+/** A partition and its queue state, driven as the partition leader would. Every record is encoded and decoded. */
 import { decideRound, type WorkerResult } from '../../../broker/queues/decide-round.ts'
 import { finishDead } from '../../../broker/queues/finish-jobs.ts'
 import { rescanOffset, type ScannedRange } from '../../../broker/queues/intake.ts'
@@ -13,7 +13,7 @@ export class Played {
   nowMs = 1000
   count: number
   logStartOffset = 0
-  /** Records that the leader reads ahead. Undefined: as many as the worker wants. */
+  /** The number of records that the leader reads ahead. If undefined, as many as the worker requests. */
   scanCount: number | undefined
   readonly compacted = new Set<number>()
   readonly limits = { leasesMax: 1000, unfinishedMax: 100_000, allowsBacklogs: true, partitionCount: 1 }
@@ -39,13 +39,13 @@ export class Played {
     }
   }
 
-  /** Another node takes over. */
+  /** Simulates a failover. */
   reload(): void {
     this.state = new QueueState(PLACE)
     for (const record of this.log.values()) this.state.apply(record)
   }
 
-  /** The dead jobs were copied to the dead-letter topic. Returns their offsets. */
+  /** Marks the dead jobs as copied to the dead-letter topic, and returns their offsets. */
   bury(): number[] {
     const jobs = [...this.state.dead].map((offset) => ({ offset, ...(this.state.job(offset) as Job), fate: 'deadLettered' as const }))
     this.write(finishDead(this.state, jobs, this.nowMs))

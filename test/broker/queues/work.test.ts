@@ -1,4 +1,4 @@
-/** Whatever workers do and whatever time it is: each job is with one worker at most, and what is done stays done. */
+/** For any worker behaviour and timing, each job is leased to at most one worker, and a completed job stays completed. */
 import { describe, expect, it } from 'vitest'
 import { applyTimeouts } from '../../../broker/queues/decide-round.ts'
 import type { SettlementOutcome } from '../../../broker/queues/round.ts'
@@ -8,7 +8,7 @@ import { Played } from './played.ts'
 const done: SettlementOutcome = { kind: 'done' }
 
 describe('a job', () => {
-  it('is handed out once, and never again when it is done', () => {
+  it('is leased once, and never again after it is acknowledged', () => {
     const played = new Played(3)
     const { leased } = played.work('a', 2)
     expect(leased.map(({ offset }) => offset)).toEqual([0, 1])
@@ -24,14 +24,14 @@ describe('a job', () => {
     expect(played.work('a', 9).leased).toEqual([{ offset: 2, attempt: 2, untilMs: played.nowMs + 30, isSuspect: false, isLast: false }])
   })
 
-  it('that is given back was not tried', () => {
+  it('that is released does not use an attempt', () => {
     const played = new Played(1)
     played.work('a', 1)
     const { leased } = played.work('a', 1, [{ offset: 0, attempt: 1, outcome: { kind: 'return' } }])
     expect(leased).toMatchObject([{ offset: 0, attempt: 1 }])
   })
 
-  it('that was tried in vain too often is dead, with the last reason, until it is set aside', () => {
+  it('that exhausts its attempts is dead, with the last failure reason, until it is dead-lettered', () => {
     const played = new Played(1)
     for (const attempt of [1, 2, 3]) {
       expect(played.work('a', 1).leased).toMatchObject([{ offset: 0, attempt }])
@@ -43,7 +43,7 @@ describe('a job', () => {
     expect(played.state.counts).toEqual({ ready: 0, delayed: 0, leased: 0, dead: 0 })
   })
 
-  it('waits for its time', () => {
+  it('is not delivered before it is due', () => {
     const played = new Played(1)
     played.work('a', 1)
     played.work('a', 0, [{ offset: 0, attempt: 1, outcome: { kind: 'retry', delayMs: 500, reason: '' } }])
@@ -55,7 +55,7 @@ describe('a job', () => {
     expect(played.work('a', 1).leased).toMatchObject([{ offset: 0, attempt: 2 }])
   })
 
-  it('stays with its worker for as long as the worker has asked for last', () => {
+  it('stays leased for the duration that its worker last requested', () => {
     const played = new Played(1)
     expect(played.work('a', 1).leased).toHaveLength(1)
     played.nowMs += 20
@@ -66,13 +66,13 @@ describe('a job', () => {
     expect(played.work('b', 1).leased).toMatchObject([{ offset: 0, attempt: 2 }])
   })
 
-  it('waits no more when somebody says that what kept it from being done is mended', () => {
+  it('skips its backoff when the cause of its failure is reported as fixed', () => {
     const played = new Played(2)
     played.work('a', 2)
     played.work('a', 0, [{ offset: 1, attempt: 1, outcome: { kind: 'retry', delayMs: 1e6, reason: 'closed' } }])
     const wanted = { max: 0, leaseMs: 30, attemptsMax: 3 }
     played.work('a', 0, [], { calls: [{ worker: 'b', settlements: [], wanted, retryNow: true }] })
-    // The other one is still with its worker.
+    // The other job is still leased.
     expect(played.work('c', 2).leased).toMatchObject([{ offset: 1, attempt: 2 }])
   })
 
@@ -102,8 +102,8 @@ describe('a job', () => {
   })
 })
 
-describe('a request that is repeated because its answer was lost', () => {
-  it('is told the same, and takes nothing from what the worker has already', () => {
+describe('a request that is retried after a lost response', () => {
+  it("gets the same response, and does not affect the worker's existing leases", () => {
     const played = new Played(10)
     const before = played.work('a', 2, [], { round: 1 })
     const settlements = [
@@ -122,7 +122,7 @@ describe('a request that is repeated because its answer was lost', () => {
     expect(before.leased.map(({ offset }) => offset)).toEqual([0, 1])
   })
 
-  it('gets no job whose lease has run out since', () => {
+  it('gets no job whose lease has expired since', () => {
     const played = new Played(2)
     played.work('a', 2, [], { round: 1 })
     played.nowMs += 1000
@@ -138,7 +138,7 @@ describe('an unclean election', () => {
     leader: { epoch, inherited: upTo === undefined ? undefined : { epoch: epoch - 1, upTo } },
   })
 
-  /** The leader of epoch 1 had ten records; worker a has taken them all, and done the first two. */
+  /** The leader of epoch 1 had ten records. Worker a has leased all of them and acknowledged the first two. */
   function lostFrom(): Played {
     const played = new Played(10)
     played.work('a', 10, [], heard(1))
@@ -151,7 +151,7 @@ describe('an unclean election', () => {
     return played
   }
 
-  it('takes back the work on records that are lost, and those that come in their place are handed out', () => {
+  it('discards the state of lost records, and delivers the records that replace them', () => {
     const played = lostFrom()
     const reject: SettlementOutcome = { kind: 'reject', reason: 'r' }
     played.work(
@@ -162,13 +162,13 @@ describe('an unclean election', () => {
     )
     expect(played.work('b', 9, [], heard(2, 5)).leased).toEqual([])
     expect(played.state.progress).toMatchObject({ startOffset: 2, nextOffset: 5, leaderEpoch: 2 })
-    // Record 2 is still there and has to be set aside, record 8 is not.
+    // Record 2 still exists and must be dead-lettered. Record 8 was lost.
     expect([...played.state.dead]).toEqual([2])
     played.count = 7
     expect(played.work('b', 9, [], heard(2)).leased.map(({ offset }) => offset)).toEqual([5, 6])
   })
 
-  it('leaves a worker nothing to say about a record in the place of the one it had', () => {
+  it('does not let a worker settle a record that replaced the one it leased', () => {
     const played = lostFrom()
     played.work('a', 0, [], heard(2, 5))
     const { leased } = played.work('a', 9, [], heard(2))
@@ -179,7 +179,7 @@ describe('an unclean election', () => {
     expect(played.state.job(5)).toMatchObject({ state: 'leased', attempts: 2 })
   })
 
-  it('refuses what workers say of lost records, and waits for none of them', () => {
+  it('rejects settlements of lost records, and does not wait for them', () => {
     const played = lostFrom()
     played.count = 5
     played.work('a', 0, [], heard(2, 5))
@@ -193,7 +193,7 @@ describe('an unclean election', () => {
 })
 
 describe('the leader of a partition', () => {
-  it('gets no jobs before it has said what it has of the records of the one before', () => {
+  it('gets no jobs until it has reported which records of the previous leader it has', () => {
     const played = new Played(10)
     played.work('a', 5, [], { leader: { epoch: 1 } })
     expect(played.work('b', 5, [], { leader: { epoch: 3 } }).leased).toEqual([])
@@ -203,7 +203,7 @@ describe('the leader of a partition', () => {
     expect(played.state.progress).toMatchObject({ nextOffset: 10, leaderEpoch: 3 })
   })
 
-  it('that was deposed and does not know changes nothing', () => {
+  it('that was deposed unnoticed changes nothing', () => {
     const played = new Played(10)
     played.work('a', 5, [], { leader: { epoch: 2 } })
     const before = played.state.progress
@@ -213,7 +213,7 @@ describe('the leader of a partition', () => {
     expect(played.state.progress).toEqual(before)
   })
 
-  it('of an earlier version says no epoch, and takes nothing back', () => {
+  it('of an earlier version sends no epoch, and rolls nothing back', () => {
     const played = new Played(10)
     played.work('a', 5, [], { leader: { epoch: 1 } })
     expect(played.work('b', 5).leased).toHaveLength(5)
@@ -242,7 +242,7 @@ describe('jobs', () => {
   it.each([
     ['without order', () => 0],
     ['in the order of their keys', (offset: number) => 1 + (offset % 3)],
-  ])('%s are with one worker at a time, done once, and all done in the end', (_, keyOf) => {
+  ])('%s are leased to one worker at a time, completed once, and all completed in the end', (_, keyOf) => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         const played = new Played(150, keyOf)

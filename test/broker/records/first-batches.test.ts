@@ -3,7 +3,7 @@ import { FirstBatches, HOLD_MS } from '../../../broker/records/first-batches.ts'
 import { NOTHING_REMOVED } from '../../../controller/metadata/removed-topics.ts'
 import { batchOf, createWorld, openDir, openOrders, put } from '../../log/support.ts'
 
-/** A partition that has records, but none of the producer. */
+/** A partition that has records, but none from the producer. */
 async function setUp() {
   const world = createWorld()
   const log = await openOrders(await openDir(world))
@@ -44,7 +44,7 @@ it('lets a producer continue with a new epoch, or once the hold has expired', as
   check(1)
 })
 
-it('leaves the decision to the log once that knows the producer, from a retry through another leader for example', async () => {
+it('defers to the log once it has state for the producer, for example from a retry through another leader', async () => {
   const { log, firstBatches, entry, check } = await setUp()
   firstBatches.refused(entry(0))
   expect(() => check(1)).toThrow(HELD)
@@ -52,7 +52,7 @@ it('leaves the decision to the log once that knows the producer, from a retry th
   check(1)
 })
 
-it('ignores bytes that are no batch', async () => {
+it('ignores bytes that are not a batch', async () => {
   const { firstBatches } = await setUp()
   for (const batch of [Buffer.alloc(0), Buffer.alloc(100, 0x7f), Buffer.alloc(100, 0xff)])
     expect(() => firstBatches.refused({ topic: 'orders', partition: 0, batch })).not.toThrow()

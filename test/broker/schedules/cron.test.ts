@@ -123,7 +123,7 @@ describe('ambiguous schedules', () => {
   it.each([
     ['0 12 * * ? *', 'UTC', '2027-01-01T00:12:00Z'],
     ['0 12 1 7 *', 'BST', '2027-07-01T06:00:00Z'],
-  ])('a stored schedule with %s in %s keeps its times and can be created again, but not anew', (cron, zone, next) => {
+  ])('a stored schedule with %s in %s keeps its times and can be created again, but a new one is rejected', (cron, zone, next) => {
     const nowMs = Date.parse('2027-01-01')
     const definition = { name: 's', topic: 't', partition: undefined, key: null, value: null, headers: [], cron, zone }
     const stored: Schedule = { ...definition, isPaused: false, nextMs: nowMs, lastMs: undefined, changeId: 0, owner: undefined }

@@ -31,7 +31,7 @@ function created(nowMs: number): Schedule {
 
 const iso = (ms: number | undefined): string | undefined => (ms === undefined ? undefined : new Date(ms).toISOString())
 
-it('a schedule keeps to the clocks of its zone, also when they change', () => {
+it('a schedule follows the local time of its zone, even across clock changes', () => {
   let schedule = created(Date.parse('2027-03-26T12:00:00Z'))
   const runs: (string | undefined)[] = []
   for (let run = 0; run < 3; run++) {
@@ -42,7 +42,7 @@ it('a schedule keeps to the clocks of its zone, also when they change', () => {
   expect(runs).toEqual(['2027-03-27T02:00:00.000Z', '2027-03-28T01:00:00.000Z', '2027-03-29T01:00:00.000Z'])
 })
 
-it('a time that clocks leave out comes as soon as they have gone on, and one that is there twice comes once', () => {
+it('a skipped local time runs right after the clock change, and a repeated one runs once', () => {
   const after = (cron: string, text: string) => iso(nextRun(cron, 'Europe/Berlin', Date.parse(text)))
   expect(after('30 2 * * *', '2027-03-28T00:00:00Z')).toBe('2027-03-28T01:00:00.000Z')
   const first = after('30 2 * * *', '2027-10-30T12:00:00Z') as string
@@ -50,14 +50,14 @@ it('a time that clocks leave out comes as soon as they have gone on, and one tha
   expect(after('30 2 * * *', first)).toBe('2027-11-01T01:30:00.000Z')
 })
 
-it('missed times are made up once', () => {
+it('missed runs are caught up with a single run', () => {
   const schedule = created(Date.parse('2027-06-01T12:00:00Z'))
   const step = afterRun(schedule, Date.parse('2027-06-05T12:00:00Z'), nextRun)
   expect(iso(step.runMs)).toBe('2027-06-02T01:00:00.000Z')
   expect(iso(step.schedule?.nextMs)).toBe('2027-06-06T01:00:00.000Z')
 })
 
-it('a paused schedule makes up nothing when it is resumed', () => {
+it('a paused schedule does not catch up when it is resumed', () => {
   const nowMs = Date.parse('2027-06-01T12:00:00Z')
   const paused = afterChange(created(nowMs), { kind: 'pause', name: 'nightly' }, nowMs, nextRun)?.schedule
   expect(paused).toMatchObject({ isPaused: true, nextMs: undefined })
@@ -66,7 +66,7 @@ it('a paused schedule makes up nothing when it is resumed', () => {
   expect(iso(resumed?.schedule?.nextMs)).toBe('2027-06-06T01:00:00.000Z')
 })
 
-it('what is asked twice is done once', () => {
+it('a repeated request is applied once', () => {
   const present = created(0)
   expect(create({ ...NIGHTLY, headers: [['h', Buffer.from('1')]] }, HOUR, present)).toBeUndefined()
   const runNow = { kind: 'run-now', name: 'nightly', changeId: 7 } as const
@@ -82,13 +82,13 @@ it.each([
   ['', 'UTC', 'INVALID_SCHEDULE', /invalid cron expression ""/],
   ['2020-01-01T00:00:00', 'UTC', 'INVALID_SCHEDULE', /never matches/],
   ['@daily', 'Mars/Base', 'INVALID_SCHEDULE', /unknown time zone "Mars\/Base"/],
-])('the line %j in %s is refused', (cron, zone, code, message) => {
+])('the expression %j in %s is rejected', (cron, zone, code, message) => {
   expect(() => create({ ...NIGHTLY, cron, zone }, Date.parse('2027-01-01'))).toThrow(
     expect.objectContaining({ code, outcome: 'failed', message: expect.stringMatching(message) as string }),
   )
 })
 
-it('a skipped run is not made up, and does not count as the last run', () => {
+it('a skipped run is not caught up, and does not count as the last run', () => {
   const schedule = created(Date.parse('2027-06-01T12:00:00Z'))
   expect(afterSkip(schedule, schedule.nextMs as number, nextRun)).toEqual({
     schedule: { ...schedule, nextMs: Date.parse('2027-06-03T01:00:00Z') },

@@ -1,4 +1,4 @@
-/** What a node knows of who calls it by gRPC. */
+/** The information that a node has about a gRPC caller. */
 import { EventEmitter } from 'node:events'
 import * as grpc from '@grpc/grpc-js'
 import { expect, it } from 'vitest'
@@ -35,7 +35,7 @@ it('a caller without a user agent has no name', () => {
   expect(contextOf(new Call()).clientId).toBeUndefined()
 })
 
-it('a caller is told from others after its connection is lost', () => {
+it('a caller remains identifiable after its connection is lost', () => {
   const call = new Call()
   const context = contextOf(call)
   call.peer = 'unknown'
@@ -43,7 +43,7 @@ it('a caller is told from others after its connection is lost', () => {
   expect(context.budget).toBe(context.budget)
 })
 
-it('the signal is aborted when the call is cancelled, be that before or after an operation asks for it', () => {
+it('the signal is aborted when the call is cancelled, before or after an operation obtains it', () => {
   const call = new Call()
   const early = contextOf(call)
   expect(early.signal.aborted).toBe(false)
@@ -53,7 +53,7 @@ it('the signal is aborted when the call is cancelled, be that before or after an
   expect(contextOf(call).signal.aborted).toBe(true)
 })
 
-it('says which address was dialled, until when the caller waits, and whether a node passes the request on', () => {
+it('reports the dialled address, the deadline and whether the request was forwarded', () => {
   const call = new Call()
   const context = contextOf(call)
   expect(context).toMatchObject({ listener: 'db1:9092', deadlineMs: 5000, isForwarded: false })

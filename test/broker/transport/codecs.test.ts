@@ -1,4 +1,4 @@
-/** What a newer client may say and this version does not know, and what one node asks of another. */
+/** Codecs for requests between nodes, and for values from newer clients that this version does not support. */
 import { expect, it } from 'vitest'
 import type { ListOffsetsPartition } from '../../../broker/records/operations/logs.ts'
 import {
@@ -18,7 +18,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 
 const TOPIC_ID = 'AAECAwQFBgcICQoLDA0ODw'
 
-it('a node is asked for offsets as they are meant, at every place there is', () => {
+it('an offset request between nodes preserves every kind of position', () => {
   const targets: ListOffsetsPartition['target'][] = [
     { kind: 'earliest' },
     { kind: 'latest' },
@@ -36,7 +36,7 @@ it('a node is asked for offsets as they are meant, at every place there is', () 
   expect(decodeListOffsetsRequest(encodeListOffsetsRequest(asked))).toEqual(asked)
 })
 
-it('a node answers with the offsets it found, none, or an error', () => {
+it('an offset response carries the offsets found, none, or an error', () => {
   const error = new TidemarkError('NOT_LEADER', 'node 1 is no longer the leader of t-2')
   const results = [
     { topic: 't', partition: 0, error: undefined, found: { offset: 3, timestampMs: 9 }, leaderEpoch: 2 },
@@ -48,7 +48,7 @@ it('a node answers with the offsets it found, none, or an error', () => {
   expect(third?.error).toMatchObject({ code: 'NOT_LEADER', message: error.message })
 })
 
-it('a node is asked for the offsets of a group, and tells them', () => {
+it('a group offsets request and its response survive a round trip', () => {
   const place = { topic: 't', topicId: TOPIC_ID, partition: 4 }
   const request = {
     group: 'g',
@@ -70,6 +70,6 @@ it('a node is asked for the offsets of a group, and tells them', () => {
   expect(decodeCommittedOffsets(encodeCommittedOffsets(offsets))).toEqual(offsets)
 })
 
-it('a state of groups that only newer versions know is asked for, and is not taken for any state', () => {
+it('a filter for a group state from a newer version is not mistaken for any state', () => {
   expect(decodeListGroupsRequest({ states: [1, 9 as 1] })).toEqual(['stable', '9'])
 })

@@ -20,7 +20,7 @@ it.each([
   [QUEUE_COORDINATOR, QueueCoordinatorService],
   [DEAD_LETTERS, DeadLettersService],
   [REDRIVE, RedriveService],
-])('the calls of a service that are known before it is loaded are those of the contract', ({ name, calls, streams = [] }, service) => {
+])('the methods declared for a service before it is loaded match the gRPC API', ({ name, calls, streams = [] }, service) => {
   const contract = Object.values<{ path: string }>(service).map(({ path }) => path)
   expect(new Set([...calls, ...streams].map((call) => `/${name}/${call}`))).toEqual(new Set(contract))
 })

@@ -3,7 +3,7 @@ import net from 'node:net'
 import { expect, it } from 'vitest'
 import { readReused } from '../../../broker/transport/reused-reads.ts'
 
-/** Sends pieces, each when the one before has come, and returns them as copies, with the memory that they came in. */
+/** Sends each piece after the previous one has arrived. Returns copies of the received pieces and the buffers they arrived in. */
 async function exchange(pieces: readonly Buffer[], pause: boolean): Promise<{ readonly bytes: Buffer; readonly memories: Set<unknown> }> {
   const server = net.createServer()
   server.listen(0, '127.0.0.1')
@@ -21,7 +21,7 @@ async function exchange(pieces: readonly Buffer[], pause: boolean): Promise<{ re
     if (piece !== undefined) client.write(piece)
   }
   sendNext()
-  // As with the bytes that tell the protocol: they have come before somebody reads.
+  // As in protocol detection, the first bytes arrive before reading starts.
   await once(accepted, 'readable')
   readReused(accepted, (chunk) => {
     came.push(Buffer.from(chunk))
@@ -41,15 +41,12 @@ async function exchange(pieces: readonly Buffer[], pause: boolean): Promise<{ re
   return { bytes: Buffer.concat(came), memories }
 }
 
-it.each([false, true])(
-  'what a socket receives comes whole and in order, in the same memory each time (paused in between: %s)',
-  async (pause) => {
-    const pieces = [10, 200_000, 1, 70_000, 300_000].map((length, piece) =>
-      Buffer.from(Array.from({ length }, (_, at) => (at * 7 + (at >>> 8) + piece) & 0xff)),
-    )
-    const { bytes, memories } = await exchange(pieces, pause)
-    expect(bytes.equals(Buffer.concat(pieces))).toBe(true)
-    // The first piece had come before, in memory of its own.
-    expect(memories.size).toBe(2)
-  },
-)
+it.each([false, true])('a socket receives data intact and in order, always in the same buffer (paused in between: %s)', async (pause) => {
+  const pieces = [10, 200_000, 1, 70_000, 300_000].map((length, piece) =>
+    Buffer.from(Array.from({ length }, (_, at) => (at * 7 + (at >>> 8) + piece) & 0xff)),
+  )
+  const { bytes, memories } = await exchange(pieces, pause)
+  expect(bytes.equals(Buffer.concat(pieces))).toBe(true)
+  // The first piece arrived earlier, in its own buffer.
+  expect(memories.size).toBe(2)
+})

@@ -85,7 +85,7 @@ describe('backoff', () => {
     expect(breaker.startProbe([...RETRIES, job(0)], nowMs, 0)).toMatchObject({ kind: 'fresh', job: job(0) })
   })
 
-  it('that the endpoint asks for applies to probes too, for at most 5 minutes', () => {
+  it('that the endpoint requests applies to probes too, for at most 5 minutes', () => {
     const breaker = opened()
     breaker.hold(0, 3_600_000)
     expect(breaker.startProbe(FRESH, 299_999, 0)).toBeUndefined()

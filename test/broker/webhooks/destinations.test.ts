@@ -1,4 +1,4 @@
-/** Which addresses push subscriptions may reach. Nothing here connects to any. */
+/** The addresses that webhooks may reach. These tests open no connections. */
 import { expect, it } from 'vitest'
 import { Destinations } from '../../../broker/webhooks/destinations.ts'
 
@@ -8,7 +8,7 @@ function allows(destinations: Destinations, url: string, address: string): boole
   return destinations.allows(new URL(url), address)
 }
 
-it('public addresses are reached by https, and nothing else is', () => {
+it('by default only public addresses are allowed, over https', () => {
   const addresses = {
     '93.184.215.14': true,
     '2606:2800:21f:cb07:6820:80da:af6b:8b2c': true,
@@ -36,7 +36,7 @@ it('public addresses are reached by https, and nothing else is', () => {
   }
 })
 
-it('a host that is named may be anywhere, also without TLS, at its port alone', () => {
+it('an allowed host may have any address and need not use TLS, but only on its port', () => {
   const destinations = new Destinations(['hooks.internal', '*.corp.example.com', '127.0.0.1:3000', '[::1]:3000'])
   expect(allows(destinations, 'http://hooks.internal/', '10.0.0.5')).toBe(true)
   expect(allows(destinations, 'http://HOOKS.internal:8080/', '10.0.0.5')).toBe(true)
@@ -49,7 +49,7 @@ it('a host that is named may be anywhere, also without TLS, at its port alone', 
   expect(allows(destinations, 'http://other.internal:3000/', '127.0.0.1')).toBe(false)
 })
 
-it('a network that is named is reached by whatever name stands for an address in it', () => {
+it('an allowed network is reachable through any name that resolves into it', () => {
   const destinations = new Destinations(['10.0.0.0/8', 'fd00::/8'])
   expect(allows(destinations, 'http://anything.example.com/', '10.200.1.1')).toBe(true)
   expect(allows(destinations, 'http://anything.example.com/', '::ffff:10.200.1.1')).toBe(true)
@@ -57,7 +57,7 @@ it('a network that is named is reached by whatever name stands for an address in
   expect(allows(destinations, 'https://anything.example.com/', '192.168.1.1')).toBe(false)
 })
 
-it('an address that can never be reached is refused at once, with the way out', () => {
+it('an address that can never be allowed is rejected immediately, with a remedy', () => {
   expect(() => DEFAULT.check('http://hooks.example.com/')).toThrow(
     'plain HTTP to hooks.example.com is not allowed: use https, or add the host to `push.allow`',
   )

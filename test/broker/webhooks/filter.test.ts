@@ -1,4 +1,4 @@
-/** Which records a push subscription sends. */
+/** Which records a webhook delivers. */
 import { expect, it } from 'vitest'
 import { Filter } from '../../../broker/webhooks/filter.ts'
 
@@ -12,7 +12,7 @@ function matches(conditions: string[], ...of: Parameters<typeof record>): boolea
   return new Filter(conditions).matches(record(...of))
 }
 
-it('a condition looks at key, value, a header, or a field of a JSON value', () => {
+it('a condition matches the key, the value, a header or a field of a JSON value', () => {
   expect(matches([], null)).toBe(true)
   expect(matches(['key=c1'], 'x', {}, 'c1')).toBe(true)
   expect(matches(['key=c1'], 'x', {}, 'c12')).toBe(false)
@@ -28,14 +28,14 @@ it('a condition looks at key, value, a header, or a field of a JSON value', () =
   expect(matches(['value.constructor=*'], {})).toBe(false)
 })
 
-it('of several conditions for one field one has to hold, and of several fields each', () => {
+it('conditions on the same field are ORed, and different fields are ANDed', () => {
   const conditions = ['header.type=a', 'header.type=b', 'key=c*']
   expect(matches(conditions, 'x', { type: 'b' }, 'c1')).toBe(true)
   expect(matches(conditions, 'x', { type: 'c' }, 'c1')).toBe(false)
   expect(matches(conditions, 'x', { type: 'a' }, 'd1')).toBe(false)
 })
 
-it('a star stands for any text, also for none, and parts do not overlap', () => {
+it('a star matches any text, including empty text, and parts do not overlap', () => {
   expect(matches(['value=*b*'], 'abc')).toBe(true)
   expect(matches(['value=a*c'], 'ac')).toBe(true)
   expect(matches(['value=ab*ba'], 'aba')).toBe(false)
@@ -84,7 +84,7 @@ it('finds a number next to deeply nested JSON, and under __proto__', () => {
   expect(matches(['value.__proto__.n=1'], '{"__proto__":{"n":1.0}}')).toBe(true)
 })
 
-it('what is no condition is refused, with how to write one', () => {
+it('an invalid condition is rejected with a syntax hint', () => {
   expect(() => new Filter(['type=a'])).toThrow('invalid filter condition "type=a": expected header.NAME=…, key=…')
   expect(() => new Filter(['key'])).toThrow('invalid filter condition "key": expected')
   for (const text of ['value.city!=Berlin', 'value.city = Berlin', 'key= c1'])

@@ -1,10 +1,10 @@
-/** What became of records is told in few requests. */
+/** Delivery outcomes are batched into few requests. */
 import { expect, it } from 'vitest'
 import { Settler } from '../../../broker/webhooks/settler.ts'
 
 const done = (offset: number) => ({ offset, attempt: 1, outcome: { kind: 'done' as const } })
 
-it('what comes while a request is under way goes together with the next, and each is told once it is', async () => {
+it('outcomes that arrive during a request are batched into the next, and each resolves once it is reported', async () => {
   const requests: { readonly partition: number; readonly offsets: readonly number[]; readonly answer: () => void }[] = []
   const settler = new Settler((partition, settlements) => {
     const { promise, resolve } = Promise.withResolvers<void>()

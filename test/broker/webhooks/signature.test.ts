@@ -1,4 +1,4 @@
-/** Signatures as other implementations of Standard Webhooks check them. */
+/** Signatures must verify in other implementations of Standard Webhooks. */
 import { expect, it } from 'vitest'
 import { formatSecret, parseSecret, signaturesOf } from '../../../broker/webhooks/signature.ts'
 
@@ -12,13 +12,13 @@ it('signs as the libraries of Standard Webhooks do', () => {
   expect(formatSecret(secret)).toBe(SECRET)
 })
 
-it('signs with the former secret too, until its time is over', () => {
+it('also signs with the previous secret until it expires', () => {
   const former = { secret: Buffer.alloc(24), formerSecret: parseSecret(SECRET), formerUntilMs: MESSAGE.timeMs + 1 }
   expect(signaturesOf(former, MESSAGE).split(' ')).toEqual([expect.any(String), 'v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE='])
   expect(signaturesOf({ ...former, formerUntilMs: MESSAGE.timeMs }, MESSAGE).split(' ')).toHaveLength(1)
 })
 
-it('refuses what is no secret without telling it', () => {
+it('rejects an invalid secret without revealing it', () => {
   for (const text of ['hunter2', 'whsec_', 'whsec_c2hvcnQ=', 'whsec_%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%'])
     expect(() => parseSecret(text)).toThrow('invalid signing secret: expected whsec_ followed by 24 to 64 bytes in base64')
 })

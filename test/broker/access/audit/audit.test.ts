@@ -36,8 +36,8 @@ beforeEach(() => {
   failure = undefined
 })
 
-describe('what somebody does', () => {
-  it('is a line in the log, and a record by principal', async () => {
+describe('an audit event', () => {
+  it('is written as a log line, and as a record keyed by principal', async () => {
     openAudit().changed(CALLER, { ...TOPIC, details: 'retention.ms=1d' })
     await time.advance(0)
     expect(lines).toEqual([expect.stringMatching(/^access.changed .*"principal":"User:ann","host":"10.0.0.7"/)])
@@ -56,7 +56,7 @@ describe('what somebody does', () => {
     ])
   })
 
-  it('waits while the topic cannot be written, and is written once it can, in order', async () => {
+  it('is buffered while the topic is unwritable, and is written later in order', async () => {
     const audit = openAudit()
     failure = new TidemarkError('LEADER_NOT_AVAILABLE')
     for (const name of ['a', 'b', 'c']) audit.changed(CALLER, { ...TOPIC, name })
@@ -69,7 +69,7 @@ describe('what somebody does', () => {
     expect(audit.droppedCount).toBe(0)
   })
 
-  it('is in the log only, and counted, when too much waits already', async () => {
+  it('is only logged and counted when the buffer is full', async () => {
     const audit = openAudit()
     failure = new TidemarkError('DISK_FULL')
     for (let n = 0; n < BUFFERED_MAX + 5; n++) audit.changed(CALLER, TOPIC)
@@ -82,7 +82,7 @@ describe('what somebody does', () => {
     expect(audit.droppedCount).toBe(BUFFERED_MAX + 5)
   })
 
-  it('is cut where it is longer than anybody reads', async () => {
+  it('is truncated if it is too long', async () => {
     openAudit().changed(CALLER, { ...TOPIC, name: 'x'.repeat(100_000) })
     await time.advance(0)
     expect(written[0]?.value.length).toBeLessThan(2000)
@@ -115,7 +115,7 @@ describe('an audited operation', () => {
   })
 })
 
-describe('a change of the metadata', () => {
+describe('a metadata change', () => {
   const request = {
     topics: [
       { name: 'a', configs: {} },
@@ -130,7 +130,7 @@ describe('a change of the metadata', () => {
       return `${action} ${type} ${name} ${details}`.trim()
     })
 
-  it('is told of what was changed, and not of what was refused or only tried', async () => {
+  it('is audited if it was applied, but not if it was rejected or only validated', async () => {
     const error = new TidemarkError('TOPIC_ALREADY_EXISTS')
     const controller = controllerOf(async () => ({
       topics: [
@@ -144,16 +144,16 @@ describe('a change of the metadata', () => {
     expect(told()).toEqual(['create topic b durability=none'])
   })
 
-  it('is told once: by the node that a client asked, and not by the one that it passed the request on to', async () => {
+  it('is audited once, by the node that the client called and not by the node it was forwarded to', async () => {
     const controller = controllerOf(async () => ({ topics: [] }))
     await controller.send('deleteTopics', { names: ['a'] }, { ...CALLER, isForwarded: true } as never)
-    // What nodes do by themselves has no caller.
+    // Changes that nodes initiate have no caller.
     await controller.send('deleteTopics', { names: ['a'] })
     await time.advance(0)
     expect(told()).toEqual([])
   })
 
-  it('is told also when nobody knows whether it was made', async () => {
+  it('is audited even if its outcome is unknown', async () => {
     const controller = controllerOf(() => Promise.reject(new TidemarkError('REQUEST_TIMED_OUT', undefined, { outcome: 'indeterminate' })))
     await expect(controller.send('deleteTopics', { names: ['a'] }, CALLER as never)).rejects.toThrow()
     await time.advance(0)
@@ -176,7 +176,7 @@ describe('a change of the metadata', () => {
     expect(told()).toEqual([])
   })
 
-  it('of users, rights and quotas names them, and nothing that anybody could log in with', async () => {
+  it('of users, ACLs and quotas names them, but includes no credentials', async () => {
     const secret = Buffer.from('SECRET')
     const scram = { user: 'bob', mechanism: 'SCRAM-SHA-256', iterations: 4096, salt: secret, storedKey: secret, serverKey: secret }
     const acl = {

@@ -1,4 +1,4 @@
-/** Replicas of a compacted topic, each of which compacts for itself: whoever leads, a key has the value it was last given, or none. */
+/** Replicas of a compacted topic compact independently. Under any leader, a key has its latest value or is deleted. */
 import { describe, expect, it } from 'vitest'
 import type { Partition } from '../../../../broker/partitions/partition.ts'
 import { readLastOffset } from '../../../../protocol/batch-header.ts'
@@ -37,7 +37,7 @@ function followersOf(cluster: ReplicaCluster): [Node, Node] {
   return cluster.nodes.filter(({ nodeId }) => nodeId !== cluster.state.leader) as [Node, Node]
 }
 
-/** Key and value; a key alone is deleted. */
+/** Each text is a key and a value, or a key alone for a tombstone. */
 async function produce(cluster: ReplicaCluster, ...texts: readonly string[]): Promise<void> {
   for (const text of texts) {
     const [key = '', value] = text.split('=')
@@ -46,7 +46,7 @@ async function produce(cluster: ReplicaCluster, ...texts: readonly string[]): Pr
   }
 }
 
-/** Time for segments to be closed and compacted, and for what is in them to be read again. */
+/** Allows time for segments to be rolled, compacted and read again. */
 async function settle(cluster: ReplicaCluster, ms = 1500): Promise<void> {
   for (let passed = 0; passed < ms; passed += 100) {
     await cluster.time.advance(100)
@@ -58,7 +58,7 @@ async function offsetsOf(node: Node): Promise<number[]> {
   return (await recordsOf(partitionOf(node).log)).map(({ offset }) => offset)
 }
 
-/** What the keys are worth. */
+/** The current value of each key. */
 function stateOf(records: readonly LeftRecord[]): Map<string, string> {
   const state = new Map<string, string>()
   for (const { key, value } of records) {
@@ -68,7 +68,7 @@ function stateOf(records: readonly LeftRecord[]): Map<string, string> {
   return state
 }
 
-/** All nodes are up and hear each other: all are the same again, and nothing acknowledged is lost or comes back. */
+/** With all nodes up and connected, the replicas must converge, with no acknowledged record lost and no deleted record restored. */
 async function checkConverged(cluster: ReplicaCluster): Promise<void> {
   cluster.lossiness = 0
   cluster.network.heal()
@@ -88,7 +88,7 @@ async function checkConverged(cluster: ReplicaCluster): Promise<void> {
   for (const node of cluster.nodes) {
     const { log } = partitionOf(node)
     expect([log.logStartOffset, log.logEndOffset]).toEqual([0, end])
-    // Whoever reads on from any offset comes to the end.
+    // A reader reaches the log end from any offset.
     if (end > 0) expect(readLastOffset((await batchesOf(log)).at(-1) as Buffer)).toBe(end - 1)
     expect(log.leaderEpochs.entries, `node ${node.nodeId}`).toEqual(partitionOf(leaderOf(cluster)).log.leaderEpochs.entries)
     const records = await recordsOf(log)
@@ -99,7 +99,7 @@ async function checkConverged(cluster: ReplicaCluster): Promise<void> {
   expect(cluster.errors).toEqual([])
 }
 
-/** What is at each offset, as far as any node still has it; an acknowledged record is there for certain. */
+/** The record at each offset that any node still has. Acknowledged records are always included. */
 async function truthOf(cluster: ReplicaCluster): Promise<Map<number, [string, string | null]>> {
   const truth = new Map<number, [string, string | null]>()
   for (const { offset, key, value, isAcknowledged } of cluster.keyed) if (isAcknowledged) truth.set(offset, [key, value])
@@ -113,7 +113,7 @@ async function truthOf(cluster: ReplicaCluster): Promise<Map<number, [string, st
   return truth
 }
 
-/** `found`: on some node. */
+/** `found` holds the records that exist on at least one node. */
 function expectedState(
   cluster: ReplicaCluster,
   truth: ReadonlyMap<number, readonly [string, string | null]>,
@@ -126,14 +126,15 @@ function expectedState(
     if (value === null) state.delete(key)
     else state.set(key, value)
   }
-  // A deletion that nobody was told of may be done and over, gone from every replica with what it deleted; or it never was.
+  // An unacknowledged tombstone may have been compacted away on every replica, together with the records it deleted, or may never have been
+  // committed.
   for (const { key, value, offset, isAcknowledged } of cluster.keyed)
     if (value === null && !isAcknowledged && offset > (newest.get(key) ?? -1) && !found.has(key)) state.delete(key)
   return state
 }
 
 describe('three replicas of a compacted topic', () => {
-  it('compact each for itself, and all are left with the same', async () => {
+  it('compact independently and end up with the same records', async () => {
     const cluster = await clusterOf(1)
     await produce(cluster, 'a=1', 'b=1', 'a=2', 'c=1', 'a=3', 'b=2')
     await settle(cluster)
@@ -142,7 +143,7 @@ describe('three replicas of a compacted topic', () => {
     await checkConverged(cluster)
   })
 
-  it('one that was away goes on at the next batch when what it would need was compacted away', async () => {
+  it('a returning replica continues at the next batch if its fetch offset was compacted away', async () => {
     const cluster = await clusterOf(2)
     await produce(cluster, 'a=1', 'b=1')
     await settle(cluster, 300)
@@ -161,7 +162,7 @@ describe('three replicas of a compacted topic', () => {
     await checkConverged(cluster)
   })
 
-  it('one that was away for longer than tombstones live still hears of every deletion', async () => {
+  it('a replica that was down for longer than the tombstone retention still receives every deletion', async () => {
     const cluster = await clusterOf(3)
     await produce(cluster, 'a=1', 'b=1', 'c=1')
     await settle(cluster)
@@ -173,14 +174,14 @@ describe('three replicas of a compacted topic', () => {
     await settle(cluster, 2 * TOMBSTONES_MS)
     expect(await offsetsOf(leaderOf(cluster))).toContain(3)
     await checkConverged(cluster)
-    // Now that all have it, it goes everywhere.
+    // Now that all replicas have the tombstone, it is removed everywhere.
     await produce(cluster, 'c=2')
     await settle(cluster, 70_000)
     for (const node of cluster.nodes) expect(await offsetsOf(node)).not.toContain(3)
     await checkConverged(cluster)
   })
 
-  it('one that begins anew is given what is left, with the beginnings of all epochs', async () => {
+  it('a rebuilt replica receives the remaining records and the start of every epoch', async () => {
     const cluster = await clusterOf(4)
     for (let round = 0; round < 4; round++) {
       await produce(cluster, 'a=1', 'b=1', 'a=2')
@@ -225,7 +226,7 @@ async function disturb(cluster: ReplicaCluster): Promise<void> {
   await cluster.time.advance(chance() < 0.15 ? 1500 * chance() : 30 * chance())
 }
 
-describe('three replicas of a compacted topic under random crashes, cuts, changes of the leader and lost answers', () => {
+describe('three replicas of a compacted topic under random crashes, network partitions, failovers and lost responses', () => {
   it.each(Array.from({ length: SEED_COUNT }, (_, at) => 2000 + at))('agree on the value of every key (seed %i)', async (seed) => {
     const cluster = await clusterOf(seed)
     cluster.lossiness = seed % 3 === 0 ? 0.3 : 0.05

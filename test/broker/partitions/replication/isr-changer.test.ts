@@ -1,4 +1,4 @@
-/** What a leader makes of the controller's answers about its in-sync replicas. */
+/** How a leader handles the controller's responses to ISR changes. */
 import { describe, expect, it } from 'vitest'
 import { IsrChanger, type IsrPartition } from '../../../../broker/partitions/replication/isr-changer.ts'
 import type { IsrProposal } from '../../../../broker/partitions/replication/leader-state.ts'
@@ -74,22 +74,22 @@ async function asking(): Promise<Rig> {
   return rig
 }
 
-describe('a change of the ISR', () => {
-  it('is told to the partition when it is decided', async () => {
+describe('an ISR change', () => {
+  it('is reported to the partition once it is decided', async () => {
     const rig = await asking()
     await rig.answer('done')
     await rig.tick(1000)
     expect([rig.told, rig.asked]).toEqual([['decided 8'], [1]])
   })
 
-  it('is given up when the controller refuses it', async () => {
+  it('is abandoned when the controller rejects it', async () => {
     const rig = await asking()
     await rig.answer(refusal('INELIGIBLE_REPLICA'))
     await rig.tick(1000)
     expect([rig.told, rig.asked]).toEqual([['refused'], [1]])
   })
 
-  it('K08 is asked for again when the answer was lost, and then not given up because it has been done already', async () => {
+  it('K08 is retried after a lost response, and is not abandoned if the retry is rejected as already applied', async () => {
     const rig = await asking()
     await rig.lose()
     expect(rig.told).toEqual([])
@@ -97,11 +97,11 @@ describe('a change of the ISR', () => {
     expect(rig.asked).toEqual([1, 1])
     await rig.answer(refusal('INVALID_UPDATE_VERSION'))
     await rig.tick(1000)
-    // The first request may have let the replica in: the metadata will say.
+    // The first request may have added the replica. The metadata will show the outcome.
     expect([rig.told, rig.asked]).toEqual([[], [1, 1]])
   })
 
-  it('is asked for again when the answer is about another partition', async () => {
+  it('is retried if the response is for another partition', async () => {
     const rig = await asking()
     await rig.answer('done', 7)
     expect(rig.told).toEqual([])
@@ -109,13 +109,13 @@ describe('a change of the ISR', () => {
     expect(rig.asked).toEqual([1, 1])
   })
 
-  it('is not given up by a leader that another has followed: the metadata will say', async () => {
+  it('is not abandoned by a deposed leader, which waits for the metadata', async () => {
     const rig = await asking()
     await rig.answer(refusal('FENCED_LEADER_EPOCH'))
     expect(rig.told).toEqual([])
   })
 
-  it('is asked for again a little later when the controller has not heard of the present state yet', async () => {
+  it('is retried after a backoff if the controller does not have the current state yet', async () => {
     const rig = await asking()
     await rig.answer(refusal('NOT_CONTROLLER'))
     expect([rig.told, rig.asked]).toEqual([[], [1]])
@@ -125,7 +125,7 @@ describe('a change of the ISR', () => {
     expect(rig.told).toEqual(['decided 8'])
   })
 
-  it('goes together with those of other partitions, one request at a time', async () => {
+  it('is batched with those of other partitions, one request at a time', async () => {
     const rig = await asking()
     const others = [1, 2].map((partition) => ({ ...rig.partition, partition }))
     for (const other of others) rig.changer.propose(other, PROPOSAL)

@@ -1,4 +1,4 @@
-/** Where a leader and a follower find that their logs part, with real logs and the rules of both. */
+/** Divergence detection between a leader and a follower, with real logs and the real logic of both sides. */
 import { expect, it } from 'vitest'
 import { divergenceOf } from '../../../../broker/partitions/replication/leader-rules.ts'
 import { nextFetch, stepFor } from '../../../../broker/partitions/replication/follower-rules.ts'
@@ -27,7 +27,7 @@ async function append(log: PartitionLog, from: number, to: number, epoch: number
   await log.flush()
 }
 
-/** Fetches until the follower has all that the leader has. */
+/** Fetches until the follower has caught up. */
 async function catchUp(follower: Follower, leader: PartitionLog): Promise<void> {
   for (let round = 0; follower.log.logEndOffset < leader.logEndOffset; round++) {
     const { log, dir } = follower
@@ -44,7 +44,7 @@ async function catchUp(follower: Follower, leader: PartitionLog): Promise<void> 
   }
 }
 
-it('a follower whose last batch came with the epoch of a later one, where a bit was flipped, goes back behind it and catches up', async () => {
+it('a follower whose last batch has a later epoch because of a flipped bit truncates it and catches up', async () => {
   const leader = await openLog()
   const dir = await openDir(createWorld())
   const follower = { dir, log: await openOrders(dir) }
@@ -53,14 +53,14 @@ it('a follower whose last batch came with the epoch of a later one, where a bit 
   await append(leader, 6, 9, 6)
   await append(follower.log, 0, 3, 2)
   await append(follower.log, 3, 4, 4)
-  // Epoch 6 is there, but begins at 6: this batch should have epoch 4.
+  // Epoch 6 exists but starts at offset 6, so this batch should have epoch 4.
   await append(follower.log, 4, 5, 6)
   await catchUp(follower, leader)
   expect(follower.log.leaderEpochs.entries).toEqual(leader.leaderEpochs.entries)
   expect(await contentOf(follower.log)).toEqual(await contentOf(leader))
 })
 
-it('a follower that ends within an epoch or just where the next begins has nothing to cut', async () => {
+it('a follower that ends within an epoch or exactly at the next one does not truncate', async () => {
   const leader = await openLog()
   await append(leader, 0, 3, 2)
   await append(leader, 3, 6, 4)

@@ -1,4 +1,4 @@
-/** How far records are committed and who is in sync, as the leader of a partition works it out. */
+/** How the leader of a partition computes the high watermark and the ISR. */
 import { fc } from '../../../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { LeaderState } from '../../../../broker/partitions/replication/leader-state.ts'
@@ -24,7 +24,7 @@ function metadataOf(changes: Partial<PartitionMetadata> = {}): PartitionMetadata
 
 class Rig {
   nowMs = 0
-  /** By node: the epoch of its present run; absent: it may not be in sync. */
+  /** The current node epoch of each node. A node without an entry is not allowed in the ISR. */
   readonly runs = new Map([
     [2, 20],
     [3, 30],
@@ -58,7 +58,7 @@ class Rig {
 }
 
 describe('the high watermark of a leader', () => {
-  it('is the least of what the replicas in sync have on disk, the own disk included', () => {
+  it('is the minimum flushed offset of the ISR, including the leader', () => {
     const rig = new Rig(metadataOf())
     rig.end = 100
     rig.fetch(2, 90, 80)
@@ -71,14 +71,14 @@ describe('the high watermark of a leader', () => {
     expect(rig.leader.committable(100, 2, false)).toBe(100)
   })
 
-  it('stands still while too few are in sync', () => {
+  it('does not advance while the ISR is below the minimum', () => {
     const rig = new Rig(metadataOf({ isr: [1] }))
     rig.end = 10
     expect(rig.committable(2)).toBeUndefined()
     expect(rig.committable(1)).toBe(10)
   })
 
-  it('K08 waits for a replica that is about to be let in until the controller has certainly not let it in', () => {
+  it('K08 waits for a proposed ISR member until the controller has definitely rejected it', () => {
     const rig = new Rig(metadataOf({ isr: [1, 2] }))
     rig.end = 10
     rig.fetch(2, 10)
@@ -97,7 +97,7 @@ describe('the high watermark of a leader', () => {
     expect(rig.committable()).toBe(20)
   })
 
-  it('K08 waits for whoever the controller has let in, also when the proposal was another', () => {
+  it('K08 waits for every replica that the controller added, even if the proposal differed', () => {
     const rig = new Rig(metadataOf({ isr: [1, 2] }))
     rig.end = 10
     rig.fetch(2, 10)
@@ -107,19 +107,19 @@ describe('the high watermark of a leader', () => {
     expect(rig.leader.isr).toEqual([1, 2, 3])
   })
 
-  it('does not run away from a replica that keeps up but is not in sync yet', () => {
+  it('waits for a replica that is caught up but not in the ISR yet', () => {
     const rig = new Rig(metadataOf({ replicas: [1, 2], isr: [1] }))
     rig.end = 10
     rig.fetch(2, 10, 10)
     rig.end = 20
     rig.nowMs += 500
     expect(rig.committable(1)).toBe(10)
-    // It has fallen silent, long before it would have to leave an ISR.
+    // The replica has gone silent, for much less than the ISR lag limit.
     rig.nowMs += 1
     expect(rig.committable(1)).toBe(20)
   })
 
-  it('is not held back by a replica that keeps up but may not be in sync, nor by one that never had everything', () => {
+  it('does not wait for a caught-up replica that is not allowed in the ISR, or for one that never caught up', () => {
     const rig = new Rig(metadataOf({ isr: [1] }))
     rig.end = 10
     rig.fetch(2, 10, 10, 19)
@@ -128,7 +128,7 @@ describe('the high watermark of a leader', () => {
     expect(rig.committable(1)).toBe(20)
   })
 
-  it('never counts on what a replica had before this epoch, or in another run that was forgotten', () => {
+  it('ignores replica progress from before this epoch or from a discarded node epoch', () => {
     const rig = new Rig(metadataOf({ isr: [1, 2] }), 50)
     expect(rig.committable()).toBe(0)
     rig.fetch(2, 50)
@@ -139,31 +139,31 @@ describe('the high watermark of a leader', () => {
   })
 })
 
-describe('records that were deleted', () => {
-  it('are gone for good where no replica in sync has them any more', () => {
+describe('deleted records', () => {
+  it('are permanently gone once no in-sync replica has them', () => {
     const rig = new Rig(metadataOf({ isr: [1, 2] }))
     expect(rig.leader.deletedBelow(7)).toBe(0)
     rig.fetch(2, 10, 10, 20, 5)
     expect(rig.leader.deletedBelow(7)).toBe(5)
     rig.fetch(2, 10, 10, 20, 9)
     expect(rig.leader.deletedBelow(7)).toBe(7)
-    // It may not lead before it has heard of everything.
+    // This replica cannot lead before it has caught up.
     rig.fetch(3, 0)
     expect(rig.leader.deletedBelow(7)).toBe(7)
   })
 })
 
-describe('a replica that is eligible', () => {
+describe('an eligible replica', () => {
   const lacks = (rig: Rig, flushedOffset: number, nodeEpoch = 20): boolean =>
     rig.leader.lacksCommitted({ nodeId: 2, nodeEpoch, fetchOffset: flushedOffset, flushedOffset, logStartOffset: 0 }, 40, true)
 
-  it('K24 is wrongly counted on when it has less than what is committed, others are not counted on anyway', () => {
+  it('K24 is reported as incomplete if it lacks committed records, unlike a replica that is not eligible', () => {
     const eligible = new Rig(metadataOf({ isr: [1], elr: [2] }), 40)
     expect([lacks(eligible, 39), lacks(eligible, 40)]).toEqual([true, false])
     expect(lacks(new Rig(metadataOf({ isr: [1, 3] }), 40), 39)).toBe(false)
   })
 
-  it('K24 is judged by what it is now, and by all that it has said since it was started', () => {
+  it('K24 is evaluated by its current state and by all its reports since it started', () => {
     const rig = new Rig(metadataOf({ isr: [1], elr: [2] }), 40)
     rig.fetch(2, 40)
     expect([lacks(rig, 39), lacks(rig, 39, 21)]).toEqual([false, true])
@@ -172,8 +172,8 @@ describe('a replica that is eligible', () => {
   })
 })
 
-describe('the replicas in sync', () => {
-  it('K06 are joined only by one that has everything from before this epoch too', () => {
+describe('the in-sync replicas', () => {
+  it('K06 admit only a replica that also has all records from before this epoch', () => {
     const rig = new Rig(metadataOf({ isr: [1, 2] }), 50)
     rig.fetch(3, 49)
     expect(rig.wantedIsr(10)).toBeUndefined()
@@ -184,11 +184,11 @@ describe('the replicas in sync', () => {
     expect(rig.wantedIsr(50)).toEqual([1, 2, 3])
   })
 
-  it('K06 are joined again only by one that has everything from before this epoch, though it was in sync when the epoch began', () => {
+  it('K06 readmit only a replica that has all records from before this epoch, even if it was in sync when the epoch began', () => {
     const rig = new Rig(metadataOf(), 50)
     rig.fetch(2, 50)
     rig.fetch(3, 49)
-    // It was fenced for a moment, in one and the same run.
+    // The node was fenced briefly, without restarting.
     rig.leader.update({ replicas: [1, 2, 3], isr: [1, 2], elr: [], partitionEpoch: 10 })
     rig.fetch(3, 49)
     expect(rig.wantedIsr(10)).toBeUndefined()
@@ -196,7 +196,7 @@ describe('the replicas in sync', () => {
     expect(rig.wantedIsr(10)).toEqual([1, 2, 3])
   })
 
-  it('K10 K11 are joined only by the present run of a node that may be in sync', () => {
+  it('K10 K11 admit only the current incarnation of a node that is allowed in the ISR', () => {
     const rig = new Rig(metadataOf({ isr: [1, 2] }))
     rig.fetch(3, 0, 0, 29)
     expect(rig.wantedIsr()).toBeUndefined()
@@ -207,7 +207,7 @@ describe('the replicas in sync', () => {
     expect(rig.wantedIsr()).toEqual([1, 2, 3])
   })
 
-  it('lose one that has not had everything for too long, and one that was never heard of', () => {
+  it('drop a replica that has lagged for too long, and one that never fetched', () => {
     const rig = new Rig(metadataOf())
     rig.end = 10
     rig.fetch(2, 10)
@@ -219,7 +219,7 @@ describe('the replicas in sync', () => {
     expect(rig.wantedIsr()).toEqual([1, 2])
   })
 
-  it('K20 are not joined again by one that left because nothing comes from it, though the high watermark waits where it was', () => {
+  it('K20 do not readmit a replica that was dropped for not fetching, although the high watermark has not moved', () => {
     const rig = new Rig(metadataOf())
     rig.end = 10
     rig.fetch(2, 10)
@@ -233,7 +233,7 @@ describe('the replicas in sync', () => {
     expect(rig.wantedIsr(10)).toEqual([1, 3])
   })
 
-  it('keep one that has everything, however long nothing comes', () => {
+  it('keep a caught-up replica, however long the partition is idle', () => {
     const rig = new Rig(metadataOf({ replicas: [1, 2], isr: [1, 2] }))
     rig.end = 10
     rig.fetch(2, 10)
@@ -243,7 +243,7 @@ describe('the replicas in sync', () => {
     expect(rig.wantedIsr()).toEqual([1])
   })
 
-  it('E04 lose one whose disk hangs though it fetches', () => {
+  it('E04 drop a replica whose disk hangs although it fetches', () => {
     const rig = new Rig(metadataOf({ replicas: [1, 2], isr: [1, 2] }))
     for (let ms = 0; ms <= LAG_MAX_MS + 100; ms += 50) {
       rig.nowMs = ms
@@ -253,7 +253,7 @@ describe('the replicas in sync', () => {
     expect(rig.wantedIsr()).toEqual([1])
   })
 
-  it('E01 lose one whose disk is full as soon as it lacks something, and not before', () => {
+  it('E01 drop a replica with a full disk as soon as it falls behind, and not before', () => {
     const rig = new Rig(metadataOf())
     for (const nodeId of [2, 3]) rig.fetch(nodeId, 0)
     rig.full.add(3)
@@ -263,20 +263,20 @@ describe('the replicas in sync', () => {
     expect(rig.wantedIsr()).toEqual([1, 2])
   })
 
-  it('keep one that is always a little behind a busy leader', () => {
+  it('keep a replica that constantly trails a busy leader slightly', () => {
     const rig = new Rig(metadataOf({ replicas: [1, 2], isr: [1, 2] }))
     const ends: number[] = []
     for (let ms = 0; ms <= 10 * LAG_MAX_MS; ms += 10) {
       rig.nowMs = ms
       rig.end += 10
       ends.push(rig.end)
-      // On disk is what the leader had five fetches ago.
+      // The follower has flushed what the leader had five fetches ago.
       rig.fetch(2, ends.at(-2) ?? 0, ends.at(-6) ?? 0)
       expect(rig.wantedIsr()).toBeUndefined()
     }
   })
 
-  it('are proposed once at a time, and after a refusal not again at once', () => {
+  it('have one pending proposal at a time, with a backoff after a rejection', () => {
     const rig = new Rig(metadataOf({ isr: [1, 2] }))
     rig.fetch(3, 0)
     const first = rig.leader.propose(0, rig.end, true)
@@ -289,8 +289,8 @@ describe('the replicas in sync', () => {
   })
 })
 
-describe('whatever replicas and controller do', () => {
-  it('nothing counts as committed that a member of the maximal ISR has not reported in this epoch', () => {
+describe('under random replica and controller behaviour', () => {
+  it('a record is committed only if every member of the maximal ISR has reported it in this epoch', () => {
     const step = fc.oneof(
       {
         weight: 5,

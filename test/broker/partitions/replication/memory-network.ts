@@ -1,4 +1,7 @@
-/** Streams between the nodes of a test: messages cross as bytes, in order, after a while; links can be cut, each way by itself. */
+/**
+ * In-memory streams between test nodes. Messages are serialized, delayed and delivered in order. Each direction of a link can be cut
+ * separately.
+ */
 import type { ReplicaChannel, ReplicaStream, ReplicaStreamEvents } from '../../../../broker/partitions/replication/replica-fetcher.ts'
 import { ReplicaFetchRequest } from '../../../../protocol/gen/tidemark/v1/replica.ts'
 import {
@@ -8,7 +11,7 @@ import {
 } from '../../../../protocol/replica-codec.ts'
 import type { VirtualTime } from '../../../sim/virtual-time.ts'
 
-/** Who answers on a node; undefined while it is down. */
+/** The fetch handler of a node, or undefined while the node is down. */
 export type Answerer = (request: ReplicaFetchRequest, done: (response: ReplicaFetchResponseMessage) => void) => { cancel(): void }
 
 export class MemoryNetwork {
@@ -16,7 +19,7 @@ export class MemoryNetwork {
   readonly #chance: () => number
   readonly #answerers = new Map<number, Answerer>()
   readonly #streams = new Set<MemoryStream>()
-  /** `from>to`. */
+  /** Cut links, as `from>to`. */
   readonly #cut = new Set<string>()
 
   constructor(time: VirtualTime, chance: () => number) {
@@ -28,7 +31,7 @@ export class MemoryNetwork {
     this.#answerers.set(nodeId, answerer)
   }
 
-  /** The node is gone with all its streams; the other ends notice. */
+  /** Removes the node and breaks its streams, which notifies their other ends. */
   drop(nodeId: number): void {
     this.#answerers.delete(nodeId)
     for (const stream of [...this.#streams]) if (stream.from === nodeId || stream.to === nodeId) stream.breakOff()
@@ -53,9 +56,9 @@ export class MemoryNetwork {
     }
   }
 
-  // For streams.
+  // Methods used by streams.
 
-  /** Runs `arrive` when what is sent now arrives, not before what was sent earlier; `lose` instead over a link that is cut. */
+  /** Calls `arrive` after a random delay, preserving the send order. Calls `lose` instead if the link is cut. */
   carry(from: number, to: number, earliestMs: number, arrive: () => void, lose: () => void): number {
     const atMs = Math.max(earliestMs, this.#time.nowMs + this.#chance() * 8)
     this.#time.after(atMs - this.#time.nowMs, () => {
@@ -83,7 +86,7 @@ class MemoryStream implements ReplicaStream {
   #requestAtMs = 0
   #answerAtMs = 0
   #isOver = false
-  /** A message was lost: nothing comes after it, and neither end is told. */
+  /** Set when a message is lost. No later message is delivered, and neither end is notified. */
   #isStuck = false
   readonly #lose = (): void => {
     this.#isStuck = true

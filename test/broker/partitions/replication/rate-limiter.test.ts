@@ -8,7 +8,7 @@ function limiterAt(rate: number): { readonly limiter: RateLimiter; readonly time
   return { limiter: new RateLimiter({ monotonic: () => time.nowMs }, rate), time }
 }
 
-/** Each peer asks every `periodMs` for a minute, and transfers whole batches, at least one. Returns the bytes of each. */
+/** Each peer sends a request every `periodMs` for a minute, and transfers at least one whole batch. Returns the bytes per peer. */
 function transfer(batchBytes: number, ...periodsMs: number[]): number[] {
   const { limiter, time } = limiterAt(RATE)
   const totals = periodsMs.map(() => 0)
@@ -34,7 +34,7 @@ it.each([
   expect(total / (60 * RATE)).toBeCloseTo(1, 1)
 })
 
-it('shares the rate, and does not starve the peer that asks less often', () => {
+it('shares the rate, and does not starve the peer with fewer requests', () => {
   const [eager = 0, slow = 0] = transfer(1000, 1, 170)
   expect((eager + slow) / (60 * RATE)).toBeCloseTo(1, 1)
   expect(slow / (eager + slow)).toBeGreaterThan(0.25)
@@ -49,7 +49,7 @@ it('lets a batch larger than the rate through, and then waits for as long as the
   expect(limiter.allowance(1).bytes).toBeGreaterThan(0)
 })
 
-it('saves up no more than half a second of an idle period', () => {
+it('accumulates at most half a second of credit while idle', () => {
   const { limiter, time } = limiterAt(RATE)
   time.nowMs = 3_600_000
   expect(limiter.allowance(1).bytes).toBe(0.6 * RATE)

@@ -1,4 +1,4 @@
-/** Replicas in one process: what is acknowledged survives crashes, cuts and changes of the leader, and all copies end up the same. */
+/** Replicas in one process. Acknowledged records survive crashes, network partitions and failovers, and all replicas converge. */
 import { describe, expect, it } from 'vitest'
 import { describePartition } from '../../../../broker/records/operations/logs.ts'
 import type { Partition } from '../../../../broker/partitions/partition.ts'
@@ -39,7 +39,7 @@ async function bytesOf({ log }: Partition): Promise<string> {
   return Buffer.concat(chunks).toString('hex')
 }
 
-/** All nodes are up and hear each other: everything must become well again, and nothing that was acknowledged may be missing. */
+/** With all nodes up and connected, the cluster must recover with no acknowledged record missing. */
 async function checkConverged(cluster: ReplicaCluster): Promise<void> {
   cluster.lossiness = 0
   cluster.network.heal()
@@ -75,7 +75,7 @@ function isConverged(cluster: ReplicaCluster): boolean {
 }
 
 describe('three replicas', () => {
-  it('acknowledge what all of them have on disk, and tell followers how far that is', async () => {
+  it('acknowledge records that all have flushed, and send the high watermark to followers', async () => {
     const cluster = new ReplicaCluster(1)
     await cluster.begin()
     await produce(cluster, leaderOf(cluster), 20)
@@ -85,7 +85,7 @@ describe('three replicas', () => {
     await checkConverged(cluster)
   })
 
-  it('K19 go on without one that is cut off, and take it back when it has everything', async () => {
+  it('K19 continue without a partitioned replica, and readmit it when it has caught up', async () => {
     const cluster = new ReplicaCluster(2)
     await cluster.begin()
     const leader = leaderOf(cluster)
@@ -100,7 +100,7 @@ describe('three replicas', () => {
     await checkConverged(cluster)
   })
 
-  it('K16 refuse what fewer than two could keep', async () => {
+  it('K16 reject writes with fewer than two in sync', async () => {
     const cluster = new ReplicaCluster(3)
     await cluster.begin()
     const leader = leaderOf(cluster)
@@ -112,7 +112,7 @@ describe('three replicas', () => {
     await checkConverged(cluster)
   })
 
-  it('K16 tell a producer that waits when fewer than two are left that its records may yet be committed', async () => {
+  it('K16 notify a waiting producer that its records may still commit when the ISR falls below two', async () => {
     const cluster = new ReplicaCluster(4)
     await cluster.begin()
     const partition = partitionOf(leaderOf(cluster))
@@ -129,7 +129,7 @@ describe('three replicas', () => {
     await checkConverged(cluster)
   })
 
-  it('K02 K17 cut off what a leader that was deposed had alone', async () => {
+  it('K02 K17 truncate records that only a deposed leader had', async () => {
     const cluster = new ReplicaCluster(5)
     await cluster.begin()
     const old = leaderOf(cluster)
@@ -138,7 +138,7 @@ describe('three replicas', () => {
     await cluster.time.advance(100)
     for (const follower of followers) cluster.network.cut(old.nodeId, follower.nodeId)
     await cluster.time.advance(50)
-    // It does not hear that another leads, and takes records that nobody else gets.
+    // The old leader misses the failover, and accepts records that are never replicated.
     cluster.fence(old)
     for (const follower of followers) cluster.deliver(follower)
     for (let i = 0; i < 3; i++) cluster.produce(old)
@@ -151,7 +151,7 @@ describe('three replicas', () => {
     expect(partitionOf(old).leaderEpoch).toBe(cluster.state.leaderEpoch)
   })
 
-  it('K21 a new leader does not say how far records are committed before it knows', async () => {
+  it('K21 a new leader does not report a high watermark before it has established one', async () => {
     const cluster = new ReplicaCluster(6)
     await cluster.begin()
     const old = leaderOf(cluster)
@@ -169,11 +169,11 @@ describe('three replicas', () => {
     await checkConverged(cluster)
     expect(() => partitionOf(leaderOf(cluster)).checkWatermarkKnown()).not.toThrow()
     expect(describePartition(partitionOf(leaderOf(cluster))).error).toBeUndefined()
-    // Who follows has a high watermark too, and it may be an old one.
+    // A follower also has a high watermark, which may be stale.
     expect(describePartition(partitionOf(followersOf(cluster)[0] as Node)).error).toMatchObject({ code: 'NOT_LEADER', retriable: true })
   })
 
-  it('one that begins to lead as its disk is full knows how far records are committed without those it could not keep', async () => {
+  it('a replica that becomes leader as its disk fills up establishes the high watermark without the records it could not write', async () => {
     const cluster = new ReplicaCluster(1)
     await cluster.begin()
     const former = leaderOf(cluster)
@@ -194,7 +194,7 @@ describe('three replicas', () => {
     await checkConverged(cluster)
   })
 
-  it('K23 K30 one that needs what the leader has deleted begins anew where the leader begins', async () => {
+  it('K23 K30 a follower that needs deleted records restarts at the log start of the leader', async () => {
     const cluster = new ReplicaCluster(7)
     await cluster.begin()
     const leader = leaderOf(cluster)
@@ -215,7 +215,7 @@ describe('three replicas', () => {
 
 const SEED_COUNT = Number(process.env.TIDEMARK_TEST_RUNS ?? 40)
 
-/** Seeds that once found something. 1228: another leads while a log is being cut, and is told of the log that was. */
+/** Regression seeds. 1228: a failover occurs during a truncation, and the new leader is given the state of the old log. */
 const FOUND = [1228]
 
 async function disturb(cluster: ReplicaCluster): Promise<void> {
@@ -235,13 +235,13 @@ async function disturb(cluster: ReplicaCluster): Promise<void> {
   await cluster.time.advance(chance() < 0.1 ? 500 * chance() : 15 * chance())
 }
 
-describe('three replicas under random crashes, cuts, changes of the leader and lost answers', () => {
+describe('three replicas under random crashes, network partitions, failovers and lost responses', () => {
   it.each([...FOUND, ...Array.from({ length: SEED_COUNT }, (_, at) => 1000 + at)])(
-    'keep what they acknowledged and become the same again (seed %i)',
+    'keep acknowledged records and converge (seed %i)',
     async (seed) => {
       const cluster = new ReplicaCluster(seed)
       cluster.lossiness = seed % 3 === 0 ? 0.3 : 0.05
-      // K03: with one in sync a leader commits alone, and whoever leads next must have been it.
+      // K03: with an ISR of one the leader commits alone, so only that replica may lead next.
       await cluster.begin({ 'min.insync.replicas': seed % 5 === 0 ? '1' : '2' })
       for (let step = 0; step < 150; step++) {
         await disturb(cluster)

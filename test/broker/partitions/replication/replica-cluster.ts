@@ -1,6 +1,6 @@
 /**
- * Nodes with replicas of one topic in one process: real logs on files in memory, real partitions and fetchers, the real decisions of the
- * controller, and a network, a clock and a controller's office that do what the test wants.
+ * An in-process cluster that replicates one topic. The logs (on in-memory files), partitions, fetchers and controller decisions are real.
+ * The test controls the network, the clock and the controller's request handling.
  */
 import { expect } from 'vitest'
 import { CompactionLoop } from '../../../../broker/partitions/compaction-loop.ts'
@@ -35,7 +35,7 @@ import { VirtualTime } from '../../../sim/virtual-time.ts'
 export const TOPIC = 'orders'
 const PRODUCE_TIMEOUT_MS = 3000
 
-/** What takes a disk time, at most so many milliseconds. */
+/** The maximum latency of each slow disk operation, in milliseconds. */
 const SLOW: ReadonlyMap<string, number> = new Map([
   ['write', 2],
   ['datasync', 12],
@@ -49,11 +49,11 @@ interface Running {
   readonly replication: NodeReplication
   readonly loops: readonly { close(): Promise<void> }[]
   readonly nodeEpoch: number
-  /** It has opened its partitions. */
+  /** Whether the node has opened its partitions. */
   isReady: boolean
 }
 
-/** A node over its lives. */
+/** A node across restarts. */
 class Node {
   readonly nodeId: number
   files: MemoryFiles
@@ -79,18 +79,18 @@ export class ReplicaCluster {
   readonly network: MemoryNetwork
   readonly nodes: readonly Node[]
   readonly acknowledged = new Map<string, number>()
-  /** What nodes said that needs a person. */
+  /** Errors logged by nodes that would require an operator. */
   readonly errors: string[] = []
   image: MetadataImage = EMPTY_IMAGE
-  /** Of nodes that start from now on. */
+  /** Applies to nodes that start from now on. */
   replicaLagMaxMs = 700
-  /** Nodes that start from now on look so often for what can be compacted. */
+  /** The compaction check interval for nodes that start from now on. */
   compactionCheckMs: number | undefined
-  /** Every record with a key that a node has taken, and whether it was acknowledged. */
+  /** Every keyed record that a node has accepted, and whether it was acknowledged. */
   readonly keyed: { readonly offset: number; readonly key: string; readonly value: string | null; isAcknowledged: boolean }[] = []
   readonly #batches: MetadataBatch[] = []
   #valueCount = 0
-  /** Chance that an answer of the controller is lost, and that a request is. */
+  /** The probability of losing a controller request, and of losing its response. */
   lossiness = 0
 
   constructor(seed: number, nodeCount = 3) {
@@ -106,14 +106,14 @@ export class ReplicaCluster {
     this.nodes = Array.from({ length: nodeCount }, (_, at) => new Node(at + 1, new MemoryFiles({ pause })))
   }
 
-  /** Lets time pass until `work` is done. */
+  /** Advances time until `work` is done. */
   async run<T>(work: Promise<T>): Promise<T> {
     const done = work.then(() => true)
     while (!(await Promise.race([done, this.time.advance(1).then(() => false)]))) continue
     return work
   }
 
-  /** Starts all nodes and makes the topic, with one partition on each of them. */
+  /** Starts all nodes and creates the topic, with one partition replicated to all of them. */
   async begin(configs: Readonly<Record<string, string>> = { 'min.insync.replicas': '2' }): Promise<void> {
     this.commit(assignClusterId(this.image, idOf(1)).records)
     for (const node of this.nodes) await this.start(node)
@@ -127,7 +127,7 @@ export class ReplicaCluster {
     while (this.nodes.some(({ partition }) => partition === undefined)) await this.time.advance(10)
   }
 
-  /** Of none of the nodes. */
+  /** A runtime that belongs to none of the nodes. */
   get runtime(): Runtime {
     return this.#runtimeOf(new Node(0, new MemoryFiles()))
   }
@@ -201,7 +201,7 @@ export class ReplicaCluster {
     this.deliver(node)
   }
 
-  /** The power goes; of what was not synced chance decides. */
+  /** Simulates a power loss. Unsynced data survives at random. */
   crash(node: Node): void {
     const { running } = node
     if (running === undefined) return
@@ -210,7 +210,7 @@ export class ReplicaCluster {
     const isAllLost = this.chance() < 0.3
     node.files = node.files.crash(() => !isAllLost && this.chance() < 0.5)
     for (const loop of running.loops) void loop.close()
-    // What is left of the process waits for files that never answer.
+    // The dead process waits for file operations that never complete.
     void running.replication.close()
     running.view.close()
   }
@@ -219,14 +219,14 @@ export class ReplicaCluster {
     this.commit(fenceNodes(this.image, [node.nodeId]))
   }
 
-  /** The node, which has never stopped, is heard of again. */
+  /** Unfences a node that has kept running. */
   unfence(node: Node): void {
     const known = this.image.nodes.get(node.nodeId)
     if (node.running?.isReady !== true || known?.fenced !== true || known.nodeEpoch !== node.running.nodeEpoch) return
     this.commit(unfenceNode(this.image, known))
   }
 
-  /** The node hears of the next `count` decisions of the controller. */
+  /** Delivers the next `count` controller decisions to the node. */
   deliver(node: Node, count = Number.POSITIVE_INFINITY): void {
     const view = node.running?.view
     if (view === undefined) return
@@ -238,7 +238,7 @@ export class ReplicaCluster {
     for (const node of this.nodes) this.deliver(node)
   }
 
-  /** Sends one record to a node, which leads or thinks so, or not. */
+  /** Sends one record to a node, which may be the leader, a stale leader or a follower. */
   produce(node: Node): void {
     const { partition } = node
     const value = `v${this.#valueCount++}`
@@ -248,7 +248,7 @@ export class ReplicaCluster {
       partition.checkEnoughReplicas()
       const { baseOffset, lastOffset } = partition.append(batchOf([value]))
       partition.when('committed', lastOffset + 1, this.time.nowMs + PRODUCE_TIMEOUT_MS, (error) => {
-        // A process that has lost its power tells nobody anything.
+        // A crashed process sends no acknowledgement.
         if (error === undefined && node.partition === partition) this.acknowledged.set(value, baseOffset)
       })
     } catch (error) {
@@ -256,7 +256,7 @@ export class ReplicaCluster {
     }
   }
 
-  /** As `produce`, a record with a key; without a value it deletes the key. */
+  /** Like `produce`, but with a key. A deletion writes a tombstone. */
   produceKeyed(node: Node, key: string, isDeletion: boolean): void {
     const { partition } = node
     const value = isDeletion ? null : `v${this.#valueCount++}`
@@ -289,7 +289,7 @@ export class ReplicaCluster {
     ]
   }
 
-  /** Whatever the controller counts on has everything that a leader calls committed. */
+  /** Checks that every replica that the controller trusts has all records that a leader reports as committed. */
   check(): void {
     for (const leading of this.nodes) {
       const { partition } = leading
@@ -333,7 +333,7 @@ export class ReplicaCluster {
     return response
   }
 
-  /** Applies a decision of the controller. Nodes learn of it through `deliver`. */
+  /** Applies a controller decision. Nodes receive it through `deliver`. */
   commit(records: readonly MetadataRecord[]): void {
     if (records.length === 0) return
     const batch = { records: [...records] }

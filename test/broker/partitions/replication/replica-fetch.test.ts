@@ -1,4 +1,4 @@
-/** Whose fetches a leader answers, and what of them it counts. */
+/** Which fetches a leader serves, and which progress it counts. */
 import { describe, expect, it } from 'vitest'
 import {
   type ReplicaFetchResponse,
@@ -9,10 +9,10 @@ import {
 import { createRequestContext } from '../../records/operations/support.ts'
 import { ReplicaCluster } from './replica-cluster.ts'
 
-/** Node 1 leads; nothing comes of nodes 2 and 3 but what the test sends in their name. */
+/** Node 1 leads. The only fetches from nodes 2 and 3 are those that the test sends on their behalf. */
 async function leading(seed: number) {
   const cluster = new ReplicaCluster(seed)
-  // Nobody leaves the ISR because of the silence.
+  // Prevents the silent followers from leaving the ISR.
   cluster.replicaLagMaxMs = 3_600_000
   await cluster.begin()
   const [leader] = cluster.nodes
@@ -22,7 +22,7 @@ async function leading(seed: number) {
   await cluster.time.advance(600)
   const { view, registry } = leader.running
   const { runtime } = cluster
-  /** Replicas that the leader says lack what is committed. */
+  /** Replicas that the leader reports as missing committed records. */
   const incomplete: number[] = []
   const damage = {
     foundCount: 0,
@@ -75,7 +75,7 @@ async function leading(seed: number) {
 const codeOf = (answer: ReplicaFetchResponse | undefined): string | undefined => answer?.partitions[0]?.error?.code
 
 describe('a leader', () => {
-  it('K05 K27 refuses fetches of another epoch and counts nothing of them', async () => {
+  it('K05 K27 rejects fetches from another epoch and ignores their progress', async () => {
     const { partition, ask, append } = await leading(11)
     await append(3)
     const { leaderEpoch } = partition
@@ -86,7 +86,7 @@ describe('a leader', () => {
     expect(partition.highWatermark).toBe(3)
   })
 
-  it('K26 refuses nodes of another cluster, and earlier runs of nodes', async () => {
+  it('K26 rejects nodes of another cluster, and earlier incarnations of nodes', async () => {
     const { partition, ask, append } = await leading(12)
     await append(2)
     expect((await ask({ clusterId: 'another' }))?.error?.code).toBe('INCONSISTENT_CLUSTER_ID')
@@ -96,7 +96,7 @@ describe('a leader', () => {
     expect(partition.highWatermark).toBe(0)
   })
 
-  it('counts what is on disk at the follower, not what it has fetched', async () => {
+  it('counts the flushed offset of a follower, not its fetch offset', async () => {
     const { partition, ask, append } = await leading(23)
     await append(4)
     await ask({ nodeId: 3 })
@@ -106,7 +106,7 @@ describe('a leader', () => {
     expect(partition.highWatermark).toBe(4)
   })
 
-  it('tells a follower where their logs part, and counts nothing of what lies beyond', async () => {
+  it('returns the divergence point to a follower, and ignores progress beyond it', async () => {
     const { partition, ask, append } = await leading(14)
     await append(4)
     const diverging = (await ask({ nodeId: 2 }, { lastFetchedEpochPlusOne: partition.leaderEpoch + 6, fetchOffset: 3 }))?.partitions[0]
@@ -117,7 +117,7 @@ describe('a leader', () => {
     expect(partition.highWatermark).toBe(0)
   })
 
-  it('says that a replica lacks what is committed only of a run of its node that it knows: a later one may have another disk, and not be counted on', async () => {
+  it('reports a replica as incomplete only for a known incarnation, because a later one may have a new, untrusted disk', async () => {
     const { cluster, partition, ask, append, incomplete } = await leading(16)
     await append(3)
     for (const nodeId of [2, 3]) await ask({ nodeId })
@@ -132,7 +132,7 @@ describe('a leader', () => {
     expect(incomplete).toEqual([])
   })
 
-  it('answers a fetch that waits when there are records, and one that only reports at once', async () => {
+  it('completes a long poll when records arrive, and a progress-only fetch immediately', async () => {
     const { cluster, partition, ask, append } = await leading(15)
     await append(1)
     expect((await ask({ maxBytes: 0, maxWaitMs: 0 }))?.partitions[0]).toMatchObject({ error: undefined, highWatermark: 0 })
@@ -144,8 +144,8 @@ describe('a leader', () => {
   })
 })
 
-describe('a node made leader while its log is being cut', () => {
-  it('leads what is left, once that is done', async () => {
+describe('a node elected while its log is being truncated', () => {
+  it('leads the remaining log once the truncation is done', async () => {
     const cluster = new ReplicaCluster(21)
     await cluster.begin()
     const [first, second] = cluster.nodes

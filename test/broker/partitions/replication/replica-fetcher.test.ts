@@ -1,4 +1,4 @@
-/** What one follower asks of one leader, with partitions and a network that are only as much as it looks at. */
+/** The fetch requests of one follower to one leader, with stub partitions and a stub network. */
 import { expect, it } from 'vitest'
 import type { Partition } from '../../../../broker/partitions/partition.ts'
 import { GrpcReplicaChannel } from '../../../../broker/partitions/replication/grpc-channel.ts'
@@ -43,7 +43,7 @@ function follower(time: VirtualTime, open: FollowerNode['channel']['open']): Fol
   }
 }
 
-it('goes on with the others when a partition that still had something to write is led by somebody else', async () => {
+it('continues with the other partitions when a partition with a pending write changes leader', async () => {
   const time = new VirtualTime()
   const sent: ReplicaFetchRequest[] = []
   let events: ReplicaStreamEvents | undefined
@@ -59,7 +59,7 @@ it('goes on with the others when a partition that still had something to write i
   fetcher.follow(goes.partition)
   await time.advance(1)
   expect(sent.map(({ partitions }) => partitions.map(({ partition }) => partition))).toEqual([[0, 1]])
-  // The answer has come, and what it brought for the one is on its way to the disk.
+  // The response has arrived, and its records for that partition are being written.
   goes.log.logEndOffset = 1
   events?.received({ correlationId: sent[0]?.correlationId ?? 0, error: undefined, partitions: [] })
   await time.advance(1)
@@ -70,7 +70,7 @@ it('goes on with the others when a partition that still had something to write i
   fetcher.close()
 })
 
-it('a leader behind a slow link gets longer for a large batch each time, and is asked for less at once', async () => {
+it('on a slow link, the timeout for a large batch grows with each attempt and the fetch size shrinks', async () => {
   const time = new VirtualTime()
   const asked: { readonly request: ReplicaFetchRequest; readonly atMs: number }[] = []
   let events: ReplicaStreamEvents | undefined
@@ -85,7 +85,7 @@ it('a leader behind a slow link gets longer for a large batch each time, and is 
   for (const waitMs of [5000, 10_000, 20_000]) await time.advance(waitMs + 3000)
   const waits = asked.slice(1).map(({ atMs }, index) => Math.floor((atMs - (asked[index]?.atMs ?? 0)) / 5000) * 5000)
   expect(waits).toEqual([5000, 10_000, 20_000])
-  // The batch takes thirty seconds, and is not of this partition any more: only how long it took counts.
+  // The batch takes thirty seconds and no longer belongs to this partition. Only its duration matters.
   await time.advance(30_000)
   const last = asked.at(-1)?.request
   const batches = [Buffer.alloc(1_000_000)]
@@ -98,7 +98,7 @@ it('a leader behind a slow link gets longer for a large batch each time, and is 
   fetcher.close()
 })
 
-it('a partition that is open only when its node has stopped to follow is not followed', async () => {
+it('a partition that finishes opening after its node has stopped following is not fetched', async () => {
   const time = new VirtualTime()
   const asked: number[] = []
   const fetchers = new ReplicaFetchers(
@@ -116,7 +116,7 @@ it('a partition that is open only when its node has stopped to follow is not fol
   expect(asked).toEqual([2])
 })
 
-it('a stream that is opened when the node has closed its connections breaks, and nothing else does', async () => {
+it('a stream opened after the node has closed its connections fails without affecting anything else', async () => {
   const channels = new PeerChannels(nodeRuntime().clock)
   channels.close()
   const channel = new GrpcReplicaChannel(

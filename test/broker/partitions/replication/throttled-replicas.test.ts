@@ -108,7 +108,7 @@ describe.each(Object.entries(THROTTLES))('%s', (_name, throttle) => {
     expect(await scene.secondsUntilInSync()).toBeLessThan(1)
   })
 
-  it('delays no acknowledgement, of the moving partition or of one that shares its fetch', async () => {
+  it('delays no acknowledgement, of the reassigned partition or of one that shares its fetch', async () => {
     const scene = await Scene.start()
     const { cluster } = scene
     const request = { topics: [{ name: 'payments', partitions: 1, replicas: 3, configs: {} }], validateOnly: false }
@@ -146,7 +146,7 @@ it('does not throttle a replica that the topic does not list', async () => {
   expect(await scene.secondsUntilInSync()).toBeLessThan(1)
 })
 
-it('does not throttle the recovery of a replica after its throttled move has ended', async () => {
+it('does not throttle the recovery of a replica after its throttled reassignment has ended', async () => {
   const scene = await Scene.start()
   const { cluster } = scene
   scene.move([1, 2, 3], RATE)

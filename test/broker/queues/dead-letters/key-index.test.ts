@@ -60,7 +60,7 @@ it('stops at the deadline, and is not replaced before it is built', async () => 
   expect(covering(3)?.covers(3)).toBe(true)
 })
 
-it('is discarded after a change of the leader', async () => {
+it('is discarded after a leader change', async () => {
   const { partition, covering } = await partitionWith(10, 20)
   const index = covering(3)
   await index?.catchUp(FOREVER)

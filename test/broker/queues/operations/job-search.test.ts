@@ -73,7 +73,7 @@ it('holds jobs for a tenth of their lease at most while another leader is slow, 
   expect(released).toEqual([1, 1])
 })
 
-it('asks the next partition while a leader is silent, and never returns more jobs than were wanted', async () => {
+it('tries the next partition while a leader is silent, and never returns more jobs than requested', async () => {
   expect(await sweep(1, { jobs: 1, delayMs: 1000 }, { jobs: 1 })).toMatchObject({ jobs: [[1, LEASE_MS - 1]], tookMs: 251, released: [0] })
 })
 
@@ -81,7 +81,7 @@ it('never returns a job whose lease expired on the way', async () => {
   expect(await sweep(1, { jobs: 1, delayMs: LEASE_MS })).toMatchObject({ jobs: [], released: [] })
 })
 
-it('names partitions that may respond later, and fails for good only if it has no jobs', async () => {
+it('names partitions that may respond later, and fails permanently only if it has no jobs', async () => {
   const [down, invalid] = [new TidemarkError('UNAVAILABLE'), new TidemarkError('INVALID_REQUEST')]
   expect(await sweep(5, { error: down }, {})).toMatchObject({ jobs: [], failed: [0] })
   expect(await sweep(5, {}, { error: invalid })).toMatchObject({ jobs: 'INVALID_REQUEST' })

@@ -36,7 +36,7 @@ describe('assignShares', () => {
     expect(countsOf(assignShares(['a', 'b', 'c'].map((id) => member(id, topics)))).members).toEqual([3, 3, 3])
   })
 
-  it('leaves to a member what it has, as far as that is fair', () => {
+  it('keeps existing assignments as far as balance allows', () => {
     const topics = [topic('a', 4)]
     const alone = assignShares([member('a', topics)]).get('a') ?? new Set()
     const both = assignShares([member('a', topics, alone), member('b', topics)])
@@ -45,7 +45,7 @@ describe('assignShares', () => {
     expect(assignShares([member('a', topics, both.get('a')), member('b', topics, both.get('b'))])).toEqual(both)
   })
 
-  it('gives a partition only to members that subscribe to its topic, and to each topic one', () => {
+  it('assigns a partition only to subscribers of its topic, and covers every topic', () => {
     const [a, b] = [topic('a', 2), topic('b', 3)]
     const assignment = assignShares([member('both', [a, b]), member('only-b', [b]), member('none', [])])
     expect(assignment.get('both')?.isSupersetOf(new Set([partitionKey(a.topicId, 0), partitionKey(a.topicId, 1)]))).toBe(true)

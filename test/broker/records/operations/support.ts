@@ -1,4 +1,4 @@
-/** A caller for tests that call operations themselves. */
+/** A caller for tests that call operations directly. */
 import { FULL_ACCESS } from '../../../../broker/access/access.ts'
 import { ByteBudget } from '../../../../broker/limits/backpressure.ts'
 import type { RequestContext } from '../../../../broker/access/request-context.ts'

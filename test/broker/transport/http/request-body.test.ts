@@ -32,7 +32,7 @@ function request(headers: http.IncomingHttpHeaders = {}) {
   const stream = Object.assign(new PassThrough({ highWaterMark: 16 * BUDGET }), { headers, complete: false })
   const body = new RequestBody(stream as unknown as http.IncomingMessage, memory)
   bodies.push(body)
-  /** Sends `content`, and lets the node read it. A number stands for that many KiB. */
+  /** Sends `content`, and lets the node read it. A number means that many KiB. */
   const send = async (content: number | string | Buffer, isLast = false): Promise<void> => {
     stream.write(typeof content === 'number' ? Buffer.alloc(content * KIB, 'x') : content)
     stream.complete = isLast

@@ -1,8 +1,8 @@
-/** Any message of a schema, for tests of properties. */
+/** Generates arbitrary messages of a schema for property tests. */
 import type { Field, Fields } from '../../../../broker/transport/kafka/schema.ts'
 import { fc } from '../../../support/properties.ts'
 
-/** What `version` lacks is left out, so that it reads its default. */
+/** Omits fields that `version` lacks, so that they decode to their defaults. */
 export function anyMessage(field: Field, version: number): fc.Arbitrary<unknown> {
   if (typeof field === 'string') return anyScalar(field)
   if (Array.isArray(field)) {

@@ -15,7 +15,7 @@ import { silentLog } from '../../../../runtime/node.ts'
 import { VirtualTime } from '../../../sim/virtual-time.ts'
 import { RawClient, requestFrame } from '../../../support/raw-kafka-client.ts'
 
-/** Requests and responses of a number and some bytes. */
+/** Test requests and responses consist of a number and some bytes. */
 const FIELDS = { n: 'int32', bytes: 'bytes' } as const
 
 function schemaOf(key: number) {
@@ -35,9 +35,9 @@ let client: RawClient
 let readBudget: ReceiveBudget
 let quotas: Quotas
 let stop: () => void
-/** Why connections were ended. */
+/** The reasons for which connections were closed. */
 let reasons: unknown[]
-/** What handlers were given and have not answered, by number. */
+/** Requests that the handlers have not answered yet, by number. */
 let open: Map<number, (bytes?: Buffer) => void>
 let begun: number[]
 let hurried: number[]
@@ -109,13 +109,13 @@ function send(schema: ReturnType<typeof schemaOf>, n: number, bytes = EMPTY): Pr
   return client.ask(schema, 1, { n, bytes })
 }
 
-/** Everything sent before has been read by the node, and has begun if it may. */
+/** Waits until the node has read all requests sent so far, and has started those that may start. */
 async function untilBegun(...expected: number[]): Promise<void> {
   await expect.poll(() => begun).toEqual(expected)
 }
 
 describe('requests of one connection', () => {
-  it('that may overlap begin at once, and are answered in the order they were sent', async () => {
+  it('that may overlap start immediately, and are answered in the order they were sent', async () => {
     const answers = [send(PIPELINED, 1), send(PIPELINED, 2), send(PIPELINED, 3)]
     await untilBegun(1, 2, 3)
     for (const n of [3, 2, 1]) open.get(n)?.()
@@ -123,7 +123,7 @@ describe('requests of one connection', () => {
     expect(client.answered).toEqual([1, 2, 3])
   })
 
-  it('are not read beyond the number that may be in hand', async () => {
+  it('are not read beyond the in-flight limit', async () => {
     for (let n = 1; n <= 5; n++) void send(PIPELINED, n)
     await untilBegun(1, 2, 3)
     open.get(2)?.()
@@ -143,7 +143,7 @@ describe('requests of one connection', () => {
     await untilBegun(1, 2, 3, 4)
   })
 
-  it('that wait for something are hurried when one of another kind comes, and only then', async () => {
+  it('that are parked complete early only when a request of another kind arrives', async () => {
     void send(PARKED, 1)
     void send(PARKED, 2)
     await untilBegun(1)
@@ -154,7 +154,7 @@ describe('requests of one connection', () => {
     await expect.poll(() => hurried).toEqual([2])
   })
 
-  it('begin no more while the client leaves its responses unread', async () => {
+  it('do not start while the client leaves its responses unread', async () => {
     client.socket.pause()
     const large = Buffer.alloc(8 * 1024 ** 2)
     for (let n = 1; n <= 10; n++) void send(PLAIN, n)
@@ -169,7 +169,7 @@ describe('requests of one connection', () => {
     await expect.poll(() => begun.length).toBe(begunUnread + 1)
   })
 
-  it('wait after one that was too much for a quota, until the average is the quota again', async () => {
+  it('are throttled after a quota violation, until the average is back at the quota', async () => {
     const value = { user: undefined, clientId: 'raw', limits: { producer_byte_rate: 100 } }
     quotas.apply([{ key: quotaKey(undefined, 'raw'), before: undefined, after: { $case: 'quota', value } }])
     const answer = send(PLAIN, 1, Buffer.alloc(2000))
@@ -183,7 +183,7 @@ describe('requests of one connection', () => {
     await untilBegun(1, 2)
   })
 
-  it('are answered before the connection ends with the node, and no more begin', async () => {
+  it('are answered before a shutdown closes the connection, and no more start', async () => {
     const answer = send(PLAIN, 1)
     void send(PLAIN, 2)
     await untilBegun(1)
@@ -198,7 +198,7 @@ describe('requests of one connection', () => {
 describe('a large request', () => {
   const large = Buffer.alloc(900_000)
 
-  it('is read only when there is room for it', async () => {
+  it('is read only when memory is available', async () => {
     const other = new ReceiveShare(() => {})
     readBudget.tryGrow(other, 3_500_000, 3_500_000)
     void send(PLAIN, 1)
@@ -214,7 +214,7 @@ describe('a large request', () => {
     await expect.poll(() => readBudget.usedBytes).toBe(0)
   })
 
-  it('gives its room back when the client vanishes in the middle of it', async () => {
+  it('releases its memory when the client disconnects partway through', async () => {
     client.socket.write(requestFrame(PLAIN, 1, 1, { n: 1, bytes: large }).subarray(0, 100_000))
     await expect.poll(() => readBudget.usedBytes).toBeGreaterThan(large.length)
     client.socket.destroy()
@@ -269,8 +269,8 @@ describe('while memory is short', () => {
   })
 })
 
-describe('the connection is ended', () => {
-  it('when the rest of a request stays away for half a minute', async () => {
+describe('the connection is closed', () => {
+  it('when the rest of a request does not arrive for 30 seconds', async () => {
     client.socket.write(requestFrame(PLAIN, 1, 1, { n: 1, bytes: EMPTY }).subarray(0, 12))
     await expect
       .poll(async () => {
@@ -282,7 +282,7 @@ describe('the connection is ended', () => {
     expect(begun).toEqual([])
   })
 
-  it('when a request comes byte by byte, later the longer it is', async () => {
+  it('when a request arrives byte by byte, with a timeout that grows with its size', async () => {
     const frame = requestFrame(PLAIN, 1, 1, { n: 1, bytes: Buffer.alloc(900_000) })
     client.socket.write(frame.subarray(0, 1000))
     await expect.poll(() => readBudget.usedBytes).toBeGreaterThan(900_000)
@@ -296,7 +296,7 @@ describe('the connection is ended', () => {
     expect(time.elapsedMs).toBeLessThan(130_000)
   })
 
-  it('when the client takes nothing of its responses for a minute', async () => {
+  it('when the client reads none of its responses for a minute', async () => {
     client.socket.pause()
     void send(PLAIN, 1)
     await untilBegun(1)

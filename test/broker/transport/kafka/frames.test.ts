@@ -17,7 +17,7 @@ function readAll(reader: FrameReader): Buffer[] {
 }
 
 describe('frames', () => {
-  it('come out as they went in, however they were cut on the way, from memory that is used again', () => {
+  it('are decoded intact from a reused buffer, however they were chunked', () => {
     const bodies = fc.array(fc.uint8Array({ minLength: 10, maxLength: 300 }), { minLength: 1, maxLength: 10 })
     fc.assert(
       fc.property(bodies, fc.array(fc.integer({ min: 1, max: 200 }), { minLength: 1 }), (sent, cuts) => {
@@ -54,7 +54,7 @@ describe('frames', () => {
     expect(() => reader.next()).toThrow(`the request size is ${claimed} bytes`)
   })
 
-  it('ask for room when they are large, until there is some', () => {
+  it('that are large request memory until it is granted', () => {
     const asked: number[] = []
     let hasRoom = false
     const reader = new FrameReader(

@@ -45,7 +45,7 @@ describe.each(SCHEMAS)('%s', (_, schema) => {
     }
   })
 
-  it('never reads beyond the end of what is cut off, nor makes more of it than it has bytes', () => {
+  it('never reads past the end of a truncated message, or decodes more than its bytes allow', () => {
     const version = VERSION_MAX
     fc.assert(
       fc.property(anyMessage(schema.request, version), fc.nat(), fc.uint8Array({ maxLength: 4 }), (message, cut, noise) => {
@@ -72,7 +72,7 @@ describe('a message', () => {
     items: ['? 1+', { value: 'int8' }],
   } as const
 
-  it('has the type that its schema says', () => {
+  it('has the type that its schema defines', () => {
     const read: Message<typeof FIELDS> = { id: 1, late: '', name: null, epoch: 1, hint: { node: 1 }, items: null }
     const least: Draft<typeof FIELDS> = { id: 1 }
     // @ts-expect-error An id is a number.
@@ -80,7 +80,7 @@ describe('a message', () => {
     expect([read, least, wrong]).toHaveLength(3)
   })
 
-  it('has the default of what its version lacks, or of what was left out', () => {
+  it('uses defaults for omitted fields and for fields that its version lacks', () => {
     expect(codecOf(FIELDS, 0, false).read(new WireReader(written(FIELDS, 0, false, { id: 5, name: 'x', late: 'y' })))).toEqual({
       id: 5,
       late: 'none',
@@ -100,7 +100,7 @@ describe('a message', () => {
     ).toBe('0102050000000900')
   })
 
-  it('skips tagged fields that it does not know', () => {
+  it('skips unknown tagged fields', () => {
     const bytes = Buffer.concat([written({ id: 'int32' }, 5, false, { id: 3 }), Buffer.from([2, 1, 2, 9, 9, 30, 1, 9])])
     expect(codecOf({ id: 'int32' } as const, 5, true).read(new WireReader(bytes))).toEqual({ id: 3 })
   })

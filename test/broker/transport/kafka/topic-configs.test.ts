@@ -12,7 +12,7 @@ describe('settings for Kafka', () => {
     ['message.timestamp.type', 'append', 'LogAppendTime'],
     ['min.insync.replicas', '2', '2'],
     ['flush.ms', '5', '5'],
-  ])('%s: %s is %s there, and comes back from both forms', (key, own, kafkas) => {
+  ])('%s: %s is %s in Kafka, and is parsed from both forms', (key, own, kafkas) => {
     expect(toKafkaValue(key, own)).toBe(kafkas)
     expect([own, kafkas].map((value) => fromKafkaValue(key, value))).toEqual([own, own])
   })
