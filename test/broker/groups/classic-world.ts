@@ -437,7 +437,7 @@ export class ClassicWorld {
   }
 }
 
-/** A commit that arrives after a later attempt was acknowledged was either sent after that attempt or delayed. */
+/** Whether `later` was acknowledged, and was sent after `one` was acknowledged or could no longer arrive. */
 function isReplaced(one: Attempt, later: Attempt): boolean {
   return later.ackedMs !== undefined && later.sentMs > (one.ackedMs ?? one.sentMs + LATE_MS)
 }

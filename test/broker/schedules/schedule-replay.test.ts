@@ -8,7 +8,7 @@ import { fc } from '../../support/properties.ts'
 const RECORD = { topicId: 'A'.repeat(22), partition: undefined, timestampMs: 7, key: null, value: null, headers: [] }
 const MOVE = { topicId: 'A'.repeat(22), partition: 3, producerId: 9, baseSequence: 4, offsets: [1, 3] }
 
-it('a record is no longer pending once it has ended or is being moved', () => {
+it('a record no longer counts as waiting once it has ended or is being moved', () => {
   const replay = new ScheduleReplay()
   const put = ({ key, value }: { key: Buffer; value: Buffer | null }): void => replay.apply(key, value)
   for (let offset = 0; offset < 2000; offset++) put(encodeWaiting(offset, 5000 - offset, RECORD))
