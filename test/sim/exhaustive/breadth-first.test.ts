@@ -1,10 +1,10 @@
-/** The search itself, on models whose states can be counted by hand. */
+/** Tests the search algorithm on models whose states can be counted by hand. */
 import { describe, expect, it } from 'vitest'
 import { type Model, search } from './breadth-first.ts'
 
 const NO_LIMIT = 1_000_000
 
-/** Points from (0, 0) on, one step right or up, up to `max`; `isWrong` breaks a rule. */
+/** A grid from (0, 0) to (`max`, `max`) in which each event moves right or up. Points that satisfy `isWrong` violate an invariant. */
 function grid(max: number, isWrong: (x: number, y: number) => boolean = () => false): Model {
   return {
     roots: [[0, 0]],
@@ -19,8 +19,8 @@ function grid(max: number, isWrong: (x: number, y: number) => boolean = () => fa
   }
 }
 
-describe('a search', () => {
-  it('looks at each state once, however it is reached', () => {
+describe('breadth-first search', () => {
+  it('visits each state once, regardless of how many paths reach it', () => {
     expect(search(grid(299), NO_LIMIT)).toEqual({
       states: 300 * 300,
       transitions: 2 * 299 * 300,
@@ -30,14 +30,14 @@ describe('a search', () => {
     })
   })
 
-  it('says that it is not complete when it had to stop', () => {
+  it('reports an incomplete search when it reaches the state limit', () => {
     const outcome = search(grid(299), 1000)
     expect(outcome.isComplete).toBe(false)
     expect(outcome.states).toBeGreaterThanOrEqual(1000)
     expect(outcome.states).toBeLessThan(1010)
   })
 
-  it('finds a shortest way to what is wrong', () => {
+  it('finds a shortest path to a violation', () => {
     const { violation } = search(
       grid(299, (x, y) => x + 2 * y >= 5),
       NO_LIMIT,
@@ -46,7 +46,7 @@ describe('a search', () => {
     expect(violation?.path.filter((line) => /^\d/.test(line) && line.includes('.'))).toEqual(['1. right', '2. up', '3. up'])
   })
 
-  it('finds an event that is wrong, wherever it leads', () => {
+  it('finds a violation by an event, even if the resulting state is valid', () => {
     const model = grid(9)
     const { violation } = search(
       {
@@ -60,7 +60,7 @@ describe('a search', () => {
     expect(violation).toEqual({ rule: 'never up from there', path: ['0,0', '1. right', '1,0', '2. right', '2,0', '3. up', '2,1'] })
   })
 
-  it('takes states for one that need not be told apart, and shows a way without changing names', () => {
+  it('merges equivalent states, and reports the path without canonicalizing it', () => {
     const mirrored: Model = { ...grid(99, (x, y) => x === 0 && y === 2), canonical: ([x = 0, y = 0]) => (x > y ? [y, x] : [x, y]) }
     const { states, violation } = search(mirrored, NO_LIMIT)
     expect(search({ ...mirrored, violation: () => undefined }, NO_LIMIT).states).toBe((100 * 101) / 2)

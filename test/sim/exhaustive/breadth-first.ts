@@ -1,18 +1,18 @@
 /**
- * Breadth-first search over the states of a model: every state that can be reached is looked at once, near ones first, so the
- * path to the first violation is a shortest one.
+ * Breadth-first search over the states of a model. Each reachable state is visited once, nearest first, so the path to the first violation
+ * is a shortest one.
  *
- * A state is a list of whole numbers; what they stand for is the model's business. Two states are the same when the lists
- * are: the visited ones are kept whole and compared whole, a hash only says where to look.
+ * A state is a list of integers whose meaning the model defines. Visited states are stored and compared in full, so a hash collision cannot
+ * hide a state.
  */
 
 export interface Model {
   readonly roots: readonly (readonly number[])[]
-  /** The one state of all those that need not be told apart from `state`. */
+  /** Returns the representative of the states that are equivalent to `state`. */
   canonical(state: readonly number[]): readonly number[]
-  /** Calls `reach` for each event that is possible, with the state after it; `wrong`: the event itself broke a rule. */
+  /** Calls `reach` with each possible event and the resulting state. `wrong` is the invariant that the event itself violated, if any. */
   expand(state: readonly number[], reach: (event: number, next: readonly number[], wrong?: string) => void): void
-  /** The rule that the state breaks. */
+  /** Returns the invariant that the state violates, if any. */
   violation(state: readonly number[]): string | undefined
   describeEvent(event: number): string
   describeState(state: readonly number[]): string
@@ -21,29 +21,29 @@ export interface Model {
 export interface Outcome {
   readonly states: number
   readonly transitions: number
-  /** Events from a root to the farthest state. */
+  /** Number of events from a root to the farthest state. */
   readonly depth: number
-  /** Nothing was left to be looked at. */
+  /** True if all reachable states were explored. */
   readonly isComplete: boolean
   readonly violation: { readonly rule: string; readonly path: readonly string[] } | undefined
 }
 
 export function search(model: Model, statesMax: number): Outcome {
   const visited = new Visited()
-  const found: Found[] = []
+  const found: Violation[] = []
   let transitions = 0
-  const look = (state: readonly number[], from: number): void => {
+  const visit = (state: readonly number[], from: number): void => {
     if (!visited.add(model.canonical(state), from)) return
     const rule = model.violation(state)
     if (rule !== undefined) found.push({ rule, at: visited.count - 1, isEvent: false })
   }
-  for (const root of model.roots) look(root, -1)
+  for (const root of model.roots) visit(root, -1)
   let at = 0
   for (; at < visited.count && visited.count < statesMax && found.length === 0; at++) {
     const from = at
     model.expand(visited.state(from), (_event, next, wrong) => {
       transitions++
-      if (wrong === undefined) look(next, from)
+      if (wrong === undefined) visit(next, from)
       else found.push({ rule: wrong, at: from, isEvent: true })
     })
   }
@@ -53,51 +53,51 @@ export function search(model: Model, statesMax: number): Outcome {
     transitions,
     depth: visited.path(visited.count - 1).length - 1,
     isComplete: at === visited.count && first === undefined,
-    violation: first && goAgain(model, visited, first),
+    violation: first && replay(model, visited, first),
   }
 }
 
-interface Found {
+interface Violation {
   readonly rule: string
-  /** The state that breaks it, or the one in which an event does. */
+  /** The violating state, or the state in which the violating event occurs. */
   readonly at: number
   readonly isEvent: boolean
 }
 
-/** Goes the way again, in states that are not canonical: nodes keep their names along it, and in the rule. */
-function goAgain(model: Model, visited: Visited, { at, isEvent, rule }: Found): NonNullable<Outcome['violation']> {
+/** Replays the path without canonicalizing its states, so that node ids are consistent across the trace and the violation message. */
+function replay(model: Model, visited: Visited, { at, isEvent, rule }: Violation): NonNullable<Outcome['violation']> {
   const path = visited.path(at).map((number) => visited.state(number).join())
   let state = model.roots.find((root) => model.canonical(root).join() === path[0]) as readonly number[]
   let broken: string | undefined
   const lines = [model.describeState(state)]
-  const go = (isNext: (next: readonly number[], wrong: string | undefined) => boolean): void => {
+  const advance = (isNext: (next: readonly number[], wrong: string | undefined) => boolean): void => {
     let step: { event: number; next: readonly number[] } | undefined
     model.expand(state, (event, next, wrong) => {
       if (step !== undefined || !isNext(next, wrong)) return
       step = { event, next }
       broken = wrong
     })
-    if (step === undefined) throw new Error(`the way to "${rule}" cannot be gone again`)
+    if (step === undefined) throw new Error(`cannot replay the path to "${rule}"`)
     state = step.next
     lines.push(`${(lines.length + 1) / 2}. ${model.describeEvent(step.event)}`, model.describeState(state))
   }
-  for (const wanted of path.slice(1)) go((next) => model.canonical(next).join() === wanted)
-  if (isEvent) go((_next, wrong) => wrong !== undefined)
+  for (const expected of path.slice(1)) advance((next) => model.canonical(next).join() === expected)
+  if (isEvent) advance((_next, wrong) => wrong !== undefined)
   return { rule: broken ?? model.violation(state) ?? rule, path: lines }
 }
 
-/** The states seen, each with the one it was first reached from. Numbered in the order they were found. */
+/** The visited states, numbered in order of discovery, each with the state from which it was first reached. */
 class Visited {
-  /** The numbers of all states, one after the other. */
+  /** All states, concatenated. */
   #cells = new Int32Array(1 << 20)
-  /** Where the state with this number begins in `cells`; one more for the end. */
+  /** Start of each state in `#cells`, plus a final entry for the end. */
   #starts = new Float64Array(1 << 16)
   #parents = new Int32Array(1 << 16)
-  /** Open addressing: number of a state plus one, 0 for free. */
+  /** Hash table with open addressing. A slot holds a state number plus one, or 0 if it is free. */
   #table = new Int32Array(1 << 18)
   count = 0
 
-  /** False when it is there already. */
+  /** Returns false if the state was already visited. */
   add(state: readonly number[], parent: number): boolean {
     if (this.count * 2 >= this.#table.length) this.#growTable()
     let slot = hashOf(state) & (this.#table.length - 1)
@@ -109,7 +109,7 @@ class Visited {
     }
     const number = this.count++
     this.#table[slot] = number + 1
-    this.#makeRoom(state.length)
+    this.#ensureCapacity(state.length)
     const start = this.#starts[number] as number
     for (let at = 0; at < state.length; at++) this.#cells[start + at] = state[at] as number
     this.#starts[number + 1] = start + state.length
@@ -121,7 +121,7 @@ class Visited {
     return Array.from(this.#cells.subarray(this.#starts[number], this.#starts[number + 1]))
   }
 
-  /** From the root to the state. */
+  /** Returns the state numbers from the root to the given state. */
   path(number: number): number[] {
     const path: number[] = []
     for (let at = number; at >= 0; at = this.#parents[at] as number) path.push(at)
@@ -135,7 +135,7 @@ class Visited {
     return true
   }
 
-  #makeRoom(length: number): void {
+  #ensureCapacity(length: number): void {
     if (this.count + 2 > this.#starts.length) {
       this.#starts = grown(this.#starts, new Float64Array(this.#starts.length * 2))
       this.#parents = grown(this.#parents, new Int32Array(this.#parents.length * 2))
@@ -160,7 +160,7 @@ function grown<Cells extends Int32Array | Float64Array>(from: Cells, to: Cells):
   return to
 }
 
-/** Murmur3 over the numbers. */
+/** Murmur3. */
 function hashOf(numbers: ArrayLike<number>): number {
   let hash = numbers.length
   for (let at = 0; at < numbers.length; at++) {

@@ -1,18 +1,18 @@
-/** Runs a file of this folder in a process of its own, whose last line is what it found. */
+/** Runs a script of this directory in a child process. The script prints its result as JSON on the last line. */
 import { spawn } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 
 /** A search allocates many short-lived states. A large young generation without helper threads saves a quarter of its CPU time. */
 const V8_FLAGS = ['--min-semi-space-size=64', '--max-semi-space-size=64', '--single-threaded-gc']
 
-export interface Found {
-  /** The last line. */
+export interface ChildResult {
+  /** The parsed last line. */
   readonly outcome: Readonly<Record<string, unknown>>
-  /** What it printed before. */
+  /** The preceding output: the trace to a violation, if any. */
   readonly path: string
 }
 
-export async function runChild(file: string, args: readonly string[] = []): Promise<Found> {
+export async function runChild(file: string, args: readonly string[] = []): Promise<ChildResult> {
   const program = fileURLToPath(new URL(file, import.meta.url))
   const child = spawn(process.execPath, [...V8_FLAGS, program, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
   let output = ''
@@ -20,7 +20,7 @@ export async function runChild(file: string, args: readonly string[] = []): Prom
   child.stdout.setEncoding('utf8').on('data', (text: string) => (output += text))
   child.stderr.setEncoding('utf8').on('data', (text: string) => (errors += text))
   const code = await new Promise<number | null>((resolve, reject) => child.on('error', reject).on('close', resolve))
-  if (code !== 0) throw new Error(`${file} ${args.join(' ')} ended with ${code}: ${errors}`)
+  if (code !== 0) throw new Error(`${file} ${args.join(' ')} exited with status ${code}: ${errors}`)
   const lines = output.trimEnd().split('\n')
-  return { outcome: JSON.parse(lines.at(-1) as string) as Found['outcome'], path: lines.slice(0, -1).join('\n') }
+  return { outcome: JSON.parse(lines.at(-1) as string) as ChildResult['outcome'], path: lines.slice(0, -1).join('\n') }
 }

@@ -1,4 +1,4 @@
-/** Values that get a number each, the same for those with the same text. */
+/** Assigns a number to each value. Values with the same text share a number. */
 export class Interned<Value> {
   readonly #numbers = new Map<string, number>()
   readonly #values: Value[] = []
@@ -7,7 +7,7 @@ export class Interned<Value> {
     return this.#values.length
   }
 
-  /** `make` is called when the text is new. */
+  /** Calls `make` only if the text is new. */
   add(text: string, make: () => Value): number {
     const known = this.#numbers.get(text)
     if (known !== undefined) return known

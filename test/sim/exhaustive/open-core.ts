@@ -1,38 +1,37 @@
 /**
- * Loads modules of the project with their private fields open, and with mistakes planted where a test wants one.
+ * Loads project modules with their private fields exposed, and optionally with a mutant injected.
  *
- * To be searched, a core must be copied, and compared with others: two are the same when everything they remember is. What
- * a class remembers is in private fields, which only the class can read. So the files under `folders` are loaded with `#name` written
- * as `private_name`, and nothing else changed: a copy or a comparison then sees every field there is, those that are added
- * next year among them. The code that runs is the one that ships, statement by statement.
+ * A search must copy and compare the complete state of an object, but only the class itself can read its private fields. Files under
+ * `folders` are therefore loaded with `#name` rewritten to `private_name`. Copies and comparisons then cover every field, including any
+ * that are added later, and the code is otherwise the production code.
  *
- * A class that is spread into another object would spread more than it does; none is. Works where Node itself loads modules, for what is imported
- * afterwards.
+ * Spreading a class instance would now include its private fields, but the loaded code does not do that. The hook works only where Node
+ * itself loads modules, and only for later imports.
  */
 import { registerHooks } from 'node:module'
 import type { Mutant } from '../mutants/mutant.ts'
 
 const PRIVATE_NAME = /#(?=[a-zA-Z])/g
 
-export function openPrivateFields(folders: readonly string[], mistake?: Mutant): void {
+export function openPrivateFields(folders: readonly string[], mutant?: Mutant): void {
   const root = new URL('../../../', import.meta.url).href
   registerHooks({
     load(url, context, nextLoad) {
       const loaded = nextLoad(url, context)
       const path = url.startsWith(root) ? url.slice(root.length) : ''
       const isOpened = folders.some((folder) => path.startsWith(folder))
-      const isMistaken = path === mistake?.file
+      const isMutated = path === mutant?.file
       const { source: bytes } = loaded
-      if (bytes === undefined || bytes === null || !(isOpened || isMistaken)) return loaded
+      if (bytes === undefined || bytes === null || !(isOpened || isMutated)) return loaded
       const text = typeof bytes === 'string' ? bytes : new TextDecoder().decode(bytes)
-      const source = isMistaken ? plant(text, mistake) : text
+      const source = isMutated ? inject(text, mutant) : text
       return { ...loaded, source: isOpened ? source.replace(PRIVATE_NAME, 'private_') : source }
     },
   })
 }
 
-function plant(text: string, { id, file, find, replace }: Mutant): string {
+function inject(text: string, { id, file, find, replace }: Mutant): string {
   const parts = text.split(find)
-  if (parts.length !== 2) throw new Error(`${id}: what is to be replaced stands ${parts.length - 1} times in ${file}`)
+  if (parts.length !== 2) throw new Error(`${id}: the text to replace occurs ${parts.length - 1} times in ${file}, expected once`)
   return parts.join(replace)
 }

@@ -1,33 +1,36 @@
 /**
- * What a search of Raft may do, and how much of it. Three nodes; within the bounds every order of events is tried: messages
- * arrive in any order or never, a node stops between any two steps of its driver.
+ * The bounds of a search over three Raft nodes. Within them, every order of events is explored: messages arrive in any order or are lost,
+ * and a node can crash between any two steps of its driver.
  */
 export interface RaftBounds {
   readonly preVote: boolean
   readonly checkQuorum: boolean
-  /** Time passes in ticks, two to an election timeout. Else an election timeout may be over at any time, and no heartbeats are sent. */
+  /**
+   * If true, time advances in ticks, two per election timeout. Otherwise an election timeout can expire at any time, and no heartbeats are
+   * sent.
+   */
   readonly hasTicks: boolean
-  /** States with a higher term are not looked at. */
+  /** States with a higher term are not explored. */
   readonly termMax: number
   readonly proposals: number
   readonly crashes: number
-  /** How often a driver is stopped between two of its steps, for as long as it may be. */
+  /** Number of times that a driver may be paused between two steps, for any length of time. */
   readonly pauses: number
-  /** Messages that arrive and stay under way. */
+  /** Number of messages that may be delivered and also remain in flight. */
   readonly duplicates: number
-  /** Messages under way; of those that would be more, any may get lost. */
+  /** Maximum number of messages in flight. Above it, every choice of messages to drop is explored. */
   readonly messagesMax: number
   readonly compactions: number
   readonly transfers: number
-  /** Of members. */
+  /** Number of member removals. */
   readonly removals: number
   readonly reads: number
-  /** What each node has at first. */
+  /** The initial durable state of each node. */
   readonly disks: readonly Disk[]
 }
 
 export interface Disk {
-  /** Contents of its entries (`contentOf`): a term, or a term and a member that is removed. */
+  /** The entries in the format of `contentOf`: a term, optionally followed by a member removal. */
   readonly log: readonly string[]
   readonly term: number
   readonly vote: number

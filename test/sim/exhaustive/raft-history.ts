@@ -1,23 +1,23 @@
 /**
- * What must hold in a cluster of Raft nodes whatever happens, and what has to be remembered of the past to see it: who led in which
- * term, and what was committed. Nodes forget in a crash; this does not.
+ * The safety invariants of a Raft cluster, and the history needed to check them: the leader of each term and the committed entries. Unlike
+ * node state, the history survives crashes.
  *
- * - Election safety: one leader in each term, and its vote for itself is durable.
- * - Log matching: logs that have an entry in common have all before it in common.
- * - Leader completeness: a leader has all that was committed in its term and in terms before.
- * - State machine safety: what nodes commit and apply at an index is the same on all of them, for ever, and is on the disks of a majority.
- * - A read is answered with all that was committed when it was asked.
+ * - Election safety: each term has at most one leader, and its vote for itself is durable.
+ * - Log matching: if two logs share an entry, all earlier entries are identical.
+ * - Leader completeness: a leader has every entry that was committed in its term or earlier.
+ * - State machine safety: all nodes commit and apply the same entry at an index. That entry never changes and is durable on a majority.
+ * - Linearizable reads: a read covers every entry that was committed when it was requested.
  */
 import { Interned } from './interned.ts'
 import type { Step, View } from './raft-member.ts'
 import { renamedText } from './structure.ts'
 
 interface History {
-  /** By term. */
+  /** Indexed by term. */
   readonly leaders: readonly number[]
-  /** By index, from 1 on. */
+  /** In log order, starting at index 1. */
   readonly committed: readonly { readonly content: string; readonly inTerm: number }[]
-  /** What was committed when a read was asked. */
+  /** The highest committed index at the time a read was requested. */
   readonly readFloor: number
 }
 
@@ -28,28 +28,28 @@ export class Histories {
   readonly #matching = new Map<string, boolean>()
   readonly #areVotersFixed: boolean
 
-  /** `areVotersFixed`: two of three nodes are a majority, always. */
+  /** `areVotersFixed` means that membership never changes, so a majority is always two of the three nodes. */
   constructor(areVotersFixed: boolean) {
     this.#areVotersFixed = areVotersFixed
   }
 
-  /** Of nodes that have begun. */
+  /** Returns the initial history of the given nodes. */
   begin(views: readonly View[]): number {
     const [first] = [...views].sort((a, b) => b.commit - a.commit)
     const committed = (first?.log.slice(0, first.commit) ?? []).map((content) => ({ content, inTerm: Number.parseInt(content, 10) }))
     return this.#add({ leaders: [], committed, readFloor: 0 })
   }
 
-  /** What is to be remembered after a step of the node that looks like `view` now. */
+  /** Returns the history after a node's step. `view` is the node's state after that step. */
   after(before: number, view: View, isRead: boolean, { reads }: Step): { readonly next: number; readonly wrong: string | undefined } {
     const history = this.#histories.get(before)
     const { leaders, committed, readFloor } = history
     const { id, term, role, commit, log } = view
     const isNewLeader = role === 'leader' && leaders[term] !== id
     const isNewRead = isRead && committed.length > readFloor
-    const wrong = reads.some((index) => index < readFloor) ? 'a read is answered with all that was committed when it was asked' : undefined
+    const wrong = reads.some((index) => index < readFloor) ? 'a read misses entries that were committed before it was requested' : undefined
     if (!isNewLeader && commit <= committed.length && !isNewRead) return { next: before, wrong }
-    if (isNewLeader && leaders[term] !== undefined && leaders[term] !== 0) return { next: before, wrong: `one leader in term ${term}` }
+    if (isNewLeader && leaders[term] !== undefined && leaders[term] !== 0) return { next: before, wrong: `two leaders in term ${term}` }
     const next = {
       leaders: isNewLeader
         ? Array.from({ length: Math.max(term + 1, leaders.length) }, (_, at) => (at === term ? id : (leaders[at] ?? 0)))
@@ -60,20 +60,19 @@ export class Histories {
     return { next: this.#add(next), wrong }
   }
 
-  /** The rule that a state breaks. */
+  /** Returns the invariant that the state violates, if any. */
   violation(number: number, views: readonly View[]): string | undefined {
     const { committed } = this.#histories.get(number)
     for (const view of views) {
-      const rule = brokenBy(view, committed)
+      const rule = nodeViolation(view, committed)
       if (rule !== undefined) return rule
       for (const other of views)
-        if (other.id > view.id && !this.#areMatching(view.log, other.log))
-          return 'logs that have an entry in common have all before it in common'
+        if (other.id > view.id && !this.#areMatching(view.log, other.log)) return 'two logs share an entry but differ before it'
     }
     if (!this.#areVotersFixed) return undefined
     for (const [at, { content }] of committed.entries())
       if (views.filter(({ durableLog }) => durableLog[at] === content).length < MAJORITY)
-        return `entry ${at + 1} is committed and not on the disks of a majority`
+        return `entry ${at + 1} is committed but not durable on a majority`
     return undefined
   }
 
@@ -104,22 +103,22 @@ export class Histories {
   }
 }
 
-function brokenBy({ id, role, term, commit, log, applied, durable }: View, committed: History['committed']): string | undefined {
-  if (commit > log.length) return `node ${id} commits what it has not`
-  if (applied.length > commit) return `node ${id} applies what is not committed`
+function nodeViolation({ id, role, term, commit, log, applied, durable }: View, committed: History['committed']): string | undefined {
+  if (commit > log.length) return `node ${id} has a commit index beyond its log`
+  if (applied.length > commit) return `node ${id} applied an uncommitted entry`
   for (const [at, { content, inTerm }] of committed.entries()) {
-    if (at < commit && log[at] !== content) return `entry ${at + 1} was committed as ${content}, on node ${id} as ${log[at]}`
+    if (at < commit && log[at] !== content) return `entry ${at + 1} was committed as ${content}, but on node ${id} as ${log[at]}`
     if (at < applied.length && applied[at] !== content)
-      return `entry ${at + 1} was committed as ${content}, node ${id} applied ${applied[at]}`
+      return `entry ${at + 1} was committed as ${content}, but node ${id} applied ${applied[at]}`
     if (role === 'leader' && inTerm <= term && log[at] !== content)
       return `leader ${id} of term ${term} lacks entry ${at + 1}, committed in term ${inTerm}`
   }
   if (role === 'leader' && (durable.term < term || (durable.term === term && durable.vote !== id)))
-    return `leader ${id} of term ${term} has its own vote on its disk`
+    return `leader ${id} of term ${term} has not persisted its own vote`
   return undefined
 }
 
-/** Contents begin with their term. */
+/** Checks the log matching property. The content of each entry starts with its term. */
 function areMatching(a: readonly string[], b: readonly string[]): boolean {
   let isCommon = false
   for (let at = Math.min(a.length, b.length) - 1; at >= 0; at--) {

@@ -1,27 +1,27 @@
-/** What may happen to a node of a searched cluster, each with a number. */
+/** The inputs of a node in the Raft model, and their numeric encoding. */
 import type { Entry, Message } from '../../../controller/raft/messages.ts'
 
-const NOTHING = new Uint8Array(0)
+const EMPTY_BYTES = new Uint8Array(0)
 
 export const NODES = [1, 2, 3] as const
 
 export type Input =
-  /** Time passes by one tick; an election timeout is over. */
+  /** `tick` advances time by one tick. `campaign` expires the election timeout. */
   | { readonly kind: 'tick' | 'campaign' }
   | { readonly kind: 'propose'; readonly text: string }
-  /** What a driver does: takes a `Ready`; writes what is in it, after which its promises may leave; applies, and advances. */
+  /** Driver steps: take a `Ready`; persist it and send the messages that depend on that; apply committed entries and advance. */
   | { readonly kind: 'ready' | 'write' | 'advance' }
-  /** The process dies with everything that was not written, and another starts on the same disk. */
+  /** The process loses all unpersisted state and restarts on the same disk. */
   | { readonly kind: 'crash' }
   | { readonly kind: 'compact' }
   | { readonly kind: 'remove'; readonly nodeId: number }
   | { readonly kind: 'transfer'; readonly to: number }
   | { readonly kind: 'read' }
-  /** What a transport knows of a snapshot. */
+  /** The transport reports whether a snapshot was delivered. */
   | { readonly kind: 'report'; readonly to: number; readonly isDelivered: boolean }
   | { readonly kind: 'deliver'; readonly message: Message }
 
-/** All but the arrival of messages. */
+/** All inputs except message deliveries. */
 const FIXED: readonly Input[] = [
   { kind: 'tick' },
   { kind: 'campaign' },
@@ -38,9 +38,9 @@ const FIXED: readonly Input[] = [
 ]
 const FIRST_MESSAGE = FIXED.length
 
-/** Of the input that is like `wanted`. */
-export function numberOfInput(wanted: Input): number {
-  const text = JSON.stringify(wanted)
+/** Returns the number of the fixed input that equals `target`. */
+export function numberOfInput(target: Input): number {
+  const text = JSON.stringify(target)
   const number = FIXED.findIndex((input) => JSON.stringify(input) === text)
   if (number < 0) throw new Error(`no input ${text}`)
   return number
@@ -57,62 +57,62 @@ export function inputOf(number: number, messageOf: (number: number) => Message):
 export function describeInput(input: Input): string {
   switch (input.kind) {
     case 'tick':
-      return 'passes a tick'
+      return 'ticks'
     case 'campaign':
       return 'times out'
     case 'propose':
-      return `is proposed ${input.text}`
+      return `receives proposal ${input.text}`
     case 'ready':
       return 'takes a Ready'
     case 'write':
-      return 'has written it'
+      return 'persists the Ready'
     case 'advance':
       return 'advances'
     case 'crash':
-      return 'crashes and starts again'
+      return 'crashes and restarts'
     case 'compact':
       return 'takes a snapshot and compacts'
     case 'remove':
-      return `is asked to remove ${input.nodeId}`
+      return `receives a request to remove node ${input.nodeId}`
     case 'transfer':
-      return `is asked to hand over to ${input.to}`
+      return `receives a request to transfer leadership to node ${input.to}`
     case 'read':
-      return 'is asked for a read'
+      return 'receives a read request'
     case 'report':
-      return `hears that the snapshot for ${input.to} ${input.isDelivered ? 'arrived' : 'got lost'}`
+      return `is notified that the snapshot for node ${input.to} was ${input.isDelivered ? 'delivered' : 'lost'}`
     case 'deliver':
-      return `gets ${describeMessage(input.message)}`
+      return `receives ${describeMessage(input.message)}`
   }
 }
 
-/** Its term and what it says. */
+/** Formats an entry as its term followed by its payload. */
 export function contentOf(entry: Entry): string {
   return `${entry.term}${entry.type === 'normal' ? Buffer.from(entry.data).toString() : ` ${entry.change.type} ${entry.change.nodeId}`}`
 }
 
-/** What `contentOf` says of entries without text. */
+/** The inverse of `contentOf`, for entries without data. */
 export function entryOf(index: number, content: string): Entry {
   const [term, , removed] = content.split(' ')
   const entry = { index, term: Number(term) }
-  if (removed === undefined) return { ...entry, type: 'normal', data: NOTHING }
-  return { ...entry, type: 'confChange', change: { type: 'remove', nodeId: Number(removed), context: NOTHING } }
+  if (removed === undefined) return { ...entry, type: 'normal', data: EMPTY_BYTES }
+  return { ...entry, type: 'confChange', change: { type: 'remove', nodeId: Number(removed), context: EMPTY_BYTES } }
 }
 
-/** Equal for equal messages. */
+/** Returns a key that is equal for equal messages. */
 export function messageText({ type, from, to, ...fields }: Message): string {
   const { term, logTerm, index, commit, entries, reject, rejectHint, snapshot, context } = fields
   const contents = entries.map(contentOf)
-  // Between two histories the same index and term may mean other contents.
+  // Include the data, because the same index and term can have different contents in different histories.
   const snapshotText = snapshot === undefined ? '' : `${snapshot.meta.index}/${snapshot.meta.term} ${Buffer.from(snapshot.data).toString()}`
   return `${type} ${from}>${to} ${term} ${logTerm} ${index} ${commit} ${contents.join()} ${reject} ${rejectHint} ${snapshotText} ${context}`
 }
 
 function describeMessage({ type, from, term, index, logTerm, commit, entries, reject, snapshot }: Message): string {
-  const words = [`${type} of ${from} in term ${term}`]
+  const words = [`${type} from ${from} in term ${term}`]
   if (index > 0 || logTerm > 0) words.push(`at ${index}/${logTerm}`)
   if (entries.length > 0) words.push(`entries of terms ${entries.map((entry) => entry.term).join()}`)
   if (commit > 0) words.push(`commit ${commit}`)
-  if (reject) words.push('refused')
+  if (reject) words.push('rejected')
   if (snapshot !== undefined) words.push(`snapshot ${snapshot.meta.index}/${snapshot.meta.term}`)
   return words.join(' ')
 }

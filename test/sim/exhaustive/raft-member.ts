@@ -1,10 +1,10 @@
 /**
- * One node of a searched cluster: the real `RawNode` over the real `MemoryStorage`, and what a driver does with them, one step at a time.
+ * One node of the Raft model: the production `RawNode` on the production `MemoryStorage`, driven one step at a time.
  *
- * The core is deterministic, so a step is tried once for each state of a node and each input, and what became of it is
- * remembered: of a million states of a cluster most are made of the same few thousand states of nodes. States of nodes are
- * told apart by everything the core and its storage remember (`structure.ts`); only the order of messages that leave together
- * is not looked at, because they arrive in any order. The core has to be loaded with its private fields open (`open-core.ts`).
+ * The core is deterministic, so each pair of node state and input is computed once and cached. A million cluster states mostly consist of
+ * the same few thousand node states. Node states are compared by all fields of the core and its storage (`structure.ts`). Only the order of
+ * messages that are sent together is ignored, because they can arrive in any order. The core must be loaded with its private fields exposed
+ * (`open-core.ts`).
  */
 import { hash } from 'node:crypto'
 import type { Entry, Message, Snapshot } from '../../../controller/raft/messages.ts'
@@ -18,48 +18,48 @@ import { copyOf, textOf } from './structure.ts'
 export interface Member {
   raw: RawNode
   readonly storage: MemoryStorage
-  /** Contents of the entries applied. */
+  /** Contents of the applied entries. */
   applied: string[]
-  /** Under way. */
+  /** The `Ready` that the driver is processing. */
   ready: Ready | undefined
   isWritten: boolean
 }
 
-/** What of the state of a node the rules are about. Logs are lists of contents, from the first entry ever on. */
+/** The part of a node's state that the invariants inspect. Logs list entry contents from index 1, including compacted entries. */
 export interface View {
   readonly id: number
   readonly role: string
   readonly term: number
   readonly commit: number
-  /** What its driver does next. */
+  /** The driver's next step. */
   readonly next: 'ready' | 'write' | 'advance' | undefined
   readonly durable: { readonly term: number; readonly vote: number }
   readonly log: readonly string[]
   readonly durableLog: readonly string[]
   readonly applied: readonly string[]
   readonly snapshotIndex: number
-  /** Nodes to which a snapshot is on its way. */
+  /** Nodes with a snapshot in flight to them. */
   readonly snapshotsTo: readonly number[]
 }
 
 export interface Step {
-  /** State of the node afterwards. */
+  /** The node's state after the step. */
   readonly next: number
   readonly sent: readonly Message[]
-  /** Indexes that reads were allowed at. */
+  /** The read indexes that the step confirmed. */
   readonly reads: readonly number[]
-  /** The rule that the step itself broke. */
+  /** The invariant that the step itself violated, if any. */
   readonly wrong: string | undefined
 }
 
-const NOTHING = new Uint8Array(0)
+const EMPTY_BYTES = new Uint8Array(0)
 /**
- * Settings are the same for all; what was applied at first is looked at when a node is made, and not afterwards. The `Ready` under way is
- * known to the core.
+ * Fields that are excluded from state comparison. `config` is the same in every state except for the initial applied index, which only the
+ * constructor reads. `ready` duplicates the core's outstanding `Ready`.
  */
-const LEFT_OUT = new Set(['config', 'ready'])
+const IGNORED_FIELDS = new Set(['config', 'ready'])
 
-/** A state of a node. Of those that are only there to be compared with, nothing is kept. */
+/** A node state, built lazily so that a state needed only for comparison retains no copy. */
 class MemberState {
   readonly #make: () => Member
   #member: Member | undefined
@@ -78,7 +78,7 @@ class MemberState {
   }
 }
 
-/** Every state of a node that was found, by number. */
+/** All discovered node states, by number. */
 export class Members {
   readonly #bounds: RaftBounds
   readonly #states = new Interned<MemberState>()
@@ -91,7 +91,7 @@ export class Members {
     return this.#states.count
   }
 
-  /** A node that starts with this on its disk. */
+  /** Returns the state of a node that starts from the given disk. */
   begin(id: number, { log, term, vote, commit }: Disk): number {
     const storage = MemoryStorage.withMembers({ voters: [...NODES], learners: [] })
     storage.append(log.map((content, at) => entryOf(at + 1, content)))
@@ -103,7 +103,7 @@ export class Members {
     return this.#states.get(state).view
   }
 
-  /** The same node in a cluster where every node is called something else. */
+  /** Returns the same node state with all node ids mapped through `rename`. */
   renamed(state: number, rename: (id: number) => number): number {
     const source = this.#states.get(state)
     const make = (): Member => sorted(copyOf(source.member, rename))
@@ -116,7 +116,7 @@ export class Members {
     const sent: Message[] = []
     try {
       const reads = this.#perform(member, id, input, sent)
-      const wrong = input.kind === 'write' ? brokenPromise(durable, member, sent) : undefined
+      const wrong = input.kind === 'write' ? durabilityViolation(durable, member, sent) : undefined
       return { next: this.#add(member), sent, reads, wrong }
     } catch (error) {
       return { next: state, sent, reads: [], wrong: error instanceof Error ? error.message : String(error) }
@@ -151,7 +151,7 @@ export class Members {
         storage.compact(member.applied.length)
         return []
       case 'remove':
-        raw.proposeConfChange({ type: 'remove', nodeId: input.nodeId, context: NOTHING })
+        raw.proposeConfChange({ type: 'remove', nodeId: input.nodeId, context: EMPTY_BYTES })
         return []
       case 'transfer':
         raw.transferLeader(input.to)
@@ -184,7 +184,7 @@ export class Members {
       applied,
       electionTicks: 2,
       heartbeatTicks: 1,
-      // One entry in each append: what a majority has may end anywhere.
+      // One entry per append, so that replication to a majority can stop at any index.
       maxMessageBytes: 1,
       maxCommittedBytes: 1,
       maxUncommittedBytes: 1 << 20,
@@ -197,13 +197,13 @@ export class Members {
   }
 
   #add(member: Member, make = (): Member => member): number {
-    // 160 bits stand for the text: no two of a million will ever be alike.
-    const digest = hash('sha1', textOf(sorted(member), LEFT_OUT), 'base64')
+    // The 160-bit digest replaces the text. A collision among millions of states is negligibly unlikely.
+    const digest = hash('sha1', textOf(sorted(member), IGNORED_FIELDS), 'base64')
     return this.#states.add(digest, () => new MemberState(make))
   }
 }
 
-/** The member itself, messages that leave together by receiver; what goes to one node stays in its order. */
+/** Sorts the member's outgoing messages by receiver, in place. Messages to the same node keep their order. */
 function sorted(member: Member): Member {
   const { messages, messagesAfterPersist } = (member.raw as unknown as OpenNode).private_raft
   for (const list of [messages, messagesAfterPersist, member.ready?.messagesAfterPersist]) (list as Message[] | undefined)?.sort(byReceiver)
@@ -217,14 +217,14 @@ function byReceiver(a: Message, b: Message): number {
 function take(member: Member, sent: Message[]): number[] {
   const ready = member.raw.ready()
   sent.push(...ready.messages)
-  // What has been done with it is no part of the state any more.
+  // Drop the parts that were already handled, so that they do not distinguish states.
   const rest = { ...ready, softState: undefined, messages: [], readStates: [] }
   member.ready = rest
   ;(member.raw as unknown as OpenNode).private_outstanding = rest
-  const isNothing =
+  const isEmpty =
     !ready.mustSync && ready.hardState === undefined && ready.committedEntries.length === 0 && ready.messagesAfterPersist.length === 0
-  // Nothing to be written or applied: nothing can happen in between.
-  if (isNothing) advance(member)
+  // With nothing to persist or apply, there is no intermediate state to explore.
+  if (isEmpty) advance(member)
   return ready.readStates.map(({ index }) => index)
 }
 
@@ -242,7 +242,8 @@ function advance(member: Member): void {
   const ready = member.ready as Ready
   if (ready.snapshot !== undefined) member.applied = contentsOf(ready.snapshot)
   for (const entry of ready.committedEntries) {
-    if (entry.index !== member.applied.length + 1) throw new Error(`entry ${entry.index} is applied behind entry ${member.applied.length}`)
+    if (entry.index !== member.applied.length + 1)
+      throw new Error(`entry ${entry.index} is applied directly after entry ${member.applied.length}`)
     member.applied.push(contentOf(entry))
     if (entry.type === 'confChange') member.raw.applyConfChange(entry.change)
   }
@@ -251,16 +252,16 @@ function advance(member: Member): void {
   member.isWritten = false
 }
 
-/** Votes and acknowledgements that leave are on the disk; there is one vote in each term. */
-function brokenPromise(before: View['durable'], { storage }: Member, sent: readonly Message[]): string | undefined {
+/** Checks that votes and acknowledgements are durable before they are sent, and that a node votes once per term. */
+function durabilityViolation(before: View['durable'], { storage }: Member, sent: readonly Message[]): string | undefined {
   const { hardState } = storage.initialState()
-  if (hardState.term < before.term) return 'a durable term does not go back'
-  if (hardState.term === before.term && before.vote !== 0 && hardState.vote !== before.vote) return 'a node votes once in each term'
-  // What was promised in an earlier term, a durable later one has made void.
+  if (hardState.term < before.term) return 'the persisted term decreased'
+  if (hardState.term === before.term && before.vote !== 0 && hardState.vote !== before.vote) return 'a node voted twice in one term'
+  // A durable later term supersedes the votes and acknowledgements of earlier terms.
   for (const { type, term, to, reject, index } of sent) {
     if (reject || term < hardState.term) continue
-    if (type === 'voteResponse' && (term > hardState.term || to !== hardState.vote)) return 'a vote that leaves is durable'
-    if (type === 'appendResponse' && index > storage.lastIndex()) return 'an acknowledgement that leaves is durable'
+    if (type === 'voteResponse' && (term > hardState.term || to !== hardState.vote)) return 'a vote was sent before it was durable'
+    if (type === 'appendResponse' && index > storage.lastIndex()) return 'an acknowledgement was sent before it was durable'
   }
   return undefined
 }
@@ -287,7 +288,7 @@ function viewOf({ raw, storage, applied, ready, isWritten }: Member): View {
   }
 }
 
-/** With the part that is not durable yet. */
+/** Returns the log including its unpersisted entries. */
 function wholeLog(raw: RawNode, durableLog: readonly string[]): string[] {
   const { snapshot, entries, offset } = (raw as unknown as OpenNode).private_raft.log.unstable
   const before = snapshot === undefined ? durableLog.slice(0, offset - 1) : contentsOf(snapshot)

@@ -1,13 +1,13 @@
 /**
- * A cluster of three real Raft cores as a model to be searched.
+ * The model of a cluster of three production Raft cores.
  *
- * A state is: the three nodes (`raft-member.ts`), what history has settled (`raft-history.ts`), how much of each bound is used up, and the
- * messages under way, sorted. A message under way may arrive next, later or never, so none is lost by an event of its own; only
- * where more would be under way than the bounds allow is one of them lost, any.
+ * A state consists of the three nodes (`raft-member.ts`), the history (`raft-history.ts`), the usage of each bound, and the sorted
+ * in-flight messages. A message may be delivered next, later or never, so message loss needs no event of its own. Messages are dropped when
+ * their number exceeds the bound, and every choice is explored.
  *
- * What an input leads to, its driver does at once (a `Ready`, its write, `advance`, until there is nothing to do), unless it is
- * stopped in between: then everything else may come first, a crash too. An answer, or a message of a term that is over for its
- * receiver, is taken for lost once it would change nothing.
+ * After an input, the driver processes each `Ready` (take, persist, `advance`) until it is idle, unless it is paused. During a pause, any
+ * other event can occur, including a crash. A response, or a message from a term that is stale for its receiver, is dropped once its
+ * delivery would have no effect.
  */
 import type { Message } from '../../../controller/raft/messages.ts'
 import type { Model } from './breadth-first.ts'
@@ -17,7 +17,7 @@ import { Histories } from './raft-history.ts'
 import { describeInput, inputOf, messageText, NODES, numberOfArrival, numberOfInput } from './raft-input.ts'
 import { Members, type Step, type View } from './raft-member.ts'
 import { Renaming } from './raft-renaming.ts'
-import { type Budget, BUDGETS, HISTORY, MESSAGES, PLACES } from './raft-state.ts'
+import { type Budget, BUDGETS, HISTORY, MESSAGES, BUDGET_POSITIONS } from './raft-state.ts'
 
 const DRIVER = {
   ready: numberOfInput({ kind: 'ready' }),
@@ -37,18 +37,18 @@ const REPORTS = NODES.map((to) => [true, false].map((isDelivered) => numberOfInp
 
 type Reach = (event: number, next: readonly number[], wrong?: string) => void
 
-/** What became of an input. */
+/** The result of an input. */
 interface Outcome {
   readonly step: Step
   readonly sent: readonly number[]
 }
 
-/** A change in the making. */
+/** A state transition under construction. */
 interface Change {
-  /** Of the state. */
+  /** The state without its messages. */
   readonly head: number[]
   readonly messages: number[]
-  /** Index of the node that does something. */
+  /** Index of the node that receives the input. */
   readonly node: number
   readonly input: number
   readonly event: number
@@ -61,7 +61,7 @@ export class RaftModel implements Model {
   readonly #histories: Histories
   readonly #messages = new Interned<Message>()
   readonly #renaming: Renaming
-  /** By state of a node and input. */
+  /** Cache, by node state and input. */
   readonly #outcomes: Map<number, Outcome>[] = []
 
   constructor(bounds: RaftBounds) {
@@ -74,7 +74,7 @@ export class RaftModel implements Model {
     this.roots = [[...nodes, history, ...BUDGETS.map(() => 0)]]
   }
 
-  /** States of nodes that were found, of whatever name. */
+  /** Number of discovered node states, including renamed ones. */
   get nodeStates(): number {
     return this.#members.count
   }
@@ -134,21 +134,21 @@ export class RaftModel implements Model {
     for (const [other, transfer] of TRANSFERS.entries()) if (other !== node) attempt(transfer, 'transfers')
   }
 
-  /** `from`: place of the message that arrives, and is gone afterwards. */
+  /** `from` is the position in `state` of the message to deliver and remove, or -1. */
   #try(state: readonly number[], node: number, input: number, budget: Budget | undefined, reach: Reach, from = -1): void {
     const member = state[node] as number
     const { step, sent } = this.#outcomeOf(member, input)
     if (step.next === member && sent.length === 0 && from < 0 && step.wrong === undefined) return
     const head = state.slice(0, MESSAGES)
-    if (budget !== undefined) head[PLACES[budget]] = this.#used(budget, state) + 1
+    if (budget !== undefined) head[BUDGET_POSITIONS[budget]] = this.#used(budget, state) + 1
     const messages = state.slice(MESSAGES)
     if (from >= 0) messages.splice(from - MESSAGES, 1)
-    // A driver that was stopped goes on when it is told to.
-    const isStopped = this.#viewOf(state, node).next !== undefined && input !== CRASH && !DRIVER_INPUTS.has(input)
-    this.#perform({ head, messages, node, input, event: input * NODES.length + node }, isStopped, reach)
+    // A paused driver resumes only on a driver input.
+    const isPaused = this.#viewOf(state, node).next !== undefined && input !== CRASH && !DRIVER_INPUTS.has(input)
+    this.#perform({ head, messages, node, input, event: input * NODES.length + node }, isPaused, reach)
   }
 
-  #perform(change: Change, isStopped: boolean, reach: Reach): void {
+  #perform(change: Change, isPaused: boolean, reach: Reach): void {
     const { head, messages, node, input, event } = change
     const { step, sent } = this.#outcomeOf(head[node] as number, input)
     const view = this.#members.view(step.next)
@@ -158,24 +158,24 @@ export class RaftModel implements Model {
     head[HISTORY] = history.next
     for (const id of sent) if (!messages.includes(id)) messages.push(id)
     const wrong = step.wrong ?? history.wrong
-    if (wrong !== undefined || isStopped || view.next === undefined) {
+    if (wrong !== undefined || isPaused || view.next === undefined) {
       this.#arrive(head, messages, event, wrong, reach)
       return
     }
     if (this.#has('pauses', head))
-      this.#arrive(head.with(PLACES.pauses, this.#used('pauses', head) + 1), [...messages], event, wrong, reach)
+      this.#arrive(head.with(BUDGET_POSITIONS.pauses, this.#used('pauses', head) + 1), [...messages], event, wrong, reach)
     this.#perform({ head, messages, node, input: DRIVER[view.next], event }, false, reach)
   }
 
   #arrive(head: readonly number[], messages: number[], event: number, wrong: string | undefined, reach: Reach): void {
     const alive: number[] = []
-    for (const id of messages) if (!this.#isOver(id, head)) alive.push(id)
+    for (const id of messages) if (!this.#isObsolete(id, head)) alive.push(id)
     alive.sort(byNumber)
     if (alive.length <= this.#bounds.messagesMax) reach(event, head.concat(alive), wrong)
     else eachChoice(head, alive, this.#bounds.messagesMax, 0, (next) => reach(event, next, wrong))
   }
 
-  #isOver(id: number, head: readonly number[]): boolean {
+  #isObsolete(id: number, head: readonly number[]): boolean {
     const { type, term, to } = this.#messages.get(id)
     const member = head[to - 1] as number
     if (!type.endsWith('Response') && term >= this.#members.view(member).durable.term) return false
@@ -206,11 +206,11 @@ export class RaftModel implements Model {
   }
 
   #used(budget: Budget, state: readonly number[]): number {
-    return state[PLACES[budget]] as number
+    return state[BUDGET_POSITIONS[budget]] as number
   }
 }
 
-/** All ways to lose what is too much: `kept` with `count` of the items from `from` on behind it. */
+/** Calls `use` for each way to append `count` of the items, starting at index `from`, to `kept`. */
 function eachChoice(
   kept: readonly number[],
   items: readonly number[],

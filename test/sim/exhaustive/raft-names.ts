@@ -1,6 +1,6 @@
 /**
- * Shows that the search of Raft misses nothing because it looks at one of all clusters that differ by the names of their nodes: goes
- * through all of them once, and counts their families.
+ * Checks that the symmetry reduction of the Raft search loses no states. Runs a small search without the reduction and counts the
+ * equivalence classes ("families") of its states.
  *     node scripts/run.mjs test/sim/exhaustive/raft-names.ts
  */
 import { type Model, search } from './breadth-first.ts'
@@ -12,7 +12,7 @@ const { RaftModel } = await import('./raft-model.ts')
 
 const model = new RaftModel({ ...RAFT_SEARCHES.elections.bounds, termMax: 1, crashes: 1, compactions: 1 })
 const families = new Set<string>()
-const underEveryName: Model = {
+const unreduced: Model = {
   roots: model.roots,
   canonical: (state) => state,
   expand: (state, reach) => model.expand(state, reach),
@@ -23,6 +23,6 @@ const underEveryName: Model = {
   describeEvent: (event) => model.describeEvent(event),
   describeState: (state) => model.describeState(state),
 }
-const all = search(underEveryName, 10_000_000)
+const all = search(unreduced, 10_000_000)
 const symmetric = search(model, 10_000_000)
 process.stdout.write(`${JSON.stringify({ all: all.states, families: families.size, symmetric: symmetric.states })}\n`)

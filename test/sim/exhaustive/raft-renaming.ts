@@ -1,6 +1,6 @@
 /**
- * Clusters that are the same but for the names of their nodes have the same future, so of each such family one is looked at. The core treats
- * all voters alike; `raft-search.test.ts` shows on a small search that nothing is missed.
+ * Symmetry reduction. Cluster states that differ only in their node ids form a family and behave identically, because the core treats all
+ * voters alike. The search therefore explores one state per family. `raft-search.test.ts` verifies on a small search that no state is lost.
  */
 import type { Message } from '../../../controller/raft/messages.ts'
 import type { Interned } from './interned.ts'
@@ -10,7 +10,7 @@ import type { Members } from './raft-member.ts'
 import { HISTORY, MESSAGES } from './raft-state.ts'
 import { copyOf } from './structure.ts'
 
-/** New name of each node, by old name; place 0 is "none". */
+/** All permutations of the node ids. Each maps an old id to a new one, and 0 means no node. */
 const RENAMINGS: readonly (readonly number[])[] = [
   [0, 1, 2, 3],
   [0, 1, 3, 2],
@@ -20,7 +20,7 @@ const RENAMINGS: readonly (readonly number[])[] = [
   [0, 3, 2, 1],
 ]
 
-/** The renaming that does what `first` and then `second` does. */
+/** `CHAINED[first][second]` is the renaming that equals `first` followed by `second`. */
 const CHAINED: readonly (readonly number[])[] = RENAMINGS.map((first) =>
   RENAMINGS.map((second) => RENAMINGS.findIndex((both) => both.every((name, id) => name === second[first[id] as number]))),
 )
@@ -29,11 +29,11 @@ export class Renaming {
   readonly #members: Members
   readonly #histories: Histories
   readonly #messages: Interned<Message>
-  /** By renaming, then by number: the number after it. */
+  /** Caches of the renamed number, by renaming and then by original number. */
   readonly #memberNames: number[][] = RENAMINGS.map(() => [])
   readonly #messageNames: number[][] = RENAMINGS.map(() => [])
   readonly #historyNames: number[][] = RENAMINGS.map(() => [])
-  /** The smallest number of the states that a state of a node may become. */
+  /** For each node state, the smallest state number among its renamings. */
   readonly #families: number[] = []
 
   constructor(members: Members, histories: Histories, messages: Interned<Message>) {
@@ -42,7 +42,9 @@ export class Renaming {
     this.#messages = messages
   }
 
-  /** The one of its family: nodes of earlier families come first; of what is left to choose from, the smallest. */
+  /**
+   * Returns the representative of the state's family: the lexicographically smallest renaming that orders the nodes by their own family.
+   */
   canonical(state: readonly number[]): readonly number[] {
     const a = this.#familyOf(state[0] as number)
     const b = this.#familyOf(state[1] as number)
@@ -71,7 +73,7 @@ export class Renaming {
     return this.#families[member] ?? this.#learnFamily(member)
   }
 
-  /** To rename a state of a node is much work: what is found serves the whole family. */
+  /** Renaming a node state is expensive, so the results are cached for its whole family. */
   #learnFamily(member: number): number {
     const relatives = RENAMINGS.map((_, renaming) => (renaming === 0 ? member : this.#members.renamed(member, nameIn(renaming))))
     const smallest = Math.min(...relatives)
@@ -83,7 +85,7 @@ export class Renaming {
     return smallest
   }
 
-  /** Of a member whose family is known. */
+  /** Requires that `#familyOf` was called for the member. */
   #memberOf(member: number, renaming: number): number {
     return (this.#memberNames[renaming] as number[])[member] as number
   }
@@ -104,7 +106,7 @@ export class Renaming {
   }
 }
 
-/** Renamings after which nodes of smaller families have smaller names, by how the families of nodes 1 and 2, 1 and 3, 2 and 3 compare. */
+/** The renamings that order the nodes by family, indexed by the comparisons of the families of nodes 1 and 2, 1 and 3, and 2 and 3. */
 const SORTING = Array.from({ length: 27 }, (_, at) => {
   const [ab, ac, bc] = [Math.floor(at / 9) - 1, (Math.floor(at / 3) % 3) - 1, (at % 3) - 1] as const
   const isKept = (comparison: number, first: number, second: number): boolean => comparison === 0 || comparison < 0 === first < second

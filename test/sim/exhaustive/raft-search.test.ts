@@ -1,11 +1,11 @@
-/** Every state of three Raft cores within bounds. */
+/** Model-checks three Raft cores. */
 import { describe, expect, it } from 'vitest'
 import { runChild } from './child.ts'
 import { RAFT_MUTANTS } from './raft-mutants.ts'
 import { RAFT_SEARCHES } from './raft-searches.ts'
-import { PATIENCE_MS, testSearches } from './search-tests.ts'
+import { TIMEOUT_MS, testSearches } from './search-tests.ts'
 
-describe('every state of three Raft cores within bounds', () => {
+describe('exhaustive search of three Raft cores', () => {
   testSearches({
     what: 'three Raft cores',
     suite: 'states-of-raft',
@@ -16,12 +16,12 @@ describe('every state of three Raft cores within bounds', () => {
   })
 
   it(
-    'is looked at, though of clusters that differ by the names of their nodes only one is',
+    'loses no states through symmetry reduction',
     async () => {
       const { outcome } = await runChild('raft-names.ts')
       expect(outcome.symmetric).toBe(outcome.families)
       expect(outcome.all).toBeGreaterThan(5 * Number(outcome.symmetric))
     },
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
 })

@@ -1,12 +1,12 @@
 /**
- * The searches of Raft: what each is about, how far it goes in every run of the tests, and how far when there is time
- * (`TIDEMARK_EXHAUSTIVE=full`, some minutes and a few GiB).
+ * The Raft searches, with their default bounds and the larger bounds of `TIDEMARK_EXHAUSTIVE=full`, which takes several minutes and a few
+ * GiB.
  */
 import type { Disk, RaftBounds } from './raft-bounds.ts'
 
 const EMPTY: Disk = { log: [], term: 0, vote: 0, commit: 0 }
 
-const NOTHING: RaftBounds = {
+const BASE: RaftBounds = {
   preVote: false,
   checkQuorum: false,
   hasTicks: false,
@@ -23,36 +23,36 @@ const NOTHING: RaftBounds = {
   disks: [EMPTY, EMPTY, EMPTY],
 }
 
-/** As the driver of the controller sets it. */
-const SHIPPED = { ...NOTHING, preVote: true, checkQuorum: true }
+/** The settings that the controller uses in production. */
+const PRODUCTION = { ...BASE, preVote: true, checkQuorum: true }
 
 export interface RaftSearch {
   readonly about: string
   readonly bounds: RaftBounds
-  /** Where it is not the same. */
+  /** Overrides for `TIDEMARK_EXHAUSTIVE=full`. */
   readonly full?: Partial<RaftBounds>
 }
 
 export const RAFT_SEARCHES = {
   elections: {
     about: 'two terms, an entry, a crash',
-    bounds: { ...NOTHING, proposals: 1, crashes: 1 },
+    bounds: { ...BASE, proposals: 1, crashes: 1 },
     full: { messagesMax: 3, duplicates: 1 },
   },
-  stops: {
-    about: 'a driver stopped between two of its steps, an entry, a crash',
-    bounds: { ...NOTHING, termMax: 1, proposals: 1, crashes: 1, pauses: 1 },
+  pauses: {
+    about: 'a driver paused between two steps, an entry, a crash',
+    bounds: { ...BASE, termMax: 1, proposals: 1, crashes: 1, pauses: 1 },
     full: { termMax: 2 },
   },
-  'stops in two terms': {
-    about: 'a driver stopped between two of its steps, two terms, a crash',
-    bounds: { ...NOTHING, crashes: 1, pauses: 1, messagesMax: 1 },
+  'pauses in two terms': {
+    about: 'a driver paused between two steps, two terms, a crash',
+    bounds: { ...BASE, crashes: 1, pauses: 1, messagesMax: 1 },
     full: { pauses: 2, proposals: 1 },
   },
   'figure 8': {
-    about: 'figure 8 of the paper from (c) on: an entry of an earlier term is on a majority, a log with a later one is not',
+    about: 'figure 8 of the Raft paper from step (c): an entry of an earlier term is on a majority, one of a later term is not',
     bounds: {
-      ...NOTHING,
+      ...BASE,
       termMax: 4,
       disks: [
         { log: ['1'], term: 1, vote: 1, commit: 0 },
@@ -62,10 +62,10 @@ export const RAFT_SEARCHES = {
     },
     full: { messagesMax: 3, termMax: 5, proposals: 1 },
   },
-  'logs that part': {
-    about: 'a long log of an earlier term, a shorter one of a later term that has committed',
+  'divergent logs': {
+    about: 'a long log from an earlier term, and a shorter committed log from a later term',
     bounds: {
-      ...NOTHING,
+      ...BASE,
       termMax: 4,
       disks: [
         { log: ['1', '1', '1'], term: 1, vote: 1, commit: 1 },
@@ -75,35 +75,35 @@ export const RAFT_SEARCHES = {
     },
     full: { crashes: 1, messagesMax: 3 },
   },
-  shipped: {
-    about: 'two terms as the controller runs it, with pre-vote and check-quorum; timeouts come at any time',
-    bounds: SHIPPED,
+  production: {
+    about: 'two terms with the production settings (pre-vote and check-quorum); timeouts expire at any time',
+    bounds: PRODUCTION,
     full: { transfers: 1, crashes: 1 },
   },
   ticks: {
-    about: 'the same by ticks: heartbeats, and leaders that step down because nobody answers',
-    bounds: { ...SHIPPED, termMax: 1, hasTicks: true, messagesMax: 1 },
+    about: 'the production settings with ticks: heartbeats, and leaders that step down after losing their quorum',
+    bounds: { ...PRODUCTION, termMax: 1, hasTicks: true, messagesMax: 1 },
     full: { crashes: 1, proposals: 1 },
   },
   snapshots: {
-    about: 'logs that are compacted, snapshots that arrive, get lost and come twice',
-    bounds: { ...NOTHING, compactions: 2, duplicates: 1 },
+    about: 'log compaction, and snapshots that are delivered, lost or duplicated',
+    bounds: { ...BASE, compactions: 2, duplicates: 1 },
     full: { proposals: 1, crashes: 1 },
   },
   'reads and transfers': {
-    about: 'a read, and a leader that hands over',
-    bounds: { ...NOTHING, reads: 1, transfers: 1 },
+    about: 'a read and a leadership transfer',
+    bounds: { ...BASE, reads: 1, transfers: 1 },
     full: { messagesMax: 3, crashes: 1 },
   },
   members: {
-    about: 'two removals, one after the other, and an entry',
-    bounds: { ...NOTHING, removals: 2, proposals: 1, messagesMax: 1 },
+    about: 'two consecutive member removals and an entry',
+    bounds: { ...BASE, removals: 2, proposals: 1, messagesMax: 1 },
     full: { crashes: 1, messagesMax: 2 },
   },
   'members after a restart': {
-    about: 'all start again; two removals are committed, and only who is left knows of the second',
+    about: 'all nodes restart; two removals are committed, and only the remaining member has the commit index of the second',
     bounds: {
-      ...NOTHING,
+      ...BASE,
       removals: 1,
       pauses: 1,
       disks: [

@@ -1,28 +1,30 @@
 /**
- * What a search of replication may do, and how much of it. One partition with replicas on nodes 1, 2 and 3, of which 1 leads at
- * first; within the bounds every order of events is tried.
+ * The bounds of a replication search. One partition has replicas on nodes 1, 2 and 3, and node 1 is the initial leader. Within the bounds,
+ * every order of events is explored.
  */
 export interface ReplicaBounds {
   readonly minIsr: 1 | 2
-  /** `replicated`: what is written counts, and a crash may lose it. */
+  /** With `replicated`, a record counts once it is written, and a crash can lose it. */
   readonly durability: 'fsync' | 'replicated'
-  /** Nodes that were fenced and are back: up, and not in sync. Not 1. */
+  /** Nodes that start up and unfenced, but outside the ISR. Must not include node 1. */
   readonly outOfSync: readonly number[]
-  /** Records that are produced. */
+  /** Number of records to produce. */
   readonly records: number
-  /** States of a later leader epoch are not looked at. */
+  /** States with a higher leader epoch are not explored. */
   readonly leaderEpochMax: number
-  /** Requests for another ISR. */
+  /** Number of ISR change requests. */
   readonly proposals: number
   readonly crashes: number
-  /** Nodes that are fenced though they are up; one that is down may be fenced at any time. */
+  /** Number of times that a running node may be fenced. A node that is down can be fenced at any time. */
   readonly fences: number
-  /** Nodes that come back with an empty disk. */
+  /** Number of restarts with an empty disk. */
   readonly wipes: number
-  /** Nodes hear of decisions any time later. Else at once. */
-  readonly hearsLate: boolean
-  /** Logs are flushed any time later. Else at once. */
-  readonly flushesLate: boolean
-  /** Whether a fetch, its answer, or both are on their way while other things happen. Else an answer comes at once, or gets lost. */
+  /** If true, nodes receive metadata updates after an arbitrary delay. Otherwise immediately. */
+  readonly delaysMetadata: boolean
+  /** If true, logs are flushed after an arbitrary delay. Otherwise immediately. */
+  readonly delaysFlushes: boolean
+  /**
+   * If true, other events can occur while a fetch request or response is in flight. Otherwise the response arrives immediately or is lost.
+   */
   readonly areFetchesSlow: boolean
 }

@@ -1,4 +1,4 @@
-/** The metadata of a searched cluster: images by number, and what the controller's decisions make of them. */
+/** The metadata of the replication model: numbered images, and the controller decisions that lead from one image to the next. */
 import { alterPartitions } from '../../../controller/metadata/alter-partitions.ts'
 import { applyBatch } from '../../../controller/metadata/apply.ts'
 import { preferLeaders } from '../../../controller/metadata/balancing.ts'
@@ -18,7 +18,7 @@ export const NODES = [1, 2, 3] as const
 
 export class Images {
   readonly #images = new Interned<MetadataImage>()
-  /** What became of an image, by decision. */
+  /** Cache of the resulting image, by image and decision. */
   readonly #decided: Map<string, number>[] = []
   readonly first: number
 
@@ -54,18 +54,25 @@ export class Images {
     return NODES.filter((id) => this.node(number, id).fenced)
   }
 
-  /** The node is not heard of. */
+  /** Fences the node, as after missed heartbeats. */
   fence(number: number, nodeId: number): number {
     return this.#after(number, `fence ${nodeId}`, (image) => fenceNodes(image, [nodeId]))
   }
 
-  /** The node, in a run of its own, has heard of everything up to image `heard`. */
-  heartbeat(number: number, nodeId: number, nodeEpoch: number, heard: number): number {
-    const request = { clusterId: '', nodeId, nodeEpoch, metadataVersion: this.get(heard).version, wantFence: false, wantShutdown: false }
-    return this.#after(number, `heartbeat ${nodeId} ${nodeEpoch} ${heard}`, (image) => heartbeat(image, request).records)
+  /** Handles a heartbeat from a node that has applied the metadata up to image `appliedImage`. */
+  heartbeat(number: number, nodeId: number, nodeEpoch: number, appliedImage: number): number {
+    const request = {
+      clusterId: '',
+      nodeId,
+      nodeEpoch,
+      metadataVersion: this.get(appliedImage).version,
+      wantFence: false,
+      wantShutdown: false,
+    }
+    return this.#after(number, `heartbeat ${nodeId} ${nodeEpoch} ${appliedImage}`, (image) => heartbeat(image, request).records)
   }
 
-  /** The node starts again, without having been shut down. */
+  /** Registers a node that restarts after an unclean shutdown. */
   register(number: number, nodeId: number, isWiped: boolean): number {
     const { directoryId, nodeEpoch } = this.node(number, nodeId)
     const request = requestOf(nodeId, { directoryId: isWiped ? idOf(9000 + nodeEpoch) : directoryId, cleanShutdownEpoch: 0 })
@@ -100,7 +107,7 @@ export class Images {
     return after
   }
 
-  /** A refusal changes nothing. */
+  /** A rejected request leaves the image unchanged. */
   #decide(number: number, decide: (image: MetadataImage) => readonly MetadataRecord[]): number {
     const image = this.get(number)
     try {
@@ -113,8 +120,8 @@ export class Images {
   }
 
   /**
-   * Of the version only the order to the runs of nodes counts, and the newest run is where it is: how many decisions there were in
-   * between says nothing about what comes.
+   * Normalizes the metadata version to the highest node epoch. Only its order relative to the node epochs affects behaviour, so images that
+   * differ only in the number of intervening decisions are merged.
    */
   #add(applied: MetadataImage): number {
     const nodes = NODES.map((id) => applied.nodes.get(id) as NodeMetadata)

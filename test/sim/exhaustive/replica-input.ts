@@ -1,49 +1,68 @@
-/** What may happen to a node with a replica, as numbers: a kind and what it is about. */
+/** The inputs of a node in the replication model. Each is encoded as one number that combines a kind and an argument. */
 import { CHARS } from './replica-log.ts'
 
-/** `hear`: an image. `append`: which record. `fetch`, `take`, `decided`: a request or an answer. `crash`: where the log ends then. `start`, `startEmpty`: the image that registers it. */
-export const KINDS = ['hear', 'append', 'flush', 'review', 'wait', 'fetch', 'take', 'decided', 'crash', 'start', 'startEmpty'] as const
+/**
+ * The argument of each kind:
+ * - `metadata`: the image to apply.
+ * - `append`: the record.
+ * - `fetch`, `fetchResponse`, `isrResponse`: the request or response.
+ * - `crash`: the log end offset after the crash.
+ * - `start`, `startEmpty`: the image that registers the node.
+ */
+export const KINDS = [
+  'metadata',
+  'append',
+  'flush',
+  'review',
+  'wait',
+  'fetch',
+  'fetchResponse',
+  'isrResponse',
+  'crash',
+  'start',
+  'startEmpty',
+] as const
 export type Kind = (typeof KINDS)[number]
 
-/** Greater than every number that an input is about. */
+/** Exclusive upper bound of an argument. */
 const RANGE = 1 << 24
 
-export function inputOf(kind: Kind, about = 0): number {
-  return KINDS.indexOf(kind) * RANGE + about
+export function inputOf(kind: Kind, argument = 0): number {
+  return KINDS.indexOf(kind) * RANGE + argument
 }
 
 export function kindOf(input: number): Kind {
   return KINDS[Math.floor(input / RANGE)] as Kind
 }
 
-export function aboutOf(input: number): number {
+export function argumentOf(input: number): number {
   return input % RANGE
 }
 
 export function describeInput(input: number): string {
-  const about = aboutOf(input)
+  const argument = argumentOf(input)
   switch (kindOf(input)) {
-    case 'hear':
-      return 'hears what was decided'
+    case 'metadata':
+      return 'applies the latest metadata'
     case 'append':
-      return `appends ${CHARS[about]}`
+      return `appends ${CHARS[argument]}`
     case 'flush':
       return 'flushes'
     case 'review':
       return 'reviews its ISR'
     case 'wait':
-      return 'reviews its ISR after a long time'
+      return 'reviews its ISR after a long delay'
     case 'fetch':
-      return 'answers a fetch'
-    case 'take':
-      return 'gets the answer to its fetch'
-    case 'decided':
-      return 'hears what became of the ISR it asked for'
+      return 'serves a fetch'
+    case 'fetchResponse':
+      return 'receives a fetch response'
+    case 'isrResponse':
+      return 'receives the response to its ISR proposal'
     case 'crash':
-      return `crashes, its log ends at ${about} then`
+      return `crashes, leaving its log end offset at ${argument}`
     case 'start':
-      return 'starts again'
+      return 'restarts'
     case 'startEmpty':
-      return 'starts again with an empty disk'
+      return 'restarts with an empty disk'
   }
 }

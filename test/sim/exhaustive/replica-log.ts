@@ -1,7 +1,7 @@
 /**
- * The log of a replica, in memory: records with their leader epochs, of which the first few are on the disk. What is appended counts as
- * written at once; a crash may lose all that is not flushed. It has what `Partition` and the rules of replication ask of a `PartitionLog`,
- * with the real leader epochs and the real check of offsets.
+ * An in-memory replica log: records with their leader epochs, of which a prefix is flushed. An append counts as written immediately, and a
+ * crash can lose any unflushed records. It implements the part of `PartitionLog` that `Partition` and the replication logic use, with the
+ * production leader epochs and offset check.
  */
 import type { LeaderEpochs } from '../../../log/leader-epochs.ts'
 import { PartitionLog } from '../../../log/partition-log.ts'
@@ -22,14 +22,14 @@ export class MemoryLog {
   readonly logStartOffset = 0
   readonly leaderEpochs: LeaderEpochs
   readonly config: unknown
-  /** Nothing is compacted. */
+  /** The model has no compaction. */
   readonly compactor = { setReplicatedOffset: (): void => {} }
-  // Open, so that it can be copied.
+  // Public, so that the search can copy these fields.
   records: readonly StoredRecord[]
   flushedOffset: number
   listener: LogListener | undefined
 
-  /** Opened on these records, all of them on the disk. */
+  /** Opens a log with the given records, all of them flushed. */
   constructor(parts: {
     readonly topic: string
     readonly topicId: string
@@ -73,12 +73,12 @@ export class MemoryLog {
 
   appendAsFollower(record: StoredRecord): void {
     if (record.epoch < this.leaderEpochs.latest)
-      throw new Error(`a record of epoch ${record.epoch} behind one of ${this.leaderEpochs.latest}`)
+      throw new Error(`a record of epoch ${record.epoch} follows one of epoch ${this.leaderEpochs.latest}`)
     this.add(record)
     this.listener?.advanced()
   }
 
-  /** The leader has written what it appended. */
+  /** Notifies the listener that the leader's append has been written. */
   written(): void {
     this.listener?.advanced()
   }
@@ -100,7 +100,7 @@ export class MemoryLog {
   }
 }
 
-/** Contents of records, in the order they are produced. */
+/** Record contents, in production order. */
 export const CHARS = 'abcdefgh'
 
 const RECORD_BYTES = 2

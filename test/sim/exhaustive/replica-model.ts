@@ -1,10 +1,11 @@
 /**
- * Three replicas and their controller as a model to be searched.
+ * The model of three replicas and their controller.
  *
- * A state is: the three nodes (`replica-node.ts`), the metadata (`replica-images.ts`), what was committed (`replica-rules.ts`), the request for
- * another ISR that is on its way, the fetches that are, and how much of each bound is used up.
+ * A state consists of the three nodes (`replica-node.ts`), the metadata (`replica-images.ts`), the committed records (`replica-rules.ts`),
+ * the in-flight ISR change and fetches, and the usage of each bound.
  *
- * A long time passes where it makes a difference to a leader, and not elsewhere: it may pass again later.
+ * A long delay is explored only where it changes a leader's ISR proposal or high watermark. Skipping it elsewhere is safe, because it can
+ * still occur later.
  */
 import type { AlterPartitionsRequest } from '../../../controller/requests.ts'
 import type { Model } from './breadth-first.ts'
@@ -12,38 +13,40 @@ import { Interned } from './interned.ts'
 import type { ReplicaBounds } from './replica-bounds.ts'
 import { Images, NODES } from './replica-images.ts'
 import { describeInput, inputOf, kindOf } from './replica-input.ts'
-import { type FetchRequest, type IsrAnswer, Replicas, type Step, type View } from './replica-node.ts'
+import { type FetchRequest, type IsrResponse, Replicas, type Step, type View } from './replica-node.ts'
 import { Commits, violationOf } from './replica-rules.ts'
 
 const BUDGETS = ['records', 'proposals', 'crashes', 'fences', 'wipes'] as const
 type Budget = (typeof BUDGETS)[number]
 
-/** Places in a state; nodes are at the first. */
+/** Positions in a state. The nodes come first. */
 const IMAGE = NODES.length
 const COMMITS = IMAGE + 1
-/** The request for another ISR, or its answer; 0: none. */
+/** The in-flight ISR change request or its response, or 0 for none. */
 const CHANGE = COMMITS + 1
-/** Of each node: number of a request, negative that of an answer; 0: none. */
+/** One position per node: the number of a fetch request, the negated number of a response, or 0 for none. */
 const FETCHES = CHANGE + 1
-const PLACES = Object.fromEntries(BUDGETS.map((budget, at) => [budget, FETCHES + NODES.length + at])) as Readonly<Record<Budget, number>>
+const BUDGET_POSITIONS = Object.fromEntries(BUDGETS.map((budget, at) => [budget, FETCHES + NODES.length + at])) as Readonly<
+  Record<Budget, number>
+>
 
-/** Events that are none of a node's inputs. */
+/** Events that are not node inputs. */
 const CONTROLLER = [
-  'leaders go back to the first replica',
-  'the controller decides on the ISR',
-  'the same, and the answer gets lost',
-  'an answer of the controller finds nobody',
+  'the controller elects the preferred leader',
+  'the controller handles the ISR proposal',
+  'the controller handles the ISR proposal, and the response is lost',
+  'the ISR response is dropped because its receiver has crashed',
 ] as const
-const OF_NODE = [
+const NODE_EVENTS = [
   'is fenced',
-  'is heard of',
+  'sends a heartbeat',
   'fetches',
-  'asks for another ISR',
-  'has its fetch answered, and the answer gets lost',
-  'fetches, and gets the answer',
+  'proposes an ISR change',
+  'fetches, and the response is lost',
+  'fetches and receives the response',
 ] as const
-const FIRST_OF_NODE = CONTROLLER.length
-const FIRST_INPUT = FIRST_OF_NODE + OF_NODE.length * NODES.length
+const FIRST_NODE_EVENT = CONTROLLER.length
+const FIRST_INPUT = FIRST_NODE_EVENT + NODE_EVENTS.length * NODES.length
 
 const FLUSH = inputOf('flush')
 const REVIEW = inputOf('review')
@@ -51,8 +54,8 @@ const WAIT = inputOf('wait')
 
 interface Change {
   readonly request: AlterPartitionsRequest
-  readonly proposal: IsrAnswer['proposal']
-  /** Number of the decision; undefined while the request is on its way. */
+  readonly proposal: IsrResponse['proposal']
+  /** Number of the controller's response, or undefined while the request is in flight. */
   readonly decision: number | undefined
 }
 
@@ -65,7 +68,7 @@ export class ReplicaModel implements Model {
   readonly #replicas: Replicas
   readonly #commits = new Commits()
   readonly #changes = new Interned<Change | undefined>()
-  /** By state of a node and input. */
+  /** Cache, by node state and input. */
   readonly #steps: Map<number, Step>[] = []
 
   constructor(bounds: ReplicaBounds) {
@@ -92,10 +95,10 @@ export class ReplicaModel implements Model {
       const view = this.#view(state, node)
       if (view.isUp) this.#expandUp(state, node, view, reach)
       else this.#start(state, node, reach)
-      this.#decide(state, ofNode('is fenced', node), this.#images.fence(image, nodeId), reach, view.isUp ? 'fences' : undefined)
+      this.#decide(state, nodeEvent('is fenced', node), this.#images.fence(image, nodeId), reach, view.isUp ? 'fences' : undefined)
     }
     this.#expandChange(state, reach)
-    this.#decide(state, CONTROLLER.indexOf('leaders go back to the first replica'), this.#images.preferLeaders(image), reach)
+    this.#decide(state, CONTROLLER.indexOf('the controller elects the preferred leader'), this.#images.preferLeaders(image), reach)
   }
 
   violation(state: readonly number[]): string | undefined {
@@ -114,10 +117,10 @@ export class ReplicaModel implements Model {
   }
 
   describeEvent(event: number): string {
-    if (event < FIRST_OF_NODE) return CONTROLLER[event] as string
-    const number = event < FIRST_INPUT ? event - FIRST_OF_NODE : event - FIRST_INPUT
+    if (event < FIRST_NODE_EVENT) return CONTROLLER[event] as string
+    const number = event < FIRST_INPUT ? event - FIRST_NODE_EVENT : event - FIRST_INPUT
     const what = Math.floor(number / NODES.length)
-    return `node ${NODES[number % NODES.length]} ${event < FIRST_INPUT ? OF_NODE[what] : describeInput(what)}`
+    return `node ${NODES[number % NODES.length]} ${event < FIRST_INPUT ? NODE_EVENTS[what] : describeInput(what)}`
   }
 
   describeState(state: readonly number[]): string {
@@ -132,32 +135,33 @@ export class ReplicaModel implements Model {
 
   #expandUp(state: readonly number[], node: number, view: View, reach: Reach): void {
     const { nodeId, nodeEpoch, records, flushedOffset, isLeader, image } = view
-    const present = state[IMAGE] as number
-    if (image !== present) this.#do(state, node, inputOf('hear', present), reach)
-    this.#decide(state, ofNode('is heard of', node), this.#images.heartbeat(present, nodeId, nodeEpoch, image), reach)
+    const current = state[IMAGE] as number
+    if (image !== current) this.#do(state, node, inputOf('metadata', current), reach)
+    this.#decide(state, nodeEvent('sends a heartbeat', node), this.#images.heartbeat(current, nodeId, nodeEpoch, image), reach)
     if (flushedOffset < records.length) this.#do(state, node, FLUSH, reach)
     if (this.#has('crashes', state))
       for (let end = flushedOffset; end <= records.length; end++) this.#do(this.#with(state, 'crashes'), node, inputOf('crash', end), reach)
     if (isLeader) {
-      if (this.#has('records', state)) this.#do(this.#with(state, 'records'), node, inputOf('append', state[PLACES.records]), reach)
+      if (this.#has('records', state))
+        this.#do(this.#with(state, 'records'), node, inputOf('append', state[BUDGET_POSITIONS.records]), reach)
       this.#do(state, node, REVIEW, reach)
       this.#wait(state, node, view, reach)
-      this.#askForIsr(state, node, view, reach)
+      this.#proposeIsr(state, node, view, reach)
     }
     this.#expandFetch(state, node, view, reach)
   }
 
-  #wait(state: readonly number[], node: number, { wanted, highWatermark }: View, reach: Reach): void {
+  #wait(state: readonly number[], node: number, { pendingProposal, highWatermark }: View, reach: Reach): void {
     const after = this.#replicas.view(this.#step(state[node] as number, WAIT).next)
-    if (after.wanted !== wanted || after.highWatermark !== highWatermark) this.#do(state, node, WAIT, reach)
+    if (after.pendingProposal !== pendingProposal || after.highWatermark !== highWatermark) this.#do(state, node, WAIT, reach)
   }
 
   #start(state: readonly number[], node: number, reach: Reach): void {
     const nodeId = NODES[node] as number
     for (const isWiped of this.#has('wipes', state) ? [false, true] : [false]) {
       const image = this.#images.register(state[IMAGE] as number, nodeId, isWiped)
-      // Turned away, or too late for this search.
-      if (image === state[IMAGE] || this.#isTooLate(image)) continue
+      // The registration was rejected, or the leader epoch exceeds the bound.
+      if (image === state[IMAGE] || this.#exceedsEpochBound(image)) continue
       const before = isWiped ? this.#with(state, 'wipes') : [...state]
       before[IMAGE] = image
       this.#do(before, node, inputOf(isWiped ? 'startEmpty' : 'start', image), reach)
@@ -169,43 +173,43 @@ export class ReplicaModel implements Model {
       if (fetch !== 0) this.#fetchAtOnce(state, node, fetch, reach)
       return
     }
-    const under = state[FETCHES + node] as number
-    if (under < 0) this.#do(withFetch(state, node, 0), node, inputOf('take', -under), reach, true)
-    if (under > 0) this.#answerFetch(state, node, under, reach)
-    // Asks again when there is something else to ask, or when no answer comes.
-    if (fetch !== 0 && fetch !== under) reach(ofNode('fetches', node), withFetch(state, node, fetch))
+    const inFlight = state[FETCHES + node] as number
+    if (inFlight < 0) this.#do(withFetch(state, node, 0), node, inputOf('fetchResponse', -inFlight), reach, true)
+    if (inFlight > 0) this.#serveFetch(state, node, inFlight, reach)
+    // The follower fetches again if its request has changed or no response arrives.
+    if (fetch !== 0 && fetch !== inFlight) reach(nodeEvent('fetches', node), withFetch(state, node, fetch))
   }
 
   #fetchAtOnce(state: readonly number[], node: number, fetch: number, reach: Reach): void {
-    this.#answerFetch(state, node, fetch, (_event, next, wrong) => {
-      const answer = -(next[FETCHES + node] as number)
-      const answered = withFetch(next, node, 0)
-      // Where the leader has learned nothing new, no answer is no event.
-      if (wrong !== undefined || answered.some((number, at) => number !== state[at]))
-        reach(ofNode('has its fetch answered, and the answer gets lost', node), answered, wrong)
+    this.#serveFetch(state, node, fetch, (_event, next, wrong) => {
+      const response = -(next[FETCHES + node] as number)
+      const served = withFetch(next, node, 0)
+      // A lost response is an event only if the request changed the leader's state.
+      if (wrong !== undefined || served.some((number, at) => number !== state[at]))
+        reach(nodeEvent('fetches, and the response is lost', node), served, wrong)
       if (wrong === undefined)
-        this.#do(answered, node, inputOf('take', answer), (_input, after, broken) =>
-          reach(ofNode('fetches, and gets the answer', node), after, broken),
+        this.#do(served, node, inputOf('fetchResponse', response), (_input, after, broken) =>
+          reach(nodeEvent('fetches and receives the response', node), after, broken),
         )
     })
   }
 
-  /** The leader answers what node `node` asked. */
-  #answerFetch(state: readonly number[], node: number, fetch: number, reach: Reach): void {
+  /** The leader serves the fetch request of `node`. */
+  #serveFetch(state: readonly number[], node: number, fetch: number, reach: Reach): void {
     const leader = (this.#replicas.requests.get(fetch) as FetchRequest).to - 1
     if (!this.#view(state, leader).isUp) return
     const input = inputOf('fetch', fetch)
-    const { answer } = this.#step(state[leader] as number, input)
-    this.#do(withFetch(state, node, -answer), leader, input, reach, true)
+    const { response } = this.#step(state[leader] as number, input)
+    this.#do(withFetch(state, node, -response), leader, input, reach, true)
   }
 
-  #askForIsr(state: readonly number[], node: number, { nodeId, nodeEpoch, wanted }: View, reach: Reach): void {
-    if (wanted === undefined || state[CHANGE] !== 0 || !this.#has('proposals', state)) return
-    const { leaderEpoch, partitionEpoch, isr } = wanted
+  #proposeIsr(state: readonly number[], node: number, { nodeId, nodeEpoch, pendingProposal }: View, reach: Reach): void {
+    if (pendingProposal === undefined || state[CHANGE] !== 0 || !this.#has('proposals', state)) return
+    const { leaderEpoch, partitionEpoch, isr } = pendingProposal
     const { topicId } = this.#images.topic(this.#images.first)
     const partitions = [{ topicId, partition: 0, leaderEpoch, partitionEpoch, isr: isr.map((member) => ({ ...member })) }]
-    const change: Change = { request: { clusterId: '', nodeId, nodeEpoch, partitions }, proposal: wanted, decision: undefined }
-    reach(ofNode('asks for another ISR', node), this.#withChange(this.#with(state, 'proposals'), change))
+    const change: Change = { request: { clusterId: '', nodeId, nodeEpoch, partitions }, proposal: pendingProposal, decision: undefined }
+    reach(nodeEvent('proposes an ISR change', node), this.#withChange(this.#with(state, 'proposals'), change))
   }
 
   #expandChange(state: readonly number[], reach: Reach): void {
@@ -215,28 +219,28 @@ export class ReplicaModel implements Model {
     if (decision !== undefined) {
       const node = request.nodeId - 1
       const after = this.#withChange(state, undefined)
-      if (this.#view(state, node).nodeEpoch === request.nodeEpoch) this.#do(after, node, inputOf('decided', decision), reach, true)
-      else reach(CONTROLLER.indexOf('an answer of the controller finds nobody'), after)
+      if (this.#view(state, node).nodeEpoch === request.nodeEpoch) this.#do(after, node, inputOf('isrResponse', decision), reach, true)
+      else reach(CONTROLLER.indexOf('the ISR response is dropped because its receiver has crashed'), after)
       return
     }
     const { next, result } = this.#images.alter(state[IMAGE] as number, request)
-    if (this.#isTooLate(next)) return
+    if (this.#exceedsEpochBound(next)) return
     const after = this.#withChange(state, undefined)
     after[IMAGE] = next
-    reach(CONTROLLER.indexOf('the same, and the answer gets lost'), after)
-    const answer = { proposal, result }
-    const number = this.#replicas.decisions.add(JSON.stringify(answer), () => answer)
-    reach(CONTROLLER.indexOf('the controller decides on the ISR'), this.#withChange(after, { ...change, decision: number }))
+    reach(CONTROLLER.indexOf('the controller handles the ISR proposal, and the response is lost'), after)
+    const response = { proposal, result }
+    const number = this.#replicas.decisions.add(JSON.stringify(response), () => response)
+    reach(CONTROLLER.indexOf('the controller handles the ISR proposal'), this.#withChange(after, { ...change, decision: number }))
   }
 
   #decide(state: readonly number[], event: number, image: number, reach: Reach, budget?: Budget): void {
-    if (image === state[IMAGE] || this.#isTooLate(image) || (budget !== undefined && !this.#has(budget, state))) return
+    if (image === state[IMAGE] || this.#exceedsEpochBound(image) || (budget !== undefined && !this.#has(budget, state))) return
     const after = budget === undefined ? [...state] : this.#with(state, budget)
     after[IMAGE] = image
     reach(event, after)
   }
 
-  /** What follows at once. */
+  /** Applies the metadata updates and flushes that the bounds make immediate. */
   #settle(event: number, next: readonly number[], wrong: string | undefined, reach: Reach): void {
     let state = next
     let broken = wrong
@@ -247,18 +251,18 @@ export class ReplicaModel implements Model {
       })
     for (const node of NODES.keys()) {
       const { isUp, image } = this.#view(state, node)
-      if (!this.#bounds.hearsLate && isUp && image !== state[IMAGE]) follow(node, inputOf('hear', state[IMAGE]))
+      if (!this.#bounds.delaysMetadata && isUp && image !== state[IMAGE]) follow(node, inputOf('metadata', state[IMAGE]))
       const { records, flushedOffset } = this.#view(state, node)
-      if (!this.#bounds.flushesLate && isUp && flushedOffset < records.length) follow(node, FLUSH)
+      if (!this.#bounds.delaysFlushes && isUp && flushedOffset < records.length) follow(node, FLUSH)
     }
     reach(event, state, broken)
   }
 
-  /** `isNews`: the state is another one whatever the node does. */
-  #do(state: readonly number[], node: number, input: number, reach: Reach, isNews = false): void {
+  /** `hasChanged` means that the caller has already changed the state, so the event counts even if the node ignores the input. */
+  #do(state: readonly number[], node: number, input: number, reach: Reach, hasChanged = false): void {
     const member = state[node] as number
     const step = this.#step(member, input)
-    if (step.next === member && step.wrong === undefined && !isNews) return
+    if (step.next === member && step.wrong === undefined && !hasChanged) return
     const before = this.#replicas.view(member)
     const view = this.#replicas.view(step.next)
     const commits = this.#commits.after(state[COMMITS] as number, view)
@@ -266,8 +270,8 @@ export class ReplicaModel implements Model {
     after[node] = step.next
     after[COMMITS] = commits.next
     const isLower = view.isUp && before.isUp && view.highWatermark < before.highWatermark
-    const wrong = step.wrong ?? commits.wrong ?? (isLower ? `the high watermark of node ${view.nodeId} does not go back` : undefined)
-    // Whoever is down has no fetch under way.
+    const wrong = step.wrong ?? commits.wrong ?? (isLower ? `the high watermark of node ${view.nodeId} decreased` : undefined)
+    // A crashed node has no fetch in flight.
     if (kindOf(input) === 'crash') after[FETCHES + node] = 0
     reach(FIRST_INPUT + input * NODES.length + node, after, wrong)
   }
@@ -281,7 +285,7 @@ export class ReplicaModel implements Model {
     return step
   }
 
-  #isTooLate(image: number): boolean {
+  #exceedsEpochBound(image: number): boolean {
     return this.#images.partition(image).leaderEpoch > this.#bounds.leaderEpochMax
   }
 
@@ -297,17 +301,17 @@ export class ReplicaModel implements Model {
 
   #with(state: readonly number[], budget: Budget): number[] {
     const after = [...state]
-    after[PLACES[budget]] = (state[PLACES[budget]] as number) + 1
+    after[BUDGET_POSITIONS[budget]] = (state[BUDGET_POSITIONS[budget]] as number) + 1
     return after
   }
 
   #has(budget: Budget, state: readonly number[]): boolean {
-    return (state[PLACES[budget]] as number) < this.#bounds[budget]
+    return (state[BUDGET_POSITIONS[budget]] as number) < this.#bounds[budget]
   }
 }
 
-function ofNode(what: (typeof OF_NODE)[number], node: number): number {
-  return FIRST_OF_NODE + OF_NODE.indexOf(what) * NODES.length + node
+function nodeEvent(what: (typeof NODE_EVENTS)[number], node: number): number {
+  return FIRST_NODE_EVENT + NODE_EVENTS.indexOf(what) * NODES.length + node
 }
 
 function withFetch(state: readonly number[], node: number, fetch: number): number[] {

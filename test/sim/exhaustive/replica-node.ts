@@ -1,11 +1,10 @@
 /**
- * One node with a replica, over its lives: the real `Partition` with the real rules of leader and follower on a log in memory, and
- * what a node does with them, one step at a time. As with Raft, a step is tried once for each state of a node and each input.
+ * One node of the replication model, across restarts: the production `Partition` and leader and follower logic on an in-memory log, driven
+ * one step at a time. As in the Raft model, each pair of node state and input is computed once.
  *
- * The rules have to be loaded with their private fields open (`open-core.ts`).
+ * The production code must be loaded with its private fields exposed (`open-core.ts`).
  *
- * What is simpler than in a node: a log writes at once what is appended and is cut at once, and metadata comes whole: a node hears of all that was
- * decided so far.
+ * The model simplifies a real node: appends and truncations complete immediately, and a metadata update delivers all decisions made so far.
  */
 import { hash } from 'node:crypto'
 import { Partition } from '../../../broker/partitions/partition.ts'
@@ -19,7 +18,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { toErrorDetail } from '../../../protocol/error-wire.ts'
 import type { ReplicaFetchPartition, ReplicaFetchResult } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import { Interned } from './interned.ts'
-import { aboutOf, type Kind, kindOf } from './replica-input.ts'
+import { argumentOf, type Kind, kindOf } from './replica-input.ts'
 import type { Images } from './replica-images.ts'
 import { CHARS, decodeRecords, encodeRecords, MemoryLog, type StoredRecord } from './replica-log.ts'
 import { copyOf, textOf } from './structure.ts'
@@ -31,18 +30,18 @@ export interface FetchRequest {
   readonly entry: ReplicaFetchPartition
 }
 
-export interface FetchAnswer {
+export interface FetchResponse {
   readonly to: number
   readonly nodeEpoch: number
-  /** As asked. */
+  /** Copied from the request. */
   readonly leaderEpoch: number
   readonly fetchOffset: number
   readonly result: ReplicaFetchResult
 }
 
-export interface IsrAnswer {
+export interface IsrResponse {
   readonly proposal: IsrProposal
-  /** Undefined: refused as a whole. */
+  /** Undefined if the whole request was rejected. */
   readonly result: AlterPartitionResult | undefined
 }
 
@@ -50,32 +49,32 @@ export interface View {
   readonly nodeId: number
   readonly isUp: boolean
   readonly nodeEpoch: number
-  /** Number of the image it has heard of last. */
+  /** Number of the last metadata image that the node applied. */
   readonly image: number
   readonly leaderEpoch: number
   readonly isLeader: boolean
   readonly highWatermark: number
   readonly records: readonly StoredRecord[]
   readonly flushedOffset: number
-  /** Who its high watermark waits for, whether the controller has decided so or not. */
+  /** The replicas that the high watermark waits for, including those in a pending ISR proposal. */
   readonly maximalIsr: readonly number[]
-  /** The controller shall be asked for it. */
-  readonly wanted: IsrProposal | undefined
-  /** Number of what it would ask its leader; 0: nothing. */
+  /** The ISR proposal to send to the controller, if any. */
+  readonly pendingProposal: IsrProposal | undefined
+  /** Number of the fetch request that the node would send next, or 0 for none. */
   readonly fetch: number
 }
 
 export interface Step {
   readonly next: number
-  /** Number of the answer to a fetch; 0: none. */
-  readonly answer: number
+  /** Number of the fetch response, or 0 for none. */
+  readonly response: number
   readonly wrong: string | undefined
 }
 
-/** Long enough for everything to be over. */
+/** Longer than any timeout. */
 const LONG_MS = 1e9
 
-/** What a partition asks of its node, and what the node is. */
+/** The model's `PartitionHost`, which also holds the node's identity and metadata. */
 class Host {
   readonly nodeId: number
   readonly nodeEpoch: number
@@ -83,7 +82,7 @@ class Host {
   readonly replicaLagMaxMs = 10_000
   readonly clock = { now: () => 0, monotonic: () => 0 }
   image: number
-  wanted: IsrProposal | undefined
+  pendingProposal: IsrProposal | undefined
 
   constructor(nodeId: number, nodeEpoch: number, images: Images, image: number) {
     this.nodeId = nodeId
@@ -108,7 +107,7 @@ class Host {
   waiting(): void {}
 
   proposeIsr(_partition: Partition, proposal: IsrProposal): void {
-    this.wanted = proposal
+    this.pendingProposal = proposal
   }
 
   flushed(): void {}
@@ -126,8 +125,8 @@ interface Running {
   readonly partition: Partition
 }
 
-/** The same for all, or part of the replica besides. */
-const LEFT_OUT = new Set([
+/** Fields that are excluded from state comparison, because they are constant or reachable through another field. */
+const IGNORED_FIELDS = new Set([
   ...['images', 'config', 'private_config', 'clock', 'budget', 'topicId', 'topic'],
   ...['listener', 'private_log', 'private_host', 'private_rules'],
 ])
@@ -135,23 +134,23 @@ const LEFT_OUT = new Set([
 export class Replicas {
   readonly #images: Images
   readonly #states = new Interned<{ readonly replica: Replica; readonly view: View }>()
-  /** On their way; number 0 is none. */
+  /** In-flight messages. Number 0 means none. */
   readonly requests = new Interned<FetchRequest | undefined>()
-  readonly answers = new Interned<FetchAnswer | undefined>()
-  readonly decisions = new Interned<IsrAnswer>()
+  readonly responses = new Interned<FetchResponse | undefined>()
+  readonly decisions = new Interned<IsrResponse>()
 
   constructor(images: Images) {
     Object.freeze(images)
     this.#images = images
     this.requests.add('none', () => undefined)
-    this.answers.add('none', () => undefined)
+    this.responses.add('none', () => undefined)
   }
 
   get count(): number {
     return this.#states.count
   }
 
-  /** An empty one, up and running. */
+  /** Returns the state of a running node with an empty log. */
   begin(nodeId: number): number {
     return this.#add(this.#open(nodeId, this.#images.first, []))
   }
@@ -163,29 +162,29 @@ export class Replicas {
   step(state: number, input: number): Step {
     const replica = copyOf(this.#states.get(state).replica)
     try {
-      const answer = this.#perform(replica, kindOf(input), aboutOf(input))
-      const answerNumber = answer === undefined ? 0 : this.answers.add(JSON.stringify(answer), () => answer)
-      return { next: this.#add(replica), answer: answerNumber, wrong: undefined }
+      const response = this.#perform(replica, kindOf(input), argumentOf(input))
+      const responseNumber = response === undefined ? 0 : this.responses.add(JSON.stringify(response), () => response)
+      return { next: this.#add(replica), response: responseNumber, wrong: undefined }
     } catch (error) {
-      return { next: state, answer: 0, wrong: error instanceof Error ? error.message : String(error) }
+      return { next: state, response: 0, wrong: error instanceof Error ? error.message : String(error) }
     }
   }
 
-  #perform(replica: Replica, kind: Kind, about: number): FetchAnswer | undefined {
+  #perform(replica: Replica, kind: Kind, argument: number): FetchResponse | undefined {
     const { running, log } = replica
     if (kind === 'start' || kind === 'startEmpty') {
-      Object.assign(replica, this.#open(replica.nodeId, about, kind === 'start' ? log.records : []))
+      Object.assign(replica, this.#open(replica.nodeId, argument, kind === 'start' ? log.records : []))
       return undefined
     }
-    if (running === undefined) throw new Error('a node that is down does nothing')
+    if (running === undefined) throw new Error('a node that is down cannot receive an input')
     const { partition, host } = running
     switch (kind) {
-      case 'hear':
-        host.image = about
-        partition.applyMetadata(this.#images.partition(about))
+      case 'metadata':
+        host.image = argument
+        partition.applyMetadata(this.#images.partition(argument))
         return undefined
       case 'append':
-        append(partition, log, CHARS[about] as string)
+        append(partition, log, CHARS[argument] as string)
         return undefined
       case 'flush':
         log.flush()
@@ -198,46 +197,46 @@ export class Replicas {
         partition.reviewIsr()
         return undefined
       case 'fetch':
-        return this.#answer(log, running, this.requests.get(about) as FetchRequest)
-      case 'take':
-        this.#take(log, partition, this.answers.get(about) as FetchAnswer)
+        return this.#serveFetch(log, running, this.requests.get(argument) as FetchRequest)
+      case 'fetchResponse':
+        this.#handleFetchResponse(log, partition, this.responses.get(argument) as FetchResponse)
         return undefined
-      case 'decided':
-        this.#settle(running, this.decisions.get(about))
+      case 'isrResponse':
+        this.#handleIsrResponse(running, this.decisions.get(argument))
         return undefined
       case 'crash':
-        replica.log = this.#newLog(log.records.slice(0, about))
+        replica.log = this.#newLog(log.records.slice(0, argument))
         replica.running = undefined
         return undefined
     }
   }
 
-  /** As `broker/partitions/operations/replica-fetch.ts` does. */
-  #answer(log: MemoryLog, { host, partition }: Running, { from, nodeEpoch, entry }: FetchRequest): FetchAnswer {
-    const answered = (result: Partial<ReplicaFetchResult>): FetchAnswer => ({
+  /** Mirrors `broker/partitions/operations/replica-fetch.ts`. */
+  #serveFetch(log: MemoryLog, { host, partition }: Running, { from, nodeEpoch, entry }: FetchRequest): FetchResponse {
+    const respond = (result: Partial<ReplicaFetchResult>): FetchResponse => ({
       to: from,
       nodeEpoch,
       leaderEpoch: entry.leaderEpoch,
       fetchOffset: entry.fetchOffset,
-      result: { ...NOTHING, topicId: entry.topicId, ...result },
+      result: { ...EMPTY_RESULT, topicId: entry.topicId, ...result },
     })
     try {
-      if (nodeEpoch < this.#images.node(host.image, from).nodeEpoch) throw new TidemarkError('FENCED_NODE_EPOCH', 'an earlier run')
+      if (nodeEpoch < this.#images.node(host.image, from).nodeEpoch) throw new TidemarkError('FENCED_NODE_EPOCH', 'the node epoch is stale')
       partition.checkLeadership(entry.leaderEpoch)
       noteProgress(partition, entry, { nodeId: from, nodeEpoch })
       const { highWatermark } = partition
       const diverging = divergenceOf(partition, entry)
-      if (diverging !== undefined) return answered({ highWatermark, diverging })
-      return answered({ highWatermark, batches: encodeRecords(log.records.slice(entry.fetchOffset)) })
+      if (diverging !== undefined) return respond({ highWatermark, diverging })
+      return respond({ highWatermark, batches: encodeRecords(log.records.slice(entry.fetchOffset)) })
     } catch (error) {
       if (!TidemarkError.is(error)) throw error
-      return answered({ error: toErrorDetail(error) })
+      return respond({ error: toErrorDetail(error) })
     }
   }
 
-  /** As `broker/partitions/replication/replica-fetcher.ts` does. */
-  #take(log: MemoryLog, partition: Partition, { leaderEpoch, fetchOffset, result }: FetchAnswer): void {
-    // Since then it has begun to follow somebody else, or to lead.
+  /** Mirrors `broker/partitions/replication/replica-fetcher.ts`. */
+  #handleFetchResponse(log: MemoryLog, partition: Partition, { leaderEpoch, fetchOffset, result }: FetchResponse): void {
+    // Leadership has changed since the request was sent.
     if (leaderEpoch !== partition.leaderEpoch || partition.isLeader) return
     const step = stepFor(log, fetchOffset, { ...result, batches: result.batches.length > 0 ? [result.batches] : [] })
     switch (step.kind) {
@@ -258,14 +257,14 @@ export class Replicas {
     partition.applyLeaderOffsets(result.highWatermark, result.replicatedBelow)
   }
 
-  /** As `broker/partitions/replication/isr-changer.ts` does. */
-  #settle({ host, partition }: Running, { proposal, result }: IsrAnswer): void {
-    const { wanted } = host
-    const isOfThis = wanted !== undefined && JSON.stringify(wanted) === JSON.stringify(proposal)
+  /** Mirrors `broker/partitions/replication/isr-changer.ts`. */
+  #handleIsrResponse({ host, partition }: Running, { proposal, result }: IsrResponse): void {
+    const { pendingProposal } = host
+    const isPending = pendingProposal !== undefined && JSON.stringify(pendingProposal) === JSON.stringify(proposal)
     if (isFromActiveController(result)) {
-      if (isOfThis) host.wanted = undefined
-      settle(partition, isOfThis ? wanted : proposal, result)
-    } else if (isOfThis && !isProposalCurrent(partition, wanted)) host.wanted = undefined
+      if (isPending) host.pendingProposal = undefined
+      settle(partition, isPending ? pendingProposal : proposal, result)
+    } else if (isPending && !isProposalCurrent(partition, pendingProposal)) host.pendingProposal = undefined
   }
 
   #open(nodeId: number, image: number, records: readonly StoredRecord[]): Replica {
@@ -284,7 +283,7 @@ export class Replicas {
   }
 
   #add(replica: Replica): number {
-    const digest = hash('sha1', textOf(replica, LEFT_OUT), 'base64')
+    const digest = hash('sha1', textOf(replica, IGNORED_FIELDS), 'base64')
     return this.#states.add(digest, () => ({ replica, view: this.#viewOf(replica) }))
   }
 
@@ -294,7 +293,7 @@ export class Replicas {
     const { host, partition } = running
     const { isLeader, leaderEpoch, highWatermark } = partition
     const leaderState = (partition as unknown as OpenPartition).private_leader
-    const { wanted } = host
+    const { pendingProposal } = host
     return {
       nodeId,
       isUp: true,
@@ -306,7 +305,7 @@ export class Replicas {
       records,
       flushedOffset,
       maximalIsr: [...(leaderState?.private_isr ?? []), ...(leaderState?.private_proposal?.isr.map((member) => member.nodeId) ?? [])],
-      wanted: wanted !== undefined && isProposalCurrent(partition, wanted) ? wanted : undefined,
+      pendingProposal: pendingProposal !== undefined && isProposalCurrent(partition, pendingProposal) ? pendingProposal : undefined,
       fetch: this.#fetchOf(log, running),
     }
   }
@@ -329,11 +328,11 @@ const DOWN = {
   isLeader: false,
   highWatermark: 0,
   maximalIsr: [],
-  wanted: undefined,
+  pendingProposal: undefined,
   fetch: 0,
 }
 
-const NOTHING = {
+const EMPTY_RESULT = {
   topicId: '',
   partition: 0,
   error: undefined,
@@ -341,7 +340,7 @@ const NOTHING = {
   logStartOffset: 0,
   diverging: undefined,
   batches: Buffer.alloc(0),
-  // Nothing is compacted here.
+  // The model has no compaction.
   sparseBelow: 0,
   replicatedBelow: 0,
 }
@@ -375,7 +374,7 @@ function append(partition: Partition, log: MemoryLog, text: string): void {
   log.written()
 }
 
-/** The clock of a node stands still; instead, all that it remembers is long ago. */
+/** Simulates a long delay. The node's clock is fixed, so this moves the leader's timestamps into the past instead. */
 function letTimePass(partition: Partition): void {
   const leader = (partition as unknown as OpenPartition).private_leader
   if (leader === undefined) return

@@ -1,12 +1,12 @@
 /**
- * What must hold among replicas whatever happens, and what has to be remembered of the past to see it: the records that were
- * committed, which is to say, below a high watermark of whoever led.
+ * The safety invariants of replication, and the history needed to check them: the committed records, which are those that have been below a
+ * leader's high watermark.
  *
- * - Who leads, who is in sync and who is eligible has all that was committed, on its disk where the topic asks for that.
- * - Committed once, a record stays what it is; no high watermark covers another, or goes back.
- * - Logs that have a record of one epoch at one offset are the same up to there.
- * - Nobody fenced is in sync; the leader is; enough in sync, and nobody is eligible.
- * - Whoever leads waits for everybody that the controller counts as in sync.
+ * - The leader and all ISR and ELR members have every committed record, flushed if the topic's durability requires it.
+ * - A committed record never changes. No high watermark covers a different record, and no high watermark decreases.
+ * - If two logs have a record of the same epoch at the same offset, they are identical up to that offset.
+ * - The ISR contains the leader and no fenced node. The ELR is empty while the ISR has at least min ISR members.
+ * - The leader's high watermark waits for every member of the controller's ISR.
  */
 import type { PartitionMetadata } from '../../../controller/metadata/image.ts'
 import { Interned } from './interned.ts'
@@ -15,7 +15,7 @@ import type { View } from './replica-node.ts'
 
 type Committed = readonly StoredRecord[]
 
-/** Of a whole history. */
+/** The committed records of each explored history, by number. */
 export class Commits {
   readonly #commits = new Interned<Committed>()
   readonly none = this.#add([])
@@ -24,12 +24,12 @@ export class Commits {
     return this.#commits.get(number)
   }
 
-  /** What is committed after a step of the node that looks like `view` now. */
+  /** Returns the committed records after a node's step, given the node's state after that step. */
   after(number: number, { nodeId, isLeader, highWatermark, records }: View): { readonly next: number; readonly wrong: string | undefined } {
     const committed = this.get(number)
     if (!isLeader) return { next: number, wrong: undefined }
     const differs = committed.findIndex((record, offset) => offset < highWatermark && !isSame(records[offset], record))
-    if (differs >= 0) return { next: number, wrong: `offset ${differs} was committed, and node ${nodeId} commits another record there` }
+    if (differs >= 0) return { next: number, wrong: `offset ${differs} was committed, but node ${nodeId} commits a different record there` }
     return { next: highWatermark > committed.length ? this.#add(records.slice(0, highWatermark)) : number, wrong: undefined }
   }
 
@@ -38,7 +38,7 @@ export class Commits {
   }
 }
 
-export interface Situation {
+export interface ClusterState {
   readonly views: readonly View[]
   readonly partition: PartitionMetadata
   readonly fenced: readonly number[]
@@ -47,52 +47,52 @@ export interface Situation {
   readonly durability: 'fsync' | 'replicated'
 }
 
-/** The rule that it breaks. */
-export function violationOf(situation: Situation): string | undefined {
-  return brokenByController(situation) ?? brokenByMembers(situation) ?? brokenByNodes(situation) ?? brokenByLogs(situation.views)
+/** Returns the invariant that the state violates, if any. */
+export function violationOf(state: ClusterState): string | undefined {
+  return controllerViolation(state) ?? memberViolation(state) ?? nodeViolation(state) ?? logViolation(state.views)
 }
 
-function brokenByController({ partition, fenced, minIsr }: Situation): string | undefined {
+function controllerViolation({ partition, fenced, minIsr }: ClusterState): string | undefined {
   const { leader, isr, elr } = partition
-  if (leader >= 0 && !isr.includes(leader)) return 'the leader is in sync'
-  if (isr.some((id) => fenced.includes(id))) return 'nobody fenced is in sync'
-  if (isr.length >= minIsr && elr.length > 0) return 'enough are in sync, nobody is eligible'
-  if (elr.some((id) => isr.includes(id))) return 'nobody is in sync and eligible'
+  if (leader >= 0 && !isr.includes(leader)) return 'the leader is not in the ISR'
+  if (isr.some((id) => fenced.includes(id))) return 'a fenced node is in the ISR'
+  if (isr.length >= minIsr && elr.length > 0) return 'the ELR is not empty although the ISR has its minimum size'
+  if (elr.some((id) => isr.includes(id))) return 'a node is in both the ISR and the ELR'
   return undefined
 }
 
-function brokenByMembers({ views, partition, committed, durability }: Situation): string | undefined {
+function memberViolation({ views, partition, committed, durability }: ClusterState): string | undefined {
   for (const id of [...partition.isr, ...partition.elr]) {
     const { isUp, records, flushedOffset } = views[id - 1] as View
-    // Of one that is down nobody knows what it has lost, before it comes back and says so.
+    // The controller cannot account for a crashed node's lost records until that node registers again.
     if (durability !== 'fsync' && !isUp) continue
     const offset = durability === 'fsync' ? flushedOffset : records.length
     const lacks = committed.findIndex((record, at) => at >= offset || !isSame(records[at], record))
-    if (lacks >= 0) return `node ${id} may lead, and lacks offset ${lacks}, which was committed`
+    if (lacks >= 0) return `node ${id} is in the ISR or ELR but lacks committed offset ${lacks}`
   }
   return undefined
 }
 
-function brokenByNodes({ views, partition, committed }: Situation): string | undefined {
+function nodeViolation({ views, partition, committed }: ClusterState): string | undefined {
   for (const { nodeId, isUp, isLeader, leaderEpoch, highWatermark, records, maximalIsr } of views) {
     if (!isUp) continue
     if (highWatermark > records.length) return `the high watermark of node ${nodeId} is beyond its log`
-    if (highWatermark > committed.length) return `the high watermark of node ${nodeId} is beyond what was committed`
+    if (highWatermark > committed.length) return `the high watermark of node ${nodeId} is beyond the committed records`
     const differs = committed.findIndex((record, offset) => offset < highWatermark && !isSame(records[offset], record))
-    if (differs >= 0) return `node ${nodeId} shows another record than the one that was committed at offset ${differs}`
+    if (differs >= 0) return `node ${nodeId} exposes a different record at committed offset ${differs}`
     if (!isLeader || leaderEpoch !== partition.leaderEpoch) continue
     const forgotten = partition.isr.find((id) => !maximalIsr.includes(id))
-    if (forgotten !== undefined) return `node ${nodeId} leads and does not wait for node ${forgotten}, which is in sync`
+    if (forgotten !== undefined) return `leader ${nodeId} does not wait for ISR member ${forgotten}`
   }
   return undefined
 }
 
-function brokenByLogs(views: readonly View[]): string | undefined {
+function logViolation(views: readonly View[]): string | undefined {
   for (const [at, { records: ours }] of views.entries()) {
     for (const { records: theirs } of views.slice(at + 1)) {
       const last = ours.findLastIndex((record, offset) => record.epoch === theirs[offset]?.epoch)
       if (ours.slice(0, last + 1).some((record, offset) => !isSame(record, theirs[offset])))
-        return 'logs that meet in one epoch are the same up to there'
+        return 'two logs have the same epoch at an offset but differ up to it'
     }
   }
   return undefined

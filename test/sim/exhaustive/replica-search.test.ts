@@ -1,10 +1,10 @@
-/** Every state of three replicas and their controller within bounds. */
+/** Model-checks three replicas and their controller. */
 import { describe } from 'vitest'
 import { REPLICA_MUTANTS } from './replica-mutants.ts'
 import { REPLICA_SEARCHES } from './replica-searches.ts'
 import { testSearches } from './search-tests.ts'
 
-describe('every state of three replicas and their controller within bounds', () => {
+describe('exhaustive search of three replicas and their controller', () => {
   testSearches({
     what: 'three replicas',
     suite: 'states-of-replicas',

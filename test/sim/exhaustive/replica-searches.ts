@@ -1,10 +1,10 @@
 /**
- * The searches of replication: what each is about, how far it goes in every run of the tests, and how far when there is time
- * (`TIDEMARK_EXHAUSTIVE=full`, some minutes and a few GiB).
+ * The replication searches, with their default bounds and the larger bounds of `TIDEMARK_EXHAUSTIVE=full`, which takes several minutes and
+ * a few GiB.
  */
 import type { ReplicaBounds } from './replica-bounds.ts'
 
-const NOTHING: ReplicaBounds = {
+const BASE: ReplicaBounds = {
   minIsr: 2,
   durability: 'fsync',
   outOfSync: [],
@@ -14,82 +14,82 @@ const NOTHING: ReplicaBounds = {
   crashes: 0,
   fences: 0,
   wipes: 0,
-  hearsLate: false,
-  flushesLate: false,
+  delaysMetadata: false,
+  delaysFlushes: false,
   areFetchesSlow: false,
 }
 
 export interface ReplicaSearch {
   readonly about: string
   readonly bounds: ReplicaBounds
-  /** Where it is not the same. */
+  /** Overrides for `TIDEMARK_EXHAUSTIVE=full`. */
   readonly full?: Partial<ReplicaBounds>
 }
 
 export const REPLICA_SEARCHES = {
   elections: {
-    about: 'a node is fenced while it is up; decisions are heard and logs flushed at any time',
-    bounds: { ...NOTHING, fences: 1, hearsLate: true, flushesLate: true },
+    about: 'a running node is fenced; metadata updates and flushes are delayed',
+    bounds: { ...BASE, fences: 1, delaysMetadata: true, delaysFlushes: true },
     full: { proposals: 1 },
   },
   crashes: {
-    about: 'a node crashes and loses what was not flushed; decisions are heard and logs flushed at any time',
-    bounds: { ...NOTHING, crashes: 1, hearsLate: true, flushesLate: true },
+    about: 'a node crashes and loses unflushed records; metadata updates and flushes are delayed',
+    bounds: { ...BASE, crashes: 1, delaysMetadata: true, delaysFlushes: true },
     full: { records: 2, leaderEpochMax: 2 },
   },
   'in sync': {
-    about: 'replicas leave the ISR and come back, and a node is fenced',
-    bounds: { ...NOTHING, outOfSync: [3], fences: 1, proposals: 1 },
+    about: 'replicas leave and rejoin the ISR, and a node is fenced',
+    bounds: { ...BASE, outOfSync: [3], fences: 1, proposals: 1 },
     full: { proposals: 2, records: 2 },
   },
-  'in sync, heard late': {
-    about: 'the same without a fence, decisions are heard at any time',
-    bounds: { ...NOTHING, outOfSync: [3], proposals: 2, hearsLate: true },
+  'in sync, delayed metadata': {
+    about: 'ISR changes with delayed metadata updates',
+    bounds: { ...BASE, outOfSync: [3], proposals: 2, delaysMetadata: true },
     full: { fences: 1 },
   },
-  'in sync, flushed late': {
-    about: 'the same, logs are flushed at any time too',
-    bounds: { ...NOTHING, outOfSync: [3], proposals: 1, hearsLate: true, flushesLate: true },
+  'in sync, delayed flushes': {
+    about: 'ISR changes with delayed metadata updates and flushes',
+    bounds: { ...BASE, outOfSync: [3], proposals: 1, delaysMetadata: true, delaysFlushes: true },
     full: { records: 2 },
   },
   'one in sync': {
-    about: 'a leader may commit alone',
-    bounds: { ...NOTHING, minIsr: 1, outOfSync: [3], fences: 1, proposals: 1 },
+    about: 'a leader can commit alone',
+    bounds: { ...BASE, minIsr: 1, outOfSync: [3], fences: 1, proposals: 1 },
     full: { records: 2, leaderEpochMax: 2 },
   },
-  'logs that part': {
-    about: 'a leader that was deposed has records that nobody else has',
-    bounds: { ...NOTHING, records: 2, fences: 1 },
+  'divergent logs': {
+    about: 'a former leader has records that no other replica has',
+    bounds: { ...BASE, records: 2, fences: 1 },
     full: { records: 3, fences: 2, leaderEpochMax: 2 },
   },
   eligible: {
-    about: 'two nodes are fenced, a third is alive and lacks records',
-    bounds: { ...NOTHING, outOfSync: [3], fences: 2, leaderEpochMax: 2 },
+    about: 'two nodes are fenced, and the third is alive but lacks records',
+    bounds: { ...BASE, outOfSync: [3], fences: 2, leaderEpochMax: 2 },
     full: { proposals: 1, records: 2 },
   },
   'another disk': {
-    about: 'a node crashes and comes back, with its disk or an empty one',
-    bounds: { ...NOTHING, outOfSync: [3], crashes: 1, wipes: 1, proposals: 1 },
-    full: { flushesLate: true },
+    about: 'a node crashes and restarts with the same disk or an empty one',
+    bounds: { ...BASE, outOfSync: [3], crashes: 1, wipes: 1, proposals: 1 },
+    full: { delaysFlushes: true },
   },
-  'another disk, heard late': {
-    about: 'the same without records, decisions are heard at any time',
-    bounds: { ...NOTHING, outOfSync: [3], crashes: 1, wipes: 1, proposals: 1, records: 0, hearsLate: true },
+  'another disk, delayed metadata': {
+    about: 'a restart with the same disk or an empty one, with delayed metadata updates and no records',
+    bounds: { ...BASE, outOfSync: [3], crashes: 1, wipes: 1, proposals: 1, records: 0, delaysMetadata: true },
     full: { crashes: 2 },
   },
   written: {
-    about: 'what is written counts, and a crash may lose it',
-    bounds: { ...NOTHING, durability: 'replicated', outOfSync: [3], crashes: 1, flushesLate: true },
-    full: { hearsLate: true },
+    about: 'records count once they are written, and a crash can lose them',
+    bounds: { ...BASE, durability: 'replicated', outOfSync: [3], crashes: 1, delaysFlushes: true },
+    full: { delaysMetadata: true },
   },
   'slow fetches': {
-    about: 'fetches and their answers are on their way while a node is fenced',
-    bounds: { ...NOTHING, fences: 1, areFetchesSlow: true },
-    full: { records: 2, hearsLate: true },
+    about: 'fetch requests and responses are in flight while a node is fenced',
+    bounds: { ...BASE, fences: 1, areFetchesSlow: true },
+    full: { records: 2, delaysMetadata: true },
   },
-  'slow fetches of one that joins': {
-    about: 'fetches and their answers are on their way while a replica comes back into the ISR',
-    bounds: { ...NOTHING, outOfSync: [3], proposals: 1, areFetchesSlow: true },
+  'slow fetches of a joining replica': {
+    about: 'fetch requests and responses are in flight while a replica rejoins the ISR',
+    bounds: { ...BASE, outOfSync: [3], proposals: 1, areFetchesSlow: true },
     full: { fences: 1, proposals: 1 },
   },
 } as const satisfies Readonly<Record<string, ReplicaSearch>>

@@ -1,8 +1,8 @@
-/** What the commands that search have in common: arguments, bounds, and how the outcome is told. */
+/** Shared by the search commands: argument parsing, bounds and output. */
 import { type Model, search } from './breadth-first.ts'
 import type { Mutant } from '../mutants/mutant.ts'
 
-/** Where there are more, the search is not complete. */
+/** A search that reaches this number of states stops and is reported as incomplete. */
 const STATES_MAX = 30_000_000
 
 interface Search<Bounds> {
@@ -10,17 +10,18 @@ interface Search<Bounds> {
   readonly full?: Partial<Bounds>
 }
 
-/** Of the arguments: which search, and which planted mistake if any. */
-export function chosen<Bounds>(
+/** Returns the search and the optional mutant that the command-line arguments select. */
+export function parseArguments<Bounds>(
   searches: Readonly<Record<string, Search<Bounds>>>,
   mutants: readonly Mutant[],
 ): { readonly search: Search<Bounds>; readonly mutant: Mutant | undefined } {
   const [name = '', id] = process.argv.slice(2)
-  const wanted = searches[name]
-  if (wanted === undefined) throw new Error(`no search ${JSON.stringify(name)}; there are ${Object.keys(searches).join(' · ')}`)
+  const selected = searches[name]
+  if (selected === undefined) throw new Error(`unknown search ${JSON.stringify(name)}; choose one of: ${Object.keys(searches).join(' · ')}`)
   const mutant = mutants.find((one) => one.id === id)
-  if (id !== undefined && mutant === undefined) throw new Error(`no mutant ${id}; there are ${mutants.map((one) => one.id).join(' · ')}`)
-  return { search: wanted, mutant }
+  if (id !== undefined && mutant === undefined)
+    throw new Error(`unknown mutant ${id}; choose one of: ${mutants.map((one) => one.id).join(' · ')}`)
+  return { search: selected, mutant }
 }
 
 export function boundsOf<Bounds>({ bounds, full }: Search<Bounds>, mutant: Mutant | undefined): Bounds {

@@ -1,38 +1,38 @@
-/** What is tested of a search: that no rule is broken in any state, and that mistakes are found. */
+/** The tests of a model: no reachable state violates an invariant, and the searches detect each mutant. */
 import { expect, it } from 'vitest'
 import { noteFigures } from '../../support/figures.ts'
 import { runChild } from './child.ts'
-import type { FoundMutant } from './found-mutant.ts'
+import type { SearchMutant } from './search-mutant.ts'
 
-/** No test depends on speed: this is for a machine that does much else. */
-export const PATIENCE_MS = 3_600_000
+/** Generous, so that the tests also pass on a busy machine. */
+export const TIMEOUT_MS = 3_600_000
 
 export interface SearchTests {
-  /** Of which the states are. */
+  /** Name of the model, for output. */
   readonly what: string
-  /** Under which its figures are noted. */
+  /** Suite name under which the results are recorded. */
   readonly suite: string
-  /** The command that searches. */
+  /** The script that runs one search. */
   readonly command: string
   readonly searches: Readonly<Record<string, { readonly about: string }>>
-  /** That all searches together have to reach. */
+  /** Minimum total number of states across all searches. */
   readonly statesMin: number
-  readonly mutants: readonly FoundMutant<string>[]
+  readonly mutants: readonly SearchMutant<string>[]
 }
 
 export function testSearches({ what, suite, command, searches, statesMin, mutants }: SearchTests): void {
   it(
-    `breaks no rule, and there are at least ${statesMin}`,
+    `finds no violation in at least ${statesMin} states`,
     async () => {
       let states = 0
       let events = 0
       for (const [name, { about }] of Object.entries(searches)) {
         const { outcome, path } = await runChild(command, [name])
         console.log(
-          `${what}, ${name}: ${Number(outcome.states)} states, ${Number(outcome.transitions)} events, ${Number(outcome.depth)} deep (${about})`,
+          `${what}, ${name}: ${Number(outcome.states)} states, ${Number(outcome.transitions)} events, depth ${Number(outcome.depth)} (${about})`,
         )
         expect(outcome.rule, `${name}\n${path}`).toBeUndefined()
-        expect(outcome.isComplete, `${name}: every state within the bounds was looked at`).toBe(true)
+        expect(outcome.isComplete, `${name}: all states within the bounds were explored`).toBe(true)
         states += Number(outcome.states)
         events += Number(outcome.transitions)
       }
@@ -40,16 +40,16 @@ export function testSearches({ what, suite, command, searches, statesMin, mutant
       noteFigures(suite, { states, events })
       expect(states).toBeGreaterThanOrEqual(statesMin)
     },
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
 
   it.each(mutants)(
-    'is searched well enough to find that $what ($id), by the shortest way',
+    'detects mutant $id with a shortest trace: $what',
     async ({ id, search, rule, events }) => {
       const { outcome, path } = await runChild(command, [search, id])
       expect(outcome.rule).toContain(rule)
       expect(path.match(/^\d+\. /gm), path).toHaveLength(events)
     },
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
 }

@@ -1,18 +1,17 @@
 /**
- * Objects as what they are made of: copies that share nothing that can change, and texts that are equal when the objects are.
+ * Structural copying and comparison: deep copies that share no mutable state, and texts that are equal when the objects are.
  *
- * Messages, entries and snapshots are values: nobody changes one after it was made. Copies share them, frozen, so that whoever
- * does it all the same is found out.
+ * Messages, entries and snapshots are immutable values. Copies share them and freeze them, so that an accidental mutation throws.
  */
 
 type Fields = Record<string, unknown>
 type Rename = (id: number) => number
 
-/** Where the core keeps ids of nodes. */
+/** The fields in which the Raft core stores node ids. */
 const ID_FIELDS = new Set(['id', 'from', 'to', 'vote', 'leader', 'transferee', 'nodeId'])
 const ID_LISTS = new Set(['voters', 'learners'])
 const ID_MAPS = new Set(['progress', 'votes', 'acks'])
-/** In the contents of entries that remove one. */
+/** Matches the node id in the content of a member removal entry. */
 const ID_IN_TEXT = /(?<=remove )\d+/
 
 export function renamedText(text: string, rename: Rename): string {
@@ -20,8 +19,8 @@ export function renamedText(text: string, rename: Rename): string {
 }
 
 /**
- * A copy of everything that can be reached from `value`, of the same classes; what is reached twice is copied once. Functions
- * and bytes are shared: nobody changes them. `rename`: every node is called something else in the copy.
+ * Deep-copies `value`, preserving classes and shared references. Functions and byte arrays are never modified, so they are not copied. If
+ * `rename` is given, all node ids in the copy are mapped through it.
  */
 export function copyOf<Value>(value: Value, rename?: Rename): Value {
   return new Copier(rename).copy(value, '') as Value
@@ -35,7 +34,7 @@ class Copier {
     this.#rename = rename
   }
 
-  /** `name`: of the field it is in. */
+  /** `name` is the field that holds the value. */
   copy(value: unknown, name: string): unknown {
     if (typeof value === 'number' && this.#rename !== undefined && ID_FIELDS.has(name)) return value === 0 ? 0 : this.#rename(value)
     if (typeof value === 'string' && this.#rename !== undefined) return renamedText(value, this.#rename)
@@ -57,7 +56,7 @@ class Copier {
     const items: unknown[] = []
     this.#known.set(list, items)
     for (const item of list) items.push(rename === undefined ? this.copy(item, '') : rename(item as number))
-    // Members are sorted.
+    // Member lists are kept sorted.
     return rename === undefined ? items : (items as number[]).sort((a, b) => a - b)
   }
 
@@ -74,7 +73,7 @@ function isValue(value: object): boolean {
   return Object.isFrozen(value) || 'type' in value || 'meta' in value
 }
 
-/** With all that it is made of. */
+/** Freezes the value recursively. */
 function frozen<Value extends object>(value: Value): Value {
   if (Object.isFrozen(value)) return value
   for (const part of Object.values(value))
@@ -85,30 +84,30 @@ function frozen<Value extends object>(value: Value): Value {
 const textsOfValues = new WeakMap<object, string>()
 
 /**
- * Everything that can be reached, but for fields called as in `leftOut`: equal for values that nobody could tell apart. Fields and
- * maps are in the order of their names.
+ * Serializes everything reachable from `value`, except the fields named in `ignoredFields`. Structurally equal values have equal texts,
+ * because fields and map entries are sorted by key.
  */
-export function textOf(value: unknown, leftOut: ReadonlySet<string>): string {
+export function textOf(value: unknown, ignoredFields: ReadonlySet<string>): string {
   if (typeof value === 'string') return JSON.stringify(value)
   if (typeof value === 'function') return 'f'
   if (value === undefined) return ''
   if (value === null || typeof value === 'number' || typeof value === 'boolean') return String(value)
-  if (typeof value !== 'object') throw new TypeError(`no text for a ${typeof value}`)
+  if (typeof value !== 'object') throw new TypeError(`cannot serialize a ${typeof value}`)
   if (value instanceof Uint8Array) return `"${Buffer.from(value).toString('latin1')}"`
   if (Array.isArray(value)) {
     let text = '['
-    for (const item of value) text += `${textOf(item, leftOut)},`
+    for (const item of value) text += `${textOf(item, ignoredFields)},`
     return `${text}]`
   }
   if (value instanceof Map) {
     const entries = [...(value as ReadonlyMap<number, unknown>)].sort(([a], [b]) => a - b)
-    return `{${entries.map(([key, item]) => `${key}:${textOf(item, leftOut)}`).join()}}`
+    return `{${entries.map(([key, item]) => `${key}:${textOf(item, ignoredFields)}`).join()}}`
   }
-  if (value instanceof Set) return textOf([...value], leftOut)
+  if (value instanceof Set) return textOf([...value], ignoredFields)
   const known = textsOfValues.get(value)
   if (known !== undefined) return known
   let text = '('
-  for (const name of Object.keys(value).sort()) if (!leftOut.has(name)) text += `${textOf((value as Fields)[name], leftOut)},`
+  for (const name of Object.keys(value).sort()) if (!ignoredFields.has(name)) text += `${textOf((value as Fields)[name], ignoredFields)},`
   text += ')'
   if (Object.isFrozen(value)) textsOfValues.set(value, text)
   return text

@@ -1,17 +1,17 @@
-/** Planted mistakes of what Kafka's clients are served. */
+/** Mutants of the code that serves Kafka clients. */
 import type { Mutant } from './mutant.ts'
 
 export const KAFKA_MUTANTS: readonly Mutant[] = [
   {
     id: 'P01',
-    what: 'a Kafka producer is answered before its batch is committed',
+    what: 'a Kafka produce request with acks=all is acknowledged before its batch is committed',
     file: 'broker/transport/kafka/handlers/produce.ts',
     find: "  [-1, 'all'],\n",
     replace: "  [-1, 'leader'],\n",
   },
   {
     id: 'P02',
-    what: 'responses to a Kafka client leave as soon as they are there',
+    what: 'Kafka responses are sent in completion order instead of request order',
     file: 'broker/transport/kafka/response-queue.ts',
     find: `    while (this.#entries[0]?.isComplete === true) {
       const { frame, pending } = this.#entries.shift() as InFlight\n`,
@@ -21,7 +21,7 @@ export const KAFKA_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'P03',
-    what: 'a Kafka consumer commits in a generation that is over',
+    what: 'an offset commit from a stale Kafka group generation is accepted',
     file: 'broker/groups/classic-membership.ts',
     find: "  checkGeneration(state, caller, group)\n  if (state.phase === 'syncing' || isNew) throw rebalancing(group)\n",
     replace: "  if (state.phase === 'syncing' || isNew) throw rebalancing(group)\n",

@@ -1,19 +1,19 @@
-/** A planted mistake. */
+/** A bug to inject: `find` is replaced with `replace` in `file`. */
 export interface Mutant {
   readonly id: string
   readonly what: string
   readonly file: string
-  /** Stands exactly once in the file. */
+  /** Must occur exactly once in the file. */
   readonly find: string
   readonly replace: string
-  /** The tests that notice it, from the root of the project. Without any, the seeds of the simulation do. */
+  /** Test files that must detect the mutant, relative to the project root. If omitted, the simulation must detect it. */
   readonly tests?: readonly string[]
 }
 
-/** A known mistake that this code has no place for. */
-export interface Unplanted {
+/** A known bug that has no mutant. */
+export interface OmittedBug {
   readonly id: string
   readonly what: string
-  /** A sentence. */
+  /** The reason, as a full sentence. */
   readonly why: string
 }

@@ -2,7 +2,7 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
-export interface PlantedMistakes {
+export interface PublishedResults {
   readonly planted: readonly {
     readonly id: string
     readonly what: string
@@ -14,17 +14,17 @@ export interface PlantedMistakes {
     readonly seconds: number
     readonly commit: string
   }[]
-  /** Known bugs that have no equivalent in this code base, and so no mutant. */
+  /** Known bugs that have no mutant. */
   readonly unplanted: readonly { readonly id: string; readonly what: string; readonly why: string }[]
 }
 
 const PATH = join(import.meta.dirname, '../../../docs/mutants.json')
 
-export function readPlantedMistakes(): PlantedMistakes {
-  return existsSync(PATH) ? (JSON.parse(readFileSync(PATH, 'utf8')) as PlantedMistakes) : { planted: [], unplanted: [] }
+export function readPublishedResults(): PublishedResults {
+  return existsSync(PATH) ? (JSON.parse(readFileSync(PATH, 'utf8')) as PublishedResults) : { planted: [], unplanted: [] }
 }
 
-export function writePlantedMistakes({ planted, unplanted }: PlantedMistakes): void {
+export function writePublishedResults({ planted, unplanted }: PublishedResults): void {
   const sorted = planted.toSorted((a, b) => (a.id < b.id ? -1 : 1))
   writeFileSync(PATH, `${JSON.stringify({ planted: sorted, unplanted }, undefined, 2)}\n`)
 }

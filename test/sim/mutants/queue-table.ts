@@ -1,4 +1,4 @@
-/** Planted mistakes of queues. */
+/** Mutants of the queue code. */
 import type { Mutant } from './mutant.ts'
 
 export const QUEUE_MUTANTS: readonly Mutant[] = [

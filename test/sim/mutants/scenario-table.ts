@@ -1,4 +1,4 @@
-/** Planted mistakes that seeds meet rarely or never: the scenarios are made for them. */
+/** Mutants that random simulation seeds rarely or never trigger. Scripted scenarios and unit tests detect them. */
 import type { Mutant } from './mutant.ts'
 
 const DAMAGE = ['test/sim/scenarios/damage.test.ts']
@@ -7,7 +7,7 @@ const DISKS = ['test/sim/scenarios/disks.test.ts']
 export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S01',
-    what: 'a replica that has fallen silent is let in by what it once had',
+    what: 'a replica that has stopped fetching joins the ISR on the basis of its last position',
     file: 'broker/partitions/replication/leader-state.ts',
     find: '!this.#isLagging(nodeId, nowMs) && this.#hasCaughtUp(',
     replace: 'this.#hasCaughtUp(',
@@ -15,7 +15,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S02',
-    what: 'the high watermark does not wait for whoever the controller may have let in',
+    what: 'the high watermark does not wait for the replicas in a pending ISR expansion',
     file: 'broker/partitions/replication/leader-state.ts',
     find: ' || this.#proposal?.isr.some((member) => member.nodeId === nodeId) === true',
     replace: '',
@@ -23,7 +23,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S04',
-    what: 'the controller lets in who is fenced or about to stop',
+    what: 'the controller adds a fenced or shutting-down node to the ISR',
     file: 'controller/metadata/alter-partitions.ts',
     find: 'if (!mayLead(nodeId) || node === undefined)',
     replace: 'if (node === undefined)',
@@ -31,7 +31,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S05',
-    what: 'who was removed and comes back empty is judged by what it had',
+    what: 'the leader keeps the progress of a removed replica, which may return with an empty log',
     file: 'broker/partitions/replication/leader-state.ts',
     find: '    for (const nodeId of this.#progress.keys()) if (!replicas.includes(nodeId)) this.#progress.delete(nodeId)\n',
     replace: '',
@@ -39,7 +39,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S06',
-    what: 'leaders are asked in the old epoch by those who move away',
+    what: 'removing a replica in a reassignment does not increment the leader epoch',
     file: 'controller/metadata/partition-change.ts',
     find: 'isLeaderNew || removesReplica || this.#startsEpoch',
     replace: 'isLeaderNew || this.#startsEpoch',
@@ -47,7 +47,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S07',
-    what: 'a consumer goes on behind records that took the place of those it read',
+    what: 'a consumer is not notified that records it has read were truncated and replaced',
     file: 'broker/records/operations/fetch.ts',
     find: '      checkNotTruncated(partition, entry)\n',
     replace: '',
@@ -55,7 +55,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S08',
-    what: 'a producer whose leader knows nothing of it goes on as another one, and says nothing',
+    what: 'a producer silently renews its identity when the leader has lost its state',
     file: 'client/producer/sender.ts',
     find: "    if (error.code === 'OUT_OF_ORDER_SEQUENCE') return queue.hasEarlierUnsettled(batch) || queue.gaps.length > 0\n",
     replace: '    if (LOST_TRACK.has(error.code)) {\n      queue.needsRenewal = true\n      return true\n    }\n',
@@ -63,7 +63,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S09',
-    what: 'a topic of the same name is taken for the one that was deleted',
+    what: 'a recreated topic is mistaken for the deleted topic of the same name',
     file: 'broker/partitions/partition-registry.ts',
     find: '    if (topicId !== undefined && topicId !== slot.topicId) {\n',
     replace: "    if (topicId === '') {\n",
@@ -71,7 +71,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S10',
-    what: 'the node that has damage is not asked to look when somebody says so',
+    what: 'a follower that receives a corrupt batch does not request that the leader verify it',
     file: 'broker/partitions/replication/replica-fetcher.ts',
     find: '        followed.isSuspect = true\n',
     replace: '',
@@ -79,7 +79,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S11',
-    what: 'a consumer that got damage gives up at once',
+    what: 'a consumer fails on the first corrupt batch without retrying',
     file: 'client/consumer/fetcher.ts',
     find: "    if (partition.isSuspect || !TidemarkError.is(error) || error.code !== 'CORRUPT_BATCH') throw error\n",
     replace: '    if (offset >= 0) throw error\n',
@@ -87,7 +87,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S12',
-    what: 'leader epochs in batches are believed',
+    what: 'the leader epochs of stored batches are not validated on read',
     file: 'log/partition-log.ts',
     find: 'if (found !== undefined) return [this.#validateEpochs(found, segment.path)]',
     replace: 'if (found !== undefined) return [found]',
@@ -95,7 +95,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S13',
-    what: 'a follower takes damaged batches',
+    what: 'a follower appends corrupt batches',
     file: 'log/append-checks.ts',
     find: '  if (!isChecksumValid(batch))\n',
     replace: '  if (batch.length === 0)\n',
@@ -103,7 +103,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S14',
-    what: 'the scrubber compares no checksums',
+    what: 'the scrubber does not verify checksums',
     file: 'log/scrub.ts',
     find: 'checkCrc: true',
     replace: 'checkCrc: false',
@@ -111,7 +111,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S15',
-    what: 'a copy that begins anew within a leader epoch counts as what it was before',
+    what: 'resetting a replica does not start a new leader epoch, so its old progress still counts',
     file: 'controller/metadata/distrust-replicas.ts',
     find: ', startsEpoch: true',
     replace: '',
@@ -119,7 +119,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S16',
-    what: 'a damaged copy is given up though nobody else is alive who has everything',
+    what: 'a corrupt replica is discarded although no other live replica has all committed records',
     file: 'controller/metadata/distrust-replicas.ts',
     find: '  if (![...isr, ...elr].some((id) => id !== replicaId && states.mayLead(id)))\n',
     replace: '  if (replicaId < 0)\n',
@@ -127,7 +127,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S17',
-    what: 'a damaged copy is set aside while it is counted on',
+    what: 'a corrupt replica is discarded while it is in the ISR or ELR',
     file: 'broker/partitions/replication/damaged-replicas.ts',
     find: 'leader >= 0 && leader !== nodeId && !isr.includes(nodeId) && !elr.includes(nodeId)',
     replace: 'leader >= -1 || isr.includes(nodeId) || elr.includes(nodeId)',
@@ -135,7 +135,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S18',
-    what: 'an older image of a data directory passes for the directory',
+    what: 'an older image of a data directory is accepted as current',
     file: 'controller/metadata/nodes.ts',
     find: '  return starts < known.starts || (starts === known.starts && incarnationId !== known.incarnationId)\n',
     replace: "  return starts < 0 && incarnationId === ''\n",
@@ -143,7 +143,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S19',
-    what: 'a leader does not notice that an eligible replica lacks what is committed',
+    what: 'the leader does not detect that an ELR member lacks committed records',
     file: 'broker/partitions/replication/leader-state.ts',
     find: 'return this.#elr.includes(nodeId) && Math.max(',
     replace: 'return nodeId < 0 && Math.max(',
@@ -151,7 +151,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S20',
-    what: 'a controller with an older image of its store is listened to',
+    what: 'messages from a controller with an older image of its store are accepted',
     file: 'controller/raft-driver.ts',
     find: '    if (isOlderDisk?.(from, sender) === true)\n',
     replace: '    if (isOlderDisk === undefined && from < 0)\n',
@@ -159,7 +159,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S21',
-    what: 'a second process with the number of a living node is let in',
+    what: 'a second process registers with the id of a live node',
     file: 'controller/metadata/nodes.ts',
     find: '  if (before !== undefined && before.directoryId !== registration.directoryId && !before.fenced && isAlive(before.nodeId))\n',
     replace:
@@ -168,7 +168,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S22',
-    what: 'the starts of a data directory are not counted',
+    what: 'the start count of a data directory is not incremented',
     file: 'log/directory-owner.ts',
     find: 'starts: current.starts + 1',
     replace: 'starts: current.starts',
@@ -176,7 +176,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S23',
-    what: 'a node stops without giving its leaderships away',
+    what: 'a node shuts down without transferring its leaderships',
     file: 'broker/node/node-lifecycle.ts',
     find: '    if (others.length > 0) await this.#registration?.shutDown(this.#config.shutdownTimeoutMs * HANDOVER_FRACTION)\n',
     replace: '    if (others.length < 0) await this.#registration?.shutDown(this.#config.shutdownTimeoutMs * HANDOVER_FRACTION)\n',
@@ -184,7 +184,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S24',
-    what: 'nobody hears what an unclean stop may have lost',
+    what: 'possible data loss after an unclean shutdown is not reported',
     file: 'broker/node/server.ts',
     find: '    if (!dataDir.owner.wasCleanShutdown) reportUnclean(broker.partitions, this.#runtime.log)\n',
     replace: '',
@@ -192,7 +192,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S25',
-    what: 'a leader that came to its office with records of its own tells followers that begin elsewhere to go on',
+    what: 'a diverging follower truncates to the higher of the two epoch end offsets',
     file: 'broker/partitions/replication/follower-rules.ts',
     find: 'own.epoch === leader.epoch ? Math.min(own.endOffset, leader.endOffset) : own.endOffset',
     replace: 'Math.max(own.endOffset, leader.endOffset)',
@@ -200,7 +200,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S26',
-    what: 'a segment that was compacted meanwhile is looked at from where the old one was left',
+    what: 'the scrubber resumes at its old position in a segment that has since been compacted',
     file: 'log/scrub.ts',
     find: ' && segment.generation === cursor.generation',
     replace: '',
@@ -208,7 +208,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S27',
-    what: 'controllers answer where their own log says that the other one is',
+    what: "a controller sends responses to the address in its own log instead of the sender's address",
     file: 'controller/raft-driver.ts',
     find: 'RESPONSE_TYPES.has(type) || ',
     replace: '',
@@ -216,7 +216,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S28',
-    what: 'a leader is turned away whose new disk the log here has not heard of',
+    what: 'a controller rejects a leader whose new disk is not yet in the local log',
     file: 'controller/raft-driver.ts',
     find: ' && !isLeading',
     replace: '',
@@ -224,7 +224,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'S29',
-    what: 'a damaged copy is emptied by what its node knew before it was let in',
+    what: 'a corrupt replica is discarded on the basis of metadata from before it joined the ISR',
     file: 'broker/partitions/replication/damaged-replicas.ts',
     find: 'return leaderEpoch > reportedEpoch && leader',
     replace: 'return reportedEpoch >= -1 && leader',

@@ -2,40 +2,40 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { readPlantedMistakes } from './published-results.ts'
+import { readPublishedResults } from './published-results.ts'
 import { parseSource } from '../../architecture/source.ts'
-import { planted } from './planted.ts'
-import { MUTANTS, UNPLANTED } from './table.ts'
+import { mutatedSource } from './mutated-source.ts'
+import { MUTANTS, OMITTED_BUGS } from './table.ts'
 
 const root = join(import.meta.dirname, '../../..')
 const ids = MUTANTS.map(({ id }) => id)
 
-it('every planted mistake has one place where it goes, and a name of its own', () => {
+it('every mutant matches its source file exactly once and has a unique id', () => {
   const misplaced = MUTANTS.filter(({ file, find }) => readFileSync(join(root, file), 'utf8').split(find).length !== 2)
   expect(misplaced.map(({ id }) => id)).toEqual([])
   expect(new Set(ids).size).toBe(ids.length)
 })
 
-it('every planted mistake leaves a program, and the tests named for it are there', () => {
+it('every mutant is syntactically valid, and its test files exist', () => {
   for (const { id, file, tests = [] } of MUTANTS) {
-    expect(() => parseSource(file, planted(id)?.source ?? ''), id).not.toThrow()
+    expect(() => parseSource(file, mutatedSource(id)?.source ?? ''), id).not.toThrow()
     for (const test of tests) expect(existsSync(join(root, test)), `${id}: ${test}`).toBe(true)
   }
 })
 
-it('every known mistake, M01 to M42, is planted, or it is said why not', () => {
+it('every known bug, M01 to M42, has a mutant or a reason for its omission', () => {
   const known = Array.from({ length: 42 }, (_, at) => `M${String(at + 1).padStart(2, '0')}`)
-  expect([...ids, ...UNPLANTED.map(({ id }) => id)].filter((id) => id.startsWith('M')).sort()).toEqual(known)
+  expect([...ids, ...OMITTED_BUGS.map(({ id }) => id)].filter((id) => id.startsWith('M')).sort()).toEqual(known)
 })
 
-it('every planted mistake was noticed when it was last asked for: `npm run sim:mutants -- --publish` and its id', () => {
-  const { planted: noticed, unplanted } = readPlantedMistakes()
-  const nameOf = ({ id, what, file }: (typeof noticed)[number] | (typeof MUTANTS)[number]): string => `${id} ${what} (${file})`
-  expect(noticed.map(nameOf).sort()).toEqual(MUTANTS.map(nameOf).sort())
-  expect(unplanted).toEqual(UNPLANTED)
+it('every mutant is recorded as detected (to update: `npm run sim:mutants -- --publish <id>`)', () => {
+  const { planted: detected, unplanted } = readPublishedResults()
+  const nameOf = ({ id, what, file }: (typeof detected)[number] | (typeof MUTANTS)[number]): string => `${id} ${what} (${file})`
+  expect(detected.map(nameOf).sort()).toEqual(MUTANTS.map(nameOf).sort())
+  expect(unplanted).toEqual(OMITTED_BUGS)
 })
 
-it('a mistake that nobody knows is an error, and plants nothing', () => {
+it('an unknown mutant id is an error, and no mutant runs', () => {
   const { status, stdout, stderr } = spawnSync(process.execPath, [join(import.meta.dirname, 'main.ts'), 'M05', 'M99'], { encoding: 'utf8' })
   expect(status).toBe(2)
   expect(stdout).toBe('')

@@ -1,18 +1,18 @@
 /**
- * Planted mistakes: each is one place of the source with something else in it, that a person might have written. A proof that does not notice
- * one of them proves less than it says. The ids are those of the list of known mistakes of such systems.
+ * All mutants. Each replaces one piece of source text with a plausible bug, and a mutant that survives shows a gap in the tests.
+ * The ids M01 to M42 number a list of known bugs in replicated logs.
  */
 
 import { GROUP_MUTANTS } from './group-table.ts'
 import { KAFKA_MUTANTS } from './kafka-table.ts'
-import type { Mutant, Unplanted } from './mutant.ts'
+import type { Mutant, OmittedBug } from './mutant.ts'
 import { QUEUE_MUTANTS } from './queue-table.ts'
 import { SCENARIO_MUTANTS } from './scenario-table.ts'
 
 export const MUTANTS: readonly Mutant[] = [
   {
     id: 'M01',
-    what: 'a follower of a new leader cuts its log at its high watermark',
+    what: 'a follower truncates to its high watermark after a leader change',
     file: 'broker/partitions/replication/replica-fetcher.ts',
     find: '    followed.hasLoggedCorruption = false\n',
     replace: `    followed.hasLoggedCorruption = false
@@ -20,7 +20,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M02',
-    what: 'a follower cuts where its leader says that an epoch ends, whatever it has of that epoch itself',
+    what: "a follower truncates to the leader's end offset of an epoch and ignores its own end of that epoch",
     file: 'broker/partitions/replication/follower-rules.ts',
     find: 'own.epoch === leader.epoch ? Math.min(own.endOffset, leader.endOffset) : own.endOffset',
     replace: 'leader.endOffset',
@@ -28,14 +28,14 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M03',
-    what: 'a leader does not look at the epoch of what a follower has last',
+    what: "the leader does not check a follower's last fetched epoch",
     file: 'broker/partitions/replication/leader-rules.ts',
     find: '  const ours = log.epochEnd(lastEpoch)\n',
     replace: '  if (fetchOffset <= log.logEndOffset) return undefined\n  const ours = log.epochEnd(lastEpoch)\n',
   },
   {
     id: 'M04',
-    what: 'fetches of another leader epoch are answered',
+    what: 'the leader serves replica fetches from another leader epoch',
     file: 'broker/partitions/operations/replica-fetch.ts',
     find: '    partition.checkLeadership(entry.leaderEpoch)\n    return partition\n',
     replace: '    partition.checkLeadership(undefined)\n    return partition\n',
@@ -43,14 +43,14 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M05',
-    what: 'the high watermark does not wait for whoever is about to be let in',
+    what: 'the high watermark does not wait for replicas that are about to join the ISR',
     file: 'broker/partitions/replication/leader-state.ts',
     find: '!(this.#isInMaximalIsr(nodeId) || this.#isJoining(nodeId))',
     replace: '!this.#isr.includes(nodeId)',
   },
   {
     id: 'M06',
-    what: 'a replica is let in before it has everything up to the start of the epoch',
+    what: 'a replica joins the ISR before it reaches the start offset of the leader epoch',
     file: 'broker/partitions/replication/leader-state.ts',
     find: '>= Math.max(highWatermark, this.epochStartOffset)',
     replace: '>= highWatermark',
@@ -58,7 +58,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M07',
-    what: 'what a replica fetched in another epoch counts',
+    what: "the leader records a follower's progress without checking the leader epoch or log divergence",
     file: 'broker/partitions/operations/replica-fetch.ts',
     find: '      const partition = this.#partitionOf(entry)\n      const { nodeId, nodeEpoch } = this.#request\n',
     replace: `      const { topicId, partition: number, fetchOffset, flushedOffset, logStartOffset } = entry
@@ -70,7 +70,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M08',
-    what: 'the controller does not compare partition epochs',
+    what: 'the controller accepts an ISR change with a stale partition epoch',
     file: 'controller/metadata/alter-partitions.ts',
     find: '  if (partitionEpoch < current.partitionEpoch)\n',
     replace: '  if (partitionEpoch < 0)\n',
@@ -78,7 +78,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M09',
-    what: 'the controller does not compare the runs of nodes that come into sync',
+    what: 'the controller does not check the node epoch of a replica that joins the ISR',
     file: 'controller/metadata/alter-partitions.ts',
     find: '    if (node.nodeEpoch !== nodeEpoch)\n',
     replace: '    if (nodeEpoch < 0)\n',
@@ -86,7 +86,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M10',
-    what: 'who comes back with another disk stays eligible to lead',
+    what: 'a node that restarts with a different disk stays eligible for leadership',
     file: 'controller/metadata/node-states.ts',
     find: '...((isOtherDisk || mayLackRecords) && { distrusted: [nodeId] })',
     replace: '...(false && { distrusted: [nodeId] })',
@@ -94,35 +94,35 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M11',
-    what: 'the ELR is not emptied when enough are in sync again',
+    what: 'the ELR is not cleared when the ISR reaches min.insync.replicas again',
     file: 'controller/metadata/partition-change.ts',
     find: '    if (this.#isr.length >= minInsyncOf(this.#topic.config, this.#replicas.length)) return\n',
     replace: '',
   },
   {
     id: 'M12',
-    what: 'records are committed with fewer in sync than the minimum',
+    what: 'records are committed while the ISR is smaller than min.insync.replicas',
     file: 'broker/partitions/replication/leader-state.ts',
     find: '    if (this.#isr.length < minIsr) return undefined\n',
     replace: '    if (minIsr < 0) return undefined\n',
   },
   {
     id: 'M13',
-    what: 'what is written and not yet on disk counts as durable',
+    what: 'records count as durable before they are fsynced',
     file: 'broker/partitions/partition.ts',
     find: "  return durability === 'fsync'\n",
     replace: "  return durability === 'none'\n",
   },
   {
     id: 'M14',
-    what: 'votes and acknowledgements leave before they are on disk',
+    what: 'the Raft driver sends votes and acknowledgements before it persists them',
     file: 'controller/raft-driver.ts',
     find: '    await this.#persist(ready)\n    this.#send(ready.messagesAfterPersist)\n',
     replace: '    this.#send(ready.messagesAfterPersist)\n    await this.#persist(ready)\n',
   },
   {
     id: 'M15',
-    what: 'a leader of the quorum counts its own entries before they are on disk',
+    what: 'a Raft leader counts its own entries toward a majority before it persists them',
     file: 'controller/raft/leader.ts',
     find: "  raft.send({ type: 'appendResponse', to: raft.id, index })\n",
     replace: '  raft.progressOf(raft.id).update(index)\n  maybeCommit(raft)\n',
@@ -130,7 +130,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M16',
-    what: 'entries of earlier terms are committed by counting',
+    what: 'a Raft leader commits entries of earlier terms by counting replicas',
     file: 'controller/raft/leader.ts',
     find: 'index <= raft.log.committed || raft.log.term(index) !== raft.term',
     replace: 'index <= raft.log.committed',
@@ -138,7 +138,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M17',
-    what: 'consent to an election is given without a look at the log',
+    what: "a pre-vote is granted without checking that the candidate's log is up to date",
     file: 'controller/raft/election.ts',
     find: '!canVote || !raft.log.isUpToDate(index, logTerm)',
     replace: "!canVote || (type === 'vote' && !raft.log.isUpToDate(index, logTerm))",
@@ -146,14 +146,14 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M18',
-    what: 'a leader of the quorum that nobody hears goes on leading',
+    what: 'a Raft leader that has lost its quorum does not step down',
     file: 'controller/raft-driver.ts',
     find: '      checkQuorum: true,\n',
     replace: '      checkQuorum: false,\n',
   },
   {
     id: 'M19',
-    what: 'a snapshot older than what is committed is installed',
+    what: 'a follower installs a snapshot that is older than its commit index',
     file: 'controller/raft/follower.ts',
     find: 'index <= log.committed || !isMember(confState, raft.id)',
     replace: '!isMember(confState, raft.id)',
@@ -161,7 +161,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M20',
-    what: 'the members change before the leader has committed anything in its term',
+    what: 'a Raft leader accepts a membership change before it has committed an entry in its term',
     file: 'controller/raft/raw-node.ts',
     find: "(hasCommittedInTerm(raft) ? undefined : 'no-commit-in-term')",
     replace: 'undefined',
@@ -169,7 +169,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M21',
-    what: 'a controller that comes with another disk is taken for its former self',
+    what: 'a controller that restarts with a different disk is accepted as the same member',
     file: 'controller/quorum-members.ts',
     find: "    return known === '' || known === directoryId\n",
     replace: "    return known === '' || known !== ''\n",
@@ -177,14 +177,14 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M22',
-    what: 'a sync that failed is tried again',
+    what: 'a failed fsync is retried',
     file: 'log/log-writer.ts',
     find: '        await lease.handle.datasync()\n        health.recordSync',
     replace: '        await lease.handle.datasync().catch(() => lease.handle.datasync())\n        health.recordSync',
   },
   {
     id: 'M23',
-    what: 'the directory is not synced when a log goes on in a new segment',
+    what: 'the directory is not fsynced after a segment roll',
     file: 'log/log-segments.ts',
     find: '      await this.#parts.files.syncDirectory(this.#directory)\n    } catch (error) {\n      segment.forgetFiles()\n',
     replace: '    } catch (error) {\n      segment.forgetFiles()\n',
@@ -192,7 +192,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M24',
-    what: 'an index is believed though the log says otherwise',
+    what: 'a segment index is trusted even though it contradicts the log',
     file: 'log/segment.ts',
     find: 'const isIndexTrusted = this.active !== undefined || this.#isIndexRebuilt',
     replace: 'const isIndexTrusted = true',
@@ -200,7 +200,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M25',
-    what: 'damage before the end of a log ends it in silence',
+    what: 'recovery silently truncates a log at corruption before its end',
     file: 'log/recovery.ts',
     find: '  if (damage !== undefined && endsAt !== undefined && expected !== endsAt)\n',
     replace: '  if (damage !== undefined && from < 0)\n',
@@ -208,14 +208,14 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M26',
-    what: 'followers do not keep the state of producers',
+    what: 'followers do not update the producer state',
     file: 'log/partition-log.ts',
     find: '    if (producer !== undefined) this.#producers.update(producer, baseOffset, this.#parts.time.atMost(), this.#writer.writtenOffset)\n',
     replace: '',
   },
   {
     id: 'M27',
-    what: 'sequences of producers are not checked',
+    what: 'producer sequence numbers are not checked',
     file: 'log/partition-log.ts',
     find: '    const original = producer && this.#producers.check(producer)\n',
     replace: '    const original = undefined as ReturnType<ProducerState["check"]>\n',
@@ -229,14 +229,14 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M30',
-    what: 'a new leader says where a partition ends before it knows',
+    what: 'a new leader reports the end offset of a partition before its high watermark is known',
     file: 'broker/records/operations/logs.ts',
     find: '  partition.checkWatermarkKnown()\n  const {',
     replace: '  const {',
   },
   {
     id: 'M31',
-    what: 'the mark of a clean stop outlives the start',
+    what: 'the clean shutdown marker is not removed at startup',
     file: 'log/directory-owner.ts',
     find: '  await files.remove(path)\n',
     replace: '',
@@ -244,7 +244,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M32',
-    what: 'a file that is replaced is not synced before it takes its name',
+    what: 'an atomic file replacement does not fsync before the rename',
     file: 'runtime/atomic-file.ts',
     find: '    await handle.datasync()\n',
     replace: '',
@@ -252,7 +252,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M33',
-    what: 'epochs that were noted after the checkpoint outlive a crash',
+    what: 'leader epochs recorded after the checkpoint survive a crash',
     file: 'log/recovery.ts',
     find: '  epochs?.truncateFromEnd(recoveryOffset)\n',
     replace: '',
@@ -260,7 +260,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M34',
-    what: 'entries of a leader of an earlier term are taken',
+    what: 'a node accepts entries from the leader of an earlier term',
     file: 'controller/raft/step.ts',
     find: '  } else if (message.term < raft.term) {\n',
     replace: "  } else if (message.term < raft.term && message.type !== 'append') {\n",
@@ -268,7 +268,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M35',
-    what: 'an own acknowledgement counts in a later term',
+    what: "a node's acknowledgement to itself counts in a later term",
     file: 'controller/raft/raw-node.ts',
     find: '    for (const message of this.#selfMessages) step(raft, message)\n',
     replace: '    for (const message of this.#selfMessages) step(raft, { ...message, term: raft.term })\n',
@@ -276,7 +276,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M36',
-    what: 'a late refusal takes a follower back behind what it has',
+    what: "a stale rejection moves a follower's next index back to entries that it already has",
     file: 'controller/raft/progress.ts',
     find: '    this.next = Math.max(Math.min(rejected, hint + 1), this.match + 1)\n',
     replace: '    this.next = Math.min(rejected, hint + 1)\n',
@@ -284,7 +284,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M37',
-    what: 'reading in pages leaves entries out',
+    what: 'a size-limited read of the Raft log skips entries',
     file: 'controller/raft/entry-log.ts',
     find: '    if (from < offset && stable.length < Math.min(to, offset) - from) return stable\n',
     replace: '',
@@ -292,7 +292,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M38',
-    what: 'reads are answered before anything is committed in the term',
+    what: 'a Raft leader serves reads before it has committed an entry in its term',
     file: 'controller/raft/leader.ts',
     find: '!hasCommittedInTerm(raft) || raft.reads.isFull',
     replace: 'raft.reads.isFull',
@@ -307,7 +307,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M40',
-    what: 'the buffer of a batch that was sent twice serves another one, while the first attempt may still be on its way',
+    what: 'the buffer of a retried batch is reused while the first attempt may still be in flight',
     file: 'client/producer/partition-queue.ts',
     find: '    if (batch.attemptCount === 1) this.#buffers.giveBack(',
     replace: '    this.#buffers.giveBack(',
@@ -315,7 +315,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M42',
-    what: 'room is made for as many records as a batch claims to have, before anything else is looked at',
+    what: 'the batch reader allocates memory for the declared record count without validating it',
     file: 'protocol/batch-reader.ts',
     find: 'if (recordCount < 0 || recordCount > (bytes.length - start) / 7) {',
     replace: 'if (recordCount < 0) {',
@@ -323,7 +323,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'L01',
-    what: 'a log is read as far as a batch claims to reach, though its file ends before',
+    what: 'a log reader trusts a batch length that extends beyond the end of the file',
     file: 'log/batch-walk.ts',
     find: '    if (sizeBytes > fileBytesLeft) return',
     replace: '    if (sizeBytes < 0) return',
@@ -331,7 +331,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'L02',
-    what: 'room is made for as many bytes as a compressed block claims to hold',
+    what: 'the Snappy decoder allocates the declared uncompressed size without validating it',
     file: 'protocol/compression-snappy.ts',
     find: 'if (uncompressedBytes > block.length * EXPANSION_MAX)',
     replace: 'if (uncompressedBytes < 0)',
@@ -343,11 +343,11 @@ export const MUTANTS: readonly Mutant[] = [
   ...SCENARIO_MUTANTS,
 ]
 
-/** Of the list of known mistakes. */
-export const UNPLANTED: readonly Unplanted[] = [
+/** The known bugs (M01 to M42) that have no mutant. */
+export const OMITTED_BUGS: readonly OmittedBug[] = [
   {
     id: 'M41',
-    what: 'one call does not ask whether its caller may',
-    why: 'There is no authorization yet, so there is no question that a call could leave out.',
+    what: 'an operation skips its authorization check',
+    why: 'No mutant has been written for this bug yet.',
   },
 ]

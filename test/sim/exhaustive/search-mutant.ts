@@ -1,12 +1,12 @@
-/** A planted mistake that a search finds. Those with a number are of the table that the simulation has to find too. */
+/** A mutant that a search must detect. Mutants with a numbered id come from `../mutants/table.ts`. */
 import type { Mutant } from '../mutants/mutant.ts'
 import { MUTANTS } from '../mutants/table.ts'
 
-export interface FoundMutant<SearchName> extends Mutant {
+export interface SearchMutant<SearchName> extends Mutant {
   readonly search: SearchName
-  /** That it breaks, or a part of what is said about it. */
+  /** A substring of the expected violation message. */
   readonly rule: string
-  /** On the shortest way there. */
+  /** Number of events on the shortest path to the violation. */
   readonly events: number
 }
 
