@@ -26,7 +26,7 @@ export default defineConfig({
     // Node runs the TypeScript itself, as in production, and caches the compiled modules.
     // The oldest supported Node, on which the TLS tests run too, cannot strip types.
     experimental: { viteModuleRunner: !process.features.typescript, nodeLoader: false },
-    execArgv: process.env['TIDEMARK_MUTANT'] === undefined ? [] : ['--import', new URL('test/sim/mutants/plant.ts', import.meta.url).href],
+    execArgv: process.env['TIDEMARK_MUTANT'] === undefined ? [] : ['--import', new URL('test/sim/mutants/inject.ts', import.meta.url).href],
     // More workers than cores, because a third of the tests mostly wait for processes and timeouts.
     maxWorkers: 3,
     sequence: { sequencer: LongFirst },

@@ -20,8 +20,6 @@ import { type CompactionCounts, type CompactionLimits, type CompactionParts, Com
 import { type Cleanable, dirtyRatioOf, findCleanable, exceedsMaxLag } from './compaction-plan.ts'
 import { asStorageError } from './directory-health.ts'
 
-export type { CompactionLimits as CompactionMeans } from './compaction-pass.ts'
-
 export type CompactionResult = Readonly<CompactionCounts>
 
 export class LogCompactor {

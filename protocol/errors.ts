@@ -103,8 +103,8 @@ export const ERRORS = {
     number: 21,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'the acks setting is not one of all, leader, none',
-    help: 'Use acks all, leader or none.',
+    text: 'the acks setting is invalid',
+    help: 'Set acks to all, leader or none.',
   },
   INVALID_REQUEST: {
     number: 42,
@@ -299,7 +299,7 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the node is still in use',
-    help: '`tidemark cluster nodes` shows what each node holds.',
+    help: 'See the message. `tidemark cluster nodes` shows how many replicas each node has.',
   },
   DUPLICATE_NODE: {
     number: 101,
@@ -608,7 +608,7 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the worker no longer holds the lease on the record',
-    help: 'The lease expired or the record was already settled. The record may have been redelivered to another worker, so do not assume that this attempt counted.',
+    help: 'The lease expired, or the record was already acknowledged, retried or rejected. The record may have been redelivered to another worker, so do not assume that this attempt counted.',
   },
   UNKNOWN_SCHEDULE: {
     number: 1048,
@@ -664,7 +664,7 @@ export const ERRORS = {
     grpc: GRPC.UNIMPLEMENTED,
     retriable: false,
     text: 'the node does not support this request',
-    help: 'Use the same version on the client and the node.',
+    help: 'See the message. If the node is older than the client, upgrade the node.',
   },
   UPGRADE_REQUIRED: {
     number: 35,

@@ -162,7 +162,7 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     field: 'holdsUnfinished',
     type: { kind: 'boolean' },
     defaultText: 'false',
-    text: 'true: retention deletes a record only after every queue of the topic (workers, share groups, webhooks) has finished it, and deletes nothing while the topic has no queue. Consumer groups and compaction are not affected.',
+    text: 'If true, retention deletes a record only after every queue of the topic (workers, share groups, webhooks) has finished processing it, and deletes nothing while the topic has no queue. Consumer groups do not delay retention, and compaction is not affected.',
   },
   'segment.bytes': {
     field: 'segmentBytes',

@@ -90,6 +90,8 @@ function errorsPage(): string {
     '',
     'A failed send also has an `outcome`: `failed` (the record was definitely not written) or `indeterminate` (it may have been written).',
     '',
+    'Each code also has a stable number. Numbers below 1000 are those of the same errors in Kafka.',
+    '',
     'This page is generated from `protocol/errors.ts` by `scripts/gen-docs.ts`.',
     '',
     ...sections,
@@ -165,23 +167,24 @@ function clusterDefaultsSection(): string[] {
     'to 3, after which older nodes cannot join.',
     '',
     '- Internal topics ignore the defaults. [Dead-letter topics](dead-letters.md#the-dead-letter-topic), meaning all topics named',
-    '  `<topic>.<group>.dead`, take only `min.insync.replicas` and a `retention.ms` above 7 days.',
+    '  `<topic>.<group>.dead`, inherit only two defaults: `min.insync.replicas`, and `retention.ms` if it is longer than 7 days.',
     '- `partitioner` applies only to new topics. Topics created by Kafka clients get `murmur2` unless the request names a partitioner.',
-    '- A default `min.insync.replicas` replaces the implicit 2 of topics with three replicas. Topics created by earlier versions have that 2 as',
-    '  their own setting. To make one follow the default, run `tidemark topic alter NAME --reset min.insync.replicas`. Without a default, the',
-    '  reset leaves it at 2.',
-    '- Defaults are the same on all nodes, so a value for one broker (`--entity-name`) is refused. The exceptions are stored and ignored:',
-    "  Kafka's tuning settings, such as `num.io.threads`, and a `log.cleanup.policy` that includes the cluster's policy.",
+    '- A cluster-wide `min.insync.replicas` overrides the built-in default of 2 for topics with three or more replicas. Earlier versions stored',
+    "  that 2 as the topic's own setting. To make such a topic use the cluster-wide default, run",
+    '  `tidemark topic alter NAME --reset min.insync.replicas`. If there is no cluster-wide default, the value stays 2.',
+    '- Defaults are the same on all nodes, so a value for one broker (`kafka-configs.sh --entity-name`) is rejected. Two kinds of per-broker',
+    "  value are accepted and stored, but have no effect: Kafka's tuning settings, such as `num.io.threads`, and a `log.cleanup.policy` that",
+    '  includes the cluster-wide policy.',
     '',
-    'Change the following settings in the same way. The rates can also be set for one node with `--node ID`.',
+    '`tidemark cluster config` also changes the following settings. The rates can also be set for one node with `--node ID`.',
     '',
     '| key | meaning |',
     '|---|---|',
     ...Object.entries(CLUSTER_SETTINGS).map(([key, { text }]) => `| \`${key}\` | ${text} |`),
     '',
-    "Kafka's tools show the defaults under their broker names. Both names are accepted everywhere.",
+    "Kafka's tools show the defaults under the names of Kafka's broker settings. Both names are accepted everywhere.",
     '',
-    '| topic setting | broker name |',
+    '| topic setting | Kafka broker setting |',
     '|---|---|',
     ...names,
     '',
@@ -194,9 +197,9 @@ function kafkaSettingsSection(): string[] {
   return [
     '## Kafka topic settings',
     '',
-    "The topic settings of Apache Kafka 3 and 4 are accepted with Kafka's ranges and syntax, and are reported back unchanged. The",
-    '[ranges above](#settings-of-a-topic) are those of the effective value: a value that Kafka accepts outside a range acts as the nearest',
-    'limit. For example, `max.message.bytes=104857600` acts as 64 MiB, `segment.bytes=1024` as 64 KiB, and `segment.ms=1` as 100 ms. Errors name',
+    "The topic settings of Apache Kafka 3 and 4 are accepted with Kafka's ranges and syntax, and are reported back unchanged. If Kafka",
+    'accepts a value that is outside the [range above](#settings-of-a-topic), the effective value is the nearest limit of that range.',
+    'For example, `max.message.bytes=104857600` acts as 64 MiB, `segment.bytes=1024` as 64 KiB, and `segment.ms=1` as 100 ms. Errors name',
     'the effective limit. As in Kafka, a request above `limits.request_bytes` closes the connection.',
     '',
     'Very short durations take effect at the next `retention_check` or `compaction_check`. With `retention.ms=0`, that check deletes all committed records.',
@@ -234,7 +237,7 @@ function rowOfFuzzing(suite: string, targets: readonly (readonly PublishedFigure
   const { executions = 0, found = 0 } = sumOfRuns(targets.flat())
   const least = Math.min(...targets.map((runs) => sumOfRuns(runs)['executions'] ?? 0))
   const checked = textOfFigures({ targets: targets.length, executions, found })
-  return `| ${suite} | ${checked}; at least ${least.toLocaleString('en')} executions per target | per target in [figures.json](figures.json) |`
+  return `| ${suite} | ${checked}; at least ${least.toLocaleString('en')} executions per target | per target in \`docs/figures.json\` |`
 }
 
 function sumOfRuns(runs: readonly PublishedFigures[]): Figures {

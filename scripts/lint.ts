@@ -7,7 +7,7 @@ import { runTool } from './tools.ts'
 const CHECKS: readonly { readonly what: string; readonly run: () => boolean; readonly advice: string }[] = [
   { what: 'format', run: () => runTool('biome', 'format', '.'), advice: 'npm run lint -- --fix' },
   { what: 'rules', run: () => runTool('oxlint', '--type-aware', '--deny-warnings', '.'), advice: 'fix the problems listed above' },
-  { what: 'contract', run: () => runTool('buf', 'lint', 'protocol/proto'), advice: 'fix the .proto files listed above' },
+  { what: 'proto', run: () => runTool('buf', 'lint', 'protocol/proto'), advice: 'fix the .proto files listed above' },
   { what: 'generated code', run: () => runTool('scripts/gen-proto.ts', '--check'), advice: 'npm run gen' },
   { what: 'generated pages', run: () => runTool('scripts/gen-docs.ts', '--check'), advice: 'node scripts/run.mjs scripts/gen-docs.ts' },
   {

@@ -55,7 +55,7 @@ const ROWS = {
     field: 'insecure',
     type: { kind: 'boolean' },
     defaultText: 'false',
-    text: 'Allows listening on non-loopback addresses without authentication.',
+    text: 'Allows listening on non-loopback addresses without TLS or without authentication.',
   },
   'tls.cert': {
     type: { kind: 'string' },
@@ -116,7 +116,7 @@ const ROWS = {
     field: 'auth.tlsProxies',
     type: { kind: 'networks' },
     defaultText: '',
-    text: 'IP addresses or networks of proxies that terminate TLS in front of this node, separated by commas: `10.0.0.7,10.1.0.0/16`. Passwords (Basic authentication, SASL PLAIN, the console) are accepted without TLS only from these and from this machine.',
+    text: 'IP addresses or networks of proxies that terminate TLS in front of this node, separated by commas: `10.0.0.7,10.1.0.0/16`. Passwords (Basic authentication, SASL PLAIN, the console) are accepted without TLS only from these addresses and from this machine.',
   },
   'auth.certificate_user': {
     field: 'auth.certificateUser',
@@ -155,7 +155,7 @@ const ROWS = {
     field: 'corsOrigins',
     type: { kind: 'origins' },
     defaultText: '',
-    text: 'Origins allowed to call the HTTP API from a browser (CORS), separated by commas, such as https://console.example.com; `*` allows all. Their host names are also accepted as names of this node.',
+    text: 'Origins allowed to call the HTTP API from a browser (CORS), separated by commas, such as https://console.example.com; `*` allows all. Their host names are also accepted in the `Host` header of requests.',
   },
   'push.allow': {
     field: 'pushAllow',
@@ -179,7 +179,7 @@ const ROWS = {
     field: 'defaultReplicas',
     type: integer(0, 100),
     defaultText: '0',
-    text: 'Default replication factor for new topics. 0: 3 if the cluster has at least three nodes, otherwise 1.',
+    text: 'Default replication factor for new topics. With 0, topics get three replicas if the cluster has at least three nodes, and otherwise one.',
   },
   retention_check: {
     field: 'retentionCheckMs',
@@ -347,7 +347,7 @@ const ROWS = {
     field: 'limits.connectionsPerAddressMax',
     type: integer(0, 1_000_000),
     defaultText: '0',
-    text: 'Maximum number of open connections from one IP address. 0: 90% of `limits.connections`, so that one address cannot lock out all others.',
+    text: 'Maximum number of open connections from one IP address. 0 means 90% of `limits.connections`, so that one address cannot lock out all others.',
   },
   'limits.new_connections_per_address': {
     field: 'limits.newConnectionsPerAddressMax',
@@ -384,7 +384,7 @@ const ROWS = {
     field: 'limits.produceInflightBytesMax',
     type: size(64 * 1024, 64 * GIB),
     defaultText: '128MiB',
-    text: 'Maximum bytes of unacknowledged batches on the node; further requests get BUSY. Separate budgets of the same size limit the large requests that each protocol is receiving or parsing, and delayed records in flight.',
+    text: 'Maximum bytes of unacknowledged batches on the node; further requests get BUSY. The same value also sets the size of separate memory budgets: one per protocol for large requests that are being received or parsed, and one for delayed records in flight.',
   },
   'limits.produce_inflight_bytes_per_connection': {
     field: 'limits.produceInflightBytesPerConnectionMax',
@@ -402,7 +402,7 @@ const ROWS = {
     field: 'limits.fetchBytesMax',
     type: size(1024, GIB),
     defaultText: '16MiB',
-    text: 'Maximum bytes of batches in one fetch response. The first batch is returned whole even if it is larger. Responses that consumers have not read yet can use 16 times this value in total, plus 256 KiB or one batch for each further stream.',
+    text: 'Maximum bytes of batches in one fetch response. The first batch is returned whole even if it is larger. All responses that consumers have not read yet share a budget of 16 times this value. When it is exhausted, each further stream can still hold 256 KiB or one batch.',
   },
   'limits.fetch_max_wait': {
     field: 'limits.fetchMaxWaitMs',
@@ -498,7 +498,7 @@ const ROWS = {
     field: 'limits.groupMetricsMax',
     type: integer(0, 1_000_000),
     defaultText: '2000',
-    text: "Maximum number of group partitions with their own series in a node's `/metrics`. The rest are only counted.",
+    text: "Maximum number of combinations of group and partition that have their own series in a node's `/metrics`. Further ones are omitted and only counted.",
   },
   'limits.keepalive_timeout': {
     field: 'limits.keepaliveTimeoutMs',

@@ -6,7 +6,7 @@
  * A jump in cluster time means that several clocks are or were wrong together, as with virtual machines on one host. A forward jump must
  * not trigger time-based retention, so it is accepted only after it has persisted for a while.
  */
-import type { ClusterTime as ToldTime } from '../../controller/requests.ts'
+import type { ClusterTime as ControllerTime } from '../../controller/requests.ts'
 import type { Clock, Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
 
@@ -31,7 +31,7 @@ export interface ClockSkew {
 export class ClusterTime implements SharedTime {
   readonly #clock: Clock
   readonly #log: Runtime['log']
-  #lastReport: { readonly time: ToldTime; readonly atMs: number } | undefined
+  #lastReport: { readonly time: ControllerTime; readonly atMs: number } | undefined
   /** The accepted cluster time minus the monotonic clock. */
   #acceptedOffsetMs: number | undefined
   /** When (monotonic) the controller first reported the pending forward jump. */
@@ -46,7 +46,7 @@ export class ClusterTime implements SharedTime {
    * Applies the time from a heartbeat response. `time` is undefined if the controller has no time yet or runs an older version; the
    * previous report then stays in effect.
    */
-  update(time: ToldTime | undefined): void {
+  update(time: ControllerTime | undefined): void {
     if (time === undefined) return
     const atMs = this.#clock.monotonic()
     this.#lastReport = { time, atMs }

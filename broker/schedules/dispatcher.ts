@@ -3,7 +3,7 @@ import { topicById } from '../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { partitionOf, pickAvailablePartition } from '../records/new-records.ts'
 import { Alarm } from './alarm.ts'
-import type { LaneDeps } from './partition-mover.ts'
+import type { PartitionMoverDeps } from './partition-mover.ts'
 import { type DueRecord, type MoverHost, PartitionMover } from './partition-mover.ts'
 import type { PendingRecords } from './pending-records.ts'
 import type { Move } from './schedule-records.ts'
@@ -29,7 +29,7 @@ interface Retry {
 type Host = MoverHost & { nowMs(): number }
 
 export class Dispatcher {
-  readonly #broker: LaneDeps
+  readonly #broker: PartitionMoverDeps
   readonly #host: Host
   readonly #pending: PendingRecords
   readonly #onError: (error: TidemarkError) => void
@@ -45,7 +45,7 @@ export class Dispatcher {
   #roundRobin = 0
 
   /** `onError` is called if the log cannot be read. */
-  constructor(broker: LaneDeps, host: Host, pending: PendingRecords, onError: (error: TidemarkError) => void) {
+  constructor(broker: PartitionMoverDeps, host: Host, pending: PendingRecords, onError: (error: TidemarkError) => void) {
     this.#broker = broker
     this.#host = host
     this.#pending = pending

@@ -22,7 +22,7 @@ import { headersWhenMoved } from './reserved-headers.ts'
 import type { Move } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 
-export type LaneDeps = Pick<NodeServices, 'catchUp' | 'time'> & AppendDeps
+export type PartitionMoverDeps = Pick<NodeServices, 'catchUp' | 'time'> & AppendDeps
 
 /** Limits of one move. */
 const RECORDS_MAX = 500
@@ -75,7 +75,7 @@ interface OpenMove {
 }
 
 export class PartitionMover {
-  readonly #broker: LaneDeps
+  readonly #broker: PartitionMoverDeps
   readonly #host: MoverHost
   readonly #topicId: string
   readonly #partition: number
@@ -90,7 +90,7 @@ export class PartitionMover {
 
   /** `onRejected` takes over a record that the topic rejects. */
   constructor(
-    broker: LaneDeps,
+    broker: PartitionMoverDeps,
     host: MoverHost,
     { topicId, partition }: Pick<Move, 'topicId' | 'partition'>,
     onRejected: (offset: number) => void,

@@ -15,7 +15,7 @@ import { type FoundRecords, RecordReader } from '../queues/record-reader.ts'
 import { WINDOW_BYTES } from '../records/decode-records.ts'
 import { Dispatcher } from './dispatcher.ts'
 import type { IndexEntry, Position } from './due-index.ts'
-import type { DueRecord, FirstRecords, LaneDeps, MoverHost } from './partition-mover.ts'
+import type { DueRecord, FirstRecords, PartitionMoverDeps, MoverHost } from './partition-mover.ts'
 import type { PendingRecords } from './pending-records.ts'
 import { decodeKey, decodeWaiting, encodeMove, encodeWaiting, type Move, moveKey, waitingKey } from './schedule-records.ts'
 import { ScheduleReplay } from './schedule-replay.ts'
@@ -23,7 +23,7 @@ import type { ScheduleRunnerDeps } from './schedule-runner.ts'
 import { type RunnerHost, ScheduleRunner } from './schedule-runner.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 
-export type ScheduleShardDeps = Pick<NodeServices, 'readMemory'> & ScheduleRunnerDeps & LaneDeps
+export type ScheduleShardDeps = Pick<NodeServices, 'readMemory'> & ScheduleRunnerDeps & PartitionMoverDeps
 
 /**
  * The maximum number of undelivered records per partition. Their index takes 240 MB if they arrive in due order, and about 350 MB in random

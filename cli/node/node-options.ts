@@ -28,7 +28,7 @@ export function addNodeOptions(command: Command): Command {
     .option('--advertise <address>', 'address that clients and other nodes connect to')
     .option('--data-dir <directory>', 'data directory')
     .option('--node-id <number>', 'id of this node, unique in the cluster')
-    .option('--insecure', 'allow listening on non-loopback addresses without authentication')
+    .option('--insecure', 'allow listening on non-loopback addresses without TLS and authentication')
     .option('--log-level <level>', 'debug, info, warn, error or silent')
     .option('--log-format <format>', 'auto, json or pretty')
     .option('--set <key=value>', 'set any setting listed by `tidemark config describe`; may be repeated', collect)

@@ -15,6 +15,7 @@ interface CreateFlags {
   readonly partitions?: string
   readonly replicas?: string
   readonly config?: readonly string[]
+  readonly ifNotExists?: boolean
   readonly dryRun?: boolean
 }
 
@@ -27,6 +28,7 @@ export function addTopic(program: Command): void {
     .option('-p, --partitions <count>', 'number of partitions')
     .option('-r, --replicas <count>', 'replication factor')
     .option('-c, --config <key=value>', 'a topic setting listed by `tidemark config describe`; may be repeated', collect)
+    .option('--if-not-exists', 'succeed without changes if the topic already exists')
     .option('--dry-run', 'validate the request without creating the topic')
     .action((name: string, flags: CreateFlags, command: Command) => create(name, flags, command.optsWithGlobals()))
 
@@ -66,12 +68,16 @@ export function addTopic(program: Command): void {
 
 function create(name: string, flags: CreateFlags, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
-    const created = await admin.createTopic(name, {
+    const creation = admin.createTopic(name, {
       ...(flags.partitions !== undefined && { partitions: wholeNumber(flags.partitions, '--partitions') }),
       ...(flags.replicas !== undefined && { replicas: wholeNumber(flags.replicas, '--replicas') }),
       configs: Object.fromEntries((flags.config ?? []).map(pairOf)),
       validateOnly: flags.dryRun ?? false,
     })
+    const created = await creation.catch((error: unknown) => {
+      if (!flags.ifNotExists || !TidemarkError.is(error) || error.code !== 'TOPIC_ALREADY_EXISTS') throw error
+    })
+    if (created === undefined) return note(`topic ${name} already exists; its settings were not changed`)
     const { partitions, replicas, topicId } = created
     await printRows([{ topic: name, partitions, replicas, ...(!flags.dryRun && { id: topicId }) }], options.output)
     if (flags.dryRun) note('nothing was created (--dry-run)')

@@ -161,7 +161,7 @@ describe('queue', () => {
         reason: expect.stringMatching(/exited with status 4$/) as unknown,
       }),
     )
-    const only = ['-g', 'g', '--reason', 'with 4']
+    const only = ['-g', 'g', '--reason', 'status 4']
     expect((await cli(['queue', 'dead', 'redrive', topic, ...only, '--dry-run'])).stderr).toBe('1 record would be redriven (--dry-run)\n')
     expect((await cli(['queue', 'dead', 'redrive', topic, ...only, '--rate', '10'])).stderr).toBe('1 record redriven\n')
     expect((await cli(['queue', 'work', topic, '-g', 'g', '-n', '1', ...PROGRAM, READ])).stdout).toBe('a k 1\n')

@@ -16,7 +16,7 @@ describe('a log under load', () => {
     `recovers intact, with every acknowledged record and no unwritten record, from ${IMAGES.toLocaleString('en-US')} crash images`,
     () => {
       // Applies the active mutant, if there is one, in the child process too.
-      const plant = join(import.meta.dirname, '../sim/mutants/plant.ts')
+      const plant = join(import.meta.dirname, '../sim/mutants/inject.ts')
       const args = ['--import', plant, join(import.meta.dirname, 'main.ts'), '--images', String(IMAGES), '--first-failure']
       const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
       console.log(stdout.trim())

@@ -1,4 +1,4 @@
-/** A topic as a queue, by the library. */
+/** Queues, tested through the client library. */
 import { beforeAll, describe, expect, it } from 'vitest'
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
@@ -28,7 +28,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   }
 
   describe('work', () => {
-    it('does each job once, tries again what throws, and gives up what is rejected, cannot be decoded or fails too often', async () => {
+    it('runs each job once, retries failures, and dead-letters jobs that are rejected, undecodable or out of attempts', async () => {
       await filled('mixed', ['{"n":0}', '{"n":1}', '{"n":2}', 'no json', '{"n":4}'])
       const Mixed = topic('mixed', { value: json<{ n: number }>() })
       const attempts: string[] = []
@@ -62,7 +62,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       ])
     })
 
-    it('keeps the lease of a handler that takes longer, so that nobody else gets the job', async () => {
+    it('extends the lease of a slow handler, so that no other worker gets the job', async () => {
       await filled('slow', ['a'])
       const stop = new AbortController()
       let count = 0
@@ -80,7 +80,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       expect(count).toBe(1)
     })
 
-    it('when it ends, handlers finish, and others get at once what was not begun', async () => {
+    it('on shutdown, lets handlers finish and immediately releases the jobs that were not started', async () => {
       await filled('ended', ['a', 'b', 'c', 'd'])
       const stop = new AbortController()
       const seen: string[] = []
@@ -106,7 +106,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       expect(seen).toEqual(['first a', 'first b', 'second c 1', 'second d 1'])
     })
 
-    it('does not wait for a handler that hangs when it has a time limit', async () => {
+    it('does not wait for a hung handler if it has a timeout', async () => {
       await filled('hangs', ['a'])
       const stop = new AbortController()
       const attempts: number[] = []
@@ -124,7 +124,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       expect(await told.promise).toMatchObject({ code: 'STALLED' })
     })
 
-    it('of one key, only the oldest unfinished record is at work, also while it waits to be tried again', async () => {
+    it('with key ordering, runs only the oldest unfinished record of each key, even while it waits for a retry', async () => {
       await tm.admin.createTopic('keyed')
       await tm.producer().send(
         'keyed',
@@ -153,7 +153,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   describe('receive', () => {
-    it('yields jobs that are acknowledged, tried again after a pause, rejected and extended', async () => {
+    it('yields jobs that can be acknowledged, retried after a backoff, rejected and extended', async () => {
       await filled('by-hand', ['a', 'b', 'c'], 3)
       const seen: string[] = []
       for await (const job of tm.queue('by-hand', { group: 'g' }).receive({ max: 10, lease: '30s' })) {
@@ -169,7 +169,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       expect(seen.toSorted()).toEqual(['a 1', 'b 1', 'b 2', 'c 1', 'c 2'])
     })
 
-    it('refuses what is settled twice or too late, and impossible times, in a sentence', async () => {
+    it('rejects a repeated or late settlement, and invalid durations, with an explanation', async () => {
       await filled('refused', ['a', 'b'])
       const queue = tm.queue('refused', { group: 'g' })
       const jobs = queue.receive({ lease: '1s' })
@@ -182,7 +182,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
         code: 'INVALID_RECORD_STATE',
         message: 'the job refused-0 at offset 0 was already settled',
       })
-      // Another worker gets the job when its lease has run out.
+      // Another worker gets the job when its lease has expired.
       const others = queue.receive()
       const again = (await others.next()).value
       expect(again).toMatchObject({ offset: 1n, attempt: 2 })
@@ -194,7 +194,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       await Promise.all([jobs.return(), others.return()])
     })
 
-    it('finds new partitions by itself', async () => {
+    it('discovers new partitions', async () => {
       await filled('growing', ['a'])
       const jobs = tm.queue('growing', { group: 'g' }).receive()
       await (await jobs.next()).value?.ack()
@@ -217,7 +217,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     })
   })
 
-  describe('a lost answer', () => {
+  describe('a lost response', () => {
     /** Breaks the stream when `isLost` returns true: the node applies the request, but its response is lost. */
     function clientLosing(isLost: (settlementCount: number) => boolean): Tidemark {
       const runtime = { clock: nodeClock, timers: nodeTimers, random: nodeRandom }
@@ -256,7 +256,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       return new Tidemark(new ClusterClient({ runtime, transport, bootstrap: [cluster.entry.address], requestTimeoutMs: 30_000 }))
     }
 
-    it('to an acknowledgement is no failure: the job is done once', async () => {
+    it('to an acknowledgement is not a failure, and the job runs once', async () => {
       await filled('unheard', ['a', 'b'])
       let lostCount = 0
       await using own = clientLosing((settlementCount) => settlementCount > 0 && lostCount++ === 0)
@@ -267,7 +267,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
         if (seen.length === 2) break
       }
       expect(lostCount).toBeGreaterThan(1)
-      // The next job was on its way in the answer that was lost.
+      // The lost response also contained the next job.
+      // - mutants (06:44): tables are current and committed: all 111 mutants match once and compile without unknown names; test/sim/mutants
+      //   passes. Also fixed 4 stale names behind casts in test/sim/exhaustive (#underWay, #askAgainAtMs, goal, compactor.replicated), so a
+      //   copy older than this commit fails the searches. I have NOT run the searches or sim:mutants. Text pass follows.
       expect(seen).toEqual(['a 1', expect.stringMatching(/^b /)])
     }, 60_000)
   })

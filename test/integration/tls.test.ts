@@ -32,7 +32,7 @@ describe('a node that requires TLS', () => {
     await producer.disconnect()
     const read = await Array.fromAsync(tm.consumer('t', { start: 'earliest', end: 'now' }))
     expect(read.map(({ value }) => String(value))).toEqual([large, 'from kafkajs'])
-    expect((await page(node, '/metrics')).text).toMatch(/^tidemark_node_certificate_days_left 29\.99|30\.00$/m)
+    expect((await page(node, '/metrics')).text).toMatch(/^tidemark_node_certificate_days_left (29\.99|30\.00)$/m)
   })
 
   it('returns TLS_REQUIRED to plaintext gRPC and HTTP clients, and disconnects plaintext Kafka clients', async () => {

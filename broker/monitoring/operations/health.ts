@@ -107,9 +107,9 @@ function claimReasons(broker: HealthDeps): HealthReason[] {
  * wrong clock.
  */
 function clockWarnings({ time, config }: HealthDeps): HealthReason[] {
-  const { skew: trouble } = time
-  if (trouble === undefined) return []
-  const { kind, differenceMs, ownMs, clusterMs } = trouble
+  const { skew } = time
+  if (skew === undefined) return []
+  const { kind, differenceMs, ownMs, clusterMs } = skew
   const span = formatTimeSpan(differenceMs)
   const message =
     kind === 'undecided'
@@ -138,8 +138,8 @@ function certificateWarnings(broker: HealthDeps): HealthReason[] {
 }
 
 function storageReasons(broker: HealthDeps): HealthReason[] {
-  const trouble = broker.status.storageError()
-  return trouble === undefined ? [] : [{ code: trouble.code, message: trouble.message }]
+  const error = broker.status.storageError()
+  return error === undefined ? [] : [{ code: error.code, message: error.message }]
 }
 
 function partitionReasons(broker: HealthDeps): HealthReason[] {

@@ -164,12 +164,12 @@ export async function retryNow(context: RequestContext, broker: JobsDeps, worker
 /** Creates the group's queues at the end of the log, unless they exist, so that the existing records are skipped. */
 export async function beginAtEnd(context: RequestContext, broker: JobsDeps, worker: Worker): Promise<void> {
   const wanted = { ...NO_JOBS, max: 1, isOrdered: true, fromEnd: true }
-  const begun = (await partitionsOf(context, broker, worker)).map(async (partition) => {
+  const requests = (await partitionsOf(context, broker, worker)).map(async (partition) => {
     // Runs as the node, because the request of a throttled caller would not reach the queue.
     const { jobs } = await routeWork({ access: NODE_ACCESS, signal: context.signal }, broker, requestOf(worker, partition, wanted, 0))
     await releaseJobs(broker, worker, partition, jobs)
   })
-  await Promise.all(begun)
+  await Promise.all(requests)
 }
 
 /** Authorizes the worker and returns the topic's partitions, starting at a random one so that none is favoured. */

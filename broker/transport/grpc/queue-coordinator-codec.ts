@@ -88,17 +88,17 @@ export function decodeListing({ queues, loaded }: ListQueueStatesResponse): Queu
   return { queues: queues.map((queue) => ({ ...queue, totals: queue.totals ?? NO_TOTALS })), loadedShards: loaded?.partitions }
 }
 
-export function encodeDecided({ answers, readyCount, ...outlook }: RoundResponse): DecideJobsResponse {
+export function encodeDecided({ answers, readyCount, ...status }: RoundResponse): DecideJobsResponse {
   return {
-    ...outlook,
+    ...status,
     answers: answers.map(({ lost, leased }) => ({ lost: [...lost], leases: [...leased] })),
     ready: readyCount,
   }
 }
 
-export function decodeDecided({ answers, ready, nextChangeMs, ...outlook }: DecideJobsResponse): RoundResponse {
+export function decodeDecided({ answers, ready, nextChangeMs, ...status }: DecideJobsResponse): RoundResponse {
   return {
-    ...outlook,
+    ...status,
     answers: answers.map(({ lost, leases }) => ({ lost, leased: leases })),
     readyCount: ready,
     nextChangeMs,

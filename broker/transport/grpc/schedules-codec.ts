@@ -11,13 +11,13 @@ import {
 } from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { topicIdOf } from '../../../protocol/ids.ts'
 import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
-import type { DelayedRecord, DelayRecordsRequest as WantedDelay } from '../../schedules/operations/delayed-records.ts'
+import type { DelayedRecord, DelayRecordsRequest as DelayOperationRequest } from '../../schedules/operations/delayed-records.ts'
 import type { ScheduleChange, ScheduleDefinition, ScheduleDescription } from '../../schedules/recurring.ts'
 import { fromScheduleMessage, NO_STATUS, toScheduleMessage } from '../../schedules/schedule-records.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
 
 /** Throws `INVALID_REQUEST` if an entry lacks its record or its due time. */
-export function decodeDelayRequest({ topic, topicId, producerId, baseSequence, records }: DelayRecordsRequest): WantedDelay {
+export function decodeDelayRequest({ topic, topicId, producerId, baseSequence, records }: DelayRecordsRequest): DelayOperationRequest {
   return {
     topic,
     topicId: topicIdOf(topicId),

@@ -100,7 +100,8 @@ it('a record that its topic rejects when it is due stays listed, does not block 
   await tm.admin.alterConfigs('strict', { set: { 'max.message.bytes': '2KiB' } })
   await cluster.start(stopped)
   await expect.poll(async () => textsOf(await Array.fromAsync(tm.admin.delayed.list('strict')))).toEqual([values[0]])
-  expect(await tm.admin.delayed.cancel('strict', { all: true })).toMatchObject({ cancelled: 1 })
+  // The node keeps retrying the record, and it cannot be cancelled during an attempt.
+  await expect.poll(() => tm.admin.delayed.cancel('strict', { all: true })).toMatchObject({ cancelled: 1 })
   expect(await deliveredValues(tm, 'strict')).toEqual(['small'])
 })
 
