@@ -3,7 +3,7 @@ import { limitGarbage } from '../../cli/node/garbage-limit.ts'
 
 const MIB = 1024 * 1024
 
-/** For each sample of resident and buffer MiB, whether a collection is forced. */
+/** Returns, for each sample of resident memory and buffer memory (both in MiB), whether it forces a garbage collection. */
 function collections(samples: readonly (readonly [resident: number, buffers: number])[]): boolean[] {
   let check = (): void => {}
   let [current, isCollected] = [samples[0], false]

@@ -51,7 +51,7 @@ it.each([
 ] as const)('a forced stop by %s ends the command and its children, even if they ignore SIGTERM', async (signal, code) => {
   await queueOf(signal, 1)
   const worker = await startWorker(signal, 'trap "" TERM; sleep 300 & echo started; wait')
-  // Standard output closes only when the command and its child have exited too.
+  // The worker's standard output closes only when the job command and its child process have also exited, so this waits for them too.
   const result = finished(worker)
   worker.kill(signal)
   const repeat = signal === 'SIGTERM' ? setInterval(() => worker.kill(signal), 300) : undefined

@@ -19,7 +19,7 @@ export interface CliOptions {
   readonly input?: string | Buffer
   readonly cwd?: string
   readonly env?: Readonly<Record<string, string>>
-  /** An open file for standard output, instead of a pipe. */
+  /** A file descriptor to use for standard output instead of a pipe. */
   readonly stdout?: number
 }
 

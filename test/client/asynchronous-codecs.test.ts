@@ -31,7 +31,7 @@ function refuse(): never {
 const refusing: Codec<string> = { encode: refuse, decode: refuse }
 const refusingLater: Codec<string> = { encode: async () => refuse(), decode: async () => refuse() }
 
-/** Node.js reports unhandled rejections at the end of an event loop iteration. */
+/** Asserts that no promise rejection was unhandled. Waits first, because Node.js reports them at the end of an event loop iteration. */
 async function expectAllHandled(): Promise<void> {
   await new Promise((resolve) => setImmediate(resolve))
   expect(unhandled).not.toHaveBeenCalled()

@@ -132,7 +132,7 @@ it('a consumer resumes after a period of UNKNOWN_PARTITION errors during which m
   const before = describes()
   broker.refuseCall = () => new TidemarkError('UNAVAILABLE')
   broker.refuseFetch = () => new TidemarkError('UNKNOWN_PARTITION')
-  // More attempts than a single metadata refresh makes.
+  // Wait for more `describeTopics` attempts than a single metadata refresh makes.
   await Promise.race([next, until(() => describes() > before + 20)])
   broker.refuseCall = undefined
   broker.refuseFetch = undefined

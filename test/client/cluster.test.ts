@@ -67,7 +67,7 @@ describe('a producer', () => {
       broker.produced.filter(({ topic }) => topic === name).map(({ producerId, baseSequence }) => [producerId, baseSequence])
     const [[id, first], ...later] = sentTo('t') as [number[], ...number[][]]
     expect([first, later]).toEqual([0, [[id, 1]]])
-    // A new producer id is needed, or the node could mistake the new batch for a duplicate.
+    // The recreated topic gets a new producer id. With the old id, the node could mistake the new batch for a duplicate.
     expect(sentTo('again')).toEqual([
       [id, 0],
       [expect.not.toSatisfy((other: number) => other === id), 0],

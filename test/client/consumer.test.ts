@@ -91,7 +91,8 @@ describe('start and end positions', () => {
 
 describe('in a compacted log', () => {
   /**
-   * Appends ten batches of ten records, then keeps those in `left` whole, keeps only the header of those in `emptied`, and drops the rest.
+   * Simulates a compacted log of ten batches with ten records each. The batches whose base offsets are in `left` stay whole, those in
+   * `emptied` keep only their header, and the rest are removed.
    */
   async function fillWithGaps(left: readonly number[], emptied: readonly number[]): Promise<void> {
     await fill()
@@ -347,7 +348,7 @@ describe('prefetching', () => {
     const messages = consumer[Symbol.asyncIterator]()
     await next(messages)
     await new Promise((resolve) => setTimeout(resolve, 50))
-    // The consumer holds the budget plus the response that exceeded it.
+    // The consumer prefetches at most its byte budget, plus the one response that exceeded the budget.
     expect(broker.fetched.at(-1)?.offset).toBeLessThanOrEqual(8)
     let count = 1
     while ((await messages.next()).done !== true) count++

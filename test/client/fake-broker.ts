@@ -58,7 +58,7 @@ export interface FetchAttempt {
   readonly offset: number
   readonly maxBytes: number
   readonly maxWaitMs: number
-  /** -1 if the client sent no epoch. */
+  /** The leader epoch in the request, or -1 if the client sent none. */
   readonly leaderEpoch: number
 }
 

@@ -36,7 +36,7 @@ export abstract class FakeState {
   metadataVersion = 1
   #topicCount = 0
 
-  /** Indexed by node id. */
+  /** The addresses of the nodes, indexed by node id. */
   abstract get addresses(): string[]
 
   createTopic(

@@ -11,7 +11,7 @@ import { failureOf, numbers } from './support.ts'
 const REQUEST_TIMEOUT_MS = 30_000
 
 let time: VirtualTime
-/** The cluster's only node. */
+/** The simulated behaviour of the cluster's only node: whether it is down, and how long its responses take. */
 let node: { isAway: boolean; answerAfterMs: number; tellAfterMs: number }
 let tm: Tidemark
 

@@ -41,7 +41,7 @@ interface Sent {
   readonly outcome: Promise<Receipt | TidemarkError>
 }
 
-/** Applies one step per request. Later requests have no faults. */
+/** Applies one fault from `steps` to each produce request. Once the steps are used up, requests have no faults. */
 function injectFaults(broker: FakeBroker, steps: readonly Step[]): void {
   let at = 0
   let refusal: { readonly attempt: ProduceAttempt; readonly error: TidemarkError } | undefined
@@ -142,7 +142,7 @@ it('keeps its delivery guarantees under random faults', async () => {
     }),
     {
       numRuns: 40,
-      // A batch is rejected permanently while the previous batch is written but unacknowledged.
+      // In this example, a batch is rejected permanently while the previous batch is written but unacknowledged.
       examples: [
         [
           [10, 2, 21, 22],

@@ -232,7 +232,7 @@ describe('a record that is not acknowledged in time', () => {
   })
 
   it('is reported as failed, with the reason, if the node rejected every attempt', async () => {
-    // This delay allows two attempts and leaves no request in flight at the deadline.
+    // With this backoff, the producer makes two attempts and has no request in flight when the delivery timeout expires.
     broker.refuse = () => new TidemarkError('NOT_ENOUGH_REPLICAS', 'only one replica is there', { retryAfterMs: 5500 })
     const error = await failureOf(tm.producer({ deliveryTimeout: '10s' }).send('t', { value: 'x' }))
     expect(error).toMatchObject({ code: 'DELIVERY_TIMED_OUT', outcome: 'failed' })

@@ -13,7 +13,7 @@ import type { FakeBroker } from './fake-broker.ts'
 
 const FOR_EVER_MS = 3_600_000
 
-/** The accelerated clock counts at most this much of a process stall. */
+/** If the test process stalls for longer than this, the accelerated clock ignores the excess time. */
 const PAUSE_MAX_MS = 10
 
 /**
@@ -94,7 +94,10 @@ export function clientOf(
   )
 }
 
-/** A client with a slow clock, so that a stall on a busy machine is not mistaken for an unresponsive node and causes no extra requests. */
+/**
+ * Creates a client whose clock runs at a tenth of real time. A stall on a busy machine then does not look like an unresponsive node, which
+ * would cause extra requests.
+ */
 export function patientClientOf(broker: FakeBroker): Tidemark {
   return clientOf(broker, { speed: 0.1 })
 }
@@ -108,7 +111,7 @@ export async function failureOf(work: Promise<unknown>): Promise<TidemarkError> 
   return asTidemarkError(error)
 }
 
-/** Rethrows any other kind of error. */
+/** Returns `error` if it is a `TidemarkError`, and rethrows it otherwise. */
 export function asTidemarkError(error: unknown): TidemarkError {
   if (TidemarkError.is(error)) return error
   throw error

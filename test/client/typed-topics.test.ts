@@ -78,7 +78,7 @@ it('an asynchronous schema that returns any thenable validates the value as it w
       '~standard': {
         version: 1,
         vendor: 'test',
-        // Some libraries have their own promise implementation.
+        // Returns a thenable instead of a native promise, because some schema libraries have their own promise implementation.
         validate: (value) =>
           ({ then: (done, failed) => checked.promise.then(() => validate(value)).then(done, failed) }) as Promise<Result>,
       },

@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import type { Files } from '../../runtime/runtime.ts'
 
-/** `create` returns a file system and an empty directory in it. */
+/** Defines the conformance tests for one implementation of `Files`. `create` returns a file system and an empty directory in it. */
 export function describeFiles(name: string, create: () => Promise<{ readonly files: Files; readonly directory: string }>): void {
   describe(`${name} as Files`, () => {
     it('writes several buffers back to back at a position and reads them again', async () => {

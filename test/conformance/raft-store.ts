@@ -26,7 +26,10 @@ export function stateOf(term: number, vote = 0, commit = 0): HardState {
   return { term, vote, commit }
 }
 
-/** `create` returns a function that opens the same store on every call. The store is initially empty. */
+/**
+ * Defines the conformance tests for one implementation of `RaftStore`. `create` returns a function that opens the same, initially empty
+ * store on every call.
+ */
 export function describeRaftStore(name: string, create: () => Promise<() => Promise<RaftStore>>): void {
   async function reload(open: () => Promise<RaftStore>): Promise<RaftState> {
     const store = await open()

@@ -7,7 +7,10 @@ import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { nodeRuntime } from '../../runtime/node.ts'
 import { VirtualTimers } from './fixtures.ts'
 
-/** A node with the given contacts. Each contact returns an error or responds as the active controller. */
+/**
+ * Creates a node's client for the active controller. `answers` maps each known controller host to the error that it returns, or to
+ * `active`.
+ */
 function among(answers: Record<string, ErrorCode | 'active'>): ActiveController {
   const call = async ({ host }: PeerAddress) => {
     const answer = answers[host] ?? 'UNAVAILABLE'
@@ -33,7 +36,7 @@ it('reports a cluster id mismatch only if every contact does', async () => {
   await expect(among({ one: 'INCONSISTENT_CLUSTER_ID' }).send('readMetadataVersion', {})).rejects.toMatchObject({
     code: 'INCONSISTENT_CLUSTER_ID',
   })
-  // The error is retriable, because one of the contacts may become the leader soon.
+  // The error is retriable, because one of the contacted controllers may soon become the active controller.
   const split = among({ strayed: 'INCONSISTENT_CLUSTER_ID', waiting: 'NOT_CONTROLLER' })
   await expect(split.send('readMetadataVersion', {})).rejects.toMatchObject({ code: 'NOT_CONTROLLER' })
 })

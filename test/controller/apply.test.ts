@@ -153,7 +153,7 @@ describe('applyBatch', () => {
   })
 
   it('rejects a record type from a newer version', () => {
-    // Field 100, length-delimited: a oneof member that does not exist yet.
+    // Protobuf field 100, length-delimited: a metadata record type that this version does not know.
     const record = Buffer.from([0xa2, 0x06, 0x01, 0x00])
     const batch = MetadataBatch.decode(Buffer.concat([Buffer.from([0x0a, record.length]), record]))
     expect(batch.records).toHaveLength(1)

@@ -1,4 +1,7 @@
-/** The controller on a log, with simulated time: it fences silent nodes, fills new nodes and returns leadership to restarted nodes. */
+/**
+ * The controller's background work, on simulated time: it fences nodes that send no heartbeats, reassigns partitions to new nodes, and
+ * returns leadership to restarted nodes.
+ */
 import { expect, it } from 'vitest'
 import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
 import { Controller } from '../../controller/controller.ts'
@@ -11,7 +14,10 @@ import { WAITING_MAX } from '../../controller/request-queue.ts'
 
 const SESSION_MS = 6000
 
-/** A controller whose clock and rounds the test drives. Nodes send a heartbeat in every round unless they are silenced. */
+/**
+ * Starts a controller whose clock and periodic balancer rounds the test drives. Nodes send a heartbeat in every round, unless the test
+ * lists them as silent.
+ */
 async function start(store: MemoryStore = new MemoryStore()) {
   let nowMs = 0
   let round = (): void => {}
@@ -43,7 +49,7 @@ async function start(store: MemoryStore = new MemoryStore()) {
     const { version } = controller.image
     await controller.heartbeat({ clusterId: '', nodeId, nodeEpoch, metadataVersion: version, wantFence: false, wantShutdown: false })
   }
-  /** Leaders add every live replica to the ISR. */
+  /** Adds every live replica to the ISR, on behalf of the partition leaders. */
   const catchUp = async (): Promise<void> => {
     for (const topic of controller.image.topics.values()) {
       for (const [partition, { leader, leaderEpoch, partitionEpoch, replicas }] of topic.partitions.entries()) {
@@ -93,7 +99,7 @@ async function start(store: MemoryStore = new MemoryStore()) {
 it('throttles every reassignment of a drain and of the following fill, and removes the throttle when the node is filled', async () => {
   const { controller, join, pass, counts, throttles } = await start()
   for (const nodeId of [1, 2]) await join(nodeId)
-  // Each node has more partitions than are reassigned at a time.
+  // Create enough partitions that each node has more than the controller reassigns at a time.
   await controller.createTopics({ topics: [{ name: 'orders', partitions: 40, replicas: 1, configs: {} }], validateOnly: false })
   await pass(2)
   await controller.alterNodes({ nodes: [{ nodeId: 2, action: 'drain', throttleBytesPerSecond: 1000 }] })

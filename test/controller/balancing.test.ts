@@ -1,4 +1,4 @@
-/** Background duties of the active controller: restoring preferred leaders, draining nodes and filling new nodes. */
+/** Background tasks of the active controller: restoring preferred leaders, draining nodes and reassigning partitions to new nodes. */
 import { describe, expect, it } from 'vitest'
 import { alterNodes } from '../../controller/metadata/alter-nodes.ts'
 import { alterPartitions } from '../../controller/metadata/alter-partitions.ts'
@@ -34,7 +34,7 @@ function unfence(image: MetadataImage, nodeId: number): MetadataImage {
   return record(image, unfenceNode(image, image.nodes.get(nodeId) as NodeMetadata))
 }
 
-/** The leaders add every replica on a live node to the ISR. */
+/** Adds every replica on a live node to the ISR, on behalf of the partition leaders. */
 function catchUp(image: MetadataImage): MetadataImage {
   let after = image
   for (const topic of image.topics.values()) {
@@ -65,7 +65,7 @@ function counts(image: MetadataImage, pick: 'replicas' | 'leads'): Record<number
   return Object.fromEntries([...image.nodes.keys()].map((nodeId) => [nodeId, ids.filter((id) => id === nodeId).length]))
 }
 
-/** Runs rounds of all duties until nothing changes. Replicas catch up between rounds. */
+/** Runs rounds of all the controller's background tasks until nothing changes. Replicas catch up between rounds. */
 function settle(start: MetadataImage, filling: number[] = []): { image: MetadataImage; rounds: number } {
   let image = start
   const toFill = new Set(filling)

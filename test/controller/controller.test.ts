@@ -174,7 +174,7 @@ describe('Controller', () => {
     const store = new HeldStore()
     const log = await openSingleVoterLog(store)
     const parts = partsOf()
-    // A repeating random generator gives two topics the same id.
+    // This random generator always returns the same bytes, so two topics get the same id.
     const controller = new Controller(log, {
       ...parts,
       runtime: { ...parts.runtime, random: { float: () => 0, bytes: (count) => Buffer.alloc(count, 1) } },

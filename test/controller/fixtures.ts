@@ -22,14 +22,14 @@ export function idOf(number: number): string {
   return encodeUuid(bytes)
 }
 
-/** The incarnation with which node `nodeId` requests producer ids, if it is registered in `image`. */
+/** Identifies the running process of node `nodeId` as registered in `image`, for requests that allocate producer ids. */
 export function runOf(image: MetadataImage, nodeId = 1): NodeIncarnation {
   return { clusterId: '', nodeId, nodeEpoch: image.nodes.get(nodeId)?.nodeEpoch ?? 0 }
 }
 
 let runs = 0
 
-/** The registration request of a node that has just started. Each call uses a new incarnation. */
+/** The registration request of a node that has just started. Each call uses a new incarnation id, as a restarted process does. */
 export function requestOf(nodeId: number, changes: Partial<RegisterNodeRequest> = {}): RegisterNodeRequest {
   const { nodeEpoch: _epoch, ...registration } = nodeOf(nodeId, { incarnationId: idOf(1_000_000 + runs++) })
   return { ...registration, clusterId: '', cleanShutdownEpoch: 0, imageOf: '', ...changes }
@@ -93,7 +93,7 @@ export class VirtualTimers {
     return { cancel: () => this.#pending.delete(entry) }
   }
 
-  /** Used for session expiry, which does not occur in these tests. */
+  /** Periodic timers never fire. The controller uses them for session expiry, which does not occur in these tests. */
   every(): Timer {
     return { cancel: () => {} }
   }
@@ -147,7 +147,7 @@ export async function openController({ store, ...parts }: ControllerParts & { re
   }
 }
 
-/** A controller whose node 1 is registered. */
+/** Starts a controller, and registers and unfences node 1. */
 export async function startController(store: MetadataStore = new MemoryStore(), timers = new VirtualTimers()): Promise<Controller> {
   const controller = new Controller(await openSingleVoterLog(store), partsOf(timers))
   await controller.bootstrap()

@@ -10,6 +10,6 @@ export interface MetadataStore {
    * store must not be used again.
    */
   append(offset: number, entries: readonly Buffer[]): Promise<void>
-  /** May be called more than once. */
+  /** Closes the store. May be called more than once. */
   close(): Promise<void>
 }

@@ -13,7 +13,10 @@ import type { AlterNode, ElectLeadersRequest } from '../../controller/requests.t
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
 import { clusterOf, commit, createContext, enter } from './fixtures.ts'
 
-/** Nodes 1 to `nodes`. The single partition of `orders` has its replicas on the first nodes, in order. */
+/**
+ * Returns the metadata of a cluster with the nodes 1 to `nodes`. The topic `orders` has one partition, whose replicas are the nodes 1 to
+ * `replicas`, in order.
+ */
 function orders(nodes: number, configs: Record<string, string> = {}, replicas = 3): MetadataImage {
   const few = clusterOf(replicas)
   const topic = { name: 'orders', partitions: 1, replicas, configs }
@@ -49,7 +52,7 @@ function refusalOf(image: MetadataImage, replicas: number[]): string | undefined
   return response.partitions[0]?.error?.code
 }
 
-/** The leader sets the ISR. */
+/** Changes the ISR to `isr`, on behalf of the partition leader. */
 function inSync(image: MetadataImage, isr: number[]): MetadataImage {
   const { leader, leaderEpoch, partitionEpoch } = partitionOf(image)
   const decision = alterPartitions(image, {
@@ -257,7 +260,7 @@ describe('a reassignment', () => {
         asOfVersion: 0,
       })
     const single = orders(3, {}, 1)
-    // The fixture's nodes predate the cap on the minimum.
+    // The fixture's nodes have an older version, which does not cap `min.insync.replicas` at the number of replicas.
     expect(raise(single).response.resources[0]?.error?.code).toBe('UPGRADE_REQUIRED')
     const growing = move(single, [1, 2, 3])
     const raised = commit(growing, raise(growing))

@@ -5,7 +5,10 @@ import { clusterOf } from './fixtures.ts'
 const NOW = 1_800_000_000_000
 const DAY_MS = 86_400_000
 
-/** The cluster time for nodes whose clocks are ahead by the given days. Undefined means that the node has not reported its time. */
+/**
+ * Computes the cluster time for nodes whose clocks are ahead by the given numbers of days. An undefined entry is a node that has not
+ * reported its time.
+ */
 function timeBy(days: readonly (number | undefined)[]) {
   const clocks = new NodeClocks({ monotonic: () => 5000 })
   days.forEach((ahead, index) => clocks.recordClock(index + 1, ahead === undefined ? undefined : NOW + ahead * DAY_MS))

@@ -1,4 +1,7 @@
-/** Table tests for epochs and the ELR after a partition change, based on the cases of Kafka's PartitionChangeBuilderTest. */
+/**
+ * Table tests for the epochs and the eligible leader replicas (ELR) after a partition change, based on the cases of Kafka's
+ * PartitionChangeBuilderTest.
+ */
 import { describe, expect, it } from 'vitest'
 import type { PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
 import { changePartition, type PartitionUpdate } from '../../controller/metadata/partition-change.ts'

@@ -1,4 +1,6 @@
-/** ISR and leader changes across node lifecycle events. The K… ids and rule numbers refer to the design. */
+/**
+ * ISR and leader changes when nodes are fenced, shut down or restart. Ids such as K12 and rule numbers in the titles refer to the design.
+ */
 import { describe, expect, it } from 'vitest'
 import { alterPartitions } from '../../controller/metadata/alter-partitions.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
@@ -51,7 +53,7 @@ function restart(image: MetadataImage, nodeId: number, changes: Parameters<typeo
   )
 }
 
-/** The leader requests this ISR, with all epochs current. */
+/** Sends the leader's request to change the ISR to `isr`. All epochs are current, unless `changes` overrides them. */
 function alter(
   image: MetadataImage,
   isr: readonly number[],
@@ -105,7 +107,7 @@ describe('a topic of three replicas', () => {
     const [first, second, third] = partitionOf(image).replicas as [number, number, number]
     const shrunk = alter(alter(image, [first, second]).image, [first, second])
     expect(shrunk.result.error).toBeUndefined()
-    // The third replica left while two were in sync, so it may lack records committed since.
+    // The third replica left the ISR while two others were in sync, so it may lack records that were committed since.
     const offline = fence(shrunk.image, first, second)
     expect(partitionOf(offline)).toMatchObject({ leader: -1, isr: [], elr: [first, second] })
     expect(partitionOf(unfence(fence(offline, third), third)).leader).toBe(-1)
@@ -263,7 +265,8 @@ describe('a restarted node', () => {
     for (const starts of [1, 3, 4])
       expect(() => counted(image, second, starts, 9)).toThrow(expect.objectContaining({ code: 'DATA_DIR_OUTDATED', retriable: false }))
     expect(() => counted(image, second, 0, 9), 'one that does not count').not.toThrow()
-    // The node returns with a new directory id. It is in no ISR or ELR, and its previous identity is rejected.
+    // The node returns with a new directory id, so it is removed from the ISR and the ELR. Its previous directory id is no longer trusted
+    // either.
     const renewed = counted(image, second, 5, 9, { directoryId: idOf(77), imageOf: nodeOf(image, second).directoryId })
     expect(partitionOf(renewed)).toMatchObject({ leader: first, isr: [first], elr: [third] })
     const former = counted(renewed, second, 5, 10, { directoryId: nodeOf(image, second).directoryId })

@@ -6,7 +6,7 @@ function nodesOf(racks: readonly string[]) {
   return racks.map((rack, index) => ({ nodeId: index + 1, rack }))
 }
 
-/** The difference between the highest and the lowest count per node. */
+/** Counts how often each node occurs in `nodeIds`, and returns the difference between the highest and the lowest count. */
 function spread(nodeIds: readonly number[], nodeCount: number): number {
   const counts = Array.from({ length: nodeCount }, (_, index) => nodeIds.filter((nodeId) => nodeId === index + 1).length)
   return Math.max(...counts) - Math.min(...counts)

@@ -28,7 +28,7 @@ class SlowStore extends MemoryRaftStore {
   }
 }
 
-/** A snapshot at `index`, with that many topics. */
+/** Builds a Raft snapshot message for the log index `index`. The snapshot contains `index` topics. */
 function snapshotOf(index: number): Message {
   const records = Array.from({ length: index }, (_, at) => batchOf(`t${at}`).records).flat()
   const data = QuorumSnapshot.encode({
@@ -137,7 +137,7 @@ describe('a lagging controller', () => {
     await active.propose(batchOf('a'))
     await followNames(replaced).reaches(1)
     await replaced.close()
-    // From now on it starts with the same configuration as the others.
+    // The replaced controller restarts with the same list of initial voters as the other controllers.
     const again = await start(hub, replacedId, { ...disk, firstVoters: three })
     const names = followNames(again)
     const { directoryId } = voter(3)

@@ -68,7 +68,7 @@ export function senderOf(changes: Partial<QuorumSender> = {}): QuorumSender {
   return { clusterId: '', directoryId, toDirectoryId: '', starts: 0, incarnationId: '', host, port, generation: 0, ...changes }
 }
 
-/** Starts a log that is closed after the test. */
+/** Starts the Raft log of controller `nodeId` on the test network `hub`. The log is closed after the test. */
 export async function start(
   hub: Hub,
   nodeId: number,
@@ -111,7 +111,7 @@ export async function activeOf(logs: readonly RaftLog[]): Promise<RaftLog> {
   return found
 }
 
-/** A batch that is identified by `name`. */
+/** Builds a metadata batch that creates the topic `name`, by which tests recognize the batch. */
 export function batchOf(name: string): MetadataBatch {
   return { records: [{ record: { $case: 'topic', value: { name, topicId: '', internal: false, changedVersion: 0 } } }] }
 }

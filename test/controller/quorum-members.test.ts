@@ -1,4 +1,4 @@
-/** The data directories to which the votes of controllers are bound. */
+/** How the vote of a controller is bound to the id of its data directory. */
 import { describe, expect, it } from 'vitest'
 import { QuorumMembers } from '../../controller/quorum-members.ts'
 import { idOf } from './fixtures.ts'

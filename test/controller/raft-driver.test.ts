@@ -6,7 +6,7 @@ import { MemberAddresses } from '../../controller/raft-driver.ts'
 import { idOf } from './fixtures.ts'
 import { senderOf, voter } from './quorum-fixtures.ts'
 
-/** Node 2 is registered at `registered`, and the configuration has it at `configured`. */
+/** Creates an address lookup in which node 2 has two hosts: `registered` in its registration, and `configured` in the configuration. */
 function addressesOf(): { addresses: MemberAddresses; hostFor: (type: MessageType) => string | undefined } {
   const members = new QuorumMembers([{ ...voter(2), host: 'configured' }])
   members.replaceAll([voter(1), voter(2)])

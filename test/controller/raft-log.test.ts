@@ -185,7 +185,7 @@ describe('a quorum of three', () => {
     const [replacedId, behindId] = [1, 2, 3].filter((id) => logs[id - 1] !== leader) as [number, number]
     hub.cut.add(behindId)
     await leader.propose(batchOf('kept by the two others'))
-    // The leader's in-flight messages are lost with it.
+    // Isolate the leader before closing it, so that its in-flight messages are lost.
     hub.cut.add(logs.indexOf(leader) + 1)
     await Promise.all([leader.close(), logs[replacedId - 1]?.close()])
     hub.cut.delete(behindId)
@@ -206,7 +206,7 @@ describe('a quorum of three', () => {
     await active.changeMembers('remove', voter(blankId))
     const blank = await start(hub, blankId, { contacts: three, directoryId: idOf(9) })
     const names = followNames(blank)
-    // With its old identity it would form a majority with the leader, which is now alone.
+    // Isolate the other voter, which leaves the leader alone. With its old identity, the wiped controller would give the leader a majority.
     hub.cut.add(otherId)
     await expect(active.propose(batchOf('lost'))).rejects.toMatchObject({ code: 'NOT_CONTROLLER', outcome: 'indeterminate' })
     hub.cut.clear()
@@ -214,7 +214,7 @@ describe('a quorum of three', () => {
     for (const kind of ['addLearner', 'addVoter'] as const) await next.changeMembers(kind, voter(blankId, idOf(9)))
     hub.cut.add(next === active ? otherId : logs.indexOf(active) + 1)
     await next.propose(batchOf('b'))
-    // The lost entry may have been committed after all.
+    // The entry `lost` had an indeterminate outcome and may have been committed after all, so read until `b` arrives.
     for (let count = 2; names.names.at(-1) !== 'b'; count++) await names.reaches(count)
   })
 })

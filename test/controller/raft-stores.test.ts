@@ -184,7 +184,7 @@ describe('LevelRaftStore', () => {
       let isDone = false
       const saved = change().then(() => (isDone = true))
       expect(await asked.promise).toBe(path)
-      // Gives any work that does not wait for the flush time to finish.
+      // This disk operation is only a delay, in which a save that wrongly skips the flush would finish.
       await nodeFiles.syncDirectory(path)
       expect(isDone).toBe(false)
       flush.resolve()
@@ -241,7 +241,7 @@ describe('LevelRaftStore', () => {
     ["of the witness' list of files", 'log.end', /MANIFEST/, 3],
   ])('fails or reads correct data when any byte %s is flipped', async (_, where, name, step) => {
     await write(1, WRITTEN.length - 1)
-    // Opening moves everything from the write-ahead log into a table.
+    // Reopening the database moves all entries from LevelDB's write-ahead log into a table file.
     await write(WRITTEN.length, 1)
     const outcomes = await flipEvery(where, name, step)
     expect(outcomes.length).toBeGreaterThan(5)

@@ -1,6 +1,6 @@
 /**
- * Random cluster histories. After every batch, leaders, ISR and ELR must be consistent, and every replica that may lead must have all
- * committed records. A model of the logs tracks the record count of each replica alongside the image.
+ * Random sequences of cluster events. After every metadata batch, the leaders, the ISR and the eligible leader replicas (ELR) must be
+ * consistent, and every replica that may lead must have all committed records. A model tracks the record count of each replica.
  */
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
@@ -74,11 +74,11 @@ class World {
   readonly #nodeCount: number
   #disks = 0
   #isDistrusting = false
-  /** Partitions without any complete replica. */
+  /** Partitions for which no replica has all committed records. */
   readonly #lost = new Set<number>()
-  /** Records that were acknowledged, by partition. */
+  /** The number of acknowledged records, by partition. */
   readonly #committed = Array<number>(PARTITIONS).fill(0)
-  /** Records of each replica, by partition and node. */
+  /** The number of records that each replica has, by partition and node. */
   readonly #lengths = Array.from({ length: PARTITIONS }, () => new Map<number, number>())
 
   constructor(nodeCount: number, configs: Record<string, string>) {
@@ -164,7 +164,7 @@ class World {
     this.commit(() => fillNodes(this.image, filling).records)
   }
 
-  /** Every live replica catches up, and the leader reports it. */
+  /** Lets every live replica catch up, and sends the leader's request to add it to the ISR. */
   catchUp(): void {
     for (let number = 0; number < PARTITIONS; number++) this.#changeIsr(number, [...this.partition(number).replicas], false)
   }
@@ -182,7 +182,7 @@ class World {
     // The disk changes before the controller is notified.
     for (const [number, replicas] of this.#lengths.entries()) {
       const isLast = complete[number]?.every((id) => id === nodeId) ?? false
-      // The last complete replica is kept with whatever data remains; the records it lost are gone.
+      // If the node has the only replica in the ISR or ELR, the controller keeps that replica even if it has lost records.
       if (disk === 'wiped' || (mayLose && !isLast)) replicas.set(nodeId, 0)
       else if (disk === 'older') replicas.set(nodeId, Math.floor((replicas.get(nodeId) ?? 0) / 2))
       // Only an operator can accept this data loss.
@@ -210,7 +210,7 @@ class World {
     this.commit(() => alterPartitions(this.image, { clusterId: '', nodeId: leader, nodeEpoch, partitions: [change] }).records)
   }
 
-  /** A replica is found corrupt. It is rebuilt unless no other live replica is complete. */
+  /** Reports a replica as corrupt. The replica is rebuilt, unless no other live replica has all committed records. */
   #damage({ node: replicaId, partition: number, isFoundByLeader }: Extract<Step, { what: 'damage' }>): void {
     const { leader, leaderEpoch, isr, elr, replicas } = this.partition(number)
     const senderId = isFoundByLeader ? leader : replicaId
@@ -234,7 +234,10 @@ class World {
     if (!isRefused) invariant(!after.isr.includes(replicaId) && !after.elr.includes(replicaId), 'nobody counts on it any more')
   }
 
-  /** A record is committed once the whole ISR has it, if the ISR meets the minimum. Other replicas do not receive it. */
+  /**
+   * Commits one record to all replicas in the ISR, unless the partition has no leader or the ISR is below the minimum. Other replicas do
+   * not receive it.
+   */
   #write(number: number): void {
     const { leader, isr, replicas } = this.partition(number)
     if (leader < 0 || isr.length < minInsyncOf(this.topic.config, replicas.length)) return

@@ -23,7 +23,10 @@ function controllerOf(log: RaftLog): Controller {
   return controller
 }
 
-/** The stores of three stopped controllers that had a topic. The first forms the whole quorum from its next start. */
+/**
+ * Runs three controllers, creates a topic, stops them and returns their stores. The first store is recovered, so that its controller is the
+ * only voter from its next start.
+ */
 async function recovered(): Promise<{ readonly stores: readonly MemoryRaftStore[]; readonly before: MetadataImage }> {
   const hub = new Hub()
   const stores = THREE.map(() => new MemoryRaftStore())
@@ -58,7 +61,7 @@ it('gives everything to the survivor, with every counter far ahead of any value 
   expect(image.topics.get('orders')).toEqual({ ...topic, partitions: expect.anything() })
   for (const [number, partition] of (topic?.partitions ?? []).entries()) {
     const after = image.topics.get('orders')?.partitions[number]
-    // The other replicas are complete too, if they return with their disks.
+    // The other replicas stay eligible to lead, because they have all committed records if they return with their disks.
     expect(after).toMatchObject({ replicas: partition.replicas, leader: 1, isr: [1], elr: partition.replicas.filter((id) => id !== 1) })
     expect(after?.leaderEpoch).toBeGreaterThanOrEqual(partition.leaderEpoch + AHEAD)
     expect(after?.partitionEpoch).toBeGreaterThan(partition.partitionEpoch + AHEAD)

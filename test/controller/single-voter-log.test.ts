@@ -5,7 +5,7 @@ import { BATCH_BYTES_MAX, openSingleVoterLog, PROPOSALS_MAX } from './single-vot
 import type { MetadataBatch } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { HeldStore } from './fixtures.ts'
 
-/** A batch that is identified by `name`. */
+/** Builds a metadata batch that creates the topic `name`, by which tests recognize the batch. */
 function batchOf(name: string): MetadataBatch {
   return { records: [{ record: { $case: 'topic', value: { name, topicId: '', internal: false, changedVersion: 0 } } }] }
 }

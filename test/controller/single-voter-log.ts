@@ -23,7 +23,7 @@ interface Proposal {
   readonly committed: Deferred<number>
 }
 
-/** Takes ownership of the store, which the log closes. */
+/** Opens a metadata log on `store`. The log takes ownership of the store and closes it. */
 export async function openSingleVoterLog(store: MetadataStore): Promise<MetadataLog> {
   try {
     const entries = await store.load()
@@ -40,12 +40,15 @@ export async function openSingleVoterLog(store: MetadataStore): Promise<Metadata
 
 class SingleVoterLog implements MetadataLog {
   readonly #store: MetadataStore
-  /** Batches by offset. All are durable, and all but the one in delivery have reached every follower. */
+  /** The committed batches, by offset. All are durable. Every follower has received all of them, except the one that is being delivered. */
   readonly #committed: MetadataBatch[]
   readonly #followers = new Set<LogFollower>()
   readonly #failed = createDeferred<Error>()
   #waiting: Proposal[] = []
-  /** Set while the write loop runs. The loop picks up new proposals, so this must be cleared together with its last check of the queue. */
+  /**
+   * The promise of the running write loop. The loop picks up new proposals, so it must clear this field in the same step in which it finds
+   * the queue empty.
+   */
   #writing: Promise<void> | undefined
   /** The reason why the log accepts no more proposals. */
   #end: TidemarkError | undefined
@@ -139,7 +142,8 @@ class SingleVoterLog implements MetadataLog {
   }
 
   #commit({ batch, committed }: Proposal): void {
-    // Copied before the batch is added: a follower that subscribes during the delivery receives the batch as history.
+    // Copy the followers before adding the batch. A follower that subscribes during the delivery already receives the batch with the
+    // earlier ones.
     const followers = [...this.#followers]
     const offset = this.#committed.push(batch) - 1
     for (const follower of followers) {
@@ -148,7 +152,7 @@ class SingleVoterLog implements MetadataLog {
     committed.resolve(offset)
   }
 
-  /** The outcome of the write is unknown, or a follower could not apply it, so the log must accept nothing more. */
+  /** Fails the log permanently, because the outcome of a write is unknown or a follower could not apply a batch. */
   #fail(cause: unknown, group: readonly Proposal[]): void {
     const message = `the metadata could not be written: ${cause instanceof Error ? cause.message : String(cause)}`
     const unwritten = this.#waiting

@@ -130,7 +130,8 @@ describe('the implicit min.insync.replicas', () => {
     expect(orders(alter(reset, ofCluster({ [MIN_ISR]: '1' }))).config.minInsyncReplicas).toBe(1)
   })
 
-  // Earlier versions stored the minimum as an explicit value, and their snapshots convert an implicit value to an explicit one.
+  // Earlier versions stored `min.insync.replicas` as an explicit topic setting. Their snapshots also convert an implicit value to an
+  // explicit one.
   const stored = applyRecords(IMAGE, {
     record: { $case: 'topicConfig', value: { topicId: orders(IMAGE).topicId, key: MIN_ISR, value: '2' } },
   }).image

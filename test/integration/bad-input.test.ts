@@ -207,7 +207,7 @@ describe('S05 raw HTTP/2 frames', () => {
         headersOf('/tidemark.v1.Log/Fetch', 'application/grpc', '\xff'),
       ]),
     )
-    // An empty message with END_STREAM.
+    // Send an HTTP/2 DATA frame with an empty gRPC message and the END_STREAM flag.
     socket.end(Buffer.from('00000500010000000100000000' + '00', 'hex'))
     const answer = await readToEnd(socket)
     // The response contains a HEADERS frame for the call.

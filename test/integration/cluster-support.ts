@@ -59,7 +59,7 @@ export class TestNode {
     this.running = undefined
   }
 
-  /** Stops the node permanently, skipping its grace periods: nodes that all stop at once would wait seconds for each other. */
+  /** Stops the node permanently and skips its grace periods. Otherwise nodes that all stop at once would wait seconds for each other. */
   async discard(): Promise<void> {
     this.#timeoutMaxMs = DISCARD_TIMEOUT_MS
     await this.stop()

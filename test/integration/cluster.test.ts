@@ -60,7 +60,7 @@ describe('three nodes', () => {
     await send(tm, 'orders', 0, 10)
     const { leader } = (await tm.admin.describeTopic('orders')).partitions[0] as { leader: number }
     const others = made.filter(({ nodeId }) => nodeId !== leader)
-    // Like a crash: no leadership is handed over.
+    // Stop both followers of the partition. As in a crash, no leadership is handed over.
     for (const node of others) await node.stop()
     const producer = tm.producer({ deliveryTimeout: '2s' })
     await expect(producer.send('orders', { value: 'too few' })).rejects.toMatchObject({ code: 'DELIVERY_TIMED_OUT' })
@@ -85,7 +85,8 @@ describe('three nodes', () => {
     const wiped = made[2] as TestNode
     await loseDisk(wiped)
     expect(await valuesIn(tm, 'orders')).toEqual(numbers(50))
-    // Follow the advice in the error: join with the same directory, which briefly belonged to a voter.
+    // Follow the advice in the error: remove the controller from the quorum, and let it join again with the same data directory, which
+    // briefly belonged to a voter.
     await wiped.stop()
     await tm.admin.cluster.removeController(3)
     wiped.settings = { join: made.slice(0, 2).map(({ port }) => ({ host: '127.0.0.1', port })) }
@@ -115,7 +116,10 @@ describe('three nodes', () => {
 
 describe('controllers whose addresses changed', () => {
   const NEW = 0
-  /** Columns: each node's address (NEW, or the id of the node that had it before), and the nodes configured with the new addresses. */
+  /**
+   * The columns are the title, the address of each node, and the nodes that are configured with the new addresses. An address is `NEW`, or
+   * the id of the node that had that address before.
+   */
   it.each([
     ['all changed, and all are configured with the new addresses', [NEW, NEW, NEW], [1, 2, 3]],
     ['all changed, each to the former address of another', [2, 3, 1], [1, 2, 3]],
@@ -164,7 +168,7 @@ describe('a node of one cluster', () => {
     const lost = new TestNode(2, await freePort(), { join: [{ host: '127.0.0.1', port: other.port }], roles: ['broker'] })
     lost.files = home.files
     nodes.push(lost)
-    // Its directory belongs to node 1 of the first cluster; as node 2 it is refused before anything else.
+    // The data directory belongs to node 1, so a start as node 2 fails before the cluster id is checked.
     await expect(lost.start()).rejects.toMatchObject({ code: 'DATA_DIR_INVALID' })
     const strayed = new TestNode(1, await freePort(), { join: [{ host: '127.0.0.1', port: other.port }], roles: ['broker'] })
     strayed.files = home.files
@@ -330,7 +334,7 @@ describe('a node that listens on every address of its machine', () => {
 describe('nodes with two advertised addresses', () => {
   it('advertise to each client the addresses of the network through which it connected', async () => {
     const made = await clusterOf(3)
-    // Two host names for the same port look like two networks to a client.
+    // Two host names for the same port simulate two networks from which clients reach a node.
     const reached = made.map((node) => {
       const both = [
         { host: '127.0.0.1', port: node.port },

@@ -25,7 +25,10 @@ afterEach(() => {
   place = undefined
 })
 
-/** Returns the mount point, or undefined if this process lacks permission to mount. */
+/**
+ * Mounts a file system that is larger than the disk below it. Returns the mount point, or undefined if this process lacks permission to
+ * mount.
+ */
 function mountLyingDisk(): string | undefined {
   place = mkdtempSync(join(tmpdir(), 'tidemark-failed-sync-'))
   const disk = join(place, 'disk')

@@ -24,7 +24,7 @@ afterEach(async () => {
   node = mounted = undefined
 })
 
-/** Returns the mount point, or undefined if this process lacks permission to mount. */
+/** Mounts a small tmpfs. Returns the mount point, or undefined if this process lacks permission to mount. */
 function mountSmallDisk(): string | undefined {
   const path = mkdtempSync(join(tmpdir(), 'tidemark-full-'))
   if (canRun('mount', '-t', 'tmpfs', '-o', `size=${DISK_BYTES}`, 'tmpfs', path)) return (mounted = path)
@@ -124,7 +124,7 @@ it('E01 with zero free bytes, keeps running, serves reads, and commits a pending
   await tm.producer().send('full', { value: VALUE })
   const rest = join(path, 'rest')
   expect(() => writeFileSync(rest, Buffer.alloc(DISK_BYTES))).toThrow(/ENOSPC/)
-  // The change is larger than the space already allocated to the quorum store's file.
+  // Create a topic whose metadata is larger than the space already allocated to the Raft log's file.
   const created = tm.admin.createTopic('wide', { partitions: 300 }).then(() => 'created')
   const address = node.address
   const reasons = async (): Promise<unknown> => ((await (await fetch(`http://${address}/healthz`)).json()) as { reasons: unknown }).reasons

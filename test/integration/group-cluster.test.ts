@@ -51,7 +51,7 @@ async function offsetsOf(calls: GroupCalls): Promise<Map<string, number>> {
 /** Runs members that commit in a closed loop and an observer that fetches the committed offsets, and checks the invariants continuously. */
 class Traffic {
   readonly acknowledged = new Map<string, number>()
-  /** Invariant: a partition has one owner per epoch. */
+  /** The owner of each partition in each epoch, to check that there is only one. */
   readonly #owners = new Map<string, string>()
   readonly #calls: GroupCalls
   readonly #running: Promise<void>[]
@@ -126,7 +126,7 @@ describe('a group in a cluster', () => {
     const paused = await coordinatorOf(cluster, calls)
     paused.signal('SIGSTOP')
     await traffic.awaitCommits(200)
-    // On resuming, the node still acts as the coordinator.
+    // When the paused node resumes, it still acts as the coordinator at first.
     paused.signal('SIGCONT')
     await traffic.awaitCommits(200)
     const stopped = await coordinatorOf(cluster, calls)

@@ -129,7 +129,7 @@ describe('an offset reset', () => {
     await reset(calls, { target: position(OffsetPosition.EARLIEST), topics: [{ topic: 'orders', partitions: [0] }] })
     const commit = { group: 'billing', memberId: 'a', instanceId: '', partitions: [late], rewind: false }
     expect(await calls.ask('commitOffsets', commit)).toMatchObject({ partitions: [{ error: { code: 'STALE_MEMBER_EPOCH' } }] })
-    // The parked heartbeat notifies the member immediately.
+    // The member's parked heartbeat returns immediately and notifies it of the reset.
     await parked
     expect(member.held.get('orders-0')?.assignedEpoch).not.toBe(late.assignedEpoch)
     expect(await offsetsOf(calls, 'billing')).toEqual({ 'orders-0': 0 })

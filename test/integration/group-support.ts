@@ -19,7 +19,7 @@ type CallName = keyof typeof GroupsService
 type RequestOf<Name extends CallName> = Parameters<GroupsServer[Name]>[0]['request']
 
 const TIMEOUT_MS = 60_000
-/** Limits the wait for a hung node, because another node may have become the coordinator. */
+/** The timeout of one attempt. It limits the wait for a hung node, because another node may have become the coordinator. */
 const ATTEMPT_TIMEOUT_MS = 10_000
 
 /** Sends group requests to the group's current coordinator. */

@@ -7,7 +7,7 @@ import type { Deployment } from './topologies.ts'
 
 export interface GrpcTarget {
   readonly address: string
-  /** Undefined if the node has neither TLS nor authentication. */
+  /** The bearer token for the calls. Undefined if the node has neither TLS nor authentication. */
   readonly token?: string | undefined
 }
 
@@ -21,7 +21,7 @@ export function dial({ address, token }: GrpcTarget): { readonly client: grpc.Cl
   const metadata = new grpc.Metadata()
   if (token !== undefined) metadata.set('authorization', `Bearer ${token}`)
   const credentials = token === undefined ? grpc.credentials.createInsecure() : grpc.credentials.createSsl(Buffer.from(authority.cert))
-  // The name is for SNI, which does not allow an IP address.
+  // Override the server name with `localhost`, because TLS SNI does not allow an IP address.
   const options = { 'grpc.use_local_subchannel_pool': 1, 'grpc.ssl_target_name_override': 'localhost' }
   return { client: new grpc.Client(address, credentials, options), metadata }
 }

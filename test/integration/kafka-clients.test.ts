@@ -41,7 +41,7 @@ describe('kafkajs', () => {
         { key: 'c', value: null },
       ],
     })
-    // For a batch like this, kafkajs sets a max timestamp that is too early.
+    // For this batch, whose last record has an older timestamp, kafkajs sets a max timestamp that is too early.
     await producer.send({
       topic: 't',
       messages: [

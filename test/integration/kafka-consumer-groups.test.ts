@@ -98,8 +98,8 @@ describe('a member', () => {
     const b = await beat({ ...JOINS, memberId: 'b' })
     const revoked = await beat({ memberEpoch: a.memberEpoch })
     await beat({ memberEpoch: revoked.memberEpoch, topicPartitions: revoked.assignment.topicPartitions })
-    // Partition 1 now belongs to b, which unsubscribes before it receives that assignment. From b's view the assignment never changes, so b
-    // never reports it.
+    // Partition 1 now belongs to member b, which unsubscribes before it receives that assignment. Member b sees no change in its
+    // assignment, so it never reports its owned partitions.
     const unsubscribed = await beat({ memberId: 'b', memberEpoch: b.memberEpoch, subscribedTopicNames: [] })
     expect(partitionsOf(unsubscribed)).toEqual([])
     await beat({ memberId: 'b', memberEpoch: unsubscribed.memberEpoch })

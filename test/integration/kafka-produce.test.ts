@@ -152,7 +152,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await send('0', { timestamp: 1_750_000_000, compression: 'gzip' })).toMatchObject({ errorCode: CODE.none })
     if (isSecured) await (await cluster.leaderOf('history')).stop()
     else await cluster.restart()
-    // Once this topic is empty, retention has run on the leaders.
+    // The topic `witness` has a retention of 1 ms. Once it is empty, retention has run on the leaders.
     await cluster.admin.admin.createTopic('witness', { partitions: 2, replicas: 1, configs: { 'retention.ms': '1' } })
     for (const partition of [0, 1]) await cluster.tm.producer().send('witness', { partition, value: 'v' })
     await expect.poll(() => valuesIn(cluster.tm, 'witness')).toEqual([])

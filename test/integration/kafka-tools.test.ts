@@ -201,7 +201,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       const startMs = performance.now()
       await configure(4, String(source.nodeId), 'leader.replication.throttled.rate', String(rate))
       await expect.poll(() => admin.cluster.reassignments()).toEqual([])
-      // The final throttle allowance, at most 0.6 s, is sent without a wait.
+      // Subtract 600 ms, because the throttle allows up to 0.6 s worth of bytes to be sent at the end without a wait.
       expect(performance.now() - startMs).toBeGreaterThan((1000 * (batchCount - 2) * batchBytes) / rate - 600)
       const sentBytes = Number(/throttled_bytes_total\{direction="leader"\} (\d+)/.exec(await metrics())?.[1])
       expect(sentBytes).toBeGreaterThan(batchBytes)

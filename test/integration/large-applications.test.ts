@@ -34,7 +34,7 @@ describe('one client', () => {
     for await (const _ of tm.consumer('t', { start: 'earliest' })) break
     const before = await metricOf(node.address, 'tidemark_node_connections')
     for (let round = 0; round < 250; round++) for await (const _ of tm.consumer('t', { start: 'earliest' })) break
-    // The node sees the last consumer close slightly later.
+    // Poll, because the node notices slightly later that the last consumer has closed its connection.
     await expect.poll(() => metricOf(node.address, 'tidemark_node_connections')).toBeLessThanOrEqual(before)
   })
 
@@ -47,7 +47,8 @@ describe('one client', () => {
 
   it('receives records from every partition when there are more partitions than requests allowed per stream', async () => {
     await tm.admin.createTopic('t', { partitions: PARTITIONS, durability: 'replicated' })
-    // Larger than a partition's share of the prefetch buffer, so each partition is fetched in its own request once its record is consumed.
+    // The value is larger than a partition's share of the prefetch buffer. Each partition is therefore fetched in a separate request once
+    // its record is consumed.
     const value = Buffer.alloc(2000)
     const toEach = Array.from({ length: PARTITIONS }, (_, partition) => ({ value, partition }))
     const messages = tm.consumer('t', { start: 'earliest', prefetchBytes: '1MiB', maxWait: '1h' })[Symbol.asyncIterator]()
@@ -57,6 +58,7 @@ describe('one client', () => {
       while (seen.size < records.length) seen.add((await messages.next()).value?.partition ?? -1)
     }
     await messages.return?.(undefined)
-    // A node reads a request above the stream's limit only when a long poll ends, so such a request would make this test time out.
+    // If the client exceeded the stream's limit of open requests, this test would time out: the node reads the extra request only when a
+    // long poll ends.
   })
 })

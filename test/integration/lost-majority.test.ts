@@ -9,7 +9,7 @@ import { runCli } from '../cli/support.ts'
 
 const RECORDS = Array.from({ length: 100 }, (_, at) => `${at}`)
 
-/** Generous, because the machine may be busy. */
+/** The timeout for a node to start. It is generous, because the machine may be busy. */
 const START_MAX_MS = 120_000
 
 let directory: string
@@ -99,13 +99,14 @@ it(
     await start(one)
     const tm = await client(one)
     await expect.poll(async () => (await tm.admin.describeTopic('orders')).partitions.map(({ leader }) => leader)).toEqual([1, 1, 1])
-    // As in the documented procedure: the topic requires two in-sync replicas, and only one is left.
+    // Lower `min.insync.replicas`, as the documented procedure does. The topic requires two in-sync replicas, and only one is left.
     await tm.admin.alterConfigs('orders', { set: { 'min.insync.replicas': '1' } })
     expect(await valuesIn(tm, 'orders')).toEqual(RECORDS)
     await tm.admin.createTopic('after', { partitions: 1, replicas: 1 })
     await send(tm, 'after')
 
-    // A lost controller returns with its old data. It is not part of the new quorum, and must not form another with the third controller.
+    // A lost controller returns with its old data. It is not part of the new quorum, and must not form a second quorum with the other lost
+    // controller.
     last.launch()
     expect(await last.ended()).toBe(1)
     expect(last.stderr).toMatch(/QUORUM_REPLACED/)

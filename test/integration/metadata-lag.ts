@@ -5,13 +5,13 @@ import type { TestNode } from './cluster-support.ts'
 
 export interface MetadataLag extends Disposable {
   /**
-   * Ends the lag as soon as a node requests the current metadata version from the controller. Requests that skip this step see stale
-   * metadata.
+   * Ends the lag as soon as a node requests the current metadata version from the controller. A request handler that does not catch up in
+   * this way sees stale metadata.
    */
   endOnCatchUp(): void
 }
 
-/** `node` must not be the active controller. It applies no metadata change until the result is disposed. */
+/** Keeps `node` from applying metadata changes until the result is disposed. `node` must not be the active controller. */
 export function lagMetadata(node: TestNode): MetadataLag {
   const released = Promise.withResolvers<void>()
   const save = node.quorum.save.bind(node.quorum)

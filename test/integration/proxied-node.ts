@@ -18,7 +18,7 @@ export class ProxiedNode implements AsyncDisposable {
     this.#limits = limits
   }
 
-  /** `onChunk` is called with all proxied data, in both directions. */
+  /** Starts the proxy and the node. `onChunk` is called with all proxied data, in both directions. */
   static async start(limits: Record<string, number> = {}, onChunk?: (chunk: Buffer) => void): Promise<ProxiedNode> {
     const one = new ProxiedNode(await TcpProxy.start(await freePort(), onChunk), limits)
     await one.startNode()

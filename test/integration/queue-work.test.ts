@@ -218,7 +218,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   describe('a lost response', () => {
-    /** Breaks the stream when `isLost` returns true: the node applies the request, but its response is lost. */
+    /** Creates a client whose work stream breaks when `isLost` returns true. The node applies the request, but its response is lost. */
     function clientLosing(isLost: (settlementCount: number) => boolean): Tidemark {
       const runtime = { clock: nodeClock, timers: nodeTimers, random: nodeRandom }
       const { tls, auth } = cluster.security
@@ -267,10 +267,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
         if (seen.length === 2) break
       }
       expect(lostCount).toBeGreaterThan(1)
-      // The lost response also contained the next job.
-      // - mutants (06:44): tables are current and committed: all 111 mutants match once and compile without unknown names; test/sim/mutants
-      //   passes. Also fixed 4 stale names behind casts in test/sim/exhaustive (#underWay, #askAgainAtMs, goal, compactor.replicated), so a
-      //   copy older than this commit fails the searches. I have NOT run the searches or sim:mutants. Text pass follows.
+      // The lost response also contained the next job, so any attempt number is accepted for job b.
       expect(seen).toEqual(['a 1', expect.stringMatching(/^b /)])
     }, 60_000)
   })

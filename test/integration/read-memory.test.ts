@@ -19,7 +19,7 @@ interface Item {
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   let cluster: Deployment
-  /** Written as one batch, which decompresses to twice the budget. */
+  /** These values are written as one batch, which decompresses to twice the read memory budget. */
   const values = Array.from({ length: 12 }, (_, at) => `${at}`.padEnd(at % 3 === 0 ? 10 : 500_000))
   const isComplete = (found: readonly string[]): boolean[] => values.map((value, at) => found[at] === value)
   const ALL = values.map(() => true)
@@ -65,7 +65,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       for await (const chunk of response.body ?? []) {
         chunks.push(chunk)
         breaks += Buffer.from(chunk).toString().split('}').length - 1
-        // Each event closes two objects.
+        // Each server-sent event contains two closing braces, so this count means that all events have arrived.
         if (breaks === 2 * values.length) break
       }
       const lines = Buffer.concat(chunks).toString().split('\n')
@@ -83,7 +83,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(parts.map(({ messages }) => messages.length)).toEqual([33, 27])
   })
 
-  // This test and the last one each wait for the stall timeout, so each runs on one topology.
+  // This test and the last test of the file are slow, because they wait for the stall timeout. Each therefore runs on only one topology.
   it.runIf(isSecured)('disconnects stalled clients for a waiting reader, and serves small records meanwhile', async () => {
     const stalled = await cluster.fetch('/topics/huge/records?from=earliest', { headers: AS_EVENTS })
     await expect.poll(() => metric('bytes', [cluster.entry])).toBeGreaterThan(2 * MIB)

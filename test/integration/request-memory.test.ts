@@ -1,4 +1,4 @@
-/** The memory of requests is bounded while they arrive, and open streams retain nothing of the events that they have delivered. */
+/** The memory that incoming requests use is bounded, and open streams do not retain the events that they have delivered. */
 import { once } from 'node:events'
 import http from 'node:http'
 import http2 from 'node:http2'
@@ -36,7 +36,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 
   const relayed = (): string => `/nodes/${cluster.nodes.at(-1)?.nodeId}${path}`
 
-  /** A gRPC call whose message of `bytes` bytes is announced, but not sent yet. `status` resolves with the status message. */
+  /** Opens a gRPC call and sends only the length prefix of a message of `bytes` bytes. `status` resolves with the status message. */
   function announce(method: string, bytes: number, isCompressed = false) {
     const session = http2.connect(cluster.url(''), { servername: 'localhost' })
     onTestFinished(() => session.destroy())
@@ -110,7 +110,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     })
     const message = DelayRecordsRequest.encode(request).finish()
     const calls = times(8, () => announce(SchedulesService.delayRecords.path, message.length))
-    // The last bytes are sent together, so that the calls overlap.
+    // Hold back the last byte of each request and then send these bytes together, so that the calls overlap.
     await Promise.all(calls.map(({ stream }) => new Promise((resolve) => stream.write(message.subarray(0, -1), resolve))))
     for (const { stream } of calls) stream.end(message.subarray(-1))
     const statuses = await Promise.all(calls.map(({ status }) => status))
@@ -130,7 +130,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
         for (const reader of readers) while (!Buffer.from((await reader?.read())?.value).includes('data:')) continue
       }
     }
-    // Each count follows a full garbage collection.
+    // Counts the live promises. `queryObjects` runs a full garbage collection first.
     const liveCount = (): number => queryObjects(Promise, { format: 'count' })
     await deliver(2)
     const before = liveCount()

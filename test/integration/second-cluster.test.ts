@@ -108,7 +108,7 @@ describe('join', () => {
     await startAll(made)
     expect(await valuesIn(await client(made[0]), 'orders')).toEqual(numbers(50))
     expect(await votersOf(made[0])).toEqual([1, 2, 3])
-    // This also holds for a single node.
+    // A single node can also restart with `join` in its settings.
     const alone = new TestNode(1, await freePort(), {})
     nodes.push(alone)
     await alone.start()

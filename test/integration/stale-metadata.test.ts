@@ -22,13 +22,13 @@ const GROUP = 'billing'
 
 let cluster: Deployment
 let controller: TestNode
-/** Coordinates all groups, and is the node that lags. */
+/** The node that coordinates all groups. The tests make its metadata lag. */
 let coordinator: TestNode
 let kafka: RawClient
 
 beforeAll(async () => {
   const groups = { ...defaultNodeConfig().groups, offsetsPartitions: 1 }
-  // The long session keeps the lag from ending the coordinator's lease.
+  // The session timeout is long, so that the coordinator's metadata lease does not expire while its metadata lags.
   cluster = await SECURED_CLUSTER.deploy({ shared: true, failover: true, settings: { groups, sessionTimeoutMs: 60_000 } })
   const { admin } = cluster.admin
   await admin.createTopic('known')
@@ -124,7 +124,7 @@ describe.each(['created', 'grown'] as const)('a topic that was just %s', (change
   })
 })
 
-/** Requests about the log of a partition. They resolve with its error code. */
+/** Functions that each send one Kafka request about the log of a partition, and resolve with the partition's error code. */
 const LOG_REQUESTS: Readonly<Record<string, (topic: string, partition: number) => Promise<number | undefined>>> = {
   async ListOffsets(name, partitionIndex) {
     const asked = [{ name, partitions: [{ partitionIndex, timestamp: -2 }] }]

@@ -13,7 +13,7 @@ export class TcpProxy {
   #bytesPerSecond = Number.POSITIVE_INFINITY
   /** Connections accepted so far. */
   connectionCount = 0
-  /** Direct streams refused so far. The proxy responds like a node that does not support them. */
+  /** The number of direct streams refused so far. To refuse one, the proxy responds like a node that does not support direct streams. */
   refusedCount = 0
   isDirectRefused = false
   /** Bytes forwarded in both directions since the last `slowDown`. */
@@ -27,7 +27,7 @@ export class TcpProxy {
     this.#server = net.createServer((socket) => this.#relay(socket))
   }
 
-  /** `onChunk` is called with all proxied data, in both directions. */
+  /** Starts a proxy to `targetPort` on a free port. `onChunk` is called with all proxied data, in both directions. */
   static async start(targetPort: number, onChunk: (chunk: Buffer) => void = () => {}): Promise<TcpProxy> {
     const proxy = new TcpProxy(targetPort, onChunk)
     proxy.#server.listen(0, '127.0.0.1')
@@ -47,7 +47,9 @@ export class TcpProxy {
     this.#targetPort = port
   }
 
-  /** Drops the node's responses from the first request that matches `picks` until the connections are cut. */
+  /**
+   * Drops the node's responses, starting with the first request for which `picks` returns true. This lasts until the connections are cut.
+   */
   swallowAnswers(picks: (request: Buffer) => boolean): void {
     this.#swallowsFrom = picks
   }
@@ -112,7 +114,7 @@ export class TcpProxy {
     })
   }
 
-  /** Throttles a socket by pausing it for as long as the received bytes take at the configured rate. */
+  /** Throttles a socket by pausing it for the time that `bytes` take at the configured rate. */
   #hold(socket: net.Socket, bytes: number): void {
     this.passedBytes += bytes
     if (this.#bytesPerSecond === Number.POSITIVE_INFINITY) return

@@ -76,7 +76,7 @@ describe.each(VERSIONS)('a client that offers its previous %s session', (version
     await expectRepeatedly(new ResumingClient(node, version, clientCertificate('app')), FORBIDDEN)
     const admin = new ResumingClient(node, version, clientCertificate('admin'))
     await expectRepeatedly(admin, OK)
-    // The session alone is not a credential.
+    // A client that offers the admin's TLS session but has no certificate is not authenticated.
     const withoutKey = new ResumingClient(node, version)
     withoutKey.session = admin.session
     await expectRepeatedly(withoutKey, UNAUTHENTICATED)

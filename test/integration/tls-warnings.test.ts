@@ -15,7 +15,7 @@ function root(commonName: string, days: number): Issued {
   return createAuthority({ commonName, days, nowMs: Date.now() })
 }
 
-/** A node certificate for 25 days, followed by the intermediate that issued it. */
+/** Returns a certificate chain: a node certificate that is valid for 25 days, followed by the intermediate CA that issued it. */
 function chainOf(intermediate: Issued): Issued {
   const { cert, key } = certificate({ days: 25 }, intermediate)
   return { cert: cert + intermediate.cert, key }

@@ -31,7 +31,7 @@ import { ADMIN, AS_ADMIN, guardedNodes } from './auth/auth-support.ts'
 import { clients, clusterOf, nodes as nodesOfTest, type TestNode } from './cluster-support.ts'
 import { authority, giveCertificate } from './tls-support.ts'
 
-// Lets `fetch` and `EventSource` verify the nodes.
+// Trust the test CA, so that `fetch` and `EventSource` can verify the nodes' certificates.
 setDefaultCACertificates([...getCACertificates('default'), authority.cert])
 
 export interface DeployOptions {
@@ -39,17 +39,19 @@ export interface DeployOptions {
   readonly limits?: Partial<NodeConfig['limits']>
   readonly start?: Pick<StartOptions, 'openConsole' | 'configEntries'>
   /**
-   * For tests that stop a leader. By default the entry node is drained, so it leads nothing, not even internal or auto-created topics, and
-   * the other two nodes hold all replicas. With `failover`, topics have three replicas, and only those from `createTopic` are led elsewhere.
+   * Set this in tests that stop a leader. Topics then have three replicas, and the entry node may lead any topic except those from
+   * `createTopic`.
+   *
+   * By default the entry node is drained: the other two nodes hold all replicas, including those of internal and auto-created topics.
    */
   readonly failover?: boolean
-  /** The deployment, with its `tm` and `admin`, runs until `close` instead of until the end of the test. */
+  /** Keeps the deployment, with its `tm` and `admin` clients, running until `close` instead of until the end of the test. */
   readonly shared?: boolean
 }
 
 export interface User {
   readonly name: string
-  /** The name of the token is `test`. */
+  /** The user's bearer token, which was created under the token name `test`. */
   readonly token: string
   readonly headers: { readonly authorization: string }
 }
@@ -68,11 +70,11 @@ export class Deployment {
   /** The node that receives all requests. */
   readonly entry: TestNode
   readonly isSecured: boolean
-  /** Connected as the superuser. */
+  /** A client that is connected as the superuser. */
   admin!: Tidemark
-  /** Connected as the default user, `app`. */
+  /** A client that is connected as the default user, `app`. */
   tm!: Tidemark
-  /** Undefined on an open node. */
+  /** The default user. Undefined on a node without authentication. */
   user: User | undefined
   readonly #options: DeployOptions
 
@@ -133,7 +135,7 @@ export class Deployment {
     return { name, token, headers: { authorization: `Bearer ${token}` } }
   }
 
-  /** Resolves when every running node has applied the metadata changes that any of them has. */
+  /** Resolves when every running node has caught up with the newest metadata version among them. */
   async untilInSync(): Promise<void> {
     const request = { method: 'POST', headers: { ...(this.isSecured && AS_ADMIN), 'content-type': 'application/json' }, body: '{}' }
     const versionOf = async (node: TestNode): Promise<number> => {
@@ -204,7 +206,10 @@ export class Deployment {
     await Promise.all(this.nodes.map((node) => this.start(node)))
   }
 
-  /** The audit topic is the only one that can exist this early. Its replicas have to fit on the other nodes before the drain. */
+  /**
+   * Drains the entry node. First reassigns the audit topic to the other nodes, because its replicas must fit on those. No other topic can
+   * exist this early.
+   */
   async #drainEntry(): Promise<void> {
     const { admin } = this.admin
     const others = this.nodes.slice(1).map(({ nodeId }) => nodeId)
@@ -218,7 +223,7 @@ export class Deployment {
       await admin.cluster.drainNode(this.entry.nodeId)
     }
     await eventually(async () => expect(await replicas()).toBeDefined())
-    // Retried: while the controller is filling new nodes, it raises internal topics to three replicas again.
+    // Retry, because the controller raises internal topics to three replicas again while it is still reassigning partitions to new nodes.
     await eventually(drain)
     await eventually(async () => expect(await replicas()).toEqual(others))
   }

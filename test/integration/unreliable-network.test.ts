@@ -94,7 +94,7 @@ describe('a producer whose records are refused', () => {
   it('fails those records with an outcome, and delivers the records before and after them', async () => {
     await begin()
     await tm.admin.createTopic('small', { configs: { 'max.message.bytes': '1KiB' } })
-    // Compressed, so that only the node can detect that the record is too large.
+    // The producer compresses its batches, so that only the node can detect that the record is too large.
     const producer = tm.producer({ compression: 'gzip' })
     const random = Buffer.from(Array.from({ length: 4000 }, (_, n) => (n * 7919 * (n % 13)) & 255))
     const before = producer.send('small', { value: 'before' })

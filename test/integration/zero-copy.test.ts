@@ -19,7 +19,7 @@ it('a node sends large and small batches without copying them, intact and in ord
   await using tm = await connect(node.proxy.address)
   await tm.admin.createTopic('t', { partitions: 1 })
   const values = Array.from({ length: 60 }, (_, n) => String(n).repeat(n % 3 === 0 ? 40_000 : 5))
-  // One batch per record.
+  // Send the records separately, so that each has its own batch.
   for (const value of values) await tm.producer({ batchBytes: 100 }).send('t', { value })
   const copies = vi.spyOn(ScatterMessage.prototype, 'join')
   for (const fetchBytes of ['16MiB', '100KiB', '1B']) {

@@ -84,7 +84,8 @@ describe('cleaning a batch', () => {
     const records = ['a', 'b'].map((key): KeyedRecord => [key, value])
     const batch = await keyedBatch(records, { compression })
     let hasYielded = false
-    // Runs once no promise callback is left, and before any result from the thread pool.
+    // Detects whether `cleanBatch` waits for the thread pool. This callback runs after all pending promise callbacks, but before any thread
+    // pool result.
     process.nextTick(() => {
       hasYielded = true
     })

@@ -7,7 +7,7 @@ import { configOf, contentOf, crashed, createWorld, DATA, openDir, overwrite, pu
 
 const TOPICS = `${DATA}/topics`
 
-/** Like APFS and NTFS, it preserves the case of a new name and ignores case in lookups. */
+/** Wraps `files` to behave like APFS and NTFS, which preserve the case of a new name and ignore case in lookups. */
 function ignoringCase(files: MemoryFiles): Files {
   const resolve = async (path: unknown): Promise<unknown> => {
     if (typeof path !== 'string' || !path.startsWith(`${TOPICS}/`)) return path

@@ -8,7 +8,7 @@ import { coin, createWorld, ManualTime, openDir, openOrders, PARTITION, type Tes
 
 const config = compactedConfig({ deleteRetentionMs: 0, segmentBytes: 500 })
 
-/** The full run takes minutes, so by default crashes during recovery are only sampled. */
+/** Whether to test every crash point during recovery. That takes minutes, so by default only a sample is tested. */
 const IS_ALL = process.env.TIDEMARK_TEST_RUNS !== undefined
 const CHANCES = IS_ALL ? [11, 222, 3333] : [11]
 
@@ -22,7 +22,7 @@ const LOSSES: readonly { readonly name: string; readonly keepOf: () => Keep }[] 
   ...CHANCES.map((seed) => ({ name: `chance decides, seed ${seed}`, keepOf: () => coin(seed) })),
 ]
 
-/** Sampling interval for the first crashes whose recovery is then crashed at every call. */
+/** After every n-th crash point of the compaction, the test also crashes the recovery at each of its file system calls. This is n. */
 const FIRST_CRASH_STEP = IS_ALL ? 1 : 11
 
 /**
@@ -74,7 +74,7 @@ async function filled(): Promise<{ readonly world: TestWorld; readonly log: Part
   return { world, log, pull }
 }
 
-/** A restarted process has its own clock and none of the earlier timers. */
+/** Creates the test environment of a restarted process. Its clock continues at the same time, but it has none of the earlier timers. */
 function laterWorld({ time }: TestWorld, files: MemoryFiles): TestWorld {
   return createWorld(files, new ManualTime(time.nowMs))
 }
@@ -111,7 +111,7 @@ describe('a crash at any call of a compaction', () => {
     timeout: 240_000,
   }, async () => {
     const crashes: (readonly TestWorld[])[] = []
-    // The valid log contents from old to new, each with one more group of segments replaced.
+    // The valid states of the log, oldest first. In each state, compaction has replaced one more group of segments.
     const contents: string[] = []
     for (let at = 0; ; at++) {
       const cut = await interrupted(at, [() => true, ...LOSSES.map(({ keepOf }) => keepOf())])

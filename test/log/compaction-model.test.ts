@@ -159,7 +159,8 @@ class Rig {
   }
 
   /**
-   * The end of the last sealed segment below an offset, derived from the file names. Compaction must have processed everything before it.
+   * Returns the end offset of the last sealed segment below `highWatermark`, derived from the file names. Compaction must have processed
+   * all records before that offset.
    */
   async #sealedBelow(highWatermark: number): Promise<number> {
     const names = await this.world.files.list(PARTITION)
@@ -200,7 +201,7 @@ class Rig {
     model.durable = logEndOffset
   }
 
-  /** The log recognizes retries of the producer's last batches. */
+  /** Resends the producer's last five batches, and checks that the log recognizes them as duplicates. */
   retry(): void {
     for (const { batch, baseOffset } of this.model.sent.slice(-5))
       expect(this.log.append(Buffer.from(batch), { leaderEpoch: this.model.epoch })).toMatchObject({ duplicate: true, baseOffset })
@@ -295,12 +296,12 @@ class Rig {
       case 'reopen':
       case 'forgetState':
         await this.dir.close()
-        // Producer state and epochs are then rebuilt from the heavily compacted log.
+        // Delete the producer snapshots and the leader epoch file, so that both are rebuilt from the heavily compacted log.
         if (one.kind === 'forgetState')
           for (const name of await world.files.list(PARTITION))
             if (/snapshot|leader-epoch/.test(name)) await world.files.remove(`${PARTITION}/${name}`)
         await this.open()
-        // State that is rebuilt from the log does not include deleted batches.
+        // Producer state that is rebuilt from the log does not include deleted batches.
         if (one.kind !== 'reopen') model.sent = model.sent.filter(({ baseOffset }) => baseOffset >= model.start)
         return this.retry()
       case 'kill':
@@ -313,10 +314,10 @@ class Rig {
   }
 }
 
-/** More runs only take longer. */
+/** The number of random runs. `TIDEMARK_TEST_RUNS` can raise it for a longer search. */
 const RUNS = Number(process.env.TIDEMARK_TEST_RUNS ?? 60)
 
-/** Producer state is rebuilt from the log, part of which is deleted before the process is killed. */
+/** Steps in which the producer state is rebuilt from the log, then part of the log is deleted, and then the process is killed. */
 const STATE_OF_THE_DELETED: Step[] = [
   { kind: 'append', keys: [0], bytes: 0, isIdempotent: true, compression: 'none' },
   { kind: 'append', keys: [0, 0, 0], bytes: 151, isIdempotent: false, compression: 'none' },

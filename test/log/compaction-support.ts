@@ -9,7 +9,9 @@ import type { CompressionName } from '../../protocol/compression.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import { configOf, NOW, type TestWorld } from './support.ts'
 
-/** Small segments, compacted as soon as anything is dirty, with tombstones retained for a minute. */
+/**
+ * Returns a topic config with small segments, in which any uncompacted record triggers compaction and tombstones are retained for a minute.
+ */
 export function compactedConfig(changes: Partial<TopicConfig> = {}): TopicConfig {
   return configOf({
     cleanupPolicy: 'compact',
@@ -47,7 +49,7 @@ export async function putKeyed(log: PartitionLog, records: readonly KeyedRecord[
   return baseOffset
 }
 
-/** As `putKeyed`, a batch for each record: `'k=v'`, `'k'` for a tombstone. */
+/** Appends one batch per text and waits until each is durable. A text is `'k=v'`, or `'k'` for a tombstone. */
 export async function putAll(log: PartitionLog, ...texts: readonly string[]): Promise<void> {
   for (const text of texts) {
     const at = text.indexOf('=')
@@ -91,7 +93,7 @@ export async function recordsOf(log: PartitionLog, offset: number = log.logStart
   return records
 }
 
-/** As `'3 k=v'`, `'4 k'` for a tombstone. */
+/** Returns the records from `offset` on as text: `'3 k=v'` for a record at offset 3, or `'4 k'` for a tombstone. */
 export async function textsOf(log: PartitionLog, offset: number = log.logStartOffset): Promise<string[]> {
   return (await recordsOf(log, offset)).map(
     (record) => `${record.offset} ${record.key ?? ''}${record.value === null ? '' : `=${record.value}`}`,

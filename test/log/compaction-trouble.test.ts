@@ -145,7 +145,7 @@ describe('a log with gaps', () => {
     await dir.close()
     const index = `${PARTITION}/00000000000000000000.1.index`
     const content = await readWhole(world.files, index)
-    // Lower the offsets slightly, so that each index entry points too far ahead.
+    // Corrupt the offset index: lower each entry's offset slightly, so that its file position is too far ahead.
     for (let at = 0; at < content.length; at += 8) content.writeInt32BE(Math.max(at / 8, content.readInt32BE(at) - 3), at)
     await overwrite(world.files, index, content)
     const again = await openFresh(compactedConfig(), world)
@@ -167,7 +167,7 @@ describe('a log that is not compacted', () => {
     await roll(log, world)
     for (let n = 3; n < 6; n++) await put(log, `${n}${BIG}`)
     await dir.close()
-    // The checksum of a batch does not cover its offset.
+    // Corrupt the base offset of a batch, which its checksum does not cover.
     const path = `${PARTITION}/00000000000000000000.log`
     const { length } = await readWhole(world.files, path)
     await flipBit(world.files, path, (length / 3) * at + byte)

@@ -15,7 +15,7 @@ async function crowd(count: number, openFilesMax: number, config: (partition: nu
   return { world, dir, logs: await Promise.all(Array.from({ length: count }, (_, partition) => open(partition))) }
 }
 
-/** Runs many more event loop turns than needed. A log that is not done by then is stuck. */
+/** Runs event loop turns until every log is done. The limit is far above what is needed, so a log that is not done by then is stuck. */
 async function untilStill(logs: readonly PartitionLog[], isDone: (log: PartitionLog) => boolean): Promise<void> {
   for (let turn = 0; turn < 20_000 && !logs.every(isDone); turn++) await new Promise(setImmediate)
 }

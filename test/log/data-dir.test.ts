@@ -73,7 +73,7 @@ describe('a data directory', () => {
     expect(starts).toEqual([2, 3, 4])
     const old = await openDir(after)
     await old.owner.claim(1)
-    // Each of these worlds restarts the random sequence.
+    // Every simulated restart resets the random generator, so advance it to get a different directory id.
     after.runtime.random.bytes(1)
     await old.owner.renew()
     const renewed = await (await openDir(crashed(after))).owner.claim(1)
@@ -127,7 +127,7 @@ describe('a data directory', () => {
     await overwrite(world.files, identity, Buffer.from(content.toString().replace(/"version":\s*\d+/, '"version":99')))
     await expect(openDir(world)).rejects.toMatchObject({ code: 'DATA_DIR_INVALID' })
     await overwrite(world.files, identity, content)
-    // Closed before it was registered under another epoch.
+    // Open and close the directory without registering the node under a new epoch. The epoch of the last clean shutdown must be kept.
     await (await openDir(world)).close()
     const again = await openDir(world)
     expect([again.owner.wasCleanShutdown, again.owner.cleanShutdownEpoch]).toEqual([true, 42])

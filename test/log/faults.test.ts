@@ -4,7 +4,7 @@ import { batchOf, configOf, contentOf, createWorld, crashed, flipBit, openDir, o
 
 const BIG = 'x'.repeat(700)
 const LOG = '/00000000000000000000.log'
-/** A byte position within a batch. */
+/** The position, within a batch, of the last byte of its base offset. */
 const LAST_BYTE_OF_OFFSET = 7
 
 async function openFresh(config = configOf(), options = {}) {
@@ -132,7 +132,7 @@ describe('E02 a failing disk', () => {
       const { log, dir, files } = await openFresh()
       await put(log, 'kept')
       files.inject({ operation: 'datasync', code: 'ENOSPC', pathEnd })
-      // Enough to roll.
+      // Write enough data to roll a new segment.
       for (let count = 0; count < 12 && dir.failure === undefined; count++) await put(log, 'x'.repeat(1000)).catch(() => {})
       expect(dir.failure).toMatchObject({ code: 'STORAGE_FAILED' })
     },

@@ -71,7 +71,10 @@ async function ask(files: MemoryFiles): Promise<unknown[]> {
 }
 
 const REBUILT = /leader-epoch-checkpoint$|snapshot$|index$/
-/** Records which run shut down cleanly. If it names none, the shutdown counts as unclean and the node's replicas as incomplete. */
+/**
+ * The file that records which run of the node shut down cleanly. If it names no run, the shutdown counts as unclean, and the node's
+ * replicas count as incomplete.
+ */
 const CLEAN_SHUTDOWN = `${DATA}/clean-shutdown`
 
 async function namesOf(files: MemoryFiles): Promise<string[]> {

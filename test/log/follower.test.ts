@@ -10,7 +10,7 @@ import { batchOf, coin, configOf, contentOf, crashed, createWorld, openDir, open
 
 const SMALL = configOf({ segmentBytes: 400, indexIntervalBytes: 64 })
 
-/** A batch of one record as the leader has it. */
+/** Builds a one-record batch with its offset and leader epoch already assigned, as a follower receives it from the leader. */
 function replica(offset: number, epoch: number, value = `${epoch}:${offset}`): Buffer {
   const batch = batchOf([value])
   patchBatch(batch, 0, offset, epoch)
@@ -195,7 +195,7 @@ describe('a follower log', () => {
     log.appendAsFollower(replica(5e9, 1), 9, 5e9)
     await expect(log.flush()).rejects.toMatchObject({ code: 'DISK_FULL' })
     expect(log.logEndOffset).toBe(2)
-    // The next leader's log never had the gap.
+    // The next leader's log has no offset gap, so replication continues at offset 2.
     world.time.advance(2000)
     for (let tries = 0; tries < 50 && log.logEndOffset === 2; tries++) {
       await new Promise(setImmediate)
@@ -219,7 +219,7 @@ describe('a follower log', () => {
     const { log: shorter } = await dir.truncateLog(log, 20)
     expect([shorter.logEndOffset, (await recordsOf(shorter)).map(({ offset }) => offset)]).toEqual([12, [10, 11]])
     const { log: empty } = await dir.truncateLog(shorter, 5)
-    // There were no records between 0 and 10.
+    // The log had no records below offset 10, so truncating it to offset 5 leaves it empty.
     expect([empty.logStartOffset, empty.logEndOffset]).toEqual([0, 0])
     empty.appendAsFollower(replica(5, 3), 9, 9)
     empty.appendAsFollower(replica(9, 3), 9, 9)
@@ -276,7 +276,7 @@ describe('a follower log', () => {
       const log = await open(dir)
       await follow(log, 0, 30, 1)
       calls = 0
-      // The truncation never completes after the crash.
+      // Also wait for the simulated power loss, because the truncation never completes after it.
       await Promise.race([dir.truncateLog(log, 4).catch(() => {}), power.promise])
       const again = await open(await openDir(createWorld(survivor ?? files.crash())))
       const values = await valuesOf(again)

@@ -13,7 +13,8 @@ function hashOf(bytes: Uint8Array, start = 0, end = bytes.length): string {
 }
 
 describe('the hash of a key', () => {
-  // From the reference implementation: the key is 00 to 0f, the input 00, 01, 02 … of that length.
+  // Test vectors of the SipHash reference implementation. The key is the bytes 00 to 0f, and the input is the bytes 00, 01, 02 … up to the
+  // given length.
   it.each([
     [0, 'a3817f04ba25a8e66df67214c7550293'],
     [1, 'da87c1d86b99af44347659119b22fc45'],

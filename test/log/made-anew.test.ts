@@ -37,7 +37,7 @@ it('keeps its records separate from an old log that was being read during deleti
 it('does not receive a checkpoint of the previous log', async () => {
   const world = createWorld()
   const dir = await openDir(world)
-  // Fill all concurrent checkpoint slots with other logs first.
+  // Only a few checkpoints run at a time. Occupy those slots with other logs first.
   for (const topic of ['a', 'b', 'c', 'd']) await put(await open(dir, OLD, topic), 'other')
   const old = await open(dir, OLD)
   for (const value of ['0', '1', '2']) await put(old, value)

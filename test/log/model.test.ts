@@ -140,7 +140,7 @@ class Rig {
     }
   }
 
-  /** The log recognizes every batch in the producer's window, and expects the next sequence. */
+  /** Resends the producer's last batches, and checks that the log recognizes those in its duplicate detection window. */
   retry(): void {
     for (const { values, baseSequence, baseOffset, timestampMs } of this.model.sent.slice(-DUPLICATE_WINDOW)) {
       try {

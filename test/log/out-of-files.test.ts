@@ -14,7 +14,7 @@ describe('E03 without a free file descriptor', () => {
       const dir = await openDir(world)
       const [log, other] = [await openOrders(dir), await dir.openLog(OTHER)]
       await put(log, 'kept')
-      // Opening also fails after the first log's file has been closed to free a descriptor.
+      // Inject the error twice, so that the retry also fails. The retry follows once the first log's file is closed to free a descriptor.
       world.files.inject({ operation: 'open', code, pathEnd: 'other-0/00000000000000000000.log', times: 2 })
       other.append(batchOf(['lost']), { leaderEpoch: 0 })
       await expect(other.flush()).rejects.toMatchObject({ code: 'BUSY', retriable: true, outcome: 'failed', retryAfterMs: 1000 })
@@ -41,7 +41,7 @@ describe('E03 without a free file descriptor', () => {
     const written: string[] = []
     let refusedCount = 0
     for (let i = 0; i < 12; i++) {
-      // Opening a segment is retried after idle files are closed.
+      // A segment file must fail twice, because opening it is retried after idle files are closed.
       const times = pathEnd === '.log' ? 2 : 1
       if (i === 4) for (const after of [0, 1]) world.files.inject({ operation, code: 'EMFILE', pathEnd, after, times })
       try {
@@ -80,7 +80,7 @@ describe('E03 without a free file descriptor', () => {
     const dir = await openDir(world, { openFilesMax: 1 })
     const log = await openOrders(dir)
     for (let i = 0; i < 5; i++) await put(log, BIG)
-    // Evicts the file of the first log.
+    // Writing to another log evicts the first log's file from the pool of open files.
     await put(await dir.openLog(OTHER), 'x')
     world.files.inject({ operation: 'write', code: 'ENOSPC', pathEnd: 'checkpoint.json.tmp' })
     world.files.inject({ operation: 'open', code: 'EMFILE', pathEnd: '.log' })
@@ -101,7 +101,7 @@ describe('E03 without a free file descriptor', () => {
       await expect(compact(log, world)).rejects.toMatchObject({ code: 'BUSY' })
     }
     expect((await world.files.list(PARTITION)).filter((name) => name.endsWith('.cleaned'))).toEqual([])
-    // The first directory fsync belongs to the copy.
+    // Fail the second directory fsync. The first belongs to writing the compacted copy.
     world.files.inject({ operation: 'syncDirectory', code: 'EMFILE', pathEnd: PARTITION, after: 1 })
     const { timerCount } = world.time
     const compacting = compact(log, world)

@@ -325,7 +325,7 @@ describe('a checkpoint', () => {
 describe('times', () => {
   async function openTimed() {
     const world = await openFresh()
-    // Three records per batch, 10 ms apart; every third batch is late.
+    // Append batches of three records, with timestamps 10 ms apart. Every third batch has an earlier timestamp than its predecessor.
     for (let i = 0; i < 30; i++)
       world.log.append(batchOf([`${i}a`, `${i}b`, BIG], { timestampMs: NOW + (i % 3 === 2 ? i - 2 : i) * 10 }), { leaderEpoch: 0 })
     await world.log.flush()

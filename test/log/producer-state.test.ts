@@ -5,7 +5,7 @@ import { PRODUCER_EXPIRY_MS, PRODUCERS_MAX, ProducerState } from '../../log/prod
 
 const INT31_MAX = 0x7fffffff
 
-/** A producer state and its current offset. */
+/** Creates a producer state, and an `append` function that checks a batch against it and tracks the next offset. */
 function createRig() {
   const state = new ProducerState()
   let offset = 0

@@ -5,7 +5,10 @@ import { batchOf, configOf, crashed, createWorld, openDir, openOrders, put } fro
 const BIG = 'x'.repeat(700)
 
 describe('startup after a crash', () => {
-  /** Bytes read during recovery, from segments and from other files, for `sealed` checkpointed records followed by `tail` more. */
+  /**
+   * Writes `sealed` records, a checkpoint and `tail` more records, and then crashes. Returns the bytes that recovery reads from segments
+   * (`log`) and from other files (`rest`).
+   */
   async function readAtStart(sealed: number, tail: number, config = configOf()): Promise<{ readonly log: number; readonly rest: number }> {
     const world = createWorld()
     const log = await openOrders(await openDir(world), config)
@@ -32,7 +35,7 @@ describe('startup after a crash', () => {
   }
 
   it('reads the same log bytes with 4 and 16 times the sealed data, plus one checkpoint line per segment', async () => {
-    // A segment holds five records, so the tail always starts a new segment.
+    // A segment holds five records, so the three records after the checkpoint always start a new segment.
     const [one, four, sixteen] = [await readAtStart(50, 3), await readAtStart(200, 3), await readAtStart(800, 3)]
     expect(one.log).toBeGreaterThan(3 * BIG.length)
     expect([four.log, sixteen.log]).toEqual([one.log, one.log])

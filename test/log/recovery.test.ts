@@ -20,7 +20,7 @@ import {
 const BIG = 'x'.repeat(700)
 const FIRST = `${PARTITION}/00000000000000000000.log`
 
-/** A partition with `count` records. With `isClean`, it has a checkpoint at its end. */
+/** Writes `count` records to a partition. Then shuts down cleanly, which writes a checkpoint, or crashes if `isClean` is false. */
 async function filled(count: number, isClean: boolean, value = BIG): Promise<TestWorld> {
   const world = createWorld()
   const dir = await openDir(world)

@@ -120,7 +120,8 @@ describe('reading corrupt data', () => {
     damage = []
     expect(await read(3)).toBeGreaterThan(0)
     expect(damage).toEqual([])
-    // Each reader verifies the checksum itself, but only the log can verify the epoch.
+    // A read without verification returns a batch with a corrupt payload, because readers verify the checksum themselves. Only the log can
+    // verify the leader epoch.
     if (inBatch === 300) expect(await read(2, false)).toBeGreaterThan(0)
     else await expect(read(2, false)).rejects.toMatchObject({ code: 'CORRUPT_LOG' })
   })

@@ -77,7 +77,7 @@ export function createWorld(files: MemoryFiles = new MemoryFiles(), time: Manual
   return { runtime, files, time, lines }
 }
 
-/** A small seeded generator, so that a crash is determined by its seed. */
+/** Returns a seeded generator of random booleans, so that the seed determines which unsynced data survives a simulated crash. */
 export function coin(seed: number): () => boolean {
   let state = seed | 1
   return () => {
@@ -88,7 +88,7 @@ export function coin(seed: number): () => boolean {
   }
 }
 
-/** The world after a power loss, with the same clock and the surviving file contents. */
+/** Simulates a power loss. Returns a test environment with the same clock and the file contents that survived. */
 export function crashed(world: TestWorld, keep?: () => boolean): TestWorld {
   return createWorld(world.files.crash(keep), world.time)
 }
@@ -118,7 +118,7 @@ export function batchOf(values: readonly string[], options: BatchOptions = {}): 
   return Buffer.from(builder.buildSync('none', options.producer))
 }
 
-/** Appends a batch of about `bytes` and waits until it is durable. */
+/** Appends a batch with one record and waits until it is durable. Returns the record's offset. */
 export async function put(log: PartitionLog, value: string, options: BatchOptions = {}): Promise<number> {
   const { baseOffset } = log.append(batchOf([value], options), { leaderEpoch: 0 })
   await log.flush()

@@ -10,7 +10,7 @@ const RECORDS = 240
 const STEP_MS = 10
 const SEEDS = 20
 
-/** Calls to the disk overlap, and each takes a turn of the event loop. */
+/** Opens and fills a log whose file operations each take one event loop turn, so that concurrent operations overlap. */
 const openSlow = async (): Promise<PartitionLog> => {
   const files = new MemoryFiles({ pause: () => new Promise((resolve) => setImmediate(resolve)) })
   const log = await openOrders(await openDir(createWorld(files)), configOf({ fileDeleteDelayMs: 0 }))

@@ -25,7 +25,7 @@ async function openAgain(next: TestWorld): Promise<void> {
   dir = await openDir(world, { damaged: (_log, { code }) => void damage.push(code) })
 }
 
-/** Other logs can still be created and written in the directory. */
+/** Asserts that another log can still be created and written in the data directory. */
 async function expectOthersGoOn(): Promise<void> {
   const other = await dir.openLog({ topic: 'other', topicId: 'BAAAAAAAAAAAAAAAAAAAAA', partition: 0, config: CONFIG })
   expect(await put(other, 'a')).toBe(0)
@@ -36,7 +36,7 @@ beforeEach(async () => {
   damage = []
   await openAgain(createWorld())
   log = await openOrders(dir, CONFIG)
-  // Three segments.
+  // Write enough records to fill three segments.
   for (let at = 0; at < COUNT; at++) await put(log, `${at} ${'x'.repeat(400)}`)
 })
 

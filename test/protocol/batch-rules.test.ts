@@ -55,7 +55,10 @@ function batchOf(
   return renewChecksum(batch)
 }
 
-/** Key "k", value "v", no headers: length, attributes, timestamp delta, offset delta, key, value, header count. */
+/**
+ * A valid record with the key "k", the value "v" and no headers, in hex. Its fields are length, attributes, timestamp delta, offset delta,
+ * key, value and header count.
+ */
 const SOUND = '10 00 00 00 02 6b 02 76 00'
 
 describe('the bytes of a batch', () => {
@@ -206,7 +209,7 @@ describe('a produced batch is refused', () => {
         const code = codeOf(() => validateProducedBatch(batch))
         expect(code).toMatch(/^(none|CORRUPT_BATCH|INVALID_RECORD|INVALID_TIMESTAMP|UNSUPPORTED_COMPRESSION)$/)
         const { attributes } = readBatchHeader(sound)
-        // Compressed batches are verified only by their checksum.
+        // Skip the read if the attributes changed: the batch may now be marked as compressed, and only its checksum was verified.
         if (code === 'none' && batch.readInt16BE(AT.attributes) === attributes) expect(await readRecords(batch)).toHaveLength(4)
       }),
       { numRuns: 3000 },

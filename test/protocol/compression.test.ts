@@ -28,7 +28,7 @@ function codeOf(work: () => unknown): string {
   }
 }
 
-/** One text with near and distant repetitions, and one without any. */
+/** A text with repetitions for the codecs to compress. */
 const PLAIN = 'tidemark keeps records; tidemark keeps records; tidemark keeps them in order'
 const SEQUENCES = '2b000000 ff09 746964656d61726b206b65657073207265636f7264733b20 1800 14d0 7468656d20696e206f72646572'
 
@@ -52,7 +52,8 @@ describe('reads streams produced by other programs:', () => {
       '1f8b08000000000000032bc94c49cd4d2cca56c84e4d2d2856284a4dce2f4a29b65628214ebc2423355721334f0128995a0400a52bf3c74c000000',
     ],
     [
-      // Encoded from the format: 76 bytes; a literal of 24, a copy of 39 from 24 back, a literal of 13.
+      // Encoded by hand from the Snappy format: a total length of 76 bytes, a literal of 24 bytes, a copy of 39 bytes from 24 bytes back,
+      // and a literal of 13 bytes.
       'snappy',
       'a bare block',
       '4c 5c 746964656d61726b206b65657073207265636f7264733b20 9a 1800 30 7468656d20696e206f72646572',
@@ -197,13 +198,13 @@ describe('rejects an inconsistent stream:', () => {
 
   it('lz4: content that differs from the declared size', () => {
     const frame = codec('lz4').compress(Buffer.from(PLAIN))
-    // Uses the size and header checksum of a 75-byte content instead of 76.
+    // Give the frame the header of a 75-byte content, although its content has 76 bytes. The header checksum is valid.
     const other = codec('lz4').compress(Buffer.from(PLAIN.slice(1)))
     expect(codeOf(() => codec('lz4').decompress(Buffer.concat([other.subarray(0, 15), frame.subarray(15)]), MIB))).toBe('CORRUPT_BATCH')
   })
 
   it('lz4: independent blocks that reference earlier ones', () => {
-    // The flags without "linked", and the matching checksum.
+    // `6440 a7` are the frame flags for independent blocks instead of linked blocks, and the matching header checksum.
     expect(codeOf(() => decompress('lz4', LINKED_ZEROS.replace('4440 5e', '6440 a7')))).toBe('none')
     const linked = '04224d18 4440 5e 02000000 1061 06000000 1062 0200 1061 00000000 00000000'
     expect(decompress('lz4', linked).toString()).toBe('abababa')

@@ -59,7 +59,7 @@ it('a connection stays open while bytes flow in either direction, even if they d
   proxy.slowDown(200_000)
   const options = { ...CHANNEL_OPTIONS, 'grpc.keepalive_time_ms': 500, 'grpc.keepalive_timeout_ms': 500 }
   const channels = new PeerChannels(nodeClock, (address, _options, clock) => dialGrpc(address, options, clock))
-  // The response repeats each name.
+  // Request many long topic names. The response repeats each name, so it is large too.
   const names = Array.from({ length: 2000 }, (_, n) => String(n).padStart(200, 'x'))
   const about = { host: '127.0.0.1', port: proxy.port }
   const { response } = await channels.call(about, ClusterService.describeTopics, metadataRequest(names), { timeoutMs: 60_000 })

@@ -6,10 +6,13 @@ const MIB = 1024 ** 2
 const THOUSAND_YEARS_MS = 1000 * 365 * 86_400_000
 const NO_LIMIT = Number.POSITIVE_INFINITY
 
-/** `described` is given where Kafka describes the value in another form than it was set. */
+/**
+ * A topic setting, its value and its effect on the topic config. `described` is the value that Kafka reports back, if it differs from the
+ * value that was set.
+ */
 export type KafkaSetting = readonly [key: string, value: string, effect: Partial<TopicConfig>, described?: string]
 
-/** None of these raises the cluster's feature level. */
+/** Valid settings that do not raise the cluster's feature level. */
 export const KAFKA_SETTINGS: readonly KafkaSetting[] = [
   ['cleanup.policy', ' compact , delete ', { cleanupPolicy: 'compact,delete' }, 'compact,delete'],
   ['cleanup.policy', 'compact,compact', { cleanupPolicy: 'compact' }],

@@ -160,7 +160,8 @@ describe('a corrupt message', () => {
   })
 
   it('skips fields with an unexpected wire type, as the generated code does', () => {
-    // Field 5 as a varint, an unknown fixed32, an unknown fixed64, an unknown group, then partition 6.
+    // A protobuf message with these fields: field 5 as a varint, an unknown fixed32, an unknown fixed64, an unknown group, and the
+    // partition number 6.
     const inner = '2801' + '7d01020304' + '790102030405060708' + '7b0801 7c'.replace(' ', '') + '1806'
     const bytes = Buffer.from(`22${(inner.length / 2).toString(16)}${inner}`, 'hex')
     expect(decodeProduceRequest(bytes).partitions).toEqual(ProduceRequest.decode(bytes).partitions)

@@ -9,7 +9,7 @@ function framed(bytes: Buffer, flags = 0): Buffer {
   return Buffer.concat([header, bytes])
 }
 
-/** Bytes that identify their message and their position in it. */
+/** Generates the content of a message. Each byte depends on `seed` and on its position, so that misplaced bytes are detected. */
 function contentOf(length: number, seed: number): Buffer {
   return Buffer.from(Uint8Array.from({ length }, (_, at) => (at * 31 + seed) % 251))
 }
@@ -26,7 +26,7 @@ function readerOf(options: Partial<MessageReaderOptions> = {}) {
   return { reader, read, failures }
 }
 
-/** Simulates a socket that reuses its read buffer. */
+/** Pushes `bytes` to the reader and then overwrites the pushed buffer, like a socket that reuses its read buffer. */
 function land(reader: MessageReader, bytes: Buffer): void {
   const memory = Buffer.from(bytes)
   reader.push(memory)
@@ -43,7 +43,7 @@ describe('a message reader', () => {
         const sent = messageLengths.map((length, seed) => contentOf(length, seed))
         const stream = Buffer.concat(sent.map((bytes, n) => framed(bytes, n)))
         const [shortestCut = 1] = cutLengths.toSorted((a, b) => a - b)
-        // Thousands of tiny reads would add no coverage.
+        // Use larger chunks for a long stream, because thousands of tiny reads would add no coverage.
         const step = Math.max(1, Math.floor(stream.length / 2000 / shortestCut))
         for (let at = 0, turn = 0; at < stream.length; turn++) {
           const chunk = stream.subarray(at, at + step * (cutLengths[turn % cutLengths.length] as number))

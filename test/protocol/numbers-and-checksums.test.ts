@@ -80,7 +80,7 @@ describe('CRC-32C', () => {
     const slowly: Crc32c = (piece, seed = 0) => {
       calls.push(piece.length)
       let checksum = seed
-      // Short pieces never use the native code.
+      // Compute the checksum in pieces of 100 bytes, for which `crc32c` never calls the native implementation.
       for (let at = 0; at < piece.length; at += 100) checksum = crc32c(piece, at, Math.min(at + 100, piece.length), checksum)
       return checksum
     }

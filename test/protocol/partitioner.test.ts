@@ -118,7 +118,7 @@ describe('the partition of a key', () => {
   })
 })
 
-/** Follows the description of the algorithm, with 64-bit arithmetic. */
+/** A reference implementation of MurmurHash3 that follows the description of the algorithm, using `bigint` arithmetic. */
 function referenceMurmur3(bytes: Uint8Array): number {
   const mask = 0xffffffffn
   const rotate = (value: bigint, bits: bigint): bigint => ((value << bits) | (value >> (32n - bits))) & mask

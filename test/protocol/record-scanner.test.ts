@@ -19,7 +19,7 @@ function builderOf(values: readonly (Buffer | null)[], headers: readonly HeaderE
   return builder
 }
 
-/** Records that are smaller than a chunk, that straddle two, and that span several. */
+/** Builds a batch with records of mixed sizes: smaller than a decompression chunk, straddling two chunks, and spanning several. */
 function mixed(): BatchBuilder {
   const sizes = [0, 1, 700_000, 3, ...Array.from({ length: 300 }, (_, at) => at * 13), 270_000, 0]
   return builderOf([null, ...sizes.map((size) => Buffer.alloc(size, randomBytes(50)))], [['h', Buffer.from('v')]])
@@ -35,7 +35,7 @@ function comparable(records: readonly RecordView[]): unknown[] {
   return records.map(({ key, value, headers, ...rest }) => ({ ...rest, key: String(key), value: value?.toString('hex'), headers }))
 }
 
-/** A batch like `like` whose compressed records are `packed`. */
+/** Returns a copy of the batch `like`, with its compressed records replaced by `packed`. */
 function withPayload(like: Buffer, packed: Uint8Array): Buffer {
   return withRecords(like, {
     records: Buffer.from(packed),
@@ -45,7 +45,7 @@ function withPayload(like: Buffer, packed: Uint8Array): Buffer {
   })
 }
 
-/** Splits the decompressed bytes into chunks of `size`, and counts them. */
+/** Returns scanner options that split the decompressed data into chunks of `size` bytes, and count the bytes in `seen`. */
 function rechunked(size: number, seen = { bytes: 0 }): ScannerOptions {
   return {
     ...CHUNKED,

@@ -40,7 +40,7 @@ it('the drive cache is flushed only on macOS, where fsync does not flush it', as
   const opened = vi.spyOn(nodeFiles, 'open')
   await flushOf('darwin')?.(directory)
   await flushOf('darwin')?.(directory)
-  // The flush uses a file that has data to write each time.
+  // Each flush writes the one-byte file `flushed` anew, so that the drive always has data to write.
   expect(opened.mock.calls).toEqual(Array(2).fill([join(directory, 'flushed'), 'create']))
   opened.mockRestore()
   expect(await readFile(join(directory, 'flushed'))).toHaveLength(1)
@@ -53,7 +53,7 @@ function startLocker(path: string, isOrphan = false): ChildProcess {
     nodeFiles.lock(${JSON.stringify(path)}).then(() => console.log('held'), (error) => console.log('refused ' + error.code))
     setInterval(() => {}, 1000)`
   const command = [process.execPath, '--input-type=module', '-e', code]
-  // The shell execs a program that never reaps its child.
+  // For an orphan, the shell starts the process and then execs `sleep`, which never reaps it.
   const [program = '', ...args] = isOrphan ? ['sh', '-c', '"$0" "$@" & exec sleep 60', ...command] : command
   const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'inherit'] })
   children.push(child)

@@ -13,7 +13,7 @@ it('limits concurrency and admits in arrival order, even if a caller arrives bet
     await Promise.resolve()
     atWork--
     semaphore.release()
-    // Arrives before the woken waiter has run.
+    // This new call reaches the semaphore before the waiter that `release` woke has run. It must not overtake the waiters.
     if (id < 10) await work(id + 100)
   }
   await Promise.all(Array.from({ length: 20 }, (_, id) => work(id)))

@@ -112,7 +112,7 @@ describe('memory files', () => {
     const handle = await files.open('/d/a', 'readWrite')
     await handle.write([Buffer.alloc(1024, 'x')], 0)
     await handle.truncate(100)
-    // Keep two directories and two sectors, but not the truncation.
+    // These are the crash's decisions, in order: two new directories and two written sectors survive, but the truncation does not.
     const answers = [true, true, true, true, false]
     const isKept = (): boolean => answers.shift() ?? false
     expect(await contentOf(files.crash(isKept), '/d/a')).toBe('x'.repeat(1024))

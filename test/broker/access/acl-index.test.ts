@@ -54,7 +54,7 @@ describe('ACLs', () => {
   })
 })
 
-/** A reference implementation without an index. */
+/** Decides whether the ACLs allow a request by scanning all of them. The index is checked against this reference implementation. */
 function naive(rules: readonly Acl[], { principal, host, operation, type, name }: AuthorizationRequest): boolean {
   const implied: Record<string, string[]> = { describe: ['read', 'write', 'delete', 'alter'], 'describe-configs': ['alter-configs'] }
   const fitting = rules.filter(

@@ -3,7 +3,7 @@ import { sign, X509Certificate } from 'node:crypto'
 import { readDer } from '../../../broker/access/distinguished-name.ts'
 import { createAuthority, type Issued } from '../../../cli/security/certificate-maker.ts'
 
-/** Positions in the signed part of a version 3 certificate. */
+/** The index of each field in the signed part (TBSCertificate) of an X.509 version 3 certificate. */
 const FIELDS = { algorithm: 2, issuer: 3, subject: 5, extensions: 7 } as const
 
 const OIDS = {
@@ -23,7 +23,7 @@ const OIDS = {
 
 const USAGES = { serverAuth: '2b06010505070301', clientAuth: '2b06010505070302', codeSigning: '2b06010505070303' } as const
 
-/** A string is encoded as UTF8String; a buffer is a complete DER value. */
+/** One attribute of a distinguished name. A string value is encoded as UTF8String, and a buffer is a complete DER value. */
 export type Attribute = readonly [type: keyof typeof OIDS, value: string | Buffer]
 
 /** Relative distinguished names in certificate order, which is the reverse of RFC 2253. */
@@ -53,7 +53,7 @@ export function intermediateOf(issuer: Issued, commonName: string, days: number)
   return reissue(selfSigned, issuer, FIELDS.issuer, fieldOf(issuer, FIELDS.subject))
 }
 
-/** The same root CA, with the same name and key, valid for `days` from now. */
+/** Reissues a root CA certificate with the same name and key, valid for `days` from now. */
 export function renewedRoot(root: Issued, days: number): Issued {
   const validity = FIELDS.subject - 1
   return reissue(root, root, validity, fieldOf(createAuthority({ commonName: 'validity', days, nowMs: Date.now() }), validity))

@@ -1,4 +1,7 @@
-/** S16: certificates with similar but distinct subjects. Each is encoded and parsed like a client certificate. */
+/**
+ * Certificates with similar but distinct subjects (threat S16 in test/integration/auth/README.md). Each is encoded and parsed like a client
+ * certificate.
+ */
 import { createSecureContext } from 'node:tls'
 import { X509Certificate } from 'node:crypto'
 import type { PeerCertificate } from 'node:tls'

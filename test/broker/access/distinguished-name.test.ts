@@ -14,7 +14,7 @@ function encoded(subject: Subject): Buffer {
   return new X509Certificate(withSubject(root, root, subject).cert).raw
 }
 
-/** One attribute per relative distinguished name. */
+/** Builds a subject that has one attribute per relative distinguished name. */
 function flat(...attributes: readonly Attribute[]): Subject {
   return attributes.map((attribute) => [attribute])
 }

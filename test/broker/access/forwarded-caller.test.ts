@@ -1,4 +1,4 @@
-/** A forwarded caller has the same permissions on the receiving node, for as long as its credential is valid. */
+/** The caller of a forwarded request has the same permissions on the receiving node, until the caller's credential becomes invalid. */
 import { expect, it } from 'vitest'
 import { FULL_ACCESS, NODE_ACCESS } from '../../../broker/access/access.ts'
 import { encodeCaller } from '../../../broker/access/forwarded-caller.ts'

@@ -1,4 +1,4 @@
-/** S11: a local OIDC provider, with genuine and forged tokens. */
+/** Validation of genuine and forged tokens against a local OIDC provider (threat S11 in test/integration/auth/README.md). */
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { exportJWK, generateKeyPair, SignJWT } from 'jose'

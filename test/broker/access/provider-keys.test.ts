@@ -1,4 +1,4 @@
-/** OIDC across key rotations and provider outages, and the audience of Amazon Cognito. */
+/** OIDC token validation during key rotations and provider outages, and the audience check for Amazon Cognito tokens. */
 import { expect, it } from 'vitest'
 import { IdentityProvider } from '../../../broker/access/identity-provider.ts'
 import { FETCH_INTERVAL_MS, KEYS_FRESH_MS, KEYS_USABLE_MS } from '../../../broker/access/provider-keys.ts'
@@ -11,7 +11,7 @@ async function setUp() {
   const mock = await MockProvider.start()
   const time = new VirtualTime()
   const provider = new IdentityProvider(mock.settings, () => time.now(), { ...nodeRuntime(), clock: time, timers: time })
-  /** The user, or the error code. */
+  /** Signs a token with `key` and validates it. Resolves with the user name, or with the error code if the token is rejected. */
   const check = async (key: SigningKey, claims: Record<string, unknown> = {}): Promise<string> =>
     provider.check(await key.sign({ exp: time.now() / 1000 + 3600, ...claims })).then(
       ({ user }) => user,

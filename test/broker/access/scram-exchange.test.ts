@@ -1,4 +1,4 @@
-/** S04, S09: how a node handles valid and invalid SCRAM messages. */
+/** How a node handles valid and invalid SCRAM messages (threats S04 and S09 in test/integration/auth/README.md). */
 import { beforeAll, describe, expect, it } from 'vitest'
 import { ScramExchange, type Secrets, secretsOf } from '../../../broker/access/scram-exchange.ts'
 import { saltPassword, SCRAM_MECHANISMS, type ScramMechanism } from '../../../protocol/scram.ts'
@@ -14,7 +14,7 @@ beforeAll(async () => {
     secrets.set(mechanism, secretsOf(mechanism, await saltPassword(mechanism, 'pencil', SALT, 4096), SALT, 4096))
 })
 
-/** Every user has the password `pencil`. */
+/** Creates the server side of a SCRAM exchange in which every user has the password `pencil`. `asked` collects the user names looked up. */
 function exchange(mechanism: ScramMechanism = 'SCRAM-SHA-256', asked: string[] = []): ScramExchange {
   return new ScramExchange(
     mechanism,

@@ -10,7 +10,7 @@ import { GuardedMetadata, passwordOf } from './support.ts'
 const secret = new NodeSecret('the secret of this cluster')
 const password = await passwordOf('app', 'x')
 
-/** The token of an older node. It needs only the stored server key. */
+/** Builds a session token as a node of the older version does. It is signed only with the user's stored SCRAM server key. */
 function olderToken(expiresMs: number): string {
   const claims = Buffer.from(JSON.stringify(['app', 'SCRAM-SHA-256', expiresMs])).toString('base64url')
   const serverKey = password.$case === 'scram' ? password.value.serverKey : ''
@@ -30,7 +30,7 @@ it("old and new nodes accept each other's sessions, and the stored key is not en
   metadata.register(2, '0.1.0')
   const guard = await metadata.guard({}, secret)
   const { token, expiresMs } = await sessionFrom(guard)
-  // An older node reads only the first two parts.
+  // An older node reads only the first two dot-separated parts of the token.
   expect(token.split('.').slice(0, 2).join('.')).toBe(olderToken(expiresMs))
   await expect(admit(guard, olderToken(expiresMs))).resolves.toMatchObject({ principal: 'User:app' })
   expect(guard.logins.checkToken(olderToken(expiresMs + 100 * SESSION_MS))).toMatchObject({ expiresMs })

@@ -1,4 +1,4 @@
-/** A guard with test-controlled metadata and a manual clock. */
+/** Helpers that create a guard (a node's authentication and authorization checks) with test-controlled metadata and a manual clock. */
 import { Audit } from '../../../broker/access/audit/audit.ts'
 import { Guard } from '../../../broker/access/guard.ts'
 import type { NodeSecret } from '../../../broker/access/node-secret.ts'

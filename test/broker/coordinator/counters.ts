@@ -3,7 +3,7 @@ import type { Decision, Entity, EntityKind } from '../../../broker/coordinator/s
 
 export interface CounterRecord {
   readonly key: string
-  /** Null if the counter was deleted. */
+  /** The value of the counter, or null if the counter was deleted. */
   readonly value: number | null
 }
 
@@ -36,7 +36,7 @@ export class Counter implements Entity<CounterRecord> {
     this.isDismissed = true
   }
 
-  /** The response is the new value. */
+  /** Increments the counter by `count`. The response is the new value. */
   add(count: number): Decision<CounterRecord, number> {
     return { records: [{ key: this.key, value: this.value + count }], respond: () => this.value }
   }

@@ -9,7 +9,8 @@ import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/internal-topics.ts'
 import { clusterOf, commit, createContext } from '../../controller/fixtures.ts'
 
 /**
- * The replicas of each partition after the topic's first use, in a cluster that started with three voters. `voters` are the current voters.
+ * Returns the replication factor of the internal topic after its first use, in a cluster that started with three voters. `voters` are the
+ * current voters.
  */
 async function replicasIn(before: MetadataImage, voters: readonly number[]): Promise<number | undefined> {
   let image = before

@@ -156,7 +156,7 @@ it.each(Array.from({ length: 30 }, (_, seed) => seed))('an acknowledged result h
     if (chance() < 0.04) log.takeBack()
     if (chance() < 0.04) log.timeOut()
     await time.advance(Math.floor(chance() * 20))
-    // The rolled-back records are no longer in the log, so only a new shard may continue.
+    // After a rollback, the shard's state contains records that are no longer in the log, so a new shard must take over.
     if (failures.length > 0 || chance() < 0.03) takeOver()
   }
   takeOver()

@@ -39,7 +39,7 @@ class HeldLog implements ShardLog {
   }
 }
 
-/** A node that may lead the only partition of `__counters`. */
+/** Sets up a fake node with the only partition of the internal topic `__counters`. The test controls whether the node leads it. */
 function setUp() {
   const time = new VirtualTime()
   const partition = { partition: 0, isLeader: true, isRetired: false, leaderEpoch: 1 }
@@ -156,7 +156,7 @@ describe('the shards of a node', () => {
     const { shards, logs, partition, activated, time } = setUp()
     shards.review()
     const first = shards.existingShardOf('c')
-    // Two consecutive notifications, each for a separate leader epoch.
+    // The leader epoch changes twice while the shard is loading, and each change starts a new load.
     partition.leaderEpoch = 2
     shards.review()
     partition.leaderEpoch = 3
@@ -211,7 +211,7 @@ describe('the shards of a node', () => {
     expect(next).not.toBe(shard)
     logs[1]?.read.resolve()
     await time.advance(0)
-    // The state matches the log.
+    // The reloaded shard has the value that is stored in the log.
     expect(next.entities.get('c1')?.value).toBe(1)
   })
 

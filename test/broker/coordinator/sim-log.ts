@@ -28,9 +28,9 @@ export class SimLog implements ShardLog {
   #committedCount: number
   #waiters: Waiter[] = []
   #isDeposed = false
-  /** Cleared as soon as another node may lead. */
+  /** Whether this log still belongs to the real leader. Cleared as soon as another node may lead. */
   #isLeading = true
-  /** Injected bug that the simulation must detect: responds before the commit. */
+  /** Enables an injected bug that the simulation must detect: the log reports a write as committed before it is. */
   readonly #isHasty: boolean
 
   constructor(time: VirtualTime, chance: Chance, { batches, committedCount }: LogSuccession, isHasty: boolean) {
@@ -69,7 +69,7 @@ export class SimLog implements ShardLog {
     return end
   }
 
-  /** Fails over without notifying this leader. Some or all uncommitted batches may be lost. */
+  /** Simulates a failover without notifying this leader, and returns the next leader's log. It may lack some or all uncommitted batches. */
   succeed(): LogSuccession {
     this.#isLeading = false
     const uncommitted = this.#batches.length - this.#committedCount
@@ -100,7 +100,7 @@ export class SimLog implements ShardLog {
     const count = this.#batches.length
     const last = this.#batches.at(-1)
     this.#time.after(between(this.#chance, 1, this.#chance() < 0.05 ? 3000 : 30), () => {
-      // The batch was rolled back in the meantime and replaced by others.
+      // Skip the commit if leadership was lost, the batch was rolled back in the meantime, or the batch is already committed.
       if (!this.#isLeading || this.#batches[count - 1] !== last || count <= this.#committedCount) return
       this.#committedCount = count
       const done = this.#waiters.filter(({ offset }) => offset <= count)

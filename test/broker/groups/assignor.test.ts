@@ -155,7 +155,7 @@ describe('uniform', () => {
         const after = assign('uniform', subscribers, partitionCounts)
         const least = Math.floor(total / subscribers.length)
         for (const size of sizes(after)) expect(size === least || size === Math.ceil(total / subscribers.length)).toBe(true)
-        // The members that had the most partitions keep the remainder, one each.
+        // If the partitions do not divide evenly, the members that had the most partitions keep one extra partition each.
         const had = subscribers.map(({ target }) => target.size).sort((a, b) => b - a)
         const needed = had.reduce((sum, size, place) => sum + Math.max(0, size - least - (place < total % subscribers.length ? 1 : 0)), 0)
         expect(movedCount(subscribers, after)).toBe(needed)

@@ -49,7 +49,7 @@ class Group {
     return decision
   }
 
-  /** Joins all members. The leader gives each its own name as its assignment. */
+  /** Completes a rebalance: all members join and sync. The leader gives each member its own member id as its assignment. */
   settle(...memberIds: string[]): this {
     for (const memberId of memberIds) this.join(memberId)
     if (this.state.phase === 'joining') for (const memberId of memberIds) this.join(memberId)

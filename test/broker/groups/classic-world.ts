@@ -36,7 +36,7 @@ const BEAT_MS = 1000
 const ANSWER_MS = 2000
 /** The maximum delay of a request. */
 const LATE_MS = 5000
-/** The maximum time for which a deposed coordinator continues unaware. */
+/** The maximum time for which a former coordinator keeps running after a failover, before it is notified. */
 const UNAWARE_MS = 2000
 const HEAL_MS = 60_000
 
@@ -245,7 +245,7 @@ export class ClassicWorld {
   #failure: string | undefined
   /** The latest generation in which a member has received an assignment. */
   #generation = 0
-  /** The assigned consumer, by generation and partition. */
+  /** The consumer to which each partition was assigned, keyed by generation and partition. */
   readonly #given = new Map<string, Consumer>()
   readonly #attempts = new Map<number, Attempt[]>()
 
@@ -437,7 +437,10 @@ export class ClassicWorld {
   }
 }
 
-/** Whether `later` was acknowledged, and was sent after `one` was acknowledged or could no longer arrive. */
+/**
+ * Whether the offset commit `later` has certainly overwritten the commit `one`. That is the case if `later` was acknowledged, and was sent
+ * after `one` was acknowledged or could no longer arrive.
+ */
 function isReplaced(one: Attempt, later: Attempt): boolean {
   return later.ackedMs !== undefined && later.sentMs > (one.ackedMs ?? one.sentMs + LATE_MS)
 }

@@ -1,4 +1,4 @@
-/** The timers of a coordinator, on a partition that accepts or rejects writes. */
+/** Tests the timers of a group coordinator, with a stub partition that accepts or rejects its writes. */
 import { expect, it } from 'vitest'
 import type { InternalTopic } from '../../../broker/coordinator/internal-topic.ts'
 import { GroupCoordinator } from '../../../broker/groups/coordinator.ts'

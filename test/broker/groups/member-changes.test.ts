@@ -9,7 +9,7 @@ function group(counts: Readonly<Record<string, number>> = { orders: 4 }): TestGr
   return new TestGroup(new TestTopics(counts))
 }
 
-/** Settles every member repeatedly until no revocation is pending. */
+/** Sends five rounds of heartbeats in which every member confirms its assignment, so that all pending revocations complete. */
 function settleAll(made: TestGroup): void {
   for (let round = 0; round < 5; round++) for (const memberId of [...made.state.members.keys()]) made.settle(memberId)
 }
@@ -31,7 +31,7 @@ describe('a member that joins', () => {
     expect(made.has('b')).toEqual([])
     expect(pendingOf(made.member('b'))).toHaveLength(2)
     expect(made.letsGoOf('a')).toEqual(['orders-2', 'orders-3'])
-    // The member has not seen the revocation yet, so its shorter owned list releases nothing.
+    // The member has not received the revocation yet, so omitting the partitions from `owned` does not release them.
     made.beat({ memberId: 'a', memberEpoch: all.epoch, owned: [] })
     expect(made.letsGoOf('a')).toHaveLength(2)
     // The member has seen the revocation but has not completed it.
@@ -248,7 +248,7 @@ describe('a static member', () => {
     expect(made.has('a2')).toEqual(had)
     expect(made.state.members.has('a1')).toBe(false)
     expect(made.member('b1')).toEqual(other)
-    // Commits from the previous process carry other epochs.
+    // The partitions are assigned in the new member's epoch, which fences commits from the previous process.
     expect([...(again?.held.values() ?? [])].map(({ assigned }) => assigned)).toEqual(had.map(() => again?.epoch))
   })
 

@@ -26,7 +26,7 @@ class CommittingGroup extends TestGroup {
     return { nowMs: this.nowMs, topics: this.topics, offsetsMax: () => this.offsetsMax, retentionMs: 7 * DAY_MS }
   }
 
-  /** Commits to orders-0 by default, with the epoch in which the partition was assigned to the member. */
+  /** Commits offsets as `memberId`. The defaults are partition orders-0 and the epoch in which the partition was assigned to the member. */
   commit(memberId: string, wanted: Wanted | readonly Wanted[], more: Partial<Commit> = {}): CommitResult[] {
     const partitions = [wanted].flat().map((one): PartitionCommit => {
       const whole = {
@@ -304,7 +304,7 @@ describe('expiry', () => {
       expect(made.offset()).toBe(4)
       made.nowMs += DAY_MS / 24
     }
-    // One group record, plus the offset about twice every three days.
+    // Few records are written: one for the group, and one for the unchanged offset about twice every three days.
     expect(made.written.length).toBeLessThan(20)
     made.nowMs += 7 * DAY_MS
     expire(made)

@@ -148,7 +148,7 @@ export class SimCoordinator implements MemberTarget {
   }
 }
 
-/** Simulated members commit one partition at a time. */
+/** Returns the key of the first partition in a commit. Simulated members commit only one partition at a time. */
 export function keyOf({ partitions: [first] }: Commit): PartitionKey {
   return partitionKey(first?.topicId ?? '', first?.partition ?? 0)
 }

@@ -28,7 +28,7 @@ import { keyOf, type Mistakes, SimCoordinator } from './sim-coordinator.ts'
 import { type LogSuccession, SimLog } from '../coordinator/sim-log.ts'
 import { checkState, TestTopics } from './support.ts'
 
-/** The maximum time for which a deposed coordinator continues unaware. */
+/** The maximum time for which a former coordinator keeps running after a failover, before it is notified. */
 const UNAWARE_MS = 2000
 /** The deadline for recovery. It covers session timeouts, the slowest handler and a few heartbeat rounds. */
 const HEAL_MS = 120_000
@@ -154,7 +154,7 @@ export class SimWorld implements MemberWorld {
     })
   }
 
-  /** A write was rolled back, so the coordinator's state no longer matches its log. */
+  /** Reloads the coordinator after a write was rolled back, because its state no longer matches its log. */
   #brokenCoordinator(coordinator: SimCoordinator, { code }: TidemarkError): void {
     if (coordinator !== this.#current || code === 'NOT_LEADER') return
     const succession = coordinator.log.succeed()
@@ -239,7 +239,7 @@ export class SimWorld implements MemberWorld {
 
   #checkLoaded(coordinator: SimCoordinator, former: string | undefined): void {
     const { state } = coordinator
-    // Another coordinator took over during the load, and has committed more since.
+    // Skip the check if another coordinator took over while this one was loading, because that one may have committed more since.
     if (coordinator !== this.#current) return
     try {
       if (state !== undefined) checkState(state)
@@ -271,7 +271,7 @@ export class SimWorld implements MemberWorld {
     return awake.every((one) => awake.every((other) => one.topics.join() !== other.topics.join() || one.held.size - other.held.size <= 1))
   }
 
-  /** Whether another process with the same instance id is active. */
+  /** Whether a static member cannot join because another process with the same instance id is active. */
   #isTurnedAway({ instanceId, epoch }: SimMember): boolean {
     return instanceId !== '' && epoch === 0 && this.members.some((other) => other.instanceId === instanceId && other.epoch > 0)
   }

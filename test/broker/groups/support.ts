@@ -8,7 +8,7 @@ import { Sessions } from '../../../broker/groups/sessions.ts'
 import type { KnownTopic, TopicView } from '../../../broker/groups/topic-view.ts'
 import { idOf } from '../../controller/fixtures.ts'
 
-/** Topics that tests change. */
+/** The topic metadata that the group sees. Tests can change it. */
 export class TestTopics implements TopicView {
   version = 1
   readonly #topics = new Map<string, KnownTopic>()
@@ -98,7 +98,7 @@ export class TestGroup {
     return this.state.members.get(beat.memberId)
   }
 
-  /** The member acknowledges its current epoch and reports that it owns exactly its assignment. */
+  /** Sends a heartbeat in which the member acknowledges its current epoch and reports that it owns exactly its assignment. */
   settle(memberId: string, more: Partial<Heartbeat> = {}): Member {
     const { epoch, instanceId, topics } = this.member(memberId)
     return this.beat({ memberId, memberEpoch: epoch, instanceId, topics, owned: assignedTo(this.member(memberId)), ...more }) as Member

@@ -1,4 +1,4 @@
-/** The memory budget for decoded records: admission, waiting and reclamation. */
+/** The memory budget for decoded records: when a reader gets memory, when it waits, and when its memory is reclaimed. */
 import { expect, it, vi } from 'vitest'
 import { ReadLease, ReadMemory } from '../../../broker/limits/read-memory.ts'
 import { RecordMerge } from '../../../broker/records/record-merge.ts'
@@ -16,7 +16,7 @@ function budgetOf(maxBytes: number) {
     lease.resize(bytes)
     return lease
   }
-  /** A reader that was refused a record of `bytes`, and waits. */
+  /** Creates a reader whose request for `bytes` of memory was refused, and which now waits for memory to become free. */
   const waiting = (bytes: number, signal?: AbortSignal) => {
     const lease = holding(0)
     expect(lease.tryGrow(bytes, true)).toBe(false)

@@ -1,4 +1,4 @@
-/** When a node may act as a coordinator. */
+/** Tests the metadata lease, which determines when a node may act as a coordinator. */
 import { beforeEach, expect, it } from 'vitest'
 import { MetadataLease } from '../../../broker/membership/metadata-lease.ts'
 import { EMPTY_IMAGE } from '../../../controller/metadata/image.ts'

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { ProducerIds } from '../../../broker/membership/producer-ids.ts'
 import type { ActiveController } from '../../../controller/active-controller.ts'
 
-/** A node whose controller allocates these blocks in order. */
+/** Creates a producer id allocator whose stub controller returns these id blocks in order. */
 function idsFrom(...blocks: readonly (readonly [number, number])[]): ProducerIds {
   const left = [...blocks]
   const send = (): Promise<unknown> => {

@@ -9,7 +9,7 @@ import { createWorld, flipBit, openDir, type TestWorld } from '../../log/support
 const BIG = 'x'.repeat(250)
 const CONFIG = { compactionCheckMs: 1000, limits: { compactionMemoryBytes: 1 << 20, compactionBytesPerSecond: 0 } }
 
-/** A partition as the loop sees it: `keyCount` keys, each written `times` times. */
+/** Creates a stub partition for the compaction loop. Its log has `keyCount` keys, each written `times` times. */
 async function partitionOf(world: TestWorld, dir: DataDir, topic: string, keyCount: number, times: number, changes = {}) {
   const config = compactedConfig({ minCleanableDirtyRatio: 0.1, ...changes })
   const log = await dir.openLog({ topic, topicId: 'AAAAAAAAAAAAAAAAAAAAAA', partition: 0, config })
@@ -60,7 +60,7 @@ describe('the compaction loop', () => {
     const { loop, counters } = loopOver(world, [a, b, c])
     world.time.advance(1000)
     await until(() => counters.runCount === 2)
-    // Now a is almost clean, and b has four times as much new data.
+    // After these writes, partition a is almost fully compacted, and partition b has four times as much uncompacted data.
     await putKeyed(a.log, [['k0', BIG]])
     await putKeyed(a.log, [['k0', BIG]])
     await roll(a.log, world)
@@ -94,7 +94,7 @@ describe('the compaction loop', () => {
     })
     expect(damaged).toEqual(['a'])
     expect(compactedIn(world)).toEqual(['b'])
-    // The failure is handled only once.
+    // The next round of the loop does not fail on the corrupt partition again.
     world.time.advance(1000)
     for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
     expect(counters.failedCount).toBe(1)

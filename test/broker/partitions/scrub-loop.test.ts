@@ -17,7 +17,7 @@ interface Read {
   readonly bytes: number
 }
 
-/** Partitions of the given sizes in bytes. */
+/** A scrub loop on virtual time, with stub partitions of the given sizes in bytes. */
 class Rig {
   readonly time = new VirtualTime()
   readonly counters = new Counters()

@@ -1,4 +1,4 @@
-/** A crash exhausts the attempts of the job that causes it, and of no other. */
+/** A job that crashes its worker exhausts its own attempts, but not those of the worker's other jobs. */
 import { describe, expect, it } from 'vitest'
 import { applyTimeouts } from '../../../broker/queues/decide-round.ts'
 import type { GrantedLease } from '../../../broker/queues/lease-jobs.ts'
@@ -12,7 +12,7 @@ const start = ({ offset, attempt }: GrantedLease): Settlement => ({
   outcome: { kind: 'extend', leaseMs: 30, isStart: true },
 })
 
-/** Runs at the exact expiry time of the leases. */
+/** Advances the clock to the exact expiry time of the leases, applies the timeouts and reloads the queue state. */
 function expireLeases(played: Played): void {
   played.nowMs += played.wanted.leaseMs
   played.write(applyTimeouts(played.state, played.nowMs))

@@ -15,8 +15,8 @@ const JOBS = { queueId: PLACE, leaderEpoch: 3, jobs: [{ offset: 7, attempts: 5, 
 const COPIED = new TidemarkError('BUSY')
 
 /**
- * Holds record 7 in the given leader epoch, and rejects creation of the dead-letter topic. Reaching that error shows that the record was
- * found.
+ * Creates a dead-letter writer whose partition has a record at offset 7 in the given leader epoch. Creating the dead-letter topic always
+ * fails, so that error shows that the record was found.
  */
 function lettersWith({ epoch = 3, highWatermark = 8, isKnown = true }): DeadLetterWriter {
   const batch = batchOf(['x'])

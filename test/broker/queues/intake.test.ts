@@ -1,4 +1,6 @@
-/** The backlogs of keys, and the accounting of jobs whose records leave the log. */
+/**
+ * Jobs that wait behind an unfinished job with the same key (backlogs), and the accounting of jobs whose records are removed from the log.
+ */
 import { describe, expect, it } from 'vitest'
 import { finishJobs, purge, restart } from '../../../broker/queues/finish-jobs.ts'
 import { KEY_BACKLOGS_MAX } from '../../../broker/queues/intake.ts'
@@ -16,7 +18,10 @@ function settled(leased: readonly GrantedLease[], outcomeOf: (offset: number) =>
   return leased.map(({ offset, attempt }) => ({ offset, attempt, outcome: outcomeOf(offset) }))
 }
 
-/** Works for `roundCount` rounds. Returns the offsets that were acknowledged, in order. */
+/**
+ * Leases and settles jobs for `roundCount` rounds. Jobs for which `isBlocked` is true are not acknowledged. Returns the acknowledged
+ * offsets in order.
+ */
 function run(played: Played, roundCount: number, isBlocked: (offset: number) => boolean = () => false): number[] {
   const done: number[] = []
   for (let round = 0; round < roundCount; round++) {
@@ -31,7 +36,7 @@ function run(played: Played, roundCount: number, isBlocked: (offset: number) => 
   return done
 }
 
-/** 500 jobs of a blocked key, then 5 of other keys; at most 20 are tracked. */
+/** Runs a queue with 500 jobs of one key that never finish, followed by 5 jobs of other keys. It tracks at most 20 unfinished jobs. */
 function hotKey(allowsBacklogs = true): { played: Played; done: number[] } {
   const played = new Played(505, (offset) => (offset < 500 ? 1 : offset))
   played.scanCount = 100

@@ -1,4 +1,4 @@
-/** The workers of one partition, with a scripted coordinator. */
+/** How a partition leader serves the requests of queue workers, tested with a scripted coordinator. */
 import { randomBytes } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { Deadlines } from '../../../broker/limits/deadlines.ts'
@@ -60,7 +60,7 @@ it('a job whose record the node does not have is released, and does not count as
   const asked: RoundRequest['calls'][number]['settlements'][number][] = []
   const queue = queueWith(time, {
     isPaused: false,
-    // The node was deposed, and the next leader has added a sixth record.
+    // The coordinator leases offset 5, which this node lacks: the node is no longer the leader, and its successor has added that record.
     decide: ({ calls }) => {
       asked.push(...calls.flatMap(({ settlements }) => settlements))
       const answers = calls.map(({ wanted }) => ({
@@ -109,7 +109,7 @@ it('while the group is paused, it only settles jobs and requests the start posit
   const asked: (readonly [settled: number, wanted: number])[] = []
   const queue = queueWith(time, {
     isPaused: true,
-    // A lease has expired, so there would always be work to request.
+    // The coordinator always reports an expired lease, so the queue could keep requesting work forever.
     decide: ({ calls }) => {
       for (const { settlements, wanted } of calls) asked.push([settlements.length, wanted.max])
       return Promise.resolve({ answers: calls.map(() => ({ lost: [], leased: [] })), ...NO_MORE, hasMore: true, nextChangeMs: 0 })
@@ -261,7 +261,7 @@ it('waits for read memory instead of leasing and releasing the same job in a loo
   let answer: JobResponse | TidemarkError | undefined
   queue.submit(requestAt(time), (result) => (answer = result))
   await time.advance(100)
-  // A settlement interrupts the wait for memory.
+  // Settling a job interrupts the queue's wait for read memory.
   queue.release('other', [{ offset: 1, attempt: 1 }])
   await time.advance(100)
   expect([answer, leaseCount]).toEqual([undefined, 2])

@@ -1,4 +1,4 @@
-/** A partition and its queue state, driven as the partition leader would. Every record is encoded and decoded. */
+/** Drives the queue state of one partition as the partition leader would. Every state record is encoded and decoded again. */
 import { decideRound, type WorkerResult } from '../../../broker/queues/decide-round.ts'
 import { finishDead } from '../../../broker/queues/finish-jobs.ts'
 import { rescanOffset, type ScannedRange } from '../../../broker/queues/intake.ts'
@@ -13,12 +13,12 @@ export class Played {
   nowMs = 1000
   count: number
   logStartOffset = 0
-  /** The number of records that the leader reads ahead. If undefined, as many as the worker requests. */
+  /** The number of records that the leader reads ahead. If undefined, the leader reads as many records as the worker requests. */
   scanCount: number | undefined
   readonly compacted = new Set<number>()
   readonly limits = { leasesMax: 1000, unfinishedMax: 100_000, allowsBacklogs: true, partitionCount: 1 }
   readonly wanted = { leaseMs: 30, attemptsMax: 3, reportsStart: false }
-  /** The state topic after compaction. */
+  /** The content of the queue state topic after compaction: the latest record of each key. */
   readonly log = new Map<string, QueueRecord>()
   readonly #keyOf: (offset: number) => number
 
@@ -39,7 +39,7 @@ export class Played {
     }
   }
 
-  /** Simulates a failover. */
+  /** Simulates a failover by rebuilding the queue state from the written records. */
   reload(): void {
     this.state = new QueueState(PLACE)
     for (const record of this.log.values()) this.state.apply(record)

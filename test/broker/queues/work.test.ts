@@ -72,7 +72,7 @@ describe('a job', () => {
     played.work('a', 0, [{ offset: 1, attempt: 1, outcome: { kind: 'retry', delayMs: 1e6, reason: 'closed' } }])
     const wanted = { max: 0, leaseMs: 30, attemptsMax: 3 }
     played.work('a', 0, [], { calls: [{ worker: 'b', settlements: [], wanted, retryNow: true }] })
-    // The other job is still leased.
+    // Only job 1 is redelivered, because job 0 is still leased to worker a.
     expect(played.work('c', 2).leased).toMatchObject([{ offset: 1, attempt: 2 }])
   })
 
@@ -138,7 +138,7 @@ describe('an unclean election', () => {
     leader: { epoch, inherited: upTo === undefined ? undefined : { epoch: epoch - 1, upTo } },
   })
 
-  /** The leader of epoch 1 had ten records. Worker a has leased all of them and acknowledged the first two. */
+  /** Creates a queue whose leader in epoch 1 had ten records. Worker a has leased all of them and acknowledged the first two. */
   function lostFrom(): Played {
     const played = new Played(10)
     played.work('a', 10, [], heard(1))

@@ -3,7 +3,7 @@ import { FirstBatches, HOLD_MS } from '../../../broker/records/first-batches.ts'
 import { NOTHING_REMOVED } from '../../../controller/metadata/removed-topics.ts'
 import { batchOf, createWorld, openDir, openOrders, put } from '../../log/support.ts'
 
-/** A partition that has records, but none from the producer. */
+/** Creates a partition that has a record, but none from the producer under test. */
 async function setUp() {
   const world = createWorld()
   const log = await openOrders(await openDir(world))

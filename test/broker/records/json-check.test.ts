@@ -1,4 +1,4 @@
-/** Large JSON values, which are checked, searched and written without parsing them. The results must equal those for small values. */
+/** Large JSON values are validated, searched and written without being parsed. The results must equal those for small values. */
 import { expect, it } from 'vitest'
 import { hasJsonSyntax, isJson } from '../../../broker/records/json-check.ts'
 import { Filter } from '../../../broker/webhooks/filter.ts'

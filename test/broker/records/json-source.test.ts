@@ -49,7 +49,7 @@ const json = fc.letrec<Record<'value' | 'array' | 'object', Sample>>((tie) => ({
   ),
 }))
 
-/** Parses with the source text in place of each number. */
+/** Parses JSON, but returns each number as its source text. */
 function parseSources(text: string): unknown {
   return JSON.parse(text, (_, value: unknown, context?: { source: string }) => (typeof value === 'number' ? context?.source : value))
 }

@@ -6,7 +6,7 @@ function setUp() {
   let nextId = 1
   const pool = new ProducerPool({ take: async () => nextId++ })
   const stamps: string[] = []
-  /** Each attempt fails with the next of `errors`, if there is one. */
+  /** Writes `count` records through the pool. Each attempt fails with the next entry of `errors`, and succeeds if none is left. */
   const write = (partition: string, count: number, ...errors: [ErrorCode, Outcome][]): Promise<unknown> =>
     pool
       .use(partition, count, async (stamp) => {

@@ -1,4 +1,4 @@
-/** The router's decisions, with virtual time and scripted responses of other nodes. This is node 1. */
+/** The router's decisions, with virtual time and scripted responses from other nodes. The router under test runs on node 1. */
 import { expect, it } from 'vitest'
 import { type Access, FULL_ACCESS } from '../../../broker/access/access.ts'
 import { decodeCaller } from '../../../broker/access/forwarded-caller.ts'

@@ -13,7 +13,10 @@ function runsBetween(cron: string, zone: string, fromMs: number, toMs: number): 
   return runs
 }
 
-/** The reference: follows the zone's clock in steps of 15 minutes, and runs when it first reaches or passes a matching time. */
+/**
+ * Reference implementation of the run times. It advances the local time of `zone` in steps of 15 minutes, and records a run whenever that
+ * time first reaches or passes a matching hour and minute.
+ */
 function expectedRuns(hours: readonly number[], minutes: readonly number[], zone: string, fromMs: number, toMs: number): string[] {
   const format = new Intl.DateTimeFormat('sv', { timeZone: zone, dateStyle: 'short', timeStyle: 'short' })
   const clockAt = (ms: number): number => Date.parse(`${format.format(ms).replace(' ', 'T')}Z`)
@@ -44,15 +47,15 @@ describe('daylight saving time', () => {
   it.each([
     ['Europe/Berlin', '2027-03-28', '2027-10-31'],
     ['America/New_York', '2027-03-14', '2027-11-07'],
-    // The clocks change by 30 minutes.
+    // Daylight saving time shifts the clocks by 30 minutes.
     ['Australia/Lord_Howe', '2026-10-04', '2027-04-04'],
-    // They change by two hours.
+    // Daylight saving time shifts the clocks by two hours.
     ['Antarctica/Troll', '2025-03-30', '2025-10-26'],
-    // They change at 02:45.
+    // Daylight saving time starts at 02:45.
     ['Pacific/Chatham', '2025-09-28', '2025-04-06'],
-    // The gap begins at midnight.
+    // The hour that daylight saving time skips begins at midnight.
     ['America/Santiago', '2025-09-07', '2025-04-06'],
-    // The gap ends at midnight.
+    // The hour that daylight saving time skips ends at midnight.
     ['America/Nuuk', '2025-03-30', '2025-10-26'],
   ])('in %s, a skipped time runs at the change and a repeated time runs once', (zone, ...days) => {
     for (const day of days) {

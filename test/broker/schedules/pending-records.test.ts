@@ -12,7 +12,7 @@ const RECORD = { topicId: 'a', partition: undefined, timestampMs: 0, key: null, 
 const delayed = (delayStartMs: number, topicId = 'a') => ({ ...RECORD, topicId, delayStartMs, dueMs: delayStartMs + 5000 })
 
 describe('the order of records with the same delay', () => {
-  /** The state of a new leader whose predecessor accepted a record at `delayStartMs`. */
+  /** Returns the pending delayed records of a new leader whose predecessor accepted one record at `delayStartMs`. */
   function afterFailover(delayStartMs: number): PendingRecords {
     const replay = new ScheduleReplay()
     const { key, value } = encodeWaiting(0, delayStartMs + 5000, delayed(delayStartMs))

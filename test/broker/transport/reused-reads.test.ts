@@ -47,6 +47,6 @@ it.each([false, true])('a socket receives data intact and in order, always in th
   )
   const { bytes, memories } = await exchange(pieces, pause)
   expect(bytes.equals(Buffer.concat(pieces))).toBe(true)
-  // The first piece arrived earlier, in its own buffer.
+  // Two buffers were used: the reused one, and that of the first piece, which arrived before reading started.
   expect(memories.size).toBe(2)
 })

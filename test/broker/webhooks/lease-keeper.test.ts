@@ -5,7 +5,7 @@ import { VirtualTime } from '../../sim/virtual-time.ts'
 
 const LEASE_MS = 12_000
 
-/** A keeper with the leases of offsets 0 and 1. */
+/** Creates a `LeaseKeeper` that extends the leases of the jobs at offsets 0 and 1. */
 function keeping(extend: LeaseKeeperParts['extend']) {
   const time = new VirtualTime()
   const keeper = new LeaseKeeper({ clock: time, timers: time, leaseMs: LEASE_MS, extend })

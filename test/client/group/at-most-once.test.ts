@@ -22,7 +22,7 @@ describe.each(Object.entries(READING))('at-most-once with %s', (_, read) => {
     ['is rebalanced', true],
   ])('loses nothing when a member %s while it commits', async (_how, isShared) => {
     const w = await world(2)
-    // One batch per record.
+    // Send the records separately, so that each has its own batch.
     for (let n = 0; n < COUNT; n++) await send(w, 1, n % 2, n)
     const seen: string[] = []
     const start = (name: string): { readonly member: Member; readonly reading: { readonly isOver: boolean; readonly error?: unknown } } => {

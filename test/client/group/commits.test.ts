@@ -31,7 +31,7 @@ it('a partition that is lost before its commit is sent settles without waiting f
   lost.state = 'over'
   let isSettled = false
   const settled = commits.settled(lost).then(() => (isSettled = true))
-  // A busy-wait bug could starve timers, so wait with microtasks only, and resolve the call whatever the result.
+  // A busy-wait bug could starve timers, so this waits with microtasks only. The pending call is resolved before any assertion can fail.
   for (let turn = 0; turn < 100; turn++) await Promise.resolve()
   const wasSettled = isSettled
   answer.resolve({ partitions: [{}] })

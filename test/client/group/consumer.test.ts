@@ -268,7 +268,7 @@ describe('a commit', () => {
       },
       { concurrency: 10, ordering: 'key' },
     )
-    // The key is the value modulo 7, so record 7 waits for 0, and 10 waits for 3.
+    // A record's key is its value modulo 7. Record 7 therefore waits for record 0, and record 10 waits for record 3.
     await expect.poll(() => done.length).toBe(10)
     expect(await committed(tm, 'billing')).toEqual({ 'orders-0': 0 })
     gates.get('0')?.resolve()

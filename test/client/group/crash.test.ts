@@ -150,7 +150,7 @@ class Store {
     return row.offset
   }
 
-  /** Returns false if the partition has a newer owner. */
+  /** Stores the message's result and the next offset atomically. Returns false and stores nothing if the partition has a newer owner. */
   transaction({ partition, epoch, offset, value }: Received): boolean {
     if ((this.#rows.get(partition)?.epoch ?? 0) > epoch) return false
     this.#rows.set(partition, { epoch, offset: offset + 1n })

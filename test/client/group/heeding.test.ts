@@ -1,4 +1,4 @@
-/** A handler that rejects because its signal aborted does not fail its member. Runs on virtual time. */
+/** A handler that rejects because its abort signal fired does not make the group member fail. Runs on virtual time. */
 import { expect, it } from 'vitest'
 import { join, outcomeOf, send, type World, world } from './sim-support.ts'
 

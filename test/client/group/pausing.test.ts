@@ -33,7 +33,7 @@ it('`for await` stops within a batch, keeps its partition, and resumes with the 
     values.push(String(message.value))
     if (values.length === 1) {
       await setPaused(w, true, member)
-      // Runs while the loop waits for the next record.
+      // Not awaited, so that the callback runs while the loop waits for the next record.
       void message.commit().then(async () => {
         expect([values, await committed(w)]).toEqual([['0'], 1n])
         expect((await w.tm.admin.groups.describe('billing')).members).toMatchObject([{ assigned: [{ partition: 0 }] }])

@@ -25,7 +25,8 @@ interface RunningHandler {
 }
 
 /**
- * A member may abandon an in-flight handler after this time. It equals the close timeout, which is the shortest of the applicable timeouts.
+ * The time after which a member may abandon a running handler. It equals the close timeout, which is the shortest of the applicable
+ * timeouts.
  */
 const ABANDON_AFTER_MS = 10_000
 
@@ -121,8 +122,8 @@ class Run {
   }
 
   /**
-   * Registers a handler and checks that no other is running on the partition. Ignores handlers whose process is dead or suspended, whose
-   * partition was lost, or that were aborted and may have been abandoned.
+   * Registers a handler and checks that no other handler is running on the partition. Another handler is ignored if its process is dead or
+   * suspended, if its member lost the partition, or if it was aborted and may have been abandoned.
    */
   #take(partition: number, held: RunningHandler): void {
     const isAbandoned = ({ signal, beganMs }: RunningHandler): boolean => signal.aborted && held.beganMs - beganMs >= ABANDON_AFTER_MS

@@ -4,7 +4,7 @@ import { committedOf, join, outcomeOf, send, world } from './sim-support.ts'
 
 it.each([...Array(12).keys()])('a seek does not block later commits, whatever its timing (%i microtasks after a record)', async (turns) => {
   const w = await world()
-  // One batch per record, because the seek must happen while the member takes the next batch.
+  // Send each record in its own batch, because the seek must happen while the member takes the next batch.
   for (let n = 0; n < 20; n++) await send(w, 1, 0, n)
   const { member } = join(w, 'member')
   const seekLater = async (): Promise<void> => {

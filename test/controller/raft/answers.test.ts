@@ -1,4 +1,4 @@
-/** How a follower handles an append, and a leader the response. Titles start with the test names of etcd's suite. */
+/** How a follower handles an append message, and how a leader handles the response. Titles start with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import { maybeCommit } from '../../../controller/raft/leader.ts'
 import type { Entry, Message } from '../../../controller/raft/messages.ts'
@@ -117,7 +117,7 @@ describe('R-core a leader', () => {
 
   it('LeaderAppResp: ignores a stale rejection, follows up a rejected probe and commits on an acknowledgement', () => {
     const cases: [index: number, reject: boolean, hint: number, match: number, next: number, commit: number, appends: number[]][] = [
-      // Not a rejection of the in-flight probe, which follows entry 2.
+      // A stale rejection is ignored: it names index 1, but the in-flight probe follows entry 2.
       [1, true, 0, 0, 3, 0, []],
       [2, true, 1, 0, 2, 0, [1]],
       [2, true, 0, 0, 1, 0, [0]],

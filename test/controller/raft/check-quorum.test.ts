@@ -8,7 +8,7 @@ import { ELECTION_TICKS, Network, TestNode } from './network.ts'
 
 const voters = [1, 2, 3]
 
-/** Advances time until the follower's last contact with the leader has expired. */
+/** Advances the follower's clock by one election timeout, so that it no longer considers the leader alive. */
 function wait(node: TestNode): void {
   for (let at = 0; at < ELECTION_TICKS; at++) node.raw.tick()
 }
@@ -58,7 +58,7 @@ describe('R-core check-quorum', () => {
     expect(network.node(3).role).toBe('candidate')
     network.heal()
     network.tick(1, 1)
-    // Its response deposed the leader.
+    // Node 3 responded to the heartbeat with a higher term, so the leader has stepped down.
     expect(network.node(1).status).toMatchObject({ role: 'follower', term: network.node(3).status.term })
     wait(network.node(2))
     network.campaign(3)
@@ -122,7 +122,10 @@ describe('R-core check-quorum', () => {
   })
 })
 
-/** Node 3 campaigned without pre-vote while it was isolated, and now has pre-vote enabled. The other nodes have made progress. */
+/**
+ * Returns a cluster in which node 3 campaigned without pre-vote while it was isolated, and now has pre-vote enabled. The other nodes have
+ * made progress meanwhile.
+ */
 function migrated(): Network {
   const network = new Network(voters.map((id) => new TestNode({ voters, id, checkQuorum: true, preVote: id !== 3 })))
   network.campaign(1)

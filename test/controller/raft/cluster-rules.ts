@@ -6,7 +6,7 @@ import type { MemoryStorage } from '../../../controller/raft/storage.ts'
 
 export interface Member {
   readonly id: number
-  /** The core of the current or most recent process. */
+  /** The Raft state machine of the node's current or most recent process. */
   readonly raw: RawNode
   readonly storage: MemoryStorage
   /** Contents of the applied entries. The length is the last applied index. */
@@ -48,7 +48,7 @@ export class ClusterRules {
     if (snapshot !== undefined) expect(raw.status().role, 'a leader loads no snapshot').not.toBe('leader')
   }
 
-  /** Runs after an event at `member`, which may have written to disk. `all` includes nodes that are down. */
+  /** Checks the invariants after an event at `member`, which may have written to disk. `all` includes nodes that are down. */
   check(member: Member, all: readonly Member[]): void {
     const { id, raw, storage } = member
     const { role, term, commit } = raw.status()

@@ -49,7 +49,7 @@ for (const preVote of [false, true]) {
         new TestNode({ voters: ids, id: 5, preVote, hardState: { term: 2, vote: 3 } }),
       ])
       network.campaign(1)
-      // The rejection updates its term, and it wins the next election.
+      // If node 1 lost the election, the rejections have updated its term, and it wins the next election.
       if (network.leaders.length === 0) network.campaign(1)
       expect(network.leaders).toEqual([1])
       for (const { terms } of network.nodes.values()) expect(terms).toEqual([1, 3])
@@ -261,7 +261,7 @@ describe('R-core candidates', () => {
       expect(network.node(3).role).toBe('candidate')
       const { term } = network.node(3).status
       network.heal()
-      // A leader of exactly that term.
+      // Node 3 receives a message from a leader whose term equals its own.
       network.node(3).step({ type, from: 1, term })
       expect(network.node(3).status).toMatchObject({ role: 'follower', term, leader: 1 })
     })
@@ -273,7 +273,8 @@ describe('R-core candidates', () => {
     for (const from of [2, 3, 4]) node.raw.step({ ...heartbeat, type: 'preVoteResponse', from, term: 1 })
     expect(node.role).toBe('candidate')
     node.raw.advance()
-    // Its pre-vote has arrived, but its own vote is not durable yet, so two more votes make only two.
+    // The node's own pre-vote has been counted, but its own vote is not durable yet. Votes from two other nodes are therefore no majority
+    // of five.
     for (const from of [2, 3]) node.raw.step({ ...heartbeat, type: 'voteResponse', from, term: 1 })
     expect(node.role).toBe('candidate')
     node.flush()

@@ -63,7 +63,7 @@ describe('R-core the log: divergence', () => {
       [[2, 2, 5, 5, 5], 2, 5, 2],
       [[2, 2, 5, 5, 5], 1, 2, 1],
       [[2, 2, 5, 5, 5], 0, 0, 0],
-      // An index beyond the log is searched from the last entry.
+      // For an index beyond the end of the log, the search starts at the last entry.
       [[2, 2, 5], 9, 5, 3],
     ]
     for (const [terms, index, term, found] of cases) {

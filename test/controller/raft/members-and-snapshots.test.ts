@@ -39,7 +39,7 @@ describe('R-core snapshots', () => {
       const node = new TestNode({ voters: [1, 2], terms, hardState: { commit: committed } })
       const sent = node.step({ type: 'snapshot', from: 2, term: 11, snapshot })
       expect(node.status).toMatchObject({ lastIndex: 12, commit: expected, confState: members([1, 2]) })
-      // No higher index is acknowledged, because later entries may differ from the leader's.
+      // The follower acknowledges only its commit index, because its later entries may differ from the leader's.
       expect(sent).toMatchObject([{ type: 'appendResponse', index: expected }])
     }
   })

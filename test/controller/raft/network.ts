@@ -1,4 +1,7 @@
-/** Nodes without real storage or transport. Every `Ready` is processed immediately, and the test controls message delivery. */
+/**
+ * Raft nodes without real storage or transport. A node's pending work (each `Ready`) is processed immediately, and the test controls
+ * message delivery.
+ */
 import { type ConfState, type Entry, type HardState, type Message, makeMessage } from '../../../controller/raft/messages.ts'
 import { type RaftConfig, RawNode, type ReadState, type Role } from '../../../controller/raft/raw-node.ts'
 import { MemoryStorage } from '../../../controller/raft/storage.ts'
@@ -24,7 +27,7 @@ export function storageWith({ voters = [1, 2, 3], learners = [], terms = [], har
   return storage
 }
 
-/** A node that processes each `Ready` in `flush`. */
+/** A Raft node with in-memory storage. `flush` processes its pending work. */
 export class TestNode {
   raw: RawNode
   readonly id: number
@@ -125,7 +128,7 @@ export class TestNode {
     return this.flush()
   }
 
-  /** Makes this node the leader, with the votes of all other nodes, which have its log. */
+  /** Makes this node the leader by simulating granted votes from the other voters. */
   lead(): this {
     this.campaign()
     for (const type of ['preVoteResponse', 'voteResponse'] as const)
@@ -153,7 +156,7 @@ export class Network {
     this.nodes = new Map(nodes.map((node) => [node.id, node]))
   }
 
-  /** Node ids from 1 on, all of them voters. */
+  /** Creates a network of `count` voters, with node ids starting at 1. */
   static of(count: number, options: NodeOptions = {}): Network {
     const voters = Array.from({ length: count }, (_, at) => at + 1)
     return new Network(voters.map((id) => new TestNode({ voters, ...options, id })))

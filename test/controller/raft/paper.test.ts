@@ -188,7 +188,7 @@ describe('R-paper §5.2 elections', () => {
         }
         if (timedOut > 1) conflicts++
       }
-      // With ten slots for five nodes, the earliest slot is shared in at most about a third of the rounds.
+      // Five nodes each choose one of ten election timeouts, so two share the shortest timeout in at most about a third of the rounds.
       expect(conflicts / rounds).toBeLessThan(0.4)
     })
 })

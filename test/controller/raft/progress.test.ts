@@ -77,11 +77,11 @@ describe('R-core the progress of a follower', () => {
 
   it('ProgressMaybeDecr: a stale rejection is ignored, and next stays above the match index', () => {
     for (const [state, match, next, refused, hint, isTaken, nextAfter] of [
-      // When replicating, the follower has everything up to the match index, despite a stale rejection.
+      // In the `replicate` state, a rejection at or below the match index is stale and ignored, because the follower has those entries.
       ['replicate', 5, 10, 5, 5, false, 10],
       ['replicate', 5, 10, 4, 4, false, 10],
       ['replicate', 5, 10, 9, 9, true, 6],
-      // When probing, only a rejection of the in-flight probe counts.
+      // In the `probe` state, only a rejection of the in-flight probe changes the next index.
       ['probe', 0, 0, 0, 0, false, 0],
       ['probe', 0, 10, 5, 5, false, 10],
       ['probe', 0, 10, 9, 9, true, 9],

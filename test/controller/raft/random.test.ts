@@ -140,7 +140,10 @@ class Cluster {
     if (this.#network.length > 300) for (const lost of this.#network.splice(0, 100)) this.#lose(lost)
   }
 
-  /** The transport reports whether a snapshot was delivered, but not whether it was installed. */
+  /**
+   * Delivers a message. For a snapshot, reports the delivery to the sender, as the real transport does. That does not mean that it was
+   * installed.
+   */
   #deliver(message: Message): void {
     this.#nodeOf(message.to).raw.step(message)
     if (message.type === 'snapshot') this.#nodeOf(message.from).raw.reportSnapshot(message.to, true)

@@ -1,4 +1,4 @@
-/** The in-memory storage that fronts every durable store. Titles start with the test names of etcd's suite. */
+/** The in-memory Raft storage, which is used in front of every durable store. Titles start with the test names of etcd's suite. */
 import { describe, expect, it } from 'vitest'
 import { RaftInvariantError } from '../../../controller/raft/invariant.ts'
 import type { Snapshot } from '../../../controller/raft/messages.ts'
@@ -12,7 +12,7 @@ function snapshotAt(index: number, term: number): Snapshot {
   return { meta: { index, term, confState: members([1, 2, 3]) }, data: Buffer.from(`to ${index}`) }
 }
 
-/** Entries 4 and 5 of terms 4 and 5, after a snapshot at entry 3 of term 3. */
+/** Creates a storage with a snapshot at index 3 (term 3), followed by entry 4 (term 4) and entry 5 (term 5). */
 function storage(): MemoryStorage {
   const made = new MemoryStorage()
   made.applySnapshot(snapshotAt(3, 3))

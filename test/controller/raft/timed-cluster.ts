@@ -16,7 +16,7 @@ const PROPOSAL_MS = 15
 /** The fraction of messages that are lost. */
 const LOST = 0.01
 const DOUBLED = 0.02
-/** Long enough for ten elections. */
+/** The timeout of `runUntil`, in virtual time. It is long enough for ten elections. */
 const PATIENCE_MS = 20_000
 
 interface Node extends Member {
@@ -38,7 +38,7 @@ export class TimedCluster {
   readonly #rules = new ClusterRules()
   readonly #voters: readonly number[]
   readonly nodes: readonly Node[]
-  /** Earliest first. */
+  /** Pending timers, earliest first. */
   #timers: Timer[] = []
   #order = 0
   #nowMs = 0
@@ -70,7 +70,10 @@ export class TimedCluster {
     }
   }
 
-  /** The leader that all live nodes in the majority partition follow, in the latest term among them. */
+  /**
+   * The leader on which all live nodes on the majority side of the network agree. Undefined if their terms or leaders differ, or if that
+   * leader is not one of them.
+   */
   get leader(): number | undefined {
     const up = this.nodes.filter(({ id, isUp }) => isUp && this.#island(id).length * 2 > this.#voters.length)
     const statuses = up.map(({ raw }) => raw.status())
@@ -79,7 +82,7 @@ export class TimedCluster {
     return isAgreed && first !== undefined && up.some(({ id }) => id === first.leader) ? first.leader : undefined
   }
 
-  /** Runs until every live node in the majority partition has applied `entries` more entries than any node has now. */
+  /** Runs until every live node on the majority side of the network has applied `entries` more entries than any node has now. */
   runUntilProgress(entries = 10): void {
     const wanted = this.#rules.appliedIndex + entries
     this.runUntil(`all apply entry ${wanted}`, () =>

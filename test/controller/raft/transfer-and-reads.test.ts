@@ -58,7 +58,7 @@ describe('R-core leadership', () => {
     node.storage.compact(node.status.applied)
     network.heal()
     transfer(network, 3)
-    // The follower is updated by the next heartbeat at the latest.
+    // The leader brings the lagging follower up to date after the next heartbeat at the latest.
     network.tick(1, 2)
     expect(network.leaders).toEqual([3])
   })
@@ -210,7 +210,7 @@ describe('inbound messages', () => {
     const malformed: Partial<Message>[] = [
       { type: 'append', entries: [entry] },
       { type: 'append', index: 4, entries: [{ ...entry, term: 9 }] },
-      // Terms in a leader's log never decrease.
+      // This append is invalid, because the terms in a leader's log never decrease.
       { type: 'append', term: 3, logTerm: 1, entries: [2, 1].map((term, at) => ({ ...entry, index: at + 1, term })) },
       { type: 'append', term: 3, logTerm: 2, index: 4, entries: [entry] },
       { type: 'append', index: Number.NaN },

@@ -9,7 +9,7 @@ function snapshotAt(index: number, term: number): Snapshot {
   return { meta: { index, term, confState: members([1, 2, 3]) }, data: new Uint8Array(0) }
 }
 
-/** Entries of these terms from `offset`, optionally after a snapshot. */
+/** Creates a non-durable log tail with entries of these terms, starting at `offset`, optionally after a snapshot. */
 function unstableOf(offset: number, terms: readonly number[], snapshot?: Snapshot): Unstable {
   const unstable = new Unstable(offset)
   if (snapshot !== undefined) unstable.restore(snapshot)
@@ -59,7 +59,7 @@ describe('R-core the unstable log', () => {
       [unstableOf(5, [1]), 5, 1, [6, []]],
       [unstableOf(5, [1, 1]), 5, 1, [6, [1]]],
       [unstableOf(5, [1, 1]), 6, 1, [7, []]],
-      // Replaced while it was written.
+      // The entry was replaced by one of a later term during the write, so it is still not durable.
       [unstableOf(6, [2]), 6, 1, [6, [2]]],
       [unstableOf(5, [1]), 4, 1, [5, [1]]],
       [unstableOf(5, [1]), 4, 2, [5, [1]]],

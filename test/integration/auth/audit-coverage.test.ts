@@ -37,10 +37,13 @@ const DATA_PLANE = words(`
   Produce, InitProducerId, OffsetCommit, JoinGroup, Heartbeat, LeaveGroup, SyncGroup, ConsumerGroupHeartbeat, ShareGroupHeartbeat,
   ShareFetch, ShareAcknowledge`)
 
-/** These need replicas on several nodes and have their own test below. */
+/** These calls need replicas on several nodes, so they have their own test below. */
 const CLUSTER_CALLS = ['Cluster/Reassign', 'Cluster/ElectLeaders', 'ElectLeaders', 'Cluster/AlterQuorum']
 
-/** A request and its one audit record, as `action type name`. Some calls are only served by a group's coordinator or a topic's leader. */
+/**
+ * A request and the one audit record that it must produce, as `action type name`. `servedBy` is set for a call that only a group's
+ * coordinator or a topic's leader serves.
+ */
 type Step = readonly [call: string, request: object, record: string, servedBy?: { readonly group: string } | { readonly topic: string }]
 
 const SECRET = 'sEcReTsEcReT'
@@ -179,7 +182,10 @@ class AuditRun {
     this.#cluster = cluster
   }
 
-  /** Waits for the record, so that records of different nodes keep their order and a duplicate shows at the next step. */
+  /**
+   * Sends the request of a step and waits for its audit record. Waiting keeps the records of different nodes in order, and a duplicate
+   * record fails the next step. Returns false if `isApplied` rejects the response.
+   */
   async play([call, request, record, servedBy]: Step, isApplied = (_response: string) => true): Promise<boolean> {
     const cluster = this.#cluster
     const node = await this.#nodeFor(servedBy)
@@ -192,7 +198,7 @@ class AuditRun {
     return true
   }
 
-  /** Skips the records of the setup: they end with the creation of the topic `begin`. */
+  /** Reads the audit records, skipping those of the test setup. The setup ends with the creation of the topic `begin`. */
   async #read(): Promise<string[]> {
     const { admin } = this.#cluster
     const highWatermark = (await admin.admin.offsets(AUDIT_TOPIC))[0]?.highWatermark ?? 0n
@@ -221,7 +227,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const cluster = await deploy({ settings: { audit: 'on', autoCreateTopics: true, pushAllow: ['127.0.0.1'] } })
     const { admin } = cluster.admin
     await cluster.createTopic('orders', { partitions: 1 })
-    // The steps do not retry, so the coordinators have to be ready.
+    // The requests under test are not retried, so these calls first make sure that the coordinators are ready.
     await admin.groups.resetOffsets('readers', 'earliest', { topics: [{ topic: 'orders' }] })
     await expect.poll(() => admin.queues.purge({ topic: 'orders', group: 'workers' }), { interval: 20 }).toBe(0)
     await admin.createTopic('orders.failing.dead', { partitions: 1 })
@@ -256,7 +262,8 @@ it('records reassignments, leader elections and changes of the quorum', async ()
     ['Cluster/ElectLeaders', { topics: [{ topic: 'begin' }] }, 'elect-leaders topic begin'],
     ['ElectLeaders', { topicPartitions: [{ topic: 'begin', partitions: [0] }], timeoutMs: 30_000 }, 'elect-leaders topic begin'],
   ]
-  // The controller also elects preferred leaders by itself. If it is faster, the request changes nothing and is repeated.
+  // The controller also elects preferred leaders by itself. If it does so first, the election request changes nothing, and the test repeats
+  // it.
   const wasNeeded = (response: string): boolean => !/ELECTION_NOT_NEEDED|"errorCode":84/.test(response)
   for (let election = elections.shift(); election !== undefined; ) {
     const { leader, replicas: before = [] } = (await partition()) ?? {}

@@ -12,11 +12,11 @@ import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import type { Method } from './auth-support.ts'
 
 export interface Target {
-  /** If undefined, the request names no topic, which usually selects all topics. */
+  /** The topic that the request names. If undefined, the request names no topic, which usually selects all topics. */
   readonly topic?: string
-  /** URL-safe base64. */
+  /** The id of the topic, in URL-safe base64. */
   readonly topicId?: string
-  /** Also used as the name of a webhook and of a schedule. */
+  /** The group that the request names. It is also used as the name of a webhook and of a schedule. */
   readonly group: string
   /** The URL for a new webhook. */
   readonly url: string
@@ -34,7 +34,7 @@ const CONTRACT: Readonly<Record<string, unknown>> = {
   ...schedules,
 }
 
-/** `call` has the form `Log/Fetch`. */
+/** Returns the definition of a gRPC method and a request for `target`. `call` has the form `Log/Fetch`. */
 export function grpcRequest(call: string, target: Target): [Method<object, unknown>, object] {
   const [service, name] = call.split('/') as [string, string]
   const method = Object.values(CONTRACT[`${service}Service`] as Record<string, Method<object, unknown>>).find(({ path }) =>
@@ -44,7 +44,9 @@ export function grpcRequest(call: string, target: Target): [Method<object, unkno
   return [method as Method<object, unknown>, type.fromPartial(grpcFields(name, target))]
 }
 
-/** `fromPartial` ignores the fields that a message does not have. */
+/**
+ * Returns fields that fit any gRPC request. Extra fields are harmless, because `fromPartial` ignores those that a message does not have.
+ */
 function grpcFields(name: string, { topic, topicId, group, url }: Target): object {
   const names = topic === undefined ? [] : [topic]
   const place = { topic, topicId: Buffer.from(topicId ?? '', 'base64url'), partition: 0, maxBytes: 1e6 }
@@ -80,7 +82,7 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
   return { ...common, ...special[name] }
 }
 
-/** The codec ignores the fields that a request does not have. */
+/** Builds a request for any Kafka API. Extra fields are harmless, because the codec ignores those that a request does not have. */
 export function kafkaRequest(api: string, { topic, topicId = NO_ID, group }: Target): object {
   const position = { partition: 0, partitionIndex: 0, fetchOffset: 0, partitionMaxBytes: 1e6, timestamp: -1, acknowledgementBatches: [] }
   const partitions = /^(DescribeLogDirs|ElectLeaders|DescribeShareGroupOffsets)$/.test(api) ? [0] : [position]
@@ -114,7 +116,7 @@ export function kafkaRequest(api: string, { topic, topicId = NO_ID, group }: Tar
   return { ...common, ...special[api] }
 }
 
-/** `path` contains `{topic}`, as in the route table. */
+/** Builds the URL and the `fetch` options for an HTTP route. `path` is a path of the route table, with the placeholder `{topic}`. */
 export function httpRequest(method: string, path: string, { topic = 'orders', group }: Target): [string, RequestInit] {
   const url = path.replace('{topic}', topic)
   if (method === 'GET') return [url.startsWith('/console/') ? `${url}?${new URLSearchParams({ topic, group }).toString()}` : url, {}]

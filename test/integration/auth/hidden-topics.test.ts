@@ -26,7 +26,7 @@ const GROUPS = ['named', 'pattern', 'classic', 'shared', 'workers', 'hook']
 
 const PAGES = ['/metrics', '/healthz', '/console/session', '/console/rates', '/console/lags'].map((path) => ({ method: 'GET', path }))
 
-/** These show the ACLs themselves, whatever names they contain. */
+/** Matches the operations that list ACLs. Their responses show the ACLs with whatever topic names those contain. */
 const SHOW_ACLS = /^(Access\/ListRules|DescribeAcls) /
 
 /** Responses by operation and node. */
@@ -36,7 +36,10 @@ function isRead(name: string, rights: readonly RequiredPermission[] = []): boole
   return rights.some(({ operation, type }) => operation === 'read' && type === 'topic') || name.includes('{topic}')
 }
 
-/** Operations that depend on the group: those that need a permission on one, and those on schedules, which share their names. */
+/**
+ * Whether an operation depends on the group name: it needs a permission on a group, or it acts on a schedule, for which the test uses the
+ * same name.
+ */
 function isGroupOperation(name: string, rights: readonly RequiredPermission[] = []): boolean {
   return rights.some(({ type }) => type === 'group') || name.startsWith('Schedules/')
 }
@@ -114,7 +117,10 @@ async function useHiddenTopic(cluster: Deployment, url: string): Promise<string>
   return topics[0]?.topicId as string
 }
 
-/** Returns the error code. Only the coordinator accepts the member. */
+/**
+ * Sends a JoinGroup request that subscribes to the hidden topic, and returns the error code. Only the group's coordinator accepts the
+ * member.
+ */
 async function joinClassicGroup(client: RawClient): Promise<number> {
   const protocols = [{ name: 'range', metadata: writeSubscription([HIDDEN]) }]
   const request = {

@@ -1,4 +1,7 @@
-/** S06: authorization of Kafka requests with Kafka's error codes, and management of ACLs and passwords through Kafka's admin APIs. */
+/**
+ * Authorization of Kafka requests with Kafka's error codes, and management of ACLs and passwords through Kafka's admin APIs (threat S06 in
+ * README.md).
+ */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { CLUSTER_NAME } from '../../../broker/access/access.ts'
 import { KAFKA_PERMISSIONS, type RequiredPermission } from '../../../broker/access/required-permissions.ts'
@@ -27,7 +30,7 @@ const clients: RawClient[] = []
 
 beforeAll(async () => {
   ;[node] = (await guardedNodes(1)) as [TestNode]
-  // The tests of this file share the node.
+  // Exempt the node from the cleanup after each test, because the tests of this file share it.
   nodes.splice(nodes.indexOf(node), 1)
   await node.start()
   access = new PlainClient(node.address)

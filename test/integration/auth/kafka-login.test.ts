@@ -1,4 +1,4 @@
-/** S01, S04, S06, S09: SASL authentication of Kafka clients, and session lifetimes. */
+/** SASL authentication of Kafka clients, and session lifetimes (threats S01, S04, S06 and S09 in README.md). */
 import tls from 'node:tls'
 import kafkajs from 'kafkajs'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
@@ -156,7 +156,7 @@ describe('S01, S04 an unauthenticated Kafka client', () => {
   it('is disconnected if it does not authenticate within the handshake timeout, even during a SASL exchange', async () => {
     node.limits = { handshakeTimeoutMs: 500 }
     await start()
-    // This authenticated connection is older than the other, and must stay open.
+    // This authenticated connection is older than the unauthenticated one below, and must stay open when that one is closed.
     const admin = await adminClient(node.port)
     clients.push(admin)
     const client = await connected()

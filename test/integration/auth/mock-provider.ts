@@ -15,7 +15,7 @@ export class MockProvider {
   issuer = ''
   published: readonly SigningKey[] = []
   isDown = false
-  /** Requests for the discovery document: one per attempt to fetch the keys. */
+  /** The number of requests for the discovery document. A node sends one for each attempt to fetch the keys. */
   fetchCount = 0
 
   static async start(): Promise<MockProvider> {

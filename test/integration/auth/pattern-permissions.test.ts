@@ -20,7 +20,10 @@ async function assignments({ admin }: Deployment): Promise<Record<string, string
   )
 }
 
-/** The handler of the record `held` waits for `release`. */
+/**
+ * Starts a group consumer with a topic pattern, and collects its values and errors. Its handler waits for `release` on the record with the
+ * value `held`.
+ */
 function consume(tm: Tidemark, release: Promise<void>): { readonly values: string[]; readonly errors: unknown[] } {
   const [values, errors] = [[] as string[], [] as unknown[]]
   tm.consumer(/^orders\./, { group: 'billing', start: 'earliest' })
@@ -50,7 +53,7 @@ it('library members with different permissions follow grants and revocations, al
   await expect.poll(() => [eu.values, us.values]).toEqual([['eu-1'], ['us-1']])
   expect(await assignments(cluster)).toEqual({ eu: ['orders.eu-0'], us: ['orders.us-0'] })
 
-  // A granted topic is read from its first retained record.
+  // Once the member gets permission to read a topic, it reads that topic from the first retained record.
   await rules.add([{ user: 'eu', ...read('orders.old') }])
   await expect.poll(() => eu.values).toEqual(['eu-1', 'retained'])
 
@@ -63,7 +66,7 @@ it('library members with different permissions follow grants and revocations, al
     { user: 'eu', ...read('orders.old'), denied: true },
   ])
   await expect.poll(() => assignments(cluster)).toMatchObject({ eu: ['orders.eu-0'] })
-  // The commit of this record is denied, so its next owner receives it again.
+  // The offset commit for the record `held` is denied, so the partition's next owner receives the record again.
   release.resolve()
   await expect.poll(() => assignments(cluster)).toEqual({ eu: ['orders.eu-0'], us: ['orders.old-0', 'orders.us-0'] })
   await Promise.all([send('orders.eu', 'eu-2'), send('orders.old', 'moved')])
@@ -79,7 +82,7 @@ it('a Kafka member with a regex follows grants and revocations, and one that nam
   const user = await cluster.createUser('kafka', [GROUP, read('orders.eu')])
   const clients = await Promise.all(cluster.nodes.map((node) => kafkaClient(node, user)))
   let memberEpoch = 0
-  /** Only the coordinator accepts the heartbeat. Returns the error codes of all nodes. */
+  /** Sends a heartbeat to every node and returns their error codes. Only the group's coordinator accepts it. */
   const heartbeat = async (fields: object = {}): Promise<number[]> => {
     const request = { groupId: 'billing', memberId: 'member', memberEpoch, topicPartitions: [], ...fields }
     const responses = await Promise.all(clients.map((client) => client.ask(CONSUMER_GROUP_HEARTBEAT, 1, request)))

@@ -20,7 +20,7 @@ export async function kafkaClient({ port }: TestNode, { token }: User): Promise<
   return client
 }
 
-/** Resolves with the undecoded first response, or with the status and the error trailer. */
+/** Makes a gRPC call. Resolves with the undecoded first response, or with the status and the error trailer. */
 export type RawCall = (method: Method<object, unknown>, request: object) => Promise<string>
 
 export function grpcClient({ port }: TestNode, { headers }: User): RawCall {

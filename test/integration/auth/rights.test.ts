@@ -1,4 +1,4 @@
-/** S06: no call bypasses authorization. */
+/** No call bypasses authorization (threat S06 in README.md). */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { ROUTES } from '../../../broker/transport/http/api.ts'
 import { APIS } from '../../../broker/transport/kafka/apis.ts'
@@ -150,7 +150,7 @@ describe('S06 a call', () => {
 
   beforeAll(async () => {
     ;[node] = (await guardedNodes(1)) as [TestNode]
-    // The tests of this file share the node.
+    // Exempt the node from the cleanup after each test, because the tests of this file share it.
     nodes.splice(nodes.indexOf(node), 1)
     await node.start()
     client = new PlainClient(node.address)

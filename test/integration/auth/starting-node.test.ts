@@ -20,7 +20,7 @@ it('a node that has not loaded users and ACLs yet returns a retriable error inst
   await tm.admin.rules.add(['app', 'ANONYMOUS'].map((user) => ({ user, operation: 'describe', cluster: true })))
   const token = await tm.admin.users.createToken('app', 'test')
 
-  // With another secret the node cannot fetch the metadata, so it keeps starting.
+  // With the wrong cluster secret the node cannot fetch the metadata, so it never finishes starting.
   await writeFile(late.files, '/secrets/cluster', 'the secret of another cluster')
   const warnings: string[] = []
   late.log = { ...silentLog, warn: (event) => void warnings.push(event) }

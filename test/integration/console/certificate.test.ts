@@ -18,7 +18,7 @@ it('the administrator opens the console with the certificate or a token, and nod
   const tm = await connect(entry.address, { tls: { ca: authority.cert, cert: admin.cert, key: admin.key } })
   clients.push(tm)
   await tm.admin.createTopic('orders', { partitions: 3, replicas: 3 })
-  /** The overview requests the rates of every node. */
+  /** Asserts that the overview page loads as `admin`, including its requests for the traffic rates of the other nodes. */
   const expectConsole = async (page: Page): Promise<void> => {
     const relayed = [2, 3].map((nodeId) => page.waitForResponse((response) => response.url().includes(`/nodes/${nodeId}/console/rates`)))
     await page.getByRole('link', { name: 'Overview' }).click()

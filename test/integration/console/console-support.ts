@@ -6,7 +6,7 @@ import { openConsole } from '../../../cli/console-files.ts'
 import type { Deployment, DeployOptions, Topology } from '../topologies.ts'
 import { closePages, type VisitOptions, visit } from './visit.ts'
 
-/** The browser logs each request that fails while a node is down. */
+/** Matches the errors that the browser logs for requests that fail while a node is down. */
 export const OUTAGE = /net::ERR_|status of 50[34]/
 
 export function deployConsole({ deploy }: Topology, options: DeployOptions = {}): Promise<Deployment> {
@@ -21,7 +21,7 @@ export function shareConsole(topology: Topology, options: DeployOptions = {}): (
     return () => cluster.close()
   })
   afterEach(async () => {
-    // An open page would request the deleted topics.
+    // Close the browser pages first, because they would keep requesting the deleted topics.
     await closePages()
     const { admin } = cluster.admin
     for (const { name } of await admin.listTopics()) if (!name.startsWith('__')) await admin.deleteTopic(name)
@@ -29,7 +29,7 @@ export function shareConsole(topology: Topology, options: DeployOptions = {}): (
   return () => cluster
 }
 
-/** Opens the console as the default user, or with the `token` of another. */
+/** Opens the console as the default user, or as another user if `look` has a `token`. */
 export function open(context: TestContext, cluster: Deployment, hash = '', look: VisitOptions = {}): Promise<Page> {
   return visit(context, cluster.entry, hash, { token: cluster.user?.token, ...look })
 }

@@ -30,6 +30,6 @@ it('counts all dead letters, shows more on request, and reports redrive progress
   lastPage.resolve()
   await dialog.waitFor({ state: 'detached' })
   await page.getByText('1 record skipped: the original partition does not exist.').waitFor()
-  // The reason is matched exactly, so "timeout of 5 s" stays.
+  // The reason is matched exactly, so the dead letter with the reason "timeout of 5 s" is not redriven.
   expect(await valuesOf(cluster.tm, 'emails')).toHaveLength(1 + 1199)
 })

@@ -28,7 +28,7 @@ it('preserves JSON numbers from the write dialog to search, message view and dow
   await page.getByRole('dialog').getByLabel('Value').fill(VALUE)
   await page.getByRole('dialog').getByRole('button', { name: 'Write' }).click()
   await expect.poll(lines).toContain(VALUE)
-  // A search ends at the offsets that the page loaded last.
+  // Reload first, because a search only covers records up to the end offsets that the page loaded last.
   await page.reload()
   await page.getByRole('searchbox').fill('1541815603606036481')
   await expect.poll(lines).toEqual([VALUE])

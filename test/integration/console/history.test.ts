@@ -9,7 +9,8 @@ import { deployConsole, open } from './console-support.ts'
 const SAMPLE_INTERVAL_MS = 30_000
 function sampleSoon(cluster: Deployment): Promise<void> {
   return cluster.restart(() => {
-    // Never negative: grpc-js compares deadlines with the real clock, so calls from a node whose clock is behind would expire at once.
+    // The clock offset must not be negative. grpc-js compares deadlines with the real clock, so calls from a node whose clock is behind
+    // would expire at once.
     const aheadMs = SAMPLE_INTERVAL_MS - ((Date.now() + (cluster.isSecured ? 7000 : 3000)) % SAMPLE_INTERVAL_MS)
     for (const node of cluster.nodes) node.aheadMs = aheadMs
   })
@@ -21,7 +22,7 @@ interface Curve {
   readonly ms: readonly (number | null)[]
 }
 
-/** The curves of each node. */
+/** Fetches the lag history from each node. */
 function curvesOf(cluster: Deployment, query: string): Promise<(readonly Curve[])[]> {
   return Promise.all(
     cluster.nodes.map(async ({ nodeId }) => {

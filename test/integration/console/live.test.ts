@@ -1,4 +1,4 @@
-/** The live view and the list of messages while the topic grows, loses records, or is written faster than they can be shown. */
+/** The console's live view and message list while a topic grows, loses records, or receives records faster than they can be shown. */
 import { describe, expect, it } from 'vitest'
 import { TOPOLOGIES } from '../topologies.ts'
 import { open, shareConsole, valuesOn } from './console-support.ts'

@@ -101,7 +101,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
   it('lists problems with links to their pages, even if the clock of the browser is wrong', async (context) => {
     const cluster = deployment()
     await causeProblems(cluster)
-    // Playwright's clock starts in 1970 before it is set, so the overview must not be loading yet.
+    // Open another page first. Playwright's clock starts in 1970, so the overview must not load until the clock is set.
     const page = await open(context, cluster, '#/topics')
     await page.clock.setSystemTime(Date.now() + 86_400_000)
     await page.reload()
@@ -125,7 +125,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await page.getByRole('row', { name: /^logs indexers warning 0 0 0 .* 1 0 2$/ }).waitFor()
     if (!cluster.isSecured) return
 
-    // These pages fail the test if any of their requests is denied.
+    // The browser pages of these restricted users fail the test if any of their requests is denied.
     const printer = await cluster.createUser('printer', [
       { operation: 'describe', topic: 'reports' },
       { operation: 'describe', group: 'printers-0' },
@@ -142,7 +142,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(denied.status).toBe(403)
   })
 
-  // On three nodes, reaching the limit would take three times as many groups.
+  // The next test runs only on a single node. On three nodes, it would need three times as many groups to reach the limit.
   if (topology !== OPEN_NODE) return
 
   it('reports when there are more consumer groups than it checks', async (context) => {

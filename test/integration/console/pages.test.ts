@@ -72,7 +72,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     ] as const
     const faults: string[] = []
     const pages = [...PAGES, ['#/access?tab=audit', cluster.isSecured ? 'create topic orders' : 'The audit log is disabled.'] as const]
-    // Colours do not depend on the topology.
+    // Colours do not depend on the topology, so the secured cluster skips dark mode.
     for (const { rules, ...look } of cluster.isSecured ? looks.slice(0, 1) : looks) {
       const page = await open(context, cluster, '', look)
       for (const [hash, text] of pages) {

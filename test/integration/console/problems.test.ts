@@ -1,6 +1,6 @@
 /**
- * The rules by which the overview detects problems. These tests start no node; they are here because the console's types need the DOM
- * library.
+ * The rules by which the overview detects problems. These tests start no node, but are in this folder because the console's types need
+ * TypeScript's DOM library.
  */
 import { describe, expect, it } from 'vitest'
 import { withTimeout } from '../../../console/api/failures.ts'

@@ -14,7 +14,9 @@ export async function rejectAll(tm: Tidemark, queue: QueueName, reasonOf: (offse
   await working
 }
 
-/** A record that looks like a dead letter of the queue, as any producer can write it. `claims` replace its dead-letter headers. */
+/**
+ * Builds a record that looks like a dead letter of the queue, which any producer could write. `claims` override its dead-letter headers.
+ */
 export function forgedLetter(
   { topic, group }: QueueName,
   { key, value = 'forged', ...claims }: Readonly<Record<string, string>> = {},

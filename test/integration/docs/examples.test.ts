@@ -1,4 +1,7 @@
-/** The examples of README.md and docs/http.md, run in order against a fresh `tidemark dev`: one node, and each node of three. */
+/**
+ * Runs the examples of README.md and docs/http.md in order against a fresh `tidemark dev`: once on a single node, and once through each
+ * node of a three-node cluster.
+ */
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,10 +18,10 @@ const PAGES = [
 
 const TARGETS = [{ node: 1, nodeCount: 1 }, ...[1, 2, 3].map((node) => ({ node, nodeCount: 3 }))]
 
-/** Code blocks that show data. */
+/** The languages of code blocks that show data and are not run. */
 const NOT_CODE = ['', 'json', 'text']
 
-/** Blocks that start the nodes instead of using them. The test does that itself, on free ports. */
+/** Matches code blocks that start nodes. They are not run, because the test starts its own nodes on free ports. */
 const STARTS_NODES = /^(npm start|\.\/tidemark dev|docker compose)\b/m
 
 const curlVersion = Number(/^curl (\d+\.\d+)/.exec(spawnSync('curl', ['--version'], { encoding: 'utf8' }).stdout ?? '')?.[1] ?? 0)
@@ -41,14 +44,14 @@ describe.each(PAGES)('$page', ({ page, expected }) => {
     const examples = examplesOf(page)
     expect(examples.length).toBeGreaterThan(3)
     let output = ''
-    // Every example can be run twice. The second pass does not depend on the node, so one target is enough.
+    // Every example must work when run twice. That does not depend on the node, so only the single-node run repeats the examples.
     for (const example of nodeCount === 1 ? [...examples, ...examples] : examples) {
       expect(['sh', 'ts']).toContain(example.language)
       if (/^kcat /m.test(example.code) && !hasKcat) await context.annotate(`not run, needs kcat: ${example.code}`, 'warning')
       else output += await terminal.run(example, addresses[node - 1] as string)
     }
     for (const part of expected) expect(output).toContain(part)
-    // Calls on several resources report errors per resource, with status 200.
+    // Check the output for errors too, because a call on several resources returns status 200 and reports an error per resource.
     expect(output).not.toMatch(/"error":\{"code":"/)
   })
 })

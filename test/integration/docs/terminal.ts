@@ -14,7 +14,7 @@ export interface Example {
   readonly code: string
 }
 
-/** Examples that run until they are interrupted, with the output that shows that they work. */
+/** Patterns for examples that run until they are interrupted, each with the output that shows that the example works. */
 const ENDLESS: readonly (readonly [code: RegExp, output: RegExp])[] = [
   [/curl -N/, /^data: .*\n/m],
   [/\.(run|work)\(/, /\n/],
@@ -42,7 +42,7 @@ export class Terminal {
   /** Runs an example against the node at `address` instead of the default address. Resolves with its standard output. */
   async run({ language, code }: Example, address: string): Promise<string> {
     const text = code.replaceAll('127.0.0.1:9092', address)
-    // An unrelated node may be listening on the default ports.
+    // The example must not use a default port, where an unrelated node may be listening.
     expect(text).not.toMatch(/\b909\d\b/)
     const child = this.#start(language === 'ts' ? this.#commandFor(text) : text, { TIDEMARK_BOOTSTRAP: address })
     const awaited = ENDLESS.find(([pattern]) => pattern.test(code))?.[1]
@@ -63,7 +63,10 @@ export class Terminal {
     rmSync(this.#directory, { recursive: true, force: true })
   }
 
-  /** Saves a TypeScript example, with the package resolved to this source tree. */
+  /**
+   * Saves a TypeScript example to a file and returns the shell command that runs it. Imports of `tidemark` are redirected to this source
+   * tree.
+   */
   #commandFor(program: string): string {
     const source = (path: string): string => `from '${pathToFileURL(join(ROOT, path)).href}'`
     const resolved = program

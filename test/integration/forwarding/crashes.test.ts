@@ -69,8 +69,8 @@ it('when the leader is killed, writes in flight are stored once or reported as i
   expect(await conditional).toMatchObject({ status: 503, body: { outcome: 'indeterminate' } })
   expect((await conditional).body).not.toHaveProperty('written')
 
-  // These requests start while the dead node is still the leader in the metadata. They are retried only if the error shows that they had no
-  // effect.
+  // The following requests start while the metadata still names the dead node as the leader. `repeated` retries one only if its error shows
+  // that it had no effect.
   const repeated = async <Answer extends { status: number; body: object }>(request: () => Promise<Answer>): Promise<Answer> => {
     const answer = await request()
     return answer.status === 503 && !JSON.stringify(answer.body).includes('indeterminate') ? repeated(request) : answer
@@ -110,7 +110,7 @@ it('a hung node does not delay the records and jobs of other leaders, and lease 
       const { jobs } = (await receive(client, 'jobs', { group, max: 3, lease: '3s', wait: '20s' })).body
       const expiryMs = Math.min(...jobs.map(({ leaseMs }) => performance.now() + leaseMs))
       const others = (await receive(client, 'jobs', { group, max: 3 })).body.jobs
-      // Allows for the time that the first response took to arrive.
+      // The margin of one second allows for the time that the first response took to arrive.
       const isWithinLease = performance.now() < expiryMs - 1000
       if (isWithinLease) expect(valuesOf(others).filter((value) => valuesOf(jobs).includes(value))).toEqual([])
       return jobs

@@ -1,4 +1,4 @@
-/** Long polls, `next` and server-sent events, while the topic and the cluster change. */
+/** Reading over HTTP (long polls, the `next` position and server-sent events) while the topic and the cluster change. */
 import { describe, expect, it } from 'vitest'
 import { SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 import { Events, getPage, postJson, receive, untilParked, valuesOf } from './support.ts'
@@ -112,7 +112,7 @@ it('a worker that waits on local and remote partitions gets a job from any of th
   const { partitions } = await cluster.admin.admin.describeTopic('jobs')
   const partition = partitions.findIndex(({ leader }) => leader !== cluster.entry.nodeId)
   const waiting = receive(cluster, 'jobs', { wait: '60s' })
-  // The delay outlasts one forwarded long poll.
+  // The delay is longer than one long poll from the entry node to the leader, so the entry node has to poll again.
   await cluster.tm.producer().send('jobs', { partition, value: 'job', delay: '3s' })
   expect((await waiting).body.jobs).toMatchObject([{ value: 'job', attempt: 1 }])
 })

@@ -1,4 +1,4 @@
-/** Requests that are open when their caller loses a credential or a permission. They end without any further traffic. */
+/** Requests that are open when their caller loses a credential or a permission must end, even if no further records or requests arrive. */
 import { expect, it } from 'vitest'
 import { valuesIn } from '../cluster-support.ts'
 import { type Deployment, SECURED_CLUSTER } from '../topologies.ts'
@@ -8,7 +8,7 @@ interface Revocation {
   readonly name: string
   readonly status: number
   readonly code: string
-  /** Default: the user's token. */
+  /** Returns the `authorization` header for the requests. By default they use the user's token. */
   authorization?(cluster: Deployment, user: string): Promise<string>
   revoke(cluster: Deployment, user: string, topic: string): Promise<unknown>
 }

@@ -61,7 +61,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const { admin } = cluster.admin
     await cluster.createTopic('exports')
     for (const record of records(6, 50_000)) await cluster.tm.producer().send('exports', record)
-    // One record uses up this quota for hours.
+    // These quotas are so low that one record throttles a client for hours.
     await admin.quotas.set({ clientId: '' }, { consume: 1 })
     await admin.quotas.set({ clientId: 'writer' }, { produce: 1 })
     await cluster.untilInSync()

@@ -94,7 +94,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 })
 
-// An open node has no users.
+// Runs only on the secured cluster, because a node without authentication has no users.
 it('S06 requires the same permissions as gRPC', async () => {
   const cluster = await SECURED_CLUSTER.deploy()
   const { headers: showing } = await cluster.createUser('reader')

@@ -58,7 +58,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const nested = (depth: number): string => '['.repeat(depth) + ']'.repeat(depth)
     const zeros = (count: number): string => `[${'0,'.repeat(count - 1)}0]`
     expect(await write(JSON.stringify(',{['.repeat(200_000)))).toEqual([200, undefined])
-    // The record and its array are values too.
+    // The record object and the array also count towards the limit of 500,000 values.
     expect(await write(zeros(499_998))).toEqual([200, undefined])
     expect(await write(zeros(499_999))).toEqual([413, 'the JSON has more than 500000 values'])
     expect(await write(nested(999))).toEqual([200, undefined])

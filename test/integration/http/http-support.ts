@@ -5,12 +5,12 @@ import type { Deployment } from '../topologies.ts'
 /** The target and credentials of requests. A `Deployment` is an endpoint for its entry node and its default user. */
 export type Endpoint = Pick<Deployment, 'fetch'>
 
-/** The default user at another node. */
+/** Returns an endpoint that sends requests to `node` as the default user. */
 export function via(cluster: Deployment, node: TestNode): Endpoint {
   return { fetch: (path, init) => fetch(cluster.url(path, node), { ...init, headers: { ...cluster.user?.headers, ...init?.headers } }) }
 }
 
-/** The entry node without credentials. */
+/** Returns an endpoint that sends requests to the entry node without credentials. */
 export function anonymous(cluster: Deployment): Endpoint {
   return { fetch: (path, init) => fetch(cluster.url(path), init) }
 }
@@ -20,7 +20,7 @@ export interface JsonResponse {
   readonly body: unknown
 }
 
-/** A `request` that is a string or bytes is sent unchanged. Other values are encoded as JSON. */
+/** Sends a POST request. A `request` that is a string or bytes is sent unchanged, and other values are encoded as JSON. */
 export async function post(
   endpoint: Endpoint,
   path: string,
@@ -36,7 +36,7 @@ export async function post(
   return { status: response.status, body: await response.json() }
 }
 
-/** `name` has the form `Cluster/DescribeTopics`. */
+/** Calls a gRPC method as JSON over HTTP. `name` has the form `Cluster/DescribeTopics`. */
 export function call(
   endpoint: Endpoint,
   name: string,

@@ -49,8 +49,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 })
 
-// Only a node without authentication checks the host name. The topology fixture is not used, because its clients would connect to the
-// advertised address.
+// Only a node without authentication checks the host name. The test creates its own node, because the clients of `TOPOLOGIES` would connect
+// to the advertised address.
 it('S21 a request with an unknown host name, as in DNS rebinding, is rejected', async () => {
   const [node] = (await clusterOf(1, {
     advertise: [{ host: 'node-1.example.com', port: 9092 }],

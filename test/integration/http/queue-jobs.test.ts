@@ -126,7 +126,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 })
 
-// Needs a second node.
+// Runs only on the three-node cluster, because it needs more than one node.
 it('a partition without a leader does not block the jobs of other partitions', async () => {
   const cluster = await SECURED_CLUSTER.deploy({ failover: true })
   const topic = { name: 'work', places: [1, 2, 3].map((nodeId) => ({ nodeIds: [nodeId] })), configs: { 'min.insync.replicas': '1' } }
@@ -137,7 +137,7 @@ it('a partition without a leader does not block the jobs of other partitions', a
   expect(new Set((await receive(cluster, 'work', { max: 3 })).map(({ value }) => value))).toEqual(new Set(['0', '1']))
 })
 
-// An open node has no users.
+// Runs only on the secured cluster, because a node without authentication has no users.
 it('requires permission to read the group and the topic', async () => {
   const cluster = await SECURED_CLUSTER.deploy()
   await cluster.createTopic('emails')

@@ -227,7 +227,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     }
     expect(new Set(places.values()).size).toBe(6)
     const { tm } = cluster
-    // The library sends a key to the same partition.
+    // The client library selects the same partition for a key as the HTTP API did.
     for (const key of keys.slice(0, 10))
       expect((await tm.producer().send('spread', { key, value: 'again' })).partition).toBe(places.get(key))
   })
@@ -263,7 +263,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 })
 
-// An open node has no users.
+// Runs only on the secured cluster, because a node without authentication has no users.
 it('requires permissions on the topic', async () => {
   const cluster = await SECURED_CLUSTER.deploy()
   await cluster.createTopic('mine')

@@ -1,4 +1,4 @@
-/** Calls that only a partition leader can serve work over HTTP through any node. */
+/** Over HTTP, any node accepts the calls that only a partition leader can serve, and forwards them to the leader. */
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
@@ -43,7 +43,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await call(cluster, 'Queues/PeekJobs', QUEUE)).toMatchObject({ jobs: [] })
 
     const longPoll = call(cluster, 'Queues/Work', { ...work, maxWaitMs: 30_000 })
-    // Longer than one forwarded long poll.
+    // Wait longer than one long poll from the entry node to the leader, so that the entry node has to poll again.
     if (cluster.nodes.length > 1) await delay(2500)
     await producer.send('emails', { value: 'second', partition: 0 })
     expect(await longPoll).toMatchObject({ jobs: [job('second')] })

@@ -14,7 +14,8 @@ const stop = new AbortController()
 process.on('SIGTERM', () => stop.abort())
 // Exit with the parent process.
 process.stdin.on('end', () => process.exit(1))
-// Any input pauses the process. An external SIGSTOP could arrive between the library's lease check and the first line of the handler.
+// The process pauses itself on any input. An external SIGSTOP could arrive between the library's lease check and the first line of the
+// handler.
 process.stdin.on('data', () => process.kill(process.pid, 'SIGSTOP'))
 process.stdin.unref()
 

@@ -11,7 +11,7 @@ export const LEASE_MS = 2000
 interface Event {
   readonly job: string
   readonly attempt: number
-  /** `lost`: the worker lost its lease, possibly after it had finished the job. */
+  /** The kind of job event. `lost` means that the worker lost its lease, possibly after it had finished the job. */
   readonly did: 'begins' | 'ends' | 'lost'
   readonly atMs: number
   readonly by: number
@@ -64,7 +64,9 @@ export class Crew {
     }
     return found
   }
-  /** Returns the jobs that were redelivered although the previous worker was not in `silent` and had not lost its lease. */
+  /**
+   * Returns the jobs that were redelivered without a cause: the previous worker had not lost its lease, and its process is not in `silent`.
+   */
   repeated(silent: readonly ChildProcess[]): string[] {
     const found: string[] = []
     for (const [job, events] of Map.groupBy(this.events, (event) => event.job))

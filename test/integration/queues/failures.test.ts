@@ -21,7 +21,10 @@ class Ledger {
   readonly #held = new Map<number, { readonly worker: string; readonly untilMs: number }>()
   readonly wrong: string[] = []
 
-  /** `requestedMs` is the time of the request on the worker's clock. The lease expiry is computed from it, as in the library. */
+  /**
+   * Records the jobs that `worker` has leased. As in the client library, the lease expiry is computed from `requestedMs`, the time of the
+   * request on the worker's clock.
+   */
   taken(worker: string, requestedMs: number, { jobs, waitedMs }: WorkResponse): void {
     const nowMs = performance.now()
     for (const { offset, leaseMs } of jobs) {

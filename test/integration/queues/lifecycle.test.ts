@@ -19,7 +19,7 @@ function helpers(deployment: () => Deployment) {
       )
   return {
     send,
-    /** A topic and a group of the same name, with one job per key. The queue exists before the jobs do. */
+    /** Creates a topic and a queue whose group has the same name, and then sends one job per key. */
     async create(name: string, keys: readonly string[], configs: Record<string, string> = {}): Promise<QueueName> {
       const queue = { topic: name, group: name }
       await deployment().createTopic(name, { partitions: 1, configs })
@@ -28,7 +28,7 @@ function helpers(deployment: () => Deployment) {
       return queue
     },
     stats: async (queue: QueueName): Promise<QueueDescription | undefined> => (await deployment().tm.admin.queues.describe(queue))[0],
-    /** Works until `count` jobs have succeeded. Resolves with their keys. */
+    /** Processes jobs until `count` of them have succeeded, and resolves with their keys. Jobs whose key starts with `blocked` fail. */
     async take({ topic, group }: QueueName, count: number, options: WorkOptions = {}, start?: 'latest'): Promise<string[]> {
       const stop = new AbortController()
       const keys: string[] = []
@@ -63,7 +63,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   const startOf = async (topic: string): Promise<unknown> => (await cluster.tm.admin.offsets(topic))[0]?.earliest
 
   it('warns before retention deletes jobs, and counts them afterwards', async () => {
-    // Segments of 64 KiB: the fourth one reaches 75 % of the limit, and stays below it.
+    // Each record fills one segment of 64 KiB. The fourth brings the log to 75 % of its retention limit, but nothing is deleted yet.
     const queue = await create('expiring', [], { 'segment.bytes': '64KiB', 'retention.bytes': '200KiB' })
     const producer = cluster.tm.producer({ compression: 'none' })
     for (let count = 0; count < 4; count++) await producer.send(queue.topic, { value: Buffer.alloc(60 * 1024) })
@@ -97,7 +97,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const hold = { 'retention.ms': '1ms', 'retention.hold.unfinished': 'true' }
     await cluster.createTopic('held', { partitions: 1, configs: hold })
     await send('held', ['a', 'b'])
-    // Retention has run when a topic without the setting is empty.
+    // Waits until retention has run, by watching it empty the topic `witness`, which does not set `retention.hold.unfinished`.
     const retentionHasRun = async (): Promise<void> => {
       for (let count = 0; count < 2; count++) {
         const { offset } = await cluster.tm.producer().send('witness', { value: 'x' })
@@ -196,7 +196,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const worker = new StreamWorker(targetOf(cluster, await cluster.leaderOf(queue.topic)), 'waiting')
     await take(queue, 1)
     worker.ask({ ...queue, maxJobs: 1, maxWaitMs: 60_000 }).catch(() => {})
-    // Requests of a stream arrive in order.
+    // The requests of a stream arrive in order, so when this one returns, the long poll above has reached the node.
     await worker.ask(queue)
     await expect(queues.delete(queue)).rejects.toMatchObject({ code: 'NON_EMPTY_GROUP' })
     worker.close()

@@ -19,7 +19,10 @@ function worker(target: GrpcTarget, name: string): StreamWorker {
 
 let topicCount = 0
 
-/** A new topic with `count` jobs. Work streams are not forwarded, so workers connect to the leader. */
+/**
+ * Creates a topic with `count` jobs, and returns its queue and its leader. Workers connect to the leader, because work streams are not
+ * forwarded.
+ */
 async function queueWith(cluster: Deployment, count: number) {
   const topic = `emails-${++topicCount}`
   await cluster.createTopic(topic, { partitions: 1 })
@@ -176,7 +179,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       [4, 'ready', ''],
     ])
     expect(peeked.jobs.map(({ record }) => String(record?.value))).toEqual(['1', '2', '3', '4'])
-    // Only the coordinator of the queue reports it.
+    // Only the queue's coordinator reports the queue's metrics.
     const pages = await Promise.all(cluster.nodes.map(async (node) => (await via(cluster, node).fetch('/metrics')).text()))
     const gauge = `tidemark_queue_ready{group="mailers",topic="${topic}",partition="0"} 7`
     expect(pages.filter((page) => page.includes(gauge))).toHaveLength(1)

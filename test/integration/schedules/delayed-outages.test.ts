@@ -42,7 +42,9 @@ it('a schedule for a partition that was just added is accepted', async () => {
   expect(await arrivals(cluster.tm, 'wider', 1)).toMatchObject([{ partition: 1 }])
 })
 
-/** Creates a topic with a single replica, and stops the node that has it. Its delayed records then stay due. */
+/**
+ * Creates a topic with a single replica, and stops the node that has the replica. Delayed records for the topic then cannot be delivered.
+ */
 async function withoutLeader(topic: string): Promise<TestNode> {
   const { admin } = cluster.tm
   const node = cluster.nodes[2] as TestNode
@@ -53,7 +55,7 @@ async function withoutLeader(topic: string): Promise<TestNode> {
   return node
 }
 
-/** Moves the leadership of the shard that has the record to another running node. */
+/** Moves the leadership of the shard that stores the delayed record `id` to another running node. */
 async function changeLeader(id: string): Promise<void> {
   const { admin } = cluster.admin
   const shard = parseId(id).shard
@@ -100,7 +102,7 @@ it('a record that its topic rejects when it is due stays listed, does not block 
   await tm.admin.alterConfigs('strict', { set: { 'max.message.bytes': '2KiB' } })
   await cluster.start(stopped)
   await expect.poll(async () => textsOf(await Array.fromAsync(tm.admin.delayed.list('strict')))).toEqual([values[0]])
-  // The node keeps retrying the record, and it cannot be cancelled during an attempt.
+  // Poll, because the node keeps retrying the delivery, and a record cannot be cancelled during an attempt.
   await expect.poll(() => tm.admin.delayed.cancel('strict', { all: true })).toMatchObject({ cancelled: 1 })
   expect(await deliveredValues(tm, 'strict')).toEqual(['small'])
 })

@@ -15,7 +15,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     return () => cluster.close()
   })
 
-  /** Creates a topic whose record `n` has the key `k(n % 3)` and is due `n` ms after `LATER`. They are sent in reverse order. */
+  /**
+   * Creates a topic with `count` delayed records, which are sent in reverse order. Record `n` has the key `k(n % 3)` and is due `n` ms
+   * after `LATER`.
+   */
   async function topicWith(name: string, count: number): Promise<void> {
     await cluster.createTopic(name, { partitions: 1 })
     const records = numbers(count).map((value, n) => ({ key: `k${n % 3}`, value, deliverAt: LATER + n }))

@@ -21,7 +21,7 @@ function watch({ admin }: Deployment, name: string) {
       const { last = 0 } = await current()
       await poll(async () => (await current()).last).toBeGreaterThan(last)
     },
-    /** Resolves with the time of a run that was skipped. */
+    /** Waits until the schedule is blocked for `reason` and has skipped a run. Resolves with the time of the skipped run. */
     async skips(reason: string): Promise<number> {
       await poll(async () => (await current()).blocked).toContain(reason)
       const { last, next = 0 } = await current()

@@ -38,7 +38,7 @@ export function textsOf(records: readonly { readonly raw: Buffer | null }[]): st
   return records.map(({ raw }) => String(raw))
 }
 
-/** The values of a topic in log order, once none of its delayed records is left. */
+/** Waits until all delayed records of a topic are delivered, and returns the topic's values in log order. */
 export async function deliveredValues(tm: Tidemark, topic: string): Promise<string[]> {
   await expect.poll(() => tm.admin.delayed.count(topic), { interval: 20 }).toEqual({ topic, waiting: 0, due: 0 })
   return textsOf(await Array.fromAsync(tm.consumer(topic, { start: 'earliest', end: 'now' })))

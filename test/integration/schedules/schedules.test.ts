@@ -66,7 +66,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 })
 
-// Needs a second node.
+// Runs only on the three-node cluster, because it needs more than one node.
 it('schedules can be managed through any node, and survive a failover of their shard leader', async () => {
   const { cluster, tm, schedules } = await withReports(await SECURED_CLUSTER.deploy({ failover: true }))
   const names = Array.from({ length: 12 }, (_, at) => `s${String(at).padStart(2, '0')}`)

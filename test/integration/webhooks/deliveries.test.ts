@@ -20,10 +20,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     testCount++
     webhook = await webhookOn(cluster, `orders-${testCount}`, `billing-${testCount}`)
   })
-  // Otherwise the webhook would keep sending to the port of a closed receiver.
+  // Delete the webhook after each test, or it would keep sending to the port of a closed receiver.
   afterEach(() => call(cluster, 'Push/DeleteSubscription', { name: webhook.name }))
 
-  /** Spreads records over the partitions of one leader: concurrency and the circuit breaker apply per node. */
+  /**
+   * Selects the partition for record `at`. All selected partitions have the same leader, because the concurrency limit and the circuit
+   * breaker apply per node.
+   */
   const partitionOf = (at: number): number => (cluster.nodes.length === 1 ? at % 2 : 0)
 
   it('a record written after the webhook was created is sent with its key, headers and a signature', async () => {
@@ -168,7 +171,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(delivered.filter((headers) => headers['tidemark-attempt'] !== '1').length).toBeLessThanOrEqual(failedCount)
   })
 
-  // Each deployment covers one kind of fault, because the test waits for two probes.
+  // The test is slow, because it waits for two probes of the circuit breaker. Each topology therefore covers only one kind of fault.
   it(`1,000 records that ${isSecured ? 'get status 500' : 'time out'} do not hold up the good records behind them`, async () => {
     const isAnswered = isSecured
     const receiver = await Receiver.start()
@@ -187,7 +190,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await send(3, 'old')
     const receiver = await Receiver.start()
     await subscribe(webhook, receiver.url)
-    // Paused, so that the records are there before the delivery first reads the new partitions.
+    // Pause the webhook, so that the new partitions already have records when the webhook first reads them.
     await tm.admin.push.pause(webhook.name)
     await tm.admin.growTopic(webhook.topic, 4)
     const records = Array.from({ length: 20 }, (_, at) => ({ value: `new-${at}`, partition: 2 + (at % 2) }))

@@ -17,7 +17,7 @@ it('a request whose lease cannot be extended is aborted, and its record is sent 
   )
   await receiver.count(1)
 
-  // Without the other nodes, the leader cannot commit an extension.
+  // Stop the other nodes, so that the leader cannot commit a lease extension.
   const leader = await cluster.leaderOf('orders')
   const others = cluster.nodes.filter((node) => node !== leader)
   await Promise.all(others.map((node) => node.stop()))

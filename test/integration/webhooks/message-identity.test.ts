@@ -28,7 +28,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 
   const watch = (topic: string): Promise<string> => subscribe({ cluster, topic, name: `hook-${testCount}` }, receiver.url)
 
-  /** The `partition-offset` part of the ids of the first `count` requests, each after its body. */
+  /** Waits for `count` requests. Returns the body of each, followed by the `partition-offset` part of its `webhook-id`, in sorted order. */
   async function ids(count: number): Promise<string[]> {
     await receiver.count(count)
     return receiver.received.map(({ body, headers }) => `${body} ${String(headers['webhook-id']).slice(23)}`).sort()

@@ -29,7 +29,7 @@ async function setUp() {
 
 it('a webhook survives the revocation of a token, and stops when its owner is deleted although an ACL still allows the name', async () => {
   const { admin, cluster, receiver, send, trouble } = await setUp()
-  // The user may still have a client certificate.
+  // Revoking the owner's token does not stop the webhook, because the owner may still have a client certificate.
   await admin.users.deleteToken('ann', 'test')
   await send('without a token')
   await receiver.count(1)

@@ -63,7 +63,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       headers: { authorization: 'Bearer two' },
       newSecret: `whsec_${Buffer.alloc(32, 7).toString('base64')}`,
     }
-    // The second update changes nothing, because it could be a retry after a lost response.
+    // Send the update twice. The second must change nothing, because it could be a retry after a lost response.
     for (let times = 0; times < 2; times++)
       expect(await call(cluster, 'Push/UpdateSubscription', change)).toMatchObject({
         status: 200,
@@ -154,11 +154,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await receiver.count(3)
     await expect.poll(() => progressOf(webhook)).toMatchObject({ delivered: 1 })
     expect(receiver.bodies.toSorted()).toEqual(['silent', 'silent', 'slow'])
-    // Less than the lease, after which the record would be redelivered anyway.
+    // The test timeout is shorter than the lease, after which the record would be redelivered anyway.
   }, 60_000)
 })
 
-// Needs a second node.
+// Runs only on the three-node cluster, because it needs more than one node.
 it('webhooks survive a failover: the next leader of a partition sends its records', async () => {
   const cluster = await SECURED_CLUSTER.deploy({ settings: ALLOW_RECEIVERS, failover: true })
   const { tm } = cluster
@@ -183,7 +183,7 @@ it('webhooks survive a failover: the next leader of a partition sends its record
   await receiver.until(() => taken().size === 90)
 })
 
-// An open node has no users.
+// Runs only on the secured cluster, because a node without authentication has no users.
 it("records are sent with the owner's permissions, and only while the owner has them", async () => {
   const cluster = await SECURED_CLUSTER.deploy({ settings: ALLOW_RECEIVERS })
   const { rules } = cluster.admin.admin

@@ -147,7 +147,7 @@ describe('a metadata change', () => {
   it('is audited once, by the node that the client called and not by the node it was forwarded to', async () => {
     const controller = controllerOf(async () => ({ topics: [] }))
     await controller.send('deleteTopics', { names: ['a'] }, { ...CALLER, isForwarded: true } as never)
-    // Changes that nodes initiate have no caller.
+    // A change that a node initiates itself has no caller, so it is not audited.
     await controller.send('deleteTopics', { names: ['a'] })
     await time.advance(0)
     expect(told()).toEqual([])

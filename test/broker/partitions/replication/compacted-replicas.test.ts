@@ -37,7 +37,7 @@ function followersOf(cluster: ReplicaCluster): [Node, Node] {
   return cluster.nodes.filter(({ nodeId }) => nodeId !== cluster.state.leader) as [Node, Node]
 }
 
-/** Each text is a key and a value, or a key alone for a tombstone. */
+/** Produces one record per text to the leader. A text is `key=value`, or a key alone for a tombstone. */
 async function produce(cluster: ReplicaCluster, ...texts: readonly string[]): Promise<void> {
   for (const text of texts) {
     const [key = '', value] = text.split('=')
@@ -68,7 +68,10 @@ function stateOf(records: readonly LeftRecord[]): Map<string, string> {
   return state
 }
 
-/** With all nodes up and connected, the replicas must converge, with no acknowledged record lost and no deleted record restored. */
+/**
+ * Restores all nodes and links, and checks that the replicas converge. No acknowledged record may be lost, and no deleted record may
+ * reappear.
+ */
 async function checkConverged(cluster: ReplicaCluster): Promise<void> {
   cluster.lossiness = 0
   cluster.network.heal()
@@ -99,7 +102,7 @@ async function checkConverged(cluster: ReplicaCluster): Promise<void> {
   expect(cluster.errors).toEqual([])
 }
 
-/** The record at each offset that any node still has. Acknowledged records are always included. */
+/** Returns the key and value at each offset, for all records that were acknowledged or that any node still has. */
 async function truthOf(cluster: ReplicaCluster): Promise<Map<number, [string, string | null]>> {
   const truth = new Map<number, [string, string | null]>()
   for (const { offset, key, value, isAcknowledged } of cluster.keyed) if (isAcknowledged) truth.set(offset, [key, value])
@@ -113,7 +116,7 @@ async function truthOf(cluster: ReplicaCluster): Promise<Map<number, [string, st
   return truth
 }
 
-/** `found` holds the records that exist on at least one node. */
+/** Returns the expected latest value of each key, given the records in `truth`. `found` is the state that a replica actually has. */
 function expectedState(
   cluster: ReplicaCluster,
   truth: ReadonlyMap<number, readonly [string, string | null]>,

@@ -97,7 +97,8 @@ describe('an ISR change', () => {
     expect(rig.asked).toEqual([1, 1])
     await rig.answer(refusal('INVALID_UPDATE_VERSION'))
     await rig.tick(1000)
-    // The first request may have added the replica. The metadata will show the outcome.
+    // The first request, whose response was lost, may have added the replica. The leader therefore waits for the metadata to show the
+    // outcome.
     expect([rig.told, rig.asked]).toEqual([[], [1, 1]])
   })
 

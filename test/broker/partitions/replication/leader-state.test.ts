@@ -114,7 +114,7 @@ describe('the high watermark of a leader', () => {
     rig.end = 20
     rig.nowMs += 500
     expect(rig.committable(1)).toBe(10)
-    // The replica has gone silent, for much less than the ISR lag limit.
+    // The leader stops waiting for the replica once it has not fetched for over 500 ms, which is much less than the ISR lag limit.
     rig.nowMs += 1
     expect(rig.committable(1)).toBe(20)
   })
@@ -147,7 +147,7 @@ describe('deleted records', () => {
     expect(rig.leader.deletedBelow(7)).toBe(5)
     rig.fetch(2, 10, 10, 20, 9)
     expect(rig.leader.deletedBelow(7)).toBe(7)
-    // This replica cannot lead before it has caught up.
+    // Replica 3 still has the records but does not count: it is not in the ISR, so it cannot lead before it has caught up.
     rig.fetch(3, 0)
     expect(rig.leader.deletedBelow(7)).toBe(7)
   })

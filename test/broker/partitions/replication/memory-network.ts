@@ -11,7 +11,7 @@ import {
 } from '../../../../protocol/replica-codec.ts'
 import type { VirtualTime } from '../../../sim/virtual-time.ts'
 
-/** The fetch handler of a node, or undefined while the node is down. */
+/** The function with which a node handles replica fetch requests. */
 export type Answerer = (request: ReplicaFetchRequest, done: (response: ReplicaFetchResponseMessage) => void) => { cancel(): void }
 
 export class MemoryNetwork {

@@ -8,7 +8,10 @@ function limiterAt(rate: number): { readonly limiter: RateLimiter; readonly time
   return { limiter: new RateLimiter({ monotonic: () => time.nowMs }, rate), time }
 }
 
-/** Each peer sends a request every `periodMs` for a minute, and transfers at least one whole batch. Returns the bytes per peer. */
+/**
+ * Simulates one minute in which each peer sends requests at its interval in `periodsMs`. A request that the limiter allows transfers at
+ * least one whole batch. Returns the bytes transferred per peer.
+ */
 function transfer(batchBytes: number, ...periodsMs: number[]): number[] {
   const { limiter, time } = limiterAt(RATE)
   const totals = periodsMs.map(() => 0)

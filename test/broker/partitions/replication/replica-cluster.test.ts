@@ -39,7 +39,7 @@ async function bytesOf({ log }: Partition): Promise<string> {
   return Buffer.concat(chunks).toString('hex')
 }
 
-/** With all nodes up and connected, the cluster must recover with no acknowledged record missing. */
+/** Restores all nodes and links, and checks that the cluster recovers with no acknowledged record missing. */
 async function checkConverged(cluster: ReplicaCluster): Promise<void> {
   cluster.lossiness = 0
   cluster.network.heal()
@@ -169,7 +169,7 @@ describe('three replicas', () => {
     await checkConverged(cluster)
     expect(() => partitionOf(leaderOf(cluster)).checkWatermarkKnown()).not.toThrow()
     expect(describePartition(partitionOf(leaderOf(cluster))).error).toBeUndefined()
-    // A follower also has a high watermark, which may be stale.
+    // A follower returns an error instead of its own high watermark, which may be stale.
     expect(describePartition(partitionOf(followersOf(cluster)[0] as Node)).error).toMatchObject({ code: 'NOT_LEADER', retriable: true })
   })
 
@@ -215,7 +215,7 @@ describe('three replicas', () => {
 
 const SEED_COUNT = Number(process.env.TIDEMARK_TEST_RUNS ?? 40)
 
-/** Regression seeds. 1228: a failover occurs during a truncation, and the new leader is given the state of the old log. */
+/** Seeds that once found a bug. With seed 1228, a failover during a truncation gave the new leader the state of the old log. */
 const FOUND = [1228]
 
 async function disturb(cluster: ReplicaCluster): Promise<void> {
@@ -241,7 +241,7 @@ describe('three replicas under random crashes, network partitions, failovers and
     async (seed) => {
       const cluster = new ReplicaCluster(seed)
       cluster.lossiness = seed % 3 === 0 ? 0.3 : 0.05
-      // K03: with an ISR of one the leader commits alone, so only that replica may lead next.
+      // Some seeds allow an ISR of one. The leader then commits alone, so only that replica may be the next leader (case K03).
       await cluster.begin({ 'min.insync.replicas': seed % 5 === 0 ? '1' : '2' })
       for (let step = 0; step < 150; step++) {
         await disturb(cluster)

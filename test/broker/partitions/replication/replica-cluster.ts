@@ -53,7 +53,7 @@ interface Running {
   isReady: boolean
 }
 
-/** A node across restarts. */
+/** A simulated node. This object and its files outlive restarts of the node. */
 class Node {
   readonly nodeId: number
   files: MemoryFiles
@@ -82,7 +82,7 @@ export class ReplicaCluster {
   /** Errors logged by nodes that would require an operator. */
   readonly errors: string[] = []
   image: MetadataImage = EMPTY_IMAGE
-  /** Applies to nodes that start from now on. */
+  /** The maximum time for which a follower may lag before it leaves the ISR. A change applies only to nodes that start afterwards. */
   replicaLagMaxMs = 700
   /** The compaction check interval for nodes that start from now on. */
   compactionCheckMs: number | undefined
@@ -123,7 +123,7 @@ export class ReplicaCluster {
     this.commit(records)
     this.deliverAll()
     await this.time.advance(200)
-    // A slow disk may have taken longer.
+    // With a slow disk, opening the partitions may take longer than 200 ms.
     while (this.nodes.some(({ partition }) => partition === undefined)) await this.time.advance(10)
   }
 
@@ -210,7 +210,7 @@ export class ReplicaCluster {
     const isAllLost = this.chance() < 0.3
     node.files = node.files.crash(() => !isAllLost && this.chance() < 0.5)
     for (const loop of running.loops) void loop.close()
-    // The dead process waits for file operations that never complete.
+    // Do not await the close: the file operations of a crashed process never complete.
     void running.replication.close()
     running.view.close()
   }
@@ -281,7 +281,7 @@ export class ReplicaCluster {
     const { compactionCheckMs } = this
     if (compactionCheckMs === undefined) return []
     const counters = new Counters()
-    // Memory for a few keys only.
+    // The compaction memory fits only a few keys.
     const limits = { compactionMemoryBytes: 6 * 24, compactionBytesPerSecond: 0 }
     return [
       new RetentionLoop(registry, counters, runtime, compactionCheckMs, () => undefined),
@@ -289,7 +289,7 @@ export class ReplicaCluster {
     ]
   }
 
-  /** Checks that every replica that the controller trusts has all records that a leader reports as committed. */
+  /** Checks that the followers in the ISR and the eligible leader replicas (ELR) have all records that the leader reports as committed. */
   check(): void {
     for (const leading of this.nodes) {
       const { partition } = leading

@@ -1,4 +1,4 @@
-/** Which fetches a leader serves, and which progress it counts. */
+/** Which replica fetches a leader serves, and which of them it counts as a follower's progress. */
 import { describe, expect, it } from 'vitest'
 import {
   type ReplicaFetchResponse,
@@ -9,7 +9,7 @@ import {
 import { createRequestContext } from '../../records/operations/support.ts'
 import { ReplicaCluster } from './replica-cluster.ts'
 
-/** Node 1 leads. The only fetches from nodes 2 and 3 are those that the test sends on their behalf. */
+/** Starts a cluster in which node 1 leads and the followers are disconnected. The test sends fetches on behalf of nodes 2 and 3. */
 async function leading(seed: number) {
   const cluster = new ReplicaCluster(seed)
   // Prevents the silent followers from leaving the ISR.

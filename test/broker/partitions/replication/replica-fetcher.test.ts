@@ -59,7 +59,7 @@ it('continues with the other partitions when a partition with a pending write ch
   fetcher.follow(goes.partition)
   await time.advance(1)
   expect(sent.map(({ partitions }) => partitions.map(({ partition }) => partition))).toEqual([[0, 1]])
-  // The response has arrived, and its records for that partition are being written.
+  // The response arrives, and its records for the partition `goes` are still being written.
   goes.log.logEndOffset = 1
   events?.received({ correlationId: sent[0]?.correlationId ?? 0, error: undefined, partitions: [] })
   await time.advance(1)
@@ -85,7 +85,7 @@ it('on a slow link, the timeout for a large batch grows with each attempt and th
   for (const waitMs of [5000, 10_000, 20_000]) await time.advance(waitMs + 3000)
   const waits = asked.slice(1).map(({ atMs }, index) => Math.floor((atMs - (asked[index]?.atMs ?? 0)) / 5000) * 5000)
   expect(waits).toEqual([5000, 10_000, 20_000])
-  // The batch takes thirty seconds and no longer belongs to this partition. Only its duration matters.
+  // The response takes thirty seconds. Its batch is for a partition that is not followed, because only the duration matters here.
   await time.advance(30_000)
   const last = asked.at(-1)?.request
   const batches = [Buffer.alloc(1_000_000)]

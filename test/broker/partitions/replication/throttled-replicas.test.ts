@@ -14,7 +14,7 @@ const RATE = 20_000
 const BACKLOG_SECONDS = 5
 const STEP_MS = 20
 
-/** `orders` has a backlog on nodes 1 and 2, and node 1 leads. */
+/** A cluster in which node 1 leads the topic `orders`, and nodes 1 and 2 have records for a new replica to copy. */
 class Scene {
   readonly cluster = new ReplicaCluster(7)
 
@@ -45,7 +45,7 @@ class Scene {
     this.cluster.commit([changePartition(topic, 0, change, nodeStates(image)) ?? []].flat())
   }
 
-  /** As Kafka's tool does, but in one direction only. */
+  /** Sets a replication throttle as `kafka-reassign-partitions.sh` does, but only for one `direction` (leader or follower). */
   configure(direction: string, nodeId: number, rate: number, replicas = `0:${nodeId}`): void {
     const set = { [`${direction}.replication.throttled.replicas`]: replicas }
     const request = { resources: [{ resource: { scope: 'topic', name: TOPIC } as const, set, reset: [] }], validateOnly: false }
@@ -95,7 +95,7 @@ describe.each(Object.entries(THROTTLES))('%s', (_name, throttle) => {
   it('copies batches that are larger than the rate', async () => {
     const scene = await Scene.start(2.5 * RATE)
     throttle(scene, RATE)
-    // The first of the two batches is sent at once, and the second when the first is paid for.
+    // The first of the two batches is sent at once. The second is sent after 2.5 s, the time that the first takes at the throttled rate.
     expect(await scene.secondsUntilInSync()).toBeCloseTo(2.5, 0)
   })
 
@@ -122,12 +122,12 @@ describe.each(Object.entries(THROTTLES))('%s', (_name, throttle) => {
       leader.when('committed', lastOffset + 1, sentMs + 60_000, () => latenciesMs.push(cluster.time.nowMs - sentMs))
     }
     throttle(scene, RATE)
-    // `orders` grows at half the rate, so the new replica catches up in twice the time.
+    // `orders` grows at half the throttle rate, so the new replica takes twice as long to catch up.
     const seconds = await scene.secondsUntilInSync(() => {
       produce(TOPIC, 130)
       produce('payments', 1000)
     })
-    // From here on `orders` grows faster than the rate, and Kafka's settings still list the replica.
+    // From here on `orders` grows faster than the throttle rate. The throttle settings still list the replica, but it is now in sync.
     await scene.pass(1500, () => produce(TOPIC, 2000))
     await scene.pass(200)
     expect(seconds).toBeGreaterThan(1.6 * BACKLOG_SECONDS)

@@ -8,7 +8,7 @@ import { VirtualTime } from '../../../sim/virtual-time.ts'
 
 const LEASE_MS = 3000
 
-/** A leader leases its jobs at once. Its response arrives after `delayMs`. */
+/** The behaviour of a stub partition leader. It leases its jobs immediately, and its response arrives after `delayMs`. */
 interface Leader {
   readonly jobs?: number
   readonly delayMs?: number

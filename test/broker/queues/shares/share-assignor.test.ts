@@ -11,7 +11,7 @@ function member(memberId: string, topics: readonly KnownTopic[], assigned: Reado
   return { memberId, topics, assigned }
 }
 
-/** How many partitions each member has, and how many members each partition. */
+/** Counts the partitions of each member, and the members of each partition. */
 function countsOf(assignment: ReadonlyMap<string, ReadonlySet<string>>): { members: number[]; partitions: number[] } {
   const takers = new Map<string, number>()
   for (const keys of assignment.values()) for (const key of keys) takers.set(key, (takers.get(key) ?? 0) + 1)

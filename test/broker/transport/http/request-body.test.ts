@@ -8,7 +8,7 @@ import { silentLog } from '../../../../runtime/node.ts'
 import { VirtualTime } from '../../../sim/virtual-time.ts'
 
 const KIB = 1024
-/** The size of each of the two budgets. */
+/** `BodyMemory` divides its limit into two memory budgets. This is the size of each, in bytes. */
 const BUDGET = 1000 * KIB
 const BYTES_MAX = 800 * KIB
 
@@ -27,7 +27,7 @@ afterEach(() => {
   expect([memory.receiving.usedBytes, memory.parsed.usedBytes]).toEqual([0, 0])
 })
 
-/** A request whose sender is the test. */
+/** Creates a fake HTTP request whose body the test sends. */
 function request(headers: http.IncomingHttpHeaders = {}) {
   const stream = Object.assign(new PassThrough({ highWaterMark: 16 * BUDGET }), { headers, complete: false })
   const body = new RequestBody(stream as unknown as http.IncomingMessage, memory)
@@ -42,7 +42,9 @@ function request(headers: http.IncomingHttpHeaders = {}) {
   return { stream, body, send }
 }
 
-/** A request that is read whole. `outcome` is its content or its error, and undefined until then. */
+/**
+ * Creates a request whose whole body is being read. `outcome` is undefined until the read ends, and then holds the content or the error.
+ */
 function upload(headers: http.IncomingHttpHeaders = {}, bytesMax = BYTES_MAX) {
   const sent = { ...request(headers), outcome: undefined as unknown }
   sent.body.read(bytesMax).then(

@@ -2,7 +2,7 @@
 import type { Field, Fields } from '../../../../broker/transport/kafka/schema.ts'
 import { fc } from '../../../support/properties.ts'
 
-/** Omits fields that `version` lacks, so that they decode to their defaults. */
+/** Generates arbitrary values of `field`. Omits the members that `version` lacks, so that they decode to their defaults. */
 export function anyMessage(field: Field, version: number): fc.Arbitrary<unknown> {
   if (typeof field === 'string') return anyScalar(field)
   if (Array.isArray(field)) {

@@ -226,7 +226,10 @@ describe('while memory is short', () => {
   const frame = requestFrame(PLAIN, 1, 1, { n: 1, bytes: Buffer.alloc(3_000_000) })
   const SENT_BYTES = 1000
 
-  /** The first client sends the beginning of a frame, and a second one a request that does not fit beside it. */
+  /**
+   * Makes two clients compete for read memory. The first sends the beginning of a frame, and the second sends a request that exceeds the
+   * remaining budget.
+   */
   async function compete(): Promise<void> {
     client.socket.write(frame.subarray(0, SENT_BYTES))
     await expect.poll(() => readBudget.usedBytes).toBeGreaterThan(0)

@@ -8,7 +8,7 @@ import { WireReader, WireWriter } from '../../../../broker/transport/kafka/wire.
 import { fc } from '../../../support/properties.ts'
 import { anyMessage } from './any-message.ts'
 
-/** Newer than any version that is served. */
+/** An API version that is newer than any that the node supports. */
 const VERSION_MAX = 20
 
 const SCHEMAS = Object.entries<unknown>({ ...admin, ...data, ...groups, ...metadata }).filter(
@@ -21,7 +21,7 @@ function written<const F extends Fields>(fields: F, version: number, isFlexible:
   return Buffer.concat(writer.finish())
 }
 
-/** Records are written from several buffers and read as one. */
+/** Returns `message` as it is expected after decoding: a records field is written as several buffers, but read as one. */
 function asRead(fields: Field, message: unknown): unknown {
   if (message === null) return message
   if (typeof fields === 'string') return fields.startsWith('records') ? Buffer.concat(message as Buffer[]) : message

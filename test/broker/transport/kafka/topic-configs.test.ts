@@ -20,7 +20,7 @@ describe('settings for Kafka', () => {
   it.each(KAFKA_SETTINGS.map((setting) => [setting[0], setting] as const))(
     '%s is accepted, takes effect and is described as given (%#)',
     (_, [key, value, effect, described = value]) => {
-      // As stored for a Kafka client, and for the library.
+      // Test both stored forms of the value: converted, as when a Kafka client sets it, and unchanged, as when the client library does.
       for (const own of [{ [key]: fromKafkaValue(key, value) }, { [key]: value }]) {
         checkTopicConfig(own)
         expect(parseTopicConfig(own)).toEqual({ ...DEFAULT_TOPIC_CONFIG, ...effect })

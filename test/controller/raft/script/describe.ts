@@ -20,7 +20,7 @@ export function describeMessage(message: Message): string {
   return words.join(' ')
 }
 
-/** Returns undefined if other output already covers the event. */
+/** Formats a Raft event as a line of text. Returns undefined if other output already covers the event. */
 export function describeEvent({ kind, id, term, role, value }: RaftEvent): string | undefined {
   switch (kind) {
     case 'role':

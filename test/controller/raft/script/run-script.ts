@@ -67,7 +67,7 @@ function optionsOf(words: readonly string[]): NodeOptions {
 
 type Action = (cluster: ScriptCluster, id: number, words: readonly string[]) => void
 
-/** `id` is the first word. */
+/** The handlers of the scenario commands, by name. `id` is the command's first argument, usually a node id. */
 const ACTIONS: Readonly<Record<string, Action>> = {
   node(cluster, id, words) {
     cluster.add(id, optionsOf(words.slice(1)))
@@ -142,7 +142,7 @@ function perform(cluster: ScriptCluster, command: string, words: readonly string
   action(cluster, Number(words[0]), words)
 }
 
-/** `[FROM TO] [COUNT]` */
+/** Runs a `deliver` or `lose` command, whose arguments are `[FROM TO] [COUNT]`. */
 function deliver(cluster: ScriptCluster, words: readonly string[], isLost: boolean): void {
   const numbers = words.map(Number)
   const [from, to] = numbers.length >= 2 ? numbers : []

@@ -9,7 +9,7 @@ const DELIVERIES_MAX = 10_000
 
 interface ScriptNode {
   readonly node: TestNode
-  /** The node's driver runs only when stepped manually. */
+  /** If true, the node's pending work (each `Ready`) is processed only when the scenario steps it manually. */
   isStopped: boolean
   /** The `Ready` that is being processed. */
   ready: Ready | undefined
