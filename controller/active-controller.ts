@@ -65,7 +65,10 @@ export class ActiveController {
     this.#parts = parts
   }
 
-  /** Rejects with the active controller's error, or with `NOT_CONTROLLER` or `UNAVAILABLE` if none can be reached. */
+  /**
+   * Sends a request to the active controller and returns the response. Rejects with that controller's error, or with `NOT_CONTROLLER` or
+   * `UNAVAILABLE` if no active controller can be reached.
+   */
   async send<Call extends ControllerCall>(call: Call, request: RequestOf<Call>, options: SendOptions = {}): Promise<ResponseOf<Call>> {
     const { clock, timers } = this.#parts.runtime
     const untilMs = clock.monotonic() + (options.electionWaitMs ?? 0)
@@ -117,7 +120,7 @@ export class ActiveController {
         last = TidemarkError.from(error)
         // An old address may now belong to a node of another cluster. This node is in the wrong cluster only if every attempt reports that.
         isWrongCluster &&= last.code === 'INCONSISTENT_CLUSTER_ID'
-        // After any other error the request may have been executed, so only the caller can decide whether to retry.
+        // Try another node only if this one cannot have executed the request. Otherwise only the caller can decide whether a retry is safe.
         if (last.code !== 'NOT_CONTROLLER' && last.code !== 'INCONSISTENT_CLUSTER_ID' && !isConnectFailure(last)) throw last
         address = last.code === 'NOT_CONTROLLER' ? last.leader : undefined
       }
@@ -132,7 +135,7 @@ export class ActiveController {
   }
 }
 
-/** Describes the failure in terms of this node, because the client does not know the address that failed. */
+/** Creates the error for an unreachable controller. The message omits the address that failed, which means nothing to the client. */
 function controllerUnreachable(cause: TidemarkError): TidemarkError {
   return new TidemarkError(
     'NOT_CONTROLLER',

@@ -20,7 +20,7 @@ export type BalancingStep = (image: MetadataImage) => MetadataRecord[]
 export class Balancer {
   readonly #sessions: NodeSessions
   readonly #log: Log
-  /** Nodes that do not yet hold their share of replicas. Not persisted; `restart` recomputes it. */
+  /** Nodes being filled: they hold less than an even share of the replicas. Not persisted; `restart` recomputes the set. */
   readonly #filling = new Set<number>()
   /** Registered nodes that are not draining. */
   #members: ReadonlySet<number> = new Set()
@@ -44,7 +44,7 @@ export class Balancer {
     this.#members = membersOf(image)
   }
 
-  /** Marks new and undrained nodes for filling. */
+  /** Called after each metadata change. Marks nodes that have just joined or stopped draining, so that replicas are reassigned to them. */
   follow(image: MetadataImage, { changedNodes, removedNodes }: Pick<MetadataDelta, 'changedNodes' | 'removedNodes'>): void {
     if (changedNodes.length === 0 && removedNodes.length === 0) return
     const members = membersOf(image)
@@ -52,7 +52,7 @@ export class Balancer {
     this.#members = members
   }
 
-  /** Runs one round, unless the previous one is still running. `decide` commits a step's records. Never rejects. */
+  /** Runs each periodic task once, unless the previous run is still in progress. `decide` commits a step's records. Never rejects. */
   async run(decide: (step: BalancingStep) => Promise<void>): Promise<void> {
     if (this.#isRunning) return
     this.#isRunning = true
@@ -89,10 +89,11 @@ export class Balancer {
   }
 
   #fill(image: MetadataImage): MetadataRecord[] {
-    // A fill throttle is removed only here, so a node that has one must be tracked as filling, including after a controller failover.
+    // Only this method removes the throttle on a node that is being filled. Track every node that has such a throttle, so that the throttle
+    // is removed even after a controller failover.
     for (const node of image.nodes.values()) if (hasFillThrottle(node)) this.#filling.add(node.nodeId)
     if (this.#filling.size === 0) return []
-    // Do this only while filling, so that internal topic replicas that an operator removes later are not restored.
+    // Add replicas to internal topics only while a node is being filled. Otherwise a replica that an operator removes would be added back.
     const raised = raiseInternal(image)
     if (raised.length > 0) return raised
     const { records, filled } = fillNodes(image, this.#filling)

@@ -26,7 +26,7 @@ const POLLS_PER_REPORT = 50
 export interface BootstrapOptions {
   readonly nodeId: number
   readonly directoryId: string
-  /** Empty if the node joins a cluster instead of bootstrapping one. */
+  /** The voters of the new quorum. Empty if the node joins a cluster instead of bootstrapping one. */
   readonly firstVoters: readonly QuorumVoter[]
   readonly runtime: { readonly log: Log }
 }
@@ -50,8 +50,8 @@ export class Bootstrap {
   }
 
   /**
-   * Bootstraps the cluster if every voter has responded. Otherwise returns the requests to send. They go to all voters, because a disk may
-   * be replaced before the last voter responds.
+   * Bootstraps the quorum if every voter has responded. Otherwise returns the pre-vote requests to send. Voters that have already responded
+   * get one too, because their disk, and so their directory id, may be replaced in the meantime.
    */
   poll(): readonly Message[] {
     if (this.#isDone) return []

@@ -88,7 +88,7 @@ export class Controller implements requests.ControllerCalls {
         takeSnapshot: () => view.takeSnapshot(),
       }),
       log.onLeadership(({ isActive, leaderId }) => {
-        // The leader's id is known before that leader becomes active.
+        // A new leader is reported before it becomes active, so `#formerLeaderId` is set by the time `#becomeActive` reads it.
         if (leaderId >= 0 && leaderId !== this.#leaderId) {
           this.#formerLeaderId = this.#leaderId
           this.#leaderId = leaderId
@@ -170,11 +170,12 @@ export class Controller implements requests.ControllerCalls {
       this.#clocks.recordClock(nodeId, request.clockMs)
       this.#firstReleaseNodes.observe(request)
     }
-    // The response still goes through the queue. It confirms that the node is up to date, which is not true while a decision about the node
-    // is being committed.
+    // The heartbeat still waits in the request queue. Its response may confirm that the node's metadata is up to date, which would be wrong
+    // while an earlier decision about the node is being committed.
     await this.#decide((image) => heartbeat(image, request))
     const node = this.image.nodes.get(nodeId)
-    // The node may stop only once all others have applied its shutdown. Until then they would still send requests to it as a leader.
+    // The node may stop only once all other nodes have applied its shutdown record. Until then they may still treat it as a partition
+    // leader.
     const shutdownVersion = this.#shutdownVersions.get(nodeId) ?? this.image.version
     const mayShutDown = wantShutdown && this.#sessions.othersReached(this.image, nodeId, shutdownVersion)
     return {
@@ -207,8 +208,8 @@ export class Controller implements requests.ControllerCalls {
       await this.#log.alterQuorum(request)
       return { error: undefined }
     } catch (error) {
-      // Return this error in the response instead of rejecting. Clients retry rejected requests unchanged, but this one must describe the
-      // quorum again first.
+      // Return a version conflict in the response instead of rejecting. A client retries a rejected request unchanged, but after a conflict
+      // it must first read the current quorum membership.
       if (TidemarkError.is(error) && error.code === 'INVALID_UPDATE_VERSION') return { error }
       throw error
     }
@@ -275,7 +276,10 @@ export class Controller implements requests.ControllerCalls {
     }
   }
 
-  /** `signal` is aborted when the client cancels the request. */
+  /**
+   * Queues a client request, to be decided and committed in one batch with other waiting client requests. `signal` is aborted when the
+   * client cancels the request.
+   */
   async #decideForClient<Response>(decide: (image: MetadataImage) => Decision<Response>, signal?: AbortSignal): Promise<Response> {
     this.#checkActive()
     this.#queue.checkCapacity('clients')
@@ -288,7 +292,7 @@ export class Controller implements requests.ControllerCalls {
   }
 
   async #decide<Response>(decide: (image: MetadataImage) => Decision<Response>): Promise<Response> {
-    // Check before queueing, because a deposed controller's queue may be blocked on a stalled disk.
+    // Check leadership before queueing, because a deposed controller's queue may be blocked on a stalled disk.
     this.#checkActive()
     return this.#queue.enqueue('nodes', () => this.#decideAndCommit(decide))
   }
@@ -298,7 +302,7 @@ export class Controller implements requests.ControllerCalls {
     const { records, response } = await this.#decideAsLeader(decide)
     if (records.length === 0) return response
     const batch = { records: [...records] }
-    // Dry run. A decision that contradicts the image is a bug, and must fail this request rather than corrupt the log.
+    // Apply the batch as a dry run. A decision that contradicts the image is a bug, and must fail this request rather than corrupt the log.
     applyBatch(this.image, this.image.version, batch)
     await this.#log.propose(batch)
     return response
@@ -306,13 +310,13 @@ export class Controller implements requests.ControllerCalls {
 
   #checkActive(): void {
     if (this.#closing !== undefined) throw new TidemarkError('SHUTTING_DOWN', undefined, { outcome: 'failed' })
-    // The log is the first to detect a loss of leadership.
+    // Use the metadata log's current leadership state, because the log detects a loss of leadership before it notifies listeners.
     if (!this.#log.leadership.isActive) throw this.#log.notController()
   }
 
   /**
-   * Runs `decide`, and confirms leadership before propagating a rejection. A rejection can make a node exit, and a newer controller may
-   * already have accepted that node.
+   * Runs `decide`. If it throws, confirms that this node is still the leader before rethrowing. The error could make the requesting node
+   * exit, although a newer controller may already have accepted that node.
    */
   async #decideAsLeader<Response>(decide: (image: MetadataImage) => Decision<Response>): Promise<Decision<Response>> {
     try {

@@ -1,9 +1,9 @@
 /**
- * Protects nodes of the first release, 0.1.0, from metadata records that would stop them.
+ * Prevents writing metadata records that would make a node of the first release, 0.1.0, exit.
  *
- * Users, ACLs, quotas, group settings and webhooks were added before feature levels, so level 1 has nodes with and without them, and their
- * registrations look the same. Their heartbeats differ: the first release sends no clock. This knowledge is kept in memory, so it covers
- * only nodes that have sent a heartbeat to this controller.
+ * Users, ACLs, quotas, group settings and webhooks were added before feature levels existed. Some nodes at level 1 therefore support them
+ * and some do not, and their registrations look the same. The first release is recognized by its heartbeats instead, which contain no clock
+ * reading. The result is kept in memory, so it covers only nodes that have sent a heartbeat to this controller.
  */
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { upgradeRequired } from './metadata/feature-levels.ts'
@@ -20,7 +20,7 @@ const UNREADABLE: Readonly<Partial<Record<RecordKind, string>>> = {
 }
 
 export class FirstReleaseNodes {
-  /** Node epochs by node id. An upgraded node registers with a new epoch, so its entry no longer matches. */
+  /** The node epoch of each first-release node, by node id. An upgraded node registers with a new epoch, so its entry no longer matches. */
   readonly #epochs = new Map<number, number>()
 
   observe({ nodeId, nodeEpoch, clockMs }: HeartbeatRequest): void {
@@ -30,7 +30,8 @@ export class FirstReleaseNodes {
 
   /** Throws `UPGRADE_REQUIRED` if one of the records would stop a node of the first release. */
   checkReadable(image: MetadataImage, records: readonly MetadataRecord[]): void {
-    // If the metadata has such records, the node has already stopped. Rejecting more would only block changes such as revoking a token.
+    // If the metadata already has records that the first release cannot apply, its nodes have already exited. Rejecting further records
+    // would only block changes such as revoking a token.
     if (image.access.size > 0 || image.groupConfigs.size > 0 || image.pushes.size > 0) return
     const outdated = [...image.nodes.values()].filter(({ nodeId, nodeEpoch }) => this.#epochs.get(nodeId) === nodeEpoch)
     if (outdated.length === 0) return

@@ -17,7 +17,10 @@ export class FollowerTimes {
     this.#clock = clock
   }
 
-  /** A follower that has reached the log end of its previous contact was caught up at that time, even if the log has grown since. */
+  /**
+   * Records a follower's position and the leader's log end. A follower that has reached the log end recorded at its previous contact counts
+   * as caught up as of that contact, even if the log has grown since.
+   */
   recordContact(nodeId: number, position: number, leaderEnd: number): void {
     const atMs = this.#clock.monotonic()
     const previous = this.#contacts.get(nodeId)
@@ -25,7 +28,7 @@ export class FollowerTimes {
     this.#contacts.set(nodeId, { atMs, position, leaderEnd, caughtUpAtMs: position >= leaderEnd ? atMs : earlierMs })
   }
 
-  /** Undefined if there has been no contact with the follower. */
+  /** Returns the follower's last reported log position, or undefined if there has been no contact with it. */
   positionOf(nodeId: number): number | undefined {
     return this.#contacts.get(nodeId)?.position
   }

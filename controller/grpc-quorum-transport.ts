@@ -97,7 +97,8 @@ export class GrpcQuorumTransport implements QuorumTransport {
         peer.stream = undefined
         peer.retryAtMs = this.#clock.monotonic() + RETRY_AFTER_MS
         if (this.#isClosed) return
-        // The stream was replaced by one to a new address, where the node may be reachable.
+        // If the peer's address has changed since this stream was opened, do not report a disconnect: the peer may be running at the new
+        // address.
         if (this.#peers.get(nodeId) !== peer) this.#receiver.unreachable(nodeId)
         else this.#receiver.disconnected(nodeId, rejectionOf(error, channels))
       },

@@ -13,7 +13,10 @@ export class LazyChannels {
     this.#log = log
   }
 
-  /** Rejects if the program's files were removed or replaced by another version. The node must then be restarted. */
+  /**
+   * Loads the module for peer connections. Rejects if tidemark's files were removed or replaced by another version while the node was
+   * running. The node must then be restarted.
+   */
   async load(): Promise<PeerChannels> {
     try {
       return await this.#channels.load()

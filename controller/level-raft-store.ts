@@ -58,7 +58,7 @@ export interface StateValue {
   readonly last: Link
   /** Index of the snapshot that covers the compacted entries, or 0 if there is none. */
   readonly snapshotIndex: number
-  /** See `RaftState`. Older versions do not write it. */
+  /** The quorum's generation (see `RaftState.generation`). Older versions do not write it. */
   readonly generation?: number
 }
 
@@ -135,7 +135,7 @@ class LevelRaftStore implements RaftStore {
   readonly #whenFull: WhenFull
   #databases: Databases
   #state: StateValue = NEW_STATE
-  /** The links of all entries after the base, in order. */
+  /** The index, term and CRC of each stored entry, in order. */
   #links: Link[] = []
 
   constructor(path: string, files: Files, databases: Databases, whenFull: WhenFull) {
@@ -247,7 +247,10 @@ class LevelRaftStore implements RaftStore {
     this.#links = links
   }
 
-  /** Returns a copy, so that a failed save leaves `#links` unchanged. */
+  /**
+   * Returns the links of the entries before `index`, or of all entries. The array is a copy, so that a failed save leaves `#links`
+   * unchanged.
+   */
   #linksBefore(index: number | undefined): Link[] {
     return index === undefined ? [...this.#links] : this.#links.slice(0, Math.max(0, index - this.#state.base.index - 1))
   }
@@ -315,7 +318,7 @@ class LevelRaftStore implements RaftStore {
   }
 }
 
-/** `level` is an optional native dependency, which applications that keep no data on disk do not need. */
+/** Imports `level` on demand. It is an optional native dependency, which applications that keep no data on disk do not need. */
 async function loadLevel(): Promise<typeof import('level')> {
   try {
     return await import('level')
@@ -387,7 +390,7 @@ export function encodeState(state: StateValue): Buffer {
   return Buffer.from(JSON.stringify(state))
 }
 
-/** Returns undefined if `bytes` is not a valid state of any version. */
+/** Parses the stored state. Returns undefined if `bytes` is not a valid state of any version. */
 export function decodeState(bytes: Buffer): StateValue | undefined {
   let value: unknown
   try {

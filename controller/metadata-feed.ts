@@ -5,7 +5,7 @@ import type { MetadataView } from './metadata-view.ts'
 import { withRegistered } from './quorum-changes.ts'
 import type { RaftLog } from './raft-log.ts'
 
-/** Maximum records per response. A larger batch is sent on its own. */
+/** Maximum metadata records per response. A single batch that exceeds the limit is sent in a response of its own. */
 const RECORDS_MAX = 20_000
 
 /** Longest time a request is parked. */

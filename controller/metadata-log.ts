@@ -29,7 +29,7 @@ export interface Leadership {
   readonly leaderId: number
   /** Increases with every election. */
   readonly epoch: number
-  /** This node is the leader and has delivered every batch committed by earlier leaders to its subscribers. */
+  /** True if this node is the leader and has delivered to its subscribers every batch that earlier leaders committed. */
   readonly isActive: boolean
 }
 
@@ -52,8 +52,8 @@ export interface MetadataLog {
   /** The current leadership. It becomes inactive as soon as this node loses leadership or the log is closed or fails. */
   readonly leadership: Leadership
   /**
-   * Calls `listener` after each change of `leadership`. A loss of leadership is reported only after the current write finishes, so the
-   * property may show it earlier.
+   * Calls `listener` after each change of `leadership`. A loss of leadership is reported only after the current disk write finishes, so the
+   * `leadership` property may change before the listener is called.
    */
   onLeadership(listener: (leadership: Leadership) => void): Unfollow
   /** Creates the error for requests that need the active controller. It includes that controller's address if known. */

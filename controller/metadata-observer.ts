@@ -12,7 +12,7 @@ import type { QuorumVoter } from './requests.ts'
 const POLL_MS = 5000
 const POLL_TIMEOUT_MS = POLL_MS + 3000
 const RETRY_MS = 200
-/** Corresponds to about five seconds of failures. A few failures are normal during a controller failover. */
+/** Number of consecutive failed polls per log line, about five seconds' worth. A few failures are normal during a controller failover. */
 const FAILURES_PER_REPORT = 25
 
 export interface MetadataObserverParts {
@@ -58,7 +58,7 @@ export class MetadataObserver {
     return this.#voters
   }
 
-  /** The controller addresses from responses, followed by the initial ones in case all of those are outdated. */
+  /** The addresses to poll: the controllers listed in the last response, then the configured addresses in case that list is outdated. */
   get #contacts(): readonly PeerAddress[] {
     const all = [...this.#voters.filter(({ host }) => host !== ''), ...this.#parts.contacts]
     return [...new Map(all.map((contact) => [formatAddress(contact.host, contact.port), contact])).values()]
@@ -79,7 +79,7 @@ export class MetadataObserver {
       const { version } = view.image
       try {
         this.#applyResponse(await this.#poll())
-        // A controller that is partitioned from the quorum still responds but never has new batches, so try another.
+        // A controller that knows no leader may be cut off from the quorum. It would keep responding without new batches, so poll another.
         if (this.#controllerId < 0) throw new TidemarkError('UNAVAILABLE', 'the polled controller has no known leader')
         // A healthy controller parks the poll when it has nothing new. An immediate empty response means that it is shutting down or
         // broken.

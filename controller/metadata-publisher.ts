@@ -10,7 +10,7 @@ import type { LogFollower, Unfollow } from './metadata-log.ts'
 
 export class MetadataPublisher {
   readonly #followers = new Set<LogFollower>()
-  /** Covers the batches below `#snapshotVersion`. */
+  /** Returns the newest snapshot, which covers the batches below `#snapshotVersion`. */
   #snapshot: () => MetadataSnapshot
   #snapshotVersion = 0
   #batches: MetadataBatch[] = []
@@ -86,7 +86,10 @@ export class MetadataPublisher {
     return undefined
   }
 
-  /** Replaces the batches below `version` with `snapshot`, but retains the newest `kept` for nodes that lag slightly. */
+  /**
+   * Replaces the batches below `version` with `snapshot`. The last `kept` of those batches are retained, so that a node that lags slightly
+   * does not need the snapshot.
+   */
   compact(version: number, snapshot: () => MetadataSnapshot, kept: number): void {
     this.#snapshot = snapshot
     this.#snapshotVersion = version

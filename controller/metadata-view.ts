@@ -74,8 +74,8 @@ export class MetadataView implements LogFollower {
 }
 
 /**
- * Runs `next`, and throws `DATA_DIR_INVALID` if the metadata cannot be applied. Such metadata was written by a newer version, and this
- * version must not append to it.
+ * Runs `next`, which computes the next image. Throws `DATA_DIR_INVALID` if that fails or the image's feature level is unsupported. A newer
+ * version of tidemark wrote such metadata, and this version must not append to it.
  */
 function applyOrFail(next: () => Applied): Applied {
   try {
@@ -126,7 +126,7 @@ class VersionWaiters {
     })
   }
 
-  /** Releases the waiters that `version` satisfies. */
+  /** Releases the requests that are waiting for `version` or an earlier version. */
   reached(version: number): void {
     for (const waiter of this.#waiters) {
       if (version > waiter.version) waiter.release()

@@ -20,12 +20,14 @@ export class NodeClocks {
     this.#offsetsMs.clear()
   }
 
-  /** `clockMs` is undefined for nodes of older versions. */
+  /** Records the wall clock time from a node's heartbeat. `clockMs` is undefined for nodes of older versions, which do not send it. */
   recordClock(nodeId: number, clockMs: number | undefined): void {
     if (clockMs !== undefined) this.#offsetsMs.set(nodeId, clockMs - this.#clock.monotonic())
   }
 
-  /** Returns undefined until a majority of nodes have reported their clocks, so that one wrong clock cannot determine the time. */
+  /**
+   * Returns the cluster time. Undefined until a majority of nodes have reported their clocks, so that one wrong clock cannot determine it.
+   */
   time({ nodes }: Pick<MetadataImage, 'nodes'>): ClusterTime | undefined {
     const known = [...nodes.keys()].flatMap((nodeId) => this.#offsetsMs.get(nodeId) ?? []).sort((a, b) => a - b)
     if (known.length * 2 <= nodes.size) return undefined

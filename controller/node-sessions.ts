@@ -4,7 +4,7 @@ import type { MetadataImage } from './metadata/image.ts'
 
 interface Session {
   readonly nodeEpoch: number
-  /** Monotonic clock. */
+  /** When the session was last renewed, on the monotonic clock. */
   readonly renewedAtMs: number
   /** The metadata version that the node has applied. */
   readonly metadataVersion: number
@@ -21,8 +21,8 @@ export class NodeSessions {
   }
 
   /**
-   * Starts a full session for every node when this node becomes the active controller. The previous leader gets half a session: either it
-   * was already unresponsive during the election, or it transferred leadership and will send a heartbeat promptly.
+   * Restarts every node's session when this node becomes the active controller. The previous quorum leader gets only half the session
+   * timeout: either it was already unresponsive during the election, or it transferred leadership and will send a heartbeat promptly.
    */
   restart(image: MetadataImage, lastLeaderId: number): void {
     this.#sessions.clear()

@@ -23,7 +23,10 @@ export interface UnaryResult<Response> {
 export interface CallOptions {
   readonly timeoutMs: number
   readonly isForwarded?: boolean
-  /** The caller on whose behalf the request is made. If set, errors include an `outcome` where it is known. */
+  /**
+   * The client on whose behalf the request is made. If set, an error's `outcome` reports, where known, whether the request may have been
+   * executed.
+   */
   readonly caller?: string
   readonly signal?: AbortSignal
 }
@@ -39,7 +42,10 @@ export class PeerChannels {
     this.#dial = dial
   }
 
-  /** Throws `SHUTTING_DOWN` after `close`, because a call on a closed gRPC client would throw an error without a code. */
+  /**
+   * Returns the gRPC client for an address, creating it on first use. Throws `SHUTTING_DOWN` after `close`, because a closed gRPC client
+   * would throw an error without a code.
+   */
   client({ host, port }: PeerAddress): GrpcClient {
     if (this.#isClosed) throw new TidemarkError('SHUTTING_DOWN', undefined, { outcome: 'failed' })
     const address = formatAddress(host, port)
@@ -51,7 +57,7 @@ export class PeerChannels {
     return client
   }
 
-  /** Rejects with a `TidemarkError`. */
+  /** Makes a unary gRPC call to the node at `address`. Rejects with a `TidemarkError` if the call fails. */
   call<Request, Response>(
     address: PeerAddress,
     { path, requestSerialize, responseDeserialize }: grpc.MethodDefinition<Request, Response>,
@@ -79,7 +85,7 @@ export class PeerChannels {
       const abort = (): void => call.cancel()
       if (signal?.aborted) abort()
       signal?.addEventListener('abort', abort, { once: true })
-      // The version is in the trailers, which arrive after the response message.
+      // Resolve on the status event, because the metadata version is in the trailers, which arrive after the response message.
       call.on('status', ({ metadata: trailers }) => {
         if (received !== undefined) resolve({ response: received, version: Number(trailers.get(VERSION_TRAILER)[0] ?? 0) })
       })

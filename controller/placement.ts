@@ -3,12 +3,12 @@
  *
  * Partitions are placed one at a time:
  *
- * - The leader goes to the node that leads the fewest of them.
+ * - The leader is the node that leads the fewest of the new partitions.
  * - Each follower goes to a rack that has no replica of the partition yet, and within it to the node with the fewest replicas.
  * - Ties are broken round-robin, on a ring of nodes that alternates between racks.
  *
- * Leader counts therefore differ by at most one, as do replica counts without racks. With racks of equal size, replica counts differ by at
- * most two. With racks of unequal size, rack diversity takes priority over even load.
+ * The nodes' leader counts therefore differ by at most one. Their replica counts differ by at most one without racks, and by at most two
+ * with racks of equal size. With racks of unequal size, rack diversity takes priority over even load.
  */
 import { invariant } from '../runtime/invariant.ts'
 
@@ -27,8 +27,8 @@ interface Load {
 }
 
 /**
- * Returns the replicas of `partitionCount` partitions, leader first. `start` rotates the ring, which spreads the leaders of different
- * topics.
+ * Returns the replicas of `partitionCount` partitions, leader first. `start` selects the first node of the round-robin, so that different
+ * topics start with different leaders.
  */
 export function placeReplicas(nodes: readonly PlacementNode[], partitionCount: number, replicas: number, start: number): number[][] {
   invariant(replicas >= 1 && replicas <= nodes.length, 'there are at least as many nodes as replicas')
@@ -44,7 +44,8 @@ function placePartition(ring: readonly Load[], replicas: number, start: number):
   const holders = [leader]
   while (holders.length < replicas) {
     const others = ring.filter((node) => !holders.includes(node))
-    // Among nodes with equal replica counts, prefer one that already leads: the others will gain a replica when they become leaders.
+    // Among nodes with equal replica counts, prefer the one that leads more partitions. The others will gain a replica anyway when they are
+    // chosen as leaders.
     holders.push(
       leastOf(others, (node) => [
         holders.filter(({ rack }) => rack === node.rack).length,

@@ -1,4 +1,7 @@
-/** Describes the quorum and changes its membership, one member at a time. A new member is a learner until it has caught up. */
+/**
+ * Describes the quorum and changes its membership, one member at a time. A new member is a learner (a non-voting member) until it has
+ * caught up.
+ */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Timers } from '../runtime/runtime.ts'
 import type { FollowerTimes } from './follower-times.ts'
@@ -12,7 +15,7 @@ import type { AlterQuorumRequest, DescribeQuorumResponse, QuorumMember, QuorumOb
 const CATCH_UP_MS = 8000
 const POLL_INTERVAL_MS = 20
 
-/** Maximum lag, in entries, at which a learner is promoted. It receives the missing entries together with the promotion. */
+/** Maximum lag, in log entries, at which a learner is promoted to voter. It receives the missing entries together with the promotion. */
 const LEARNER_LAG_MAX = 50
 
 export interface QuorumLog {
@@ -103,7 +106,9 @@ async function add(log: QuorumLog, timers: Timers, member: QuorumVoter): Promise
   await log.changeMembers('addVoter', member)
 }
 
-/** If two processes have the same node id, the existing member takes precedence. */
+/**
+ * Throws `DUPLICATE_NODE` if the existing member with this node id is still alive. It takes precedence over the process that wants to join.
+ */
 function checkNotAlive({ status: { id, peers }, members }: QuorumLog, { nodeId, directoryId }: QuorumVoter): void {
   if (nodeId !== id && peers.find((peer) => peer.id === nodeId)?.isAlive !== true) return
   throw new TidemarkError(

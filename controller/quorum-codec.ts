@@ -44,7 +44,7 @@ export function encodeEntry(entry: Entry): Buffer {
   return Buffer.from(QuorumEntry.encode(entryToWire(entry)).finish())
 }
 
-/** Throws `CORRUPT_LOG`. */
+/** Decodes a stored Raft entry. Throws `CORRUPT_LOG` if it is malformed. */
 export function decodeEntry(bytes: Uint8Array): Entry {
   try {
     return entryFromWire(QuorumEntry.decode(bytes))
@@ -53,14 +53,17 @@ export function decodeEntry(bytes: Uint8Array): Entry {
   }
 }
 
-/** Converts a message without its sender fields and its snapshot, which is sent in chunks. */
+/** Converts a Raft message to its protobuf form. The transport adds the sender fields and the snapshot, which it sends in chunks. */
 export function messageToWire(message: Message): Omit<QuorumMessage, keyof QuorumSender | 'snapshot' | 'snapshotBytes'> {
   const { type, from, to, term, logTerm, index, commit, entries, reject, rejectHint, context } = message
   const number = TYPE_NUMBERS[type]
   return { type: number, from, to, term, logTerm, index, commit, entries: entries.map(entryToWire), reject, rejectHint, context }
 }
 
-/** `snapshot` is the reassembled snapshot, if any. Throws `INVALID_REQUEST` for a message that is malformed or unknown to this version. */
+/**
+ * Converts a protobuf message to a Raft message. `snapshot` holds the joined snapshot chunks, if any. Throws `INVALID_REQUEST` for a
+ * message that is malformed or unknown to this version.
+ */
 export function messageFromWire(wire: QuorumMessage, snapshot: Buffer | undefined): Message {
   const { from, to, term, logTerm, index, commit, reject, rejectHint, context } = wire
   const type = TYPES.get(wire.type)
@@ -84,7 +87,7 @@ export function messageFromWire(wire: QuorumMessage, snapshot: Buffer | undefine
   }
 }
 
-/** The core's snapshot is an encoded `QuorumSnapshot`. Throws `CORRUPT_LOG`. */
+/** Wraps an encoded `QuorumSnapshot` as a Raft `Snapshot`. Throws `CORRUPT_LOG` if it is malformed. */
 export function snapshotFromBytes(data: Uint8Array): Snapshot {
   const { index, term, voters, learners } = decodeSnapshot(data)
   return { meta: { index, term, confState: { voters: idsOf(voters), learners: idsOf(learners) } }, data }
@@ -92,7 +95,9 @@ export function snapshotFromBytes(data: Uint8Array): Snapshot {
 
 type WholeSnapshot = QuorumSnapshot & { readonly metadata: MetadataSnapshot }
 
-/** Throws `CORRUPT_LOG`. A snapshot without metadata is also rejected, because loading it would remove all metadata from the node. */
+/**
+ * Decodes a snapshot. Throws `CORRUPT_LOG` if it is malformed or has no metadata, because loading it would then erase the node's metadata.
+ */
 export function decodeSnapshot(data: Uint8Array): WholeSnapshot {
   try {
     const { metadata, ...snapshot } = QuorumSnapshot.decode(data)
@@ -103,7 +108,7 @@ export function decodeSnapshot(data: Uint8Array): WholeSnapshot {
   throw new TidemarkError('CORRUPT_LOG', 'a metadata snapshot contains no metadata')
 }
 
-/** Builds a membership change. The member's address and directory id travel in `context`, which is opaque to the core. */
+/** Builds a membership change. The member's address and directory id are encoded in `context`, which the Raft core does not interpret. */
 export function changeOf(type: ConfChange['type'], voter: QuorumVoter): ConfChange {
   return { type, nodeId: voter.nodeId, context: Voter.encode(voter).finish() }
 }

@@ -1,8 +1,8 @@
 /**
- * The address and directory id of each quorum member.
+ * The address and data directory id of each quorum member.
  *
- * A vote is valid only with the disk that stores it. A controller that returns with an empty disk has lost its votes, so its messages are
- * rejected until it is removed from the quorum and added again.
+ * A controller's votes are stored in its data directory. A controller that returns with an empty disk has lost them and could vote twice,
+ * so its messages are rejected until it is removed from the quorum and added again.
  */
 import { voterOf } from './quorum-codec.ts'
 import type { ConfChange } from './raft/messages.ts'
@@ -25,7 +25,7 @@ export class QuorumMembers {
     return this.#members.get(nodeId) ?? this.#contacts.get(nodeId)
   }
 
-  /** The address in `contacts`. */
+  /** Returns the controller's configured address, if there is one. */
   configuredAddress(nodeId: number): Pick<QuorumVoter, 'host' | 'port'> | undefined {
     const contact = this.#contacts.get(nodeId)
     return contact && { host: contact.host, port: contact.port }
@@ -41,8 +41,8 @@ export class QuorumMembers {
   }
 
   /**
-   * Whether to accept messages from `nodeId` with this directory id. Non-members are accepted, because this node may not have received the
-   * entry that added them.
+   * Whether to accept messages from `nodeId` with this directory id. Unknown senders are accepted, because this node may not yet have
+   * received the log entry that added them to the quorum.
    */
   admits(nodeId: number, directoryId: string): boolean {
     const known = this.directoryOf(nodeId)

@@ -4,10 +4,12 @@ import type { QuorumVoter } from './requests.ts'
 
 /** The sender fields that every message carries. */
 export interface QuorumSender {
-  /** Empty until the cluster id has been assigned. */
+  /** The sender's cluster id. Empty until one has been assigned. */
   readonly clusterId: string
   readonly directoryId: string
-  /** The start count of the sender's data directory, or 0 if it is not tracked. `incarnationId` identifies the process. */
+  /**
+   * How many times the sender has started with its data directory, or 0 if it does not track that. `incarnationId` identifies the process.
+   */
   readonly starts: number
   readonly incarnationId: string
   /** The directory id that the sender expects the receiver to have. Empty if unknown. */
@@ -15,7 +17,7 @@ export interface QuorumSender {
   /** The sender's address. Empty if the sender does not know it. */
   readonly host: string
   readonly port: number
-  /** The generation of the sender's quorum. See `RaftState`. */
+  /** How many times quorum recovery has replaced the quorum, as known to the sender. See `RaftState.generation`. */
   readonly generation: number
 }
 
@@ -27,11 +29,14 @@ export interface QuorumTransport {
 
 /** The driver's callbacks for a transport. */
 export interface QuorumReceiver {
-  /** Throws a `TidemarkError` if the sender is rejected. */
+  /** Delivers an incoming message. Throws a `TidemarkError` if the sender is rejected. */
   receive(message: Message, sender: QuorumSender): void
-  /** A message to `nodeId` was lost. */
+  /** Reports that a message to `nodeId` was lost. */
   unreachable(nodeId: number): void
-  /** The connection to `nodeId` broke, and messages in flight are lost. `rejection` is set if that node rejected this one. */
+  /**
+   * Reports that the connection to `nodeId` broke and the messages in flight are lost. `rejection` is the error if the peer rejected this
+   * controller.
+   */
   disconnected(nodeId: number, rejection?: Error): void
   snapshotSent(nodeId: number, isDelivered: boolean): void
 }

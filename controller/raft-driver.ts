@@ -1,13 +1,14 @@
 /**
- * Drives one controller's Raft core: feeds it ticks, messages and proposals, and performs the I/O that it requests.
+ * Drives one controller's Raft core (the state machine in `raft/`): feeds it ticks, messages and proposals, and performs the I/O that it
+ * requests.
  *
  * ```
  * input ──> core ──ready──> send messages ─> write and fsync ─> send messagesAfterPersist ─> apply, publish ─> advance
  *  tick, message, proposal  └────────────────────────── repeat until the core has no more work ─────────────────────┘
  * ```
  *
- * One `Ready` is processed at a time, and inputs are accepted meanwhile. A failed write stops the driver and the node, because a controller
- * must not vote when its state on disk is unknown.
+ * The core returns its pending work as a `Ready`. One `Ready` is processed at a time, and inputs are accepted meanwhile. A failed write
+ * stops the driver and the node, because a controller must not vote when its state on disk is unknown.
  */
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import { MetadataBatch } from '../protocol/gen/tidemark/v1/metadata.ts'
@@ -35,7 +36,7 @@ const LIMITS = {
   maxInflightBytes: 16 * MiB,
 }
 
-/** A snapshot is taken after this many batches or bytes. They bound startup replay and memory use. */
+/** A snapshot is taken after this many batches or bytes. The limits bound memory use and the replay time at startup. */
 export const SNAPSHOT_EVERY = 5000
 export const SNAPSHOT_EVERY_BYTES: number = 16 * MiB
 
@@ -68,15 +69,15 @@ export interface RaftDriverOptions {
   readonly directoryId: string
   /** The directory's start count and this process's incarnation id. Undefined if starts are not tracked. */
   readonly run?: Pick<QuorumSender, 'starts' | 'incarnationId'>
-  /** Whether the sender's data directory is known to be an outdated copy. */
+  /** Whether the sender's data directory is known to be an outdated copy, such as a restored backup. */
   readonly isOlderDisk?: (nodeId: number, sender: QuorumSender) => boolean
   /** Returns the node's cluster id, or an empty string while it is unknown. */
   readonly clusterId: () => string
   readonly store: RaftStore
   readonly openTransport: OpenQuorumTransport
   /**
-   * Called when this node is the only voter of its cluster, and a controller of another cluster addresses it as a member with a different
-   * directory id.
+   * Called when a controller of another cluster sends this node a message meant for a member with the same node id but another directory
+   * id. Called only if this node is the sole voter of its own cluster.
    */
   readonly claimed?: (sender: QuorumSender) => void
   /**
@@ -91,7 +92,7 @@ export interface RaftDriverOptions {
   readonly contacts?: () => Promise<readonly QuorumVoter[]>
   /** Returns the advertised address of a node, including this one. It is more recent than the address in the membership entries. */
   readonly addressOf?: (nodeId: number) => { readonly host: string; readonly port: number } | undefined
-  /** A voter campaigns after a random time between one and two election timeouts without a leader. */
+  /** Election timeout. A voter that has no contact with a leader starts an election after a random time of one to two timeouts. */
   readonly electionTimeoutMs: number
   readonly heartbeatIntervalMs: number
   /** Batches between two snapshots; default `SNAPSHOT_EVERY`. */
@@ -100,11 +101,11 @@ export interface RaftDriverOptions {
 
 /** The driver's callbacks to its `RaftLog`. */
 export interface RaftDriverEvents {
-  /** An entry was applied. `offset` is that of the newest published batch. */
+  /** Called after an entry is applied. `offset` is the offset of the newest published metadata batch. */
   applied(entry: Entry, offset: number): void
-  /** A `Ready` was processed. `appliedIndex` is that of the newest applied entry. */
+  /** Called after each round of Raft work (a `Ready`) is processed. `appliedIndex` is the index of the newest applied entry. */
   advanced(readStates: readonly ReadState[], appliedIndex: number): void
-  /** The driver stopped permanently because of `error`. */
+  /** Called when the driver stops permanently because of `error`. */
   driverFailed(error: TidemarkError): void
 }
 
@@ -128,12 +129,12 @@ export class RaftDriver implements QuorumReceiver {
   #bytesSinceSnapshot = 0
   /** After a failed snapshot, the next attempt waits until this offset. */
   #snapshotNotBefore = 0
-  /** See `RaftState`. */
+  /** How many times quorum recovery has replaced the quorum. See `RaftState.generation`. */
   #generation: number
   /** Resolves when the store has been reset after the quorum was replaced. */
   #resetting: Promise<void> | undefined
   #working: Promise<void> | undefined
-  /** Set once the driver is closed or has failed. */
+  /** The error that stopped the driver. Set once it is closed or has failed. */
   #end: TidemarkError | undefined
 
   /** `storage` holds the state loaded from the store. See `openRaftLog`. */
@@ -183,8 +184,8 @@ export class RaftDriver implements QuorumReceiver {
   }
 
   /**
-   * Runs `action`, which feeds an input to the core, and processes the resulting work. Returns its result, or undefined if the driver has
-   * stopped.
+   * Runs `action`, which feeds an input to the Raft core, and processes the resulting work. Returns the result of `action`, or undefined if
+   * the driver has stopped.
    */
   input<Result>(action: () => Result): Result | undefined {
     if (this.#end !== undefined) return undefined
@@ -306,10 +307,10 @@ export class RaftDriver implements QuorumReceiver {
     let isMembershipNew = false
     for (const entry of ready.committedEntries) isMembershipNew = this.#apply(entry) || isMembershipNew
     this.raw.advance()
-    // A snapshot that did not come from a leader is the bootstrap snapshot, so this node is the founder and starts the first election.
+    // A snapshot that did not come from a leader is the bootstrap snapshot. This node created it, and so starts the first election.
     if (ready.snapshot !== undefined && this.raw.status().leader === NO_NODE) this.raw.campaign()
     this.#events.advanced(ready.readStates, this.#appliedIndex)
-    // The snapshot sent to a new member must list that member.
+    // Take a snapshot after a membership change, because a new member ignores a snapshot that does not list it.
     if (isMembershipNew) await this.#snapshot()
   }
 
@@ -326,7 +327,7 @@ export class RaftDriver implements QuorumReceiver {
     this.#storage.setHardState(current)
   }
 
-  /** Returns true if the entry changed the membership. */
+  /** Applies a committed entry. Returns true if it changed the quorum membership. */
   #apply(entry: Entry): boolean {
     invariant(entry.index === this.#appliedIndex + 1, `entry ${this.#appliedIndex + 1} is applied next, not ${entry.index}`)
     this.#appliedIndex = entry.index
@@ -338,7 +339,7 @@ export class RaftDriver implements QuorumReceiver {
       this.#events.applied(entry, this.publisher.nextOffset - 1)
       return true
     }
-    // An empty entry marks the start of a leader's term and has no proposer.
+    // Skip empty entries. They only mark the start of a leader's term, and no request is waiting for them.
     if (entry.data.length > 0) this.#events.applied(entry, this.publisher.publish(MetadataBatch.decode(entry.data)))
     return false
   }
@@ -411,11 +412,15 @@ export class RaftDriver implements QuorumReceiver {
   }
 
   /**
-   * Validates the sender. Throws `INVALID_REQUEST` if the message is for another node, `INCONSISTENT_CLUSTER_ID`, `QUORUM_REPLACED`, or
-   * `DATA_DIR_INVALID` if the sender's directory is not the one that stores its votes or is an outdated copy.
+   * Validates a message's sender. Throws:
    *
-   * A leader of this cluster is accepted with any directory id. The majority that elected it has accepted that directory, and only the
-   * leader can send the entries that record it.
+   * - `INVALID_REQUEST` if the message is for another node;
+   * - `INCONSISTENT_CLUSTER_ID` if the sender belongs to another cluster;
+   * - `QUORUM_REPLACED` if quorum recovery has replaced the sender's quorum;
+   * - `DATA_DIR_INVALID` if the sender's data directory is not the one that stores its votes, or is an outdated copy.
+   *
+   * A leader of this cluster is accepted with any directory id. The majority that elected it has accepted that directory, and this node can
+   * learn the new id only from the leader's entries.
    */
   #checkSender({ from, to, type }: Message, sender: QuorumSender): void {
     const { nodeId, isOlderDisk } = this.#options
@@ -442,10 +447,10 @@ export class RaftDriver implements QuorumReceiver {
   }
 
   /**
-   * Handles a newer quorum generation, created by quorum recovery. Returns true if this node adopts it, which is the case if it is not a
-   * member yet.
+   * Handles a message from a newer quorum generation, which quorum recovery created. Returns true if this node adopts the generation, which
+   * it does only if it has not joined a quorum yet.
    *
-   * A member of the old quorum resets its store and stops, so that other returning members cannot form a majority with it.
+   * A member of the old quorum instead clears its store and stops, so that other returning members cannot form a majority with it.
    */
   #adoptGeneration(generation: number): boolean {
     if (this.#storage.snapshot().meta.index === 0) {
@@ -468,8 +473,9 @@ export class RaftDriver implements QuorumReceiver {
   }
 
   /**
-   * Handles a message addressed to a different directory id, `expected`. This is fatal unless the node is waiting to join, or the sender
-   * has not yet received the entry that added this directory.
+   * Handles a message addressed to this node id but to another directory id, `expected`. This node then lacks the votes stored in that
+   * directory and must stop. The exceptions are a node that is waiting to join, and a sender that has not yet received the entry that added
+   * this directory.
    */
   #handleDirectoryMismatch(expected: string): void {
     const { nodeId, directoryId, firstVoters } = this.#options
@@ -502,11 +508,11 @@ export function quorumReplaced(nodeId: number): TidemarkError {
 /**
  * Chooses the address for each message to another controller.
  *
- * A response goes to the address that the request came from. This node's log may lack the entry that adds the requester or updates its
- * address or directory id, and without the response that entry would never be replicated here.
+ * A response goes to the address that the request came from. This node's log may still lack the entry with the requester's current address
+ * or directory id, and that entry cannot be replicated to this node unless it responds.
  *
- * All controllers may change their addresses while this one is down, so every message carries its sender's address. If that address is
- * unreachable, the registered and the configured address are tried alternately.
+ * All other controllers may change their addresses while this one is down, so every message carries its sender's address. If that address
+ * is unreachable, the registered and the configured address are tried alternately.
  */
 export class MemberAddresses {
   readonly #members: QuorumMembers
@@ -521,7 +527,7 @@ export class MemberAddresses {
     this.#addressOf = addressOf
   }
 
-  /** Returns a controller's registered address, or else its address as a member. */
+  /** Returns a controller's address from its node registration, or else the address recorded in the quorum membership. */
   of(nodeId: number): QuorumVoter | undefined {
     const member = this.#members.get(nodeId)
     return member && { ...member, ...this.#addressOf?.(nodeId) }
@@ -540,7 +546,7 @@ export class MemberAddresses {
 
   receiverOf({ to, type }: Message): QuorumVoter | undefined {
     const sender = this.#senders.get(to)
-    // A different directory id means a different process. It receives responses but no requests.
+    // A sender whose directory id differs from the member's is another process with the same node id. Send it responses, but no requests.
     if (sender !== undefined && (RESPONSE_TYPES.has(type) || sender.directoryId === this.#members.directoryOf(to))) return sender
     const member = this.of(to)
     return member && { ...member, ...(this.#usingConfigured.has(to) && this.#members.configuredAddress(to)) }

@@ -27,18 +27,19 @@ export const PROPOSALS_MAX = 1024
 /** Maximum number of pending read barriers. */
 const READS_MAX = 1024
 
-/** After startup, a node without a known leader campaigns early, at a random time within this fraction of the election timeout. */
+/** After startup, a node without a known leader starts an election early, at a random time within this fraction of the election timeout. */
 const FIRST_CAMPAIGN_RATIO = 0.4
 
 /**
- * Opens the log from the store's state. The log takes ownership of the store and closes it even if opening fails. The log is idle until
- * `start`.
+ * Opens the metadata log from the store's state. The log takes ownership of the store and closes it even if opening fails. The log is idle
+ * until `start`.
  */
 export async function openRaftLog(options: RaftDriverOptions): Promise<RaftLog> {
   const { store, firstVoters, nodeId } = options
   try {
     const { snapshot, compacted, entries, hardState, generation } = await store.load()
-    // The store was reset because its quorum was replaced. With initial voters configured, this node would bootstrap a second cluster.
+    // The store was cleared because quorum recovery replaced its quorum. Fail if initial voters are configured, or this node would
+    // bootstrap a second cluster.
     if (generation > 0 && snapshot === undefined && firstVoters.length > 0) throw quorumReplaced(nodeId)
     const storage = new MemoryStorage()
     if (snapshot !== undefined) {
@@ -66,11 +67,11 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
   /** The leadership as of the last completed write. */
   #leadership: Leadership = { leaderId: -1, epoch: 0, isActive: false }
   #firstCampaign: Timer | undefined
-  /** Set once the log is closed or has failed. */
+  /** The error that ended the log. Set once it is closed or has failed. */
   #end: TidemarkError | undefined
   #closing: Promise<void> | undefined
 
-  /** See `openRaftLog`. */
+  /** Use `openRaftLog` to create an instance. */
   constructor(options: RaftDriverOptions, driver: RaftDriver) {
     const { runtime, nodeId, electionTimeoutMs } = options
     this.#options = options
@@ -97,7 +98,7 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
     return this.#driver.members
   }
 
-  /** For nodes that follow the log over the network. */
+  /** The committed batches and the snapshot, for serving to nodes that are not controllers. */
   get publisher(): Pick<MetadataPublisher, 'reaches' | 'batchesFrom' | 'snapshot' | 'snapshotVersion' | 'nextOffset'> {
     return this.#driver.publisher
   }
@@ -284,7 +285,7 @@ class PendingProposals {
     return this.#waiting.size
   }
 
-  /** Resolves with the offset passed to `applied`. */
+  /** Registers a proposal. Resolves with its offset in the metadata log once it is committed and applied. */
   add(index: number, term: number): Promise<number> {
     const decided = createDeferred<number>()
     // This proposal overwrites any proposal of an earlier term at the same index.
@@ -334,7 +335,10 @@ class ReadBarriers {
     this.#timeoutMs = timeoutMs
   }
 
-  /** Registers a read, identified in Raft by `context`. It rejects with `onTimeout()` if it does not complete in time. */
+  /**
+   * Registers a read. Returns a promise of its completion, and the `context` that identifies it in Raft. The promise rejects with
+   * `onTimeout()` if the read does not complete in time.
+   */
   add(onTimeout: () => TidemarkError): { readonly isDone: Promise<void>; readonly context: string } {
     const context = `${this.#prefix}-${++this.#count}`
     const done = createDeferred<void>()

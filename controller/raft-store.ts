@@ -2,12 +2,12 @@
 import type { Entry, HardState, Snapshot } from './raft/messages.ts'
 
 export interface RaftState {
-  /** All zero in a new store. */
+  /** The current term, vote and commit index. All zero in a new store. */
   readonly hardState: HardState
   readonly snapshot: Snapshot | undefined
   /** The entries after `compacted`, without gaps. Some may be in the snapshot as well. */
   readonly entries: readonly Entry[]
-  /** The entry just before the first of `entries`. */
+  /** The last entry removed by log compaction, which directly precedes `entries`. */
   readonly compacted: { readonly index: number; readonly term: number }
   /** The number of times `recoverQuorum` has replaced the quorum, as known to this controller. */
   readonly generation: number
@@ -15,16 +15,19 @@ export interface RaftState {
 
 export interface RaftChange {
   readonly hardState: HardState
-  /** These replace all stored entries from the first one's index on. */
+  /** Entries to write. They replace all stored entries at or after the index of the first one. */
   readonly entries: readonly Entry[]
-  /** Unchanged if undefined. */
+  /** The new quorum generation, or undefined to keep the stored one. */
   readonly generation?: number
 }
 
 export interface RaftStore {
-  /** Must be called first. Throws `CORRUPT_LOG` if the store cannot verify that it contains everything that was saved. */
+  /**
+   * Loads the stored state, and must be called before any other method. Throws `CORRUPT_LOG` if the store cannot verify that it contains
+   * everything that was saved.
+   */
   load(): Promise<RaftState>
-  /** Saves atomically and durably. After a rejection the store's state is unknown, and it must not be used again. */
+  /** Saves a change atomically and durably. If the call fails, the store's state is unknown and it must not be used again. */
   save(change: RaftChange): Promise<void>
   /**
    * Stores `snapshot` in place of older ones and removes the entries up to and including `compactTo`. If `isForeign`, the snapshot came
@@ -33,6 +36,6 @@ export interface RaftStore {
   saveSnapshot(snapshot: Snapshot, options: { readonly compactTo: number; readonly isForeign: boolean }): Promise<void>
   /** Durably clears the store, leaving it ready to join a quorum of `generation` or later. */
   reset(generation: number): Promise<void>
-  /** Idempotent. */
+  /** Closes the store. Idempotent. */
   close(): Promise<void>
 }

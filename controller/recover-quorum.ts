@@ -1,9 +1,9 @@
 /**
- * Creates a new quorum from one surviving controller after a majority has been permanently lost. The survivor becomes the only voter and
- * keeps all its entries, because those not known to be committed may have been.
+ * Creates a new quorum from one surviving controller after a majority has been permanently lost. The survivor becomes the only voter. It
+ * keeps all its entries, because an entry may have been committed without its knowledge.
  *
- * The lost controllers may have made progress without it, and may return. Terms, epochs, versions and producer ids therefore skip far
- * ahead, so that no value is reused. The quorum gets a new generation, and rejects members of earlier ones.
+ * The lost controllers may have made progress without the survivor, and may return. Terms, epochs, versions and producer ids therefore skip
+ * far ahead, so that no value is reused. The quorum also gets a new generation number, and rejects members of earlier generations.
  */
 import { QuorumSnapshot } from '../protocol/gen/tidemark/v1/quorum.ts'
 import type { MetadataRecord, MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
@@ -16,7 +16,10 @@ import type { RaftState, RaftStore } from './raft-store.ts'
 import type { QuorumVoter } from './requests.ts'
 import { readQuorum, type StoredQuorum } from './stored-quorum.ts'
 
-/** How far counters skip ahead: more than any controller can lag. The range of epochs allows about 2,000 recoveries. */
+/**
+ * The amount that quorum recovery adds to terms, epochs and versions: more than any controller can lag. The range of epochs allows about
+ * 2,000 recoveries.
+ */
 export const AHEAD = 1_000_000
 
 /**
@@ -42,8 +45,8 @@ export async function recoverQuorum(
 }
 
 /**
- * Fences all other nodes until they send a heartbeat. If they counted as alive, this node would leave every ISR to them when it registers
- * at startup, and no partition would have a working leader.
+ * Fences all other nodes until they send a heartbeat. Otherwise they would count as alive, this node would be removed from every ISR when
+ * it registers at startup, and no partition would have a working leader.
  */
 function fenceOthers(image: MetadataImage, nodeId: number): MetadataImage {
   const records = fenceNodes(
@@ -54,8 +57,8 @@ function fenceOthers(image: MetadataImage, nodeId: number): MetadataImage {
 }
 
 /**
- * Restores the survivor's ELR membership where it left the ISR only in uncommitted entries. That happens when it attempts a controlled
- * shutdown after the other controllers are lost. Its replicas are still complete.
+ * Makes the surviving node an eligible leader replica (ELR) of each partition whose ISR or ELR it left only in uncommitted entries. Such
+ * entries arise when it attempts a controlled shutdown after the other controllers are lost. Its replicas are still complete.
  */
 function restoreEligibility(image: MetadataImage, committed: MetadataImage | undefined, nodeId: number): MetadataImage {
   const isComplete = ({ isr, elr }: PartitionMetadata): boolean => isr.includes(nodeId) || elr.includes(nodeId)

@@ -1,5 +1,6 @@
 /**
- * Group commit for client requests: requests that are waiting at the same time are decided in one queue turn and written as one batch.
+ * Group commit for client requests: requests that are waiting at the same time are decided together, in one turn of the controller's
+ * request queue, and written as one batch.
  *
  * Each request sees the changes of those before it. A rejected request does not affect the others, but all of them fail if the batch is not
  * committed.
@@ -19,13 +20,16 @@ interface PendingRequest {
   /** Aborted when the caller cancels the request. */
   readonly signal: AbortSignal | undefined
   readonly result: Deferred<unknown>
-  /** The number of completed turns when the request arrived. */
+  /** The number of request groups that the batcher had completed when this request arrived. */
   readonly sinceTurn: number
 }
 
 export interface RequestBatcherParts {
   readonly image: () => MetadataImage
-  /** Rejects unless this node is still the leader. Only a confirmed leader may reject a request. */
+  /**
+   * Rejects unless this node is still the leader. Called before a request's error is returned, because a deposed leader may have stale
+   * metadata.
+   */
   readonly readBarrier: () => Promise<void>
   readonly commit: (records: readonly MetadataRecord[]) => Promise<void>
 }
@@ -41,12 +45,12 @@ export class RequestBatcher {
   }
 
   /**
-   * Adds a request and returns a function to run in the request's queue turn. That function resolves with the response, which an earlier
-   * turn may already have produced.
+   * Adds a request, and returns the function to run when the request reaches the front of the controller's queue. That function resolves
+   * with the response, which is ready at once if the request was committed together with an earlier one.
    */
   add<Response>(decide: (image: MetadataImage) => Decision<Response>, signal: AbortSignal | undefined): () => Promise<Response> {
     const request = { decide, signal, result: createDeferred<unknown>(), sinceTurn: this.#turnCount }
-    // Avoid an unhandled rejection. The client receives the error in the request's own turn.
+    // Avoid an unhandled rejection. The function returned below passes the error to the client later.
     request.result.promise.catch(() => {})
     this.#pending.push(request)
     return async () => {
@@ -71,8 +75,8 @@ export class RequestBatcher {
         if (signal?.aborted) throw new TidemarkError('CANCELLED', undefined, { outcome: 'failed' })
         const { records: own, response } = decide(draft)
         if (records.length > 0 && records.length + own.length > SHARED_RECORDS_MAX) break
-        // Dry run. A decision that contradicts the image is a bug, and must fail this request rather than corrupt the log. The version is
-        // reset because all requests share one batch.
+        // Apply the records as a dry run. A decision that contradicts the image is a bug, and must fail this request rather than corrupt
+        // the log. Keep the image version unchanged, because all requests go into one batch.
         if (own.length > 0) draft = { ...applyBatch(draft, version, { records: [...own] }).image, version }
         for (const record of own) records.push(record)
         settled.push({ request, settle: () => result.resolve(response) })

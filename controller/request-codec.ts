@@ -28,7 +28,7 @@ interface Codec<Call extends ControllerCall> {
   readonly encodeRequest: (request: RequestOf<Call>) => WireRequestOf<Call>
   readonly decodeRequest: (request: WireRequestOf<Call>) => RequestOf<Call>
   readonly encodeResponse: (response: ResponseOf<Call>) => WireResponseOf<Call>
-  /** Throws when the call failed as a whole. */
+  /** Converts a protobuf response to the internal type. Throws the response's error if the whole call failed. */
   readonly decodeResponse: (response: WireResponseOf<Call>) => ResponseOf<Call>
 }
 
@@ -215,7 +215,7 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
   },
 }
 
-/** The generated protobuf types have mutable arrays, although encoding never modifies them. */
+/** Removes `readonly` recursively. The generated protobuf types require mutable arrays, although encoding never modifies them. */
 type Mutable<Value> = { -readonly [Key in keyof Value]: Mutable<Value[Key]> }
 
 function same<Value>(value: Value): Mutable<Value> {
@@ -258,7 +258,7 @@ function decodeTopicResults({ topics }: WireResponseOf<'deleteTopics'>): TopicRe
   return { topics: topics.map(decodeEntry) }
 }
 
-/** The wire value for an undefined name in enums where 0 is a valid value. */
+/** The wire value for an unknown enum member, in enums where 0 is a real member. */
 const UNKNOWN = -1 as number
 
 const SCOPES = { topic: ConfigScope.TOPIC, node: ConfigScope.NODE, group: ConfigScope.GROUP, cluster: ConfigScope.CLUSTER }
@@ -266,7 +266,7 @@ const ELECTION_TYPES = { preferred: ElectionType.PREFERRED, unclean: ElectionTyp
 const NODE_ACTIONS = { drain: NodeAction.DRAIN, undrain: NodeAction.UNDRAIN, remove: NodeAction.REMOVE }
 const QUORUM_ACTIONS = { add: QuorumAction.ADD, remove: QuorumAction.REMOVE }
 
-/** Returns undefined for an enum value unknown to this version. */
+/** Returns the name of a protobuf enum value, or undefined if this version does not know the value. */
 function decodeName<Name extends string>(values: Readonly<Record<Name, number>>, value: number): Name | undefined {
   return (Object.keys(values) as Name[]).find((name) => values[name] === value)
 }

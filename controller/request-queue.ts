@@ -7,10 +7,13 @@
 import { TidemarkError } from '../protocol/errors.ts'
 import { createDeferred } from '../runtime/deferred.ts'
 
-/** Capacity of each queue. At a few milliseconds per request, the last one waits about a second. */
+/** Maximum number of queued requests per source (nodes or clients). At a few milliseconds each, the last one waits about a second. */
 export const WAITING_MAX = 256
 
-/** One turn in this many goes to a client, to prevent starvation. A client's request may be what resolves the overload. */
+/**
+ * One request in this many is taken from the client queue first, to prevent starvation. A client's request may be needed to resolve the
+ * overload.
+ */
 const CLIENTS_EVERY = 8
 
 export type RequestSource = 'nodes' | 'clients'
@@ -36,7 +39,8 @@ export class RequestQueue {
     const waiting = this.#waiting[source]
     const { promise, resolve, reject } = createDeferred<Result>()
     waiting.push(() => work().then(resolve, reject))
-    // Each request adds one turn, but the turn runs whichever request has priority by then, not necessarily this one.
+    // Each request adds one step to the promise chain. That step runs whichever queued request has priority by then, not necessarily this
+    // one.
     this.#last = this.#last.then(() => this.#next()?.())
     return promise
   }

@@ -14,7 +14,9 @@ export interface ControllerCalls {
   heartbeat(request: HeartbeatRequest): Promise<HeartbeatResponse>
   /** Changes the ISRs of partitions, at their leader's request. */
   alterPartitions(request: AlterPartitionsRequest): Promise<AlterPartitionsResponse>
-  /** Removes corrupt or incomplete replicas from the ISR and ELR until they have caught up with the leader. */
+  /**
+   * Removes corrupt or incomplete replicas from the ISR and the eligible leader replicas (ELR) until they have caught up with the leader.
+   */
   distrustReplicas(request: DistrustReplicasRequest): Promise<DistrustReplicasResponse>
   /** Allocates a block of unused producer ids. */
   allocateProducerIds(request: NodeIncarnation): Promise<ProducerIdBlock>
@@ -50,7 +52,7 @@ export type ResponseOf<Call extends ControllerCall> = Awaited<ReturnType<Control
 
 export type Empty = Readonly<Record<string, never>>
 
-/** Guards against a timed-out request that arrives after later ones. */
+/** Optimistic concurrency control: prevents a delayed request from overwriting later changes. */
 interface AsOf {
   /**
    * The sender's metadata version. The request fails with `INVALID_UPDATE_VERSION` if its target has changed since. Undefined or 0 skips
@@ -71,21 +73,21 @@ interface Outcome {
 
 // Requests from nodes.
 
-/** Identifies one incarnation of a node. */
+/** Identifies one incarnation (process run) of a node. */
 export interface NodeIncarnation {
-  /** Empty if the node has not joined a cluster yet. */
+  /** The node's cluster id. Empty if it has not joined a cluster yet. */
   readonly clusterId: string
   readonly nodeId: number
   readonly nodeEpoch: number
 }
 
 export interface RegisterNodeRequest {
-  /** Empty if the node has not joined a cluster yet. */
+  /** The node's cluster id. Empty if it has not joined a cluster yet. */
   readonly clusterId: string
   readonly nodeId: number
-  /** Unique per process start. */
+  /** Identifies the process. Each start of the node has a new id. */
   readonly incarnationId: string
-  /** Unique per data directory. */
+  /** Identifies the node's data directory. */
   readonly directoryId: string
   readonly host: string
   readonly port: number
@@ -110,7 +112,7 @@ export interface RegisterNodeResponse {
 export interface HeartbeatRequest extends NodeIncarnation {
   /** The metadata version that the node has applied. The node is unfenced once this includes its own registration. */
   readonly metadataVersion: number
-  /** The node cannot lead, because its partitions are not open yet or its disk has failed. */
+  /** The node requests to be fenced, because its partitions are not open yet or its disk has failed. */
   readonly wantFence: boolean
   /** The node requests a controlled shutdown. */
   readonly wantShutdown: boolean
@@ -122,7 +124,7 @@ export interface HeartbeatRequest extends NodeIncarnation {
 
 export interface HeartbeatResponse {
   readonly fenced: boolean
-  /** The node no longer leads any partition, and all other unfenced nodes have applied that change. */
+  /** True if a node in controlled shutdown may stop: all other unfenced nodes have applied its shutdown and the leader changes. */
   readonly mayShutDown: boolean
   /** The controller's metadata version when it responded. */
   readonly metadataVersion: number
@@ -132,7 +134,7 @@ export interface HeartbeatResponse {
 /** The median of a majority of the nodes' clocks, in milliseconds since the Unix epoch. One wrong clock does not affect it. */
 export interface ClusterTime {
   readonly atLeastMs: number
-  /** Greater than `atLeastMs` only if the number of clocks is even and the middle two differ. */
+  /** The upper of the two middle clocks if their number is even. Otherwise equal to `atLeastMs`. */
   readonly atMostMs: number
   /** The number of nodes that have reported their clocks. */
   readonly clockCount: number
@@ -153,7 +155,10 @@ export interface AlterPartition {
 
 export interface ReplicaState {
   readonly nodeId: number
-  /** The node epoch with which the replica fetched. 0 skips the check, for a replica that is already in the ISR. */
+  /**
+   * The node epoch in the replica's fetch request, which must still be current. 0 for a replica that is already in the ISR, which is not
+   * checked.
+   */
   readonly nodeEpoch: number
 }
 
@@ -196,7 +201,7 @@ export interface ProducerIdBlock {
   readonly nextProducerId: number
 }
 
-/** Applied atomically. */
+/** Changes to credentials, tokens, ACLs and quotas, applied atomically. */
 export interface AlterAccessRequest {
   readonly records: readonly AccessRecord[]
   /** Users to delete, with all their credentials, tokens, ACLs and quotas. */
@@ -219,9 +224,9 @@ export interface CreateTopicsRequest extends MayValidate, AsOf {
 
 export interface CreateTopic {
   readonly name: string
-  /** Defaults to the cluster's setting. */
+  /** The number of partitions. Defaults to the cluster's setting. */
   readonly partitions?: number | undefined
-  /** Defaults to the cluster's setting. */
+  /** The replication factor. Defaults to the cluster's setting. */
   readonly replicas?: number | undefined
   readonly configs: Readonly<Record<string, string>>
   /** The replica assignment of each partition, preferred leader first. If undefined, the controller assigns the replicas. */
@@ -264,7 +269,7 @@ export interface TopicResult extends Outcome {
   readonly name: string
 }
 
-/** A topic or a group by its name, or a node by its id in decimal. */
+/** The resource that settings belong to. `name` is a topic name, a group name, or a node id in decimal. */
 export interface ConfigResource {
   /** Undefined for a scope unknown to this version. */
   readonly scope: 'topic' | 'node' | 'group' | 'cluster' | undefined
@@ -300,13 +305,13 @@ export interface ElectLeadersRequest extends AsOf {
    * - undefined: a type unknown to this version.
    */
   readonly type: 'preferred' | 'unclean' | undefined
-  /** If empty, all partitions that need an election. */
+  /** The partitions to elect leaders for. If empty, all partitions that need an election. */
   readonly topics: readonly TopicPartitions[]
 }
 
 export interface TopicPartitions {
   readonly topic: string
-  /** If empty, all partitions of the topic. */
+  /** The partition numbers. If empty, all partitions of the topic. */
   readonly partitions: readonly number[]
 }
 
@@ -318,7 +323,7 @@ export interface ElectLeadersResponse {
 export interface ElectLeaderResult extends Outcome {
   readonly topic: string
   readonly partition: number
-  /** -1 if there is no leader. */
+  /** The leader's node id, or -1 if there is no leader. */
   readonly leader: number
 }
 
@@ -373,7 +378,8 @@ export interface AlterNode {
    */
   readonly action: 'drain' | 'undrain' | 'remove' | undefined
   /**
-   * Throttles the reassignments that drain or refill the node. 0 removes the throttle. If undefined, a repeated action keeps its throttle.
+   * Throttles the reassignments that move replicas off the node (`drain`) or back to it (`undrain`). 0 removes the throttle. If undefined,
+   * repeating the node's current action keeps its throttle.
    */
   readonly throttleBytesPerSecond?: number | undefined
 }
@@ -389,17 +395,20 @@ export interface AlterNodeResult extends Outcome {
 // The controller quorum.
 
 export interface DescribeQuorumResponse {
-  /** -1 if there is currently no leader. */
+  /** The quorum leader's node id, or -1 if there is currently no leader. */
   readonly leaderId: number
   readonly term: number
   /** The Raft commit index. */
   readonly committedIndex: number
   readonly members: readonly QuorumMember[]
-  /** Empty unless the response is from the active controller. */
+  /** The nodes that follow the metadata log without being quorum members. Empty unless the response is from the active controller. */
   readonly observers: readonly QuorumObserver[]
 }
 
-/** An age is undefined if the event has not occurred in the leader's term, or if the responding node is not the leader. */
+/**
+ * How recently a node was in contact with the quorum leader, and caught up. An age is undefined if the event has not occurred in the
+ * leader's term, or if the responding node is not the leader.
+ */
 export interface FollowerAges {
   /** Time since the leader last received a message from the node. */
   readonly contactAgeMs?: number | undefined
@@ -418,14 +427,14 @@ export interface QuorumObserver extends FollowerAges {
 /** A quorum member's address and directory id. */
 export interface QuorumVoter {
   readonly nodeId: number
-  /** Empty if not yet known. */
+  /** The id of the member's data directory. Empty if not yet known. */
   readonly directoryId: string
   readonly host: string
   readonly port: number
 }
 
 export interface QuorumMember extends QuorumVoter, FollowerAges {
-  /** False for a learner. */
+  /** True for a voter, false for a learner (a non-voting member that is catching up). */
   readonly voter: boolean
   /** The highest index known to be durable on the member. 0 if the responding node is not the leader. */
   readonly matchIndex: number
@@ -433,7 +442,7 @@ export interface QuorumMember extends QuorumVoter, FollowerAges {
   readonly alive: boolean
 }
 
-/** Removing a controller requires only `nodeId`. */
+/** Adds a controller to the quorum or removes one. A removal uses only `nodeId` of the member's fields. */
 export interface AlterQuorumRequest extends QuorumVoter {
   /** Undefined if the action is missing or unknown to this version. */
   readonly action: 'add' | 'remove' | undefined
@@ -446,8 +455,8 @@ export interface AlterQuorumRequest extends QuorumVoter {
 
 export interface AlterQuorumResponse {
   /**
-   * Only `INVALID_UPDATE_VERSION`, after which the caller must describe the quorum again. Other errors reject the call, and the same
-   * request may be retried.
+   * Set only to `INVALID_UPDATE_VERSION`, after which the caller must read the current membership before retrying. Other errors reject the
+   * call, and the same request may be retried.
    */
   readonly error: TidemarkError | undefined
 }

@@ -16,7 +16,7 @@ export class SnapshotFiles {
     this.#files = files
   }
 
-  /** Durable when it resolves. */
+  /** Writes a snapshot file atomically. Resolves once the file is durable. */
   async write({ meta, data }: Snapshot): Promise<void> {
     const content = Buffer.allocUnsafe(4 + data.length)
     content.set(data, 4)

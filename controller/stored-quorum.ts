@@ -19,7 +19,10 @@ export interface StoredQuorum {
   readonly image: MetadataImage
 }
 
-/** Returns undefined if the store has no snapshot, meaning that the controller has not joined a quorum. Throws `CORRUPT_LOG`. */
+/**
+ * Replays the stored entries on top of the snapshot. Returns undefined if there is no snapshot, which means that the controller has not
+ * joined a quorum. Throws `CORRUPT_LOG` if the snapshot is malformed.
+ */
 export function readQuorum({ snapshot, entries }: RaftState): StoredQuorum | undefined {
   if (snapshot === undefined) return undefined
   const { voters, learners, metadata } = decodeSnapshot(snapshot.data)

@@ -120,13 +120,13 @@ export function checkReplicatedBatch(
     throw new TidemarkError('CORRUPT_BATCH', `a batch of ${partitionName} received from the leader has a wrong checksum`)
   const baseOffset = readBaseOffset(batch)
   const epoch = readLeaderEpoch(batch)
-  // The checksum does not cover the epoch.
+  // Validate the leader epoch separately, because the checksum does not cover it.
   if (epoch > leaderEpoch)
     throw new TidemarkError(
       'CORRUPT_BATCH',
       `a batch of ${partitionName} received from the leader has epoch ${epoch}, above the leader's epoch ${leaderEpoch}`,
     )
-  // The checksum does not cover the base offset either. The log end offset must advance and remain a safe integer.
+  // The checksum does not cover the base offset, so check that the log end offset advances and remains a safe integer.
   const nextOffset = baseOffset + readLastOffsetDelta(batch) + 1
   if (nextOffset <= baseOffset || !Number.isSafeInteger(nextOffset))
     throw new TidemarkError(

@@ -22,7 +22,10 @@ export class AppendDecompressor {
     this.#timers = timers
   }
 
-  /** Returns the decompressed records. Throws `RECORD_TOO_LARGE` if they exceed `maxBytes`, `CORRUPT_BATCH`, or `BUSY`. */
+  /**
+   * Returns the decompressed records. Throws `RECORD_TOO_LARGE` if they exceed `maxBytes`, `CORRUPT_BATCH` if decompression fails, or
+   * `BUSY` if this event loop iteration has used up its decompression budget.
+   */
   recordsOf(batch: Buffer, topic: string, maxBytes: number): Buffer {
     if (this.#turnBytes === undefined) this.#timers.nextTurn(() => (this.#turnBytes = undefined))
     const usedBytes = this.#turnBytes ?? 0

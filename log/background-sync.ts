@@ -11,7 +11,8 @@ import type { PartitionLog } from './partition-log.ts'
 const FLUSH_AFTER_MS = 1000
 
 /**
- * Checkpoint interval for a log that is being written. Recovery can distinguish corruption from a torn write only before the checkpoint.
+ * Checkpoint interval for a log that is being written. Recovery can distinguish corruption from a torn write only in data that a checkpoint
+ * covers.
  */
 const CHECKPOINT_EVERY_MS = 60_000
 
@@ -56,12 +57,12 @@ export class BackgroundSync {
   #flushNow(): void {
     const due = [...this.#toFlush]
     this.#toFlush.clear()
-    // Flush only up to the written offset: queued batches may be waiting for a file handle, which must not delay other logs.
-    // `DirectoryHealth` reports failures.
+    // Flush only up to the written offset: queued batches may be waiting for a file handle, which must not delay other logs. Errors are
+    // ignored here because `DirectoryHealth` reports them.
     void forEachConcurrently(due, CONCURRENCY, (log) => log.flush(log.writtenOffset).catch(() => {}))
   }
 
-  /** Resolves when no checkpoint is in progress. */
+  /** Stops the timers, and resolves once no checkpoint is in progress. */
   async close(): Promise<void> {
     this.#isClosed = true
     this.#flushTimer?.cancel()

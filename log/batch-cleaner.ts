@@ -37,7 +37,7 @@ export const YIELD_CHECK_RECORDS = 256
 /** Minimum delay before expired tombstones that could not be removed trigger another compaction. */
 const TOMBSTONE_RECHECK_MS = 60_000
 
-/** Maximum growth of a record when its timestamp delta is rebased. */
+/** Maximum number of bytes by which a record grows when its timestamp delta is recomputed for a new base timestamp. */
 const GROWTH_MAX = 16
 
 /**
@@ -46,14 +46,14 @@ const GROWTH_MAX = 16
  */
 const INLINE_INPUT_BYTES_MAX = 16 * 1024
 
-/** A small input that decompresses to more than this is decompressed again on the thread pool. */
+/** Maximum output of a decompression on the event loop. A batch that exceeds it is decompressed again on the thread pool. */
 const INLINE_OUTPUT_BYTES_MAX = 256 * 1024
 
 /** Error codes of a batch that has a valid checksum but undecodable records. */
 const UNREADABLE: ReadonlySet<string> = new Set(['CORRUPT_BATCH', 'LIMIT_EXCEEDED', 'UNSUPPORTED_COMPRESSION'])
 
 export interface CleaningRules {
-  /** The newest offset of each key between the end of the previous pass and `endOffset`. */
+  /** The newest offset of each key in the range being compacted, from the end of the previous pass to `endOffset`. */
   readonly keys: KeyOffsets
   /** Records at or above this offset are retained. */
   readonly endOffset: number
@@ -61,7 +61,7 @@ export interface CleaningRules {
   readonly retainTombstonesFrom: number
   /** The current time, for comparison with delete horizons. */
   readonly nowMs: number
-  /** The delete horizon for tombstones that do not have one yet. */
+  /** The delete horizon (the time after which a tombstone may be removed) to set on batches that do not have one yet. */
   readonly newHorizonMs: number
   readonly deleteRetentionMs: number
   readonly pace: CompactionPace
@@ -92,8 +92,8 @@ export async function cleanBatch(batch: Buffer, rules: CleaningRules, counts: Cl
   counts.removedCount += recordCount - kept.count
   if (kept.count === 0) return rules.isNeeded(batch) ? withoutRecords(batch) : undefined
   const horizonMs = readDeleteHorizon(batch)
-  // Set the delete horizon only if the pass covers the whole batch. Records deleted by a tombstone at or above `endOffset` have not been
-  // removed yet.
+  // Set the delete horizon only if the pass covers the whole batch. A tombstone at or above `endOffset` must not start to expire, because
+  // the older records of its key have not been removed yet.
   const needsHorizon = kept.hasTombstone && horizonMs === undefined && readLastOffset(batch) < rules.endOffset
   if (kept.count === recordCount && !needsHorizon) {
     noteTombstones(batch, kept, rules, counts)
@@ -185,8 +185,8 @@ async function rebuild(batch: Buffer, plain: Buffer, kept: RetainedRecords, hori
   const { count: recordCount, maxTimestamp } = kept
   if (BATCH_HEADER_BYTES + packed.length <= BATCH_BYTES_MAX)
     return withRecords(batch, { records: packed, recordCount, maxTimestamp, deleteHorizonMs: horizonMs })
-  // Readers would reject a batch this large. Retry without a delete horizon: the timestamps are then unchanged, but the tombstones never
-  // expire.
+  // Readers would reject a batch this large. Rebuild it without a delete horizon, so that its timestamp deltas do not grow. Its tombstones
+  // then never expire.
   if (horizonMs !== undefined) return rebuild(batch, plain, kept, undefined)
   throw new TidemarkError(
     'LIMIT_EXCEEDED',
@@ -200,7 +200,7 @@ function joinRuns(plain: Buffer, runs: readonly number[]): Buffer {
   return Buffer.concat(pieces)
 }
 
-/** Returns the retained records with their timestamp deltas rebased to `horizonMs`. */
+/** Returns the retained records with their timestamp deltas relative to `horizonMs`, which replaces the batch's base timestamp. */
 function rebaseTimestamps(batch: Buffer, plain: Buffer, { runs, count }: RetainedRecords, horizonMs: number): Buffer {
   const shift = readBaseTimestamp(batch) - horizonMs
   const record = new RecordCursor(batch, plain)

@@ -23,7 +23,7 @@ const MAGIC = 2
 export interface Damage {
   readonly position: number
   readonly what: string
-  /** The batch has a valid checksum but an unsupported format version, so it is not the result of a crash. */
+  /** True if the batch has a valid checksum but an unsupported format version, which a crash cannot cause. */
   readonly isOtherFormat?: boolean
   /** The read failed with an I/O error. The data itself may be intact. */
   readonly isUnreadable?: boolean
@@ -39,8 +39,9 @@ export type Step =
   | ({ readonly kind: 'damaged' } & Omit<Damage, 'position'>)
 
 /**
- * Validates the batch at `at`. `fileBytesLeft` is the rest of the file from there, and `nextOffset` is the lowest valid base offset. The
- * header is validated as soon as the chunk contains it, and the checksum (if `checkCrc`) once the batch is complete.
+ * Validates the batch at position `at` of the chunk. `fileBytesLeft` is the number of bytes from there to the end of the file, and
+ * `nextOffset` is the lowest valid base offset. The header is validated as soon as the chunk contains it, and the checksum (if `checkCrc`)
+ * once the batch is complete.
  */
 export function stepAt(chunk: Buffer, at: number, fileBytesLeft: number, nextOffset: number, checkCrc: boolean): Step {
   if (fileBytesLeft < BATCH_HEADER_BYTES) return { kind: 'damaged', what: `${fileBytesLeft} bytes are too few for a batch header` }
@@ -66,7 +67,7 @@ export function stepAt(chunk: Buffer, at: number, fileBytesLeft: number, nextOff
   }
 }
 
-/** Whether a batch may start at `offset` when the previous one ended just before `expected`. Gaps are allowed below `sparseBelow`. */
+/** Whether a batch may start at `offset` when `expected` is the next offset of the log. Compaction gaps are allowed below `sparseBelow`. */
 export function follows(offset: number, expected: number, sparseBelow: number): boolean {
   return offset === expected || (offset > expected && offset <= sparseBelow)
 }
@@ -74,7 +75,7 @@ export function follows(offset: number, expected: number, sparseBelow: number): 
 export interface ReadRange {
   /** The read starts at the batch that contains this offset, or at the next batch if the offset is in a gap. */
   readonly offset: number
-  /** The first batch is returned even if it is larger. */
+  /** Maximum size of the returned batches. The first batch is returned even if it is larger. */
   readonly maxBytes: number
   /** Only batches that end below this offset are returned. */
   readonly endOffset: number
@@ -85,8 +86,8 @@ export interface ReadRange {
 }
 
 /**
- * The result of a read, at file position `position`. `none` means that the first matching batch, which starts at `firstOffset`, reaches
- * `endOffset`. At the end of the file there is no such batch, and `firstOffset` is undefined.
+ * The result of a read, at file position `position`. `none` means that no batch can be returned. In that case `firstOffset` is the base
+ * offset of the batch that was excluded by `endOffset`, or undefined at the end of the file.
  */
 export type ReadResult =
   | {
@@ -121,7 +122,7 @@ export function extractBatches(chunk: Buffer, position: number, fileBytes: numbe
       if (start >= 0) break
       return { kind: 'more', position: position + at, neededBytes: step.neededBytes, nextOffset }
     }
-    // Stop at an illegal offset gap. The next read starts there and reports it.
+    // Stop at an offset gap that compaction cannot explain. The next read starts there and reports the corruption.
     if (start >= 0 && !follows(readBaseOffset(chunk, at), nextOffset, range.sparseBelow)) break
     const lastOffset = readLastOffset(chunk, at)
     if (lastOffset >= range.endOffset) {
@@ -132,7 +133,7 @@ export function extractBatches(chunk: Buffer, position: number, fileBytes: numbe
     if (start < 0 && lastOffset >= range.offset) start = at
     nextOffset = lastOffset + 1
     at += step.sizeBytes
-    // The chunk ends at a batch boundary, so request the next header.
+    // The chunk ended at a batch boundary before the requested offset, so ask the caller for more data.
     if (at === chunk.length && start < 0 && position + at < fileBytes)
       return { kind: 'more', position: position + at, neededBytes: BATCH_HEADER_BYTES, nextOffset }
     if (at === chunk.length) break

@@ -12,7 +12,7 @@ import type { SegmentId } from './file-names.ts'
 
 export interface SegmentMark extends SegmentId {
   readonly sizeBytes: number
-  /** See `Segment.lateAppendMs`. Undefined if there was no late append. */
+  /** The last time that a batch with old timestamps was appended (see `Segment.lateAppendMs`), or undefined if there was none. */
   readonly lateAppendMs?: number | undefined
 }
 
@@ -33,7 +33,7 @@ export interface Checkpoint {
   readonly recoveryOffset: number
   /** Wall-clock time of the first append to the active segment, or 0 while it is empty. */
   readonly activeSinceMs: number
-  /** Sorted by offset. The last one is the active segment. */
+  /** The segments, sorted by offset. The last one is the active segment. */
   readonly segments: readonly SegmentMark[]
   readonly compaction: CompactionState
 }
@@ -43,12 +43,12 @@ export function serializeCheckpoint({ logStartOffset, recoveryOffset, activeSinc
     generation === 0 ? [baseOffset, sizeBytes] : [baseOffset, sizeBytes, generation],
   )
   const late = rest.segments.flatMap(({ baseOffset, lateAppendMs }) => (lateAppendMs === undefined ? [] : [[baseOffset, lateAppendMs]]))
-  // Omit the default state to keep the file small: a checkpoint must fit on a nearly full disk.
+  // Omit the compaction state while it is all zero. That keeps the file small, and a checkpoint must fit on a nearly full disk.
   const compaction = Object.values(rest.compaction).some((value) => value !== 0) ? rest.compaction : undefined
   return jsonFile({ logStartOffset, recoveryOffset, activeSinceMs, segments, ...(late.length > 0 && { late }), compaction })
 }
 
-/** Throws `CORRUPT_LOG` if the content is not a valid checkpoint. */
+/** Parses `checkpoint.json`. Throws `CORRUPT_LOG` if the content is not a valid checkpoint. */
 export function parseCheckpoint(content: Buffer, path: string): Checkpoint {
   const fields = parseJsonFile(content) ?? {}
   const { logStartOffset, recoveryOffset, activeSinceMs } = fields
@@ -72,7 +72,7 @@ export function parseCheckpoint(content: Buffer, path: string): Checkpoint {
   return { logStartOffset, recoveryOffset, activeSinceMs, segments: segments as SegmentMark[], compaction }
 }
 
-/** Earlier versions did not write this field. */
+/** Parses the `late` field, which holds each segment's `lateAppendMs` by base offset. Earlier versions did not write it. */
 function parseLate(value: unknown): ReadonlyMap<unknown, number> {
   const entries = Array.isArray(value) ? (value as unknown[]) : []
   return new Map(entries.flatMap((entry) => (Array.isArray(entry) && isCount(entry[1]) ? [[entry[0], entry[1]] as const] : [])))

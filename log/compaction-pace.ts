@@ -7,14 +7,14 @@ import type { Runtime } from '../runtime/runtime.ts'
 
 /** How long compaction runs before it yields. */
 const TIME_SLICE_MS = 2
-/** Shorter delays accumulate instead of starting a timer. */
+/** Minimum throttle delay. Shorter delays accumulate instead of each starting a timer. */
 const WAIT_MIN_MS = 10
 
 export class CompactionPace {
   readonly #runtime: Pick<Runtime, 'clock' | 'timers'>
   readonly #bytesPerMs: number
   #sliceStartMs = 0
-  /** The time at which the bytes counted so far are within the rate limit. */
+  /** The monotonic time until which compaction must wait to stay within the rate limit. */
   #throttledUntilMs = 0
 
   /** A `bytesPerSecond` of 0 means unlimited. */
@@ -23,7 +23,7 @@ export class CompactionPace {
     this.#bytesPerMs = bytesPerSecond === 0 ? Number.POSITIVE_INFINITY : bytesPerSecond / 1000
   }
 
-  /** Whether the caller should call `pause` now. */
+  /** Whether compaction has used up its time slice and should call `pause`. */
   get shouldYield(): boolean {
     return this.#runtime.clock.monotonic() - this.#sliceStartMs >= TIME_SLICE_MS
   }

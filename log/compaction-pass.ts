@@ -50,7 +50,7 @@ export interface CompactionCounts extends CleaningCounts {
 export interface PassTask {
   readonly plan: Cleanable
   readonly limits: CompactionLimits
-  /** Tombstones at or above this offset are retained. */
+  /** All replicas have the records below this offset. Tombstones at or above it are retained. */
   readonly replicatedBelow: number
   readonly signal: AbortSignal
   readonly counts: CompactionCounts
@@ -78,7 +78,10 @@ export class CompactionPass {
     this.#config = parts.config()
   }
 
-  /** Returns the new clean offset. Throws `CORRUPT_LOG`, `CANCELLED` if the log changed during the pass, or the signal's reason. */
+  /**
+   * Runs the pass and returns the offset below which the log is now compacted. Throws `CORRUPT_LOG` for a corrupt batch, `CANCELLED` if the
+   * log changed during the pass, or the signal's reason if aborted.
+   */
   async run(): Promise<number> {
     const { cleanOffset, endOffset, segments } = this.#plan
     const spanOffsets = Math.max(0, endOffset - Math.max(cleanOffset, segments[0]?.segment.baseOffset ?? 0))
@@ -130,8 +133,8 @@ export class CompactionPass {
       deleteRetentionMs: this.#config.deleteRetentionMs,
       pace: this.#limits.pace,
       signal: this.#signal,
-      // The log end, the start of each leader epoch and each producer's latest sequence numbers are derived from batch headers. Those
-      // batches are retained even when empty.
+      // Retain a batch even when it becomes empty if its header marks the end of the compacted range, the start of a leader epoch, or a
+      // producer's latest sequence numbers. That state is rebuilt from batch headers.
       isNeeded: (batch) =>
         readLastOffset(batch) + 1 >= endOffset ||
         this.#isFirstOfEpoch ||
@@ -160,7 +163,10 @@ export class CompactionPass {
     }
   }
 
-  /** Whether the copy is certainly not part of the log: no checkpoint lists it, including a checkpoint whose write failed partway. */
+  /**
+   * Whether the compacted segment copy can safely be deleted, because no checkpoint lists it. After a disk failure that is unknown, because
+   * a checkpoint write may have failed partway.
+   */
   #canDiscard(copy: SegmentCopy): boolean {
     return this.#parts.health.failure === undefined && !this.#parts.segments.all.includes(copy.segment)
   }
@@ -173,7 +179,7 @@ export class CompactionPass {
     return SegmentCopy.begin(this.#parts, new Segment(this.#parts, directory, baseOffset, 0, generation), this.#config.indexIntervalBytes)
   }
 
-  /** Starts a copy with the first `end` bytes of the group's first segment. */
+  /** Starts the compacted segment by copying the first `end` bytes of the group's first segment, which are unchanged. */
   async #copyStart(group: readonly SealedSegment[], end: number): Promise<SegmentCopy> {
     const copy = await this.#beginCopy(group)
     try {
@@ -191,7 +197,7 @@ export class CompactionPass {
     await this.#limits.pace.spend(batch.length, this.#signal)
   }
 
-  /** Replaces the group with the copy. If the copy is empty, the group is just removed. */
+  /** Replaces a group of segments with their compacted copy. If the copy is empty, the segments are just removed. */
   async #install(group: readonly SealedSegment[], copy: SegmentCopy): Promise<void> {
     const { segments, writer, tail, directory } = this.#parts
     const isEmpty = copy.segment.sizeBytes === 0
@@ -201,7 +207,8 @@ export class CompactionPass {
     await writer.run(async () => {
       this.#signal.throwIfAborted()
       if (!segments.areSealedAndAdjacent(replaced)) throw new TidemarkError('CANCELLED', `${directory} changed during compaction`)
-      // Otherwise a reader could get a deleted record from the tail cache and then miss its tombstone on disk.
+      // Evict the compacted range from the tail cache. Otherwise a reader could get a deleted record from the cache and then miss its
+      // tombstone on disk.
       tail.dropBelow((group.at(-1) as SealedSegment).endOffset)
       copy.segment.lateAppendMs = Math.max(...replaced.map(({ lateAppendMs }) => lateAppendMs))
       const replacement = isEmpty ? undefined : copy.segment

@@ -4,7 +4,7 @@ import type { TopicConfig } from '../protocol/topic-config.ts'
 import type { CompactionState } from './checkpoint.ts'
 import { RELATIVE_OFFSET_MAX, type Segment } from './segment.ts'
 
-/** A sealed segment and the base offset of its successor. */
+/** A sealed (no longer appended to) segment. `endOffset` is the base offset of the next segment. */
 export interface SealedSegment {
   readonly segment: Segment
   readonly endOffset: number
@@ -12,9 +12,9 @@ export interface SealedSegment {
 
 /** The part of a log that may be compacted. */
 export interface Cleanable {
-  /** Starts with the first segment of the log. */
+  /** The segments that may be compacted, starting with the first segment of the log. */
   readonly segments: readonly SealedSegment[]
-  /** The end offset of the last of these segments. */
+  /** The end offset of the last of `segments`. */
   readonly endOffset: number
   /** The log is already compacted below this offset. */
   readonly cleanOffset: number
@@ -70,7 +70,10 @@ export async function exceedsMaxLag({ segments, cleanOffset }: Cleanable, config
   return batches !== undefined && nowMs - readMaxTimestamp(batches) > maxCompactionLagMs
 }
 
-/** Groups adjacent segments below `endOffset`. Each group becomes one segment, and fits in one segment even if nothing is removed. */
+/**
+ * Splits the segments below `endOffset` into groups of adjacent segments, each of which compaction merges into one. A group is small enough
+ * to fit in one segment even if no record is removed.
+ */
 export function groupSegments(segments: readonly SealedSegment[], endOffset: number, segmentBytes: number): SealedSegment[][] {
   const groups: SealedSegment[][] = []
   let bytes = 0

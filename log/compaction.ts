@@ -44,8 +44,8 @@ export class LogCompactor {
   }
 
   /**
-   * Records that all offsets below `offset` are durable on every replica. Later tombstones are retained, because a replica that missed them
-   * would keep the deleted records.
+   * Records that all offsets below `offset` are durable on every replica. Tombstones at or above it are retained, because a replica that
+   * missed a tombstone would keep the deleted records.
    */
   setReplicatedOffset(offset: number): void {
     this.#replicatedBelow = offset

@@ -62,10 +62,16 @@ export function parseJsonFile(content: Buffer): Record<string, unknown> | undefi
   return isValid ? sealed : undefined
 }
 
-/** Placeholder for a file whose read failed with an I/O error. It is not valid content for any log file, so callers treat it as corrupt. */
+/**
+ * Stands in for the content of a file whose read failed with an I/O error. It is not valid in any file format, so callers treat the file as
+ * corrupt.
+ */
 const UNREADABLE = Buffer.of(0)
 
-/** Reads one of a log's small files. Returns undefined if it does not exist. */
+/**
+ * Reads one of a log's small files, such as its checkpoint or an index. Returns undefined if the file does not exist, and `UNREADABLE`
+ * after an I/O error.
+ */
 export async function readLogFile(files: Files, path: string): Promise<Buffer | undefined> {
   try {
     return await readSmallFile(files, path)
@@ -75,7 +81,7 @@ export async function readLogFile(files: Files, path: string): Promise<Buffer | 
   }
 }
 
-/** Describes why the content is invalid, as a phrase to follow the file's path. */
+/** Explains why a file's content is invalid, as a phrase that follows the file's path in an error message. */
 export function whyUnreadable(content: Buffer): string {
   if (content === UNREADABLE) return 'cannot be read from the disk'
   const version = /^\{"version":(\d{1,9}),/.exec(content.toString('latin1'))?.[1]

@@ -39,7 +39,7 @@ const CONCURRENCY = 32
 
 const INDEX_CACHE_BYTES = 32 * 1024 * 1024
 
-/** Delay before a deleted log's files are removed, if the topic's setting is not available. */
+/** Delay before a deleted log's files are removed, used if the log is not open and its `file.delete.delay.ms` is therefore unknown. */
 const DELETE_DELAY_DEFAULT_MS = 60_000
 
 export interface DataDirOptions {
@@ -63,7 +63,7 @@ export interface LogOptions {
   readonly beginAt?: number
 }
 
-/** Rejects with `ELOCKED` while a node uses the directory. */
+/** Locks the data directory. Rejects with `ELOCKED` while a node uses it. */
 export function lockDataDir(files: Pick<Files, 'lock'>, path: string): Promise<DirectoryLock> {
   return files.lock(`${path}/${LOCK_FILE}`)
 }
@@ -108,7 +108,10 @@ export class DataDir {
     })
   }
 
-  /** Creates the directory if necessary and locks it. Throws `DATA_DIR_LOCKED` or `DATA_DIR_INVALID`. */
+  /**
+   * Creates the directory if necessary and locks it. Throws `DATA_DIR_LOCKED` if another process uses it, or `DATA_DIR_INVALID` if it is
+   * unusable.
+   */
   static async open(path: string, options: DataDirOptions): Promise<DataDir> {
     const { files } = options.runtime
     const lock = await withStorageErrors(path, async () => {
@@ -164,15 +167,16 @@ export class DataDir {
       return log
     } catch (error) {
       this.#claimed.delete(name)
-      // Out of file descriptors. Close idle files so that the caller's retry can succeed.
+      // `BUSY` means that the process is out of file descriptors. Close idle files so that the caller's retry can succeed.
       if (TidemarkError.is(error) && error.code === 'BUSY') void this.#pool.closeIdleFiles()
       throw error
     }
   }
 
   /**
-   * Durably removes every batch that ends at or above `offset`. Closes `log` and returns a reopened log. If truncation fails, the reopened
-   * log is not truncated and `failure` is set. Throws like `openLog` if reopening fails; the caller may then retry with `openLog`.
+   * Durably removes every batch that ends at or above `offset`. Closes `log` and returns the reopened log. If truncation fails, the log is
+   * still reopened, and the result's `failure` holds the error. Throws like `openLog` if reopening fails; the caller may then retry with
+   * `openLog`.
    */
   async truncateLog(
     log: PartitionLog,
@@ -216,7 +220,7 @@ export class DataDir {
     const { indexIntervalBytes } = config
     const recovered = await recoverLog(segmentParts, { directory, indexIntervalBytes, nowMs: this.#time.atMost(), log, isClean })
     for (const stray of recovered.strays) await this.#trash.removeNow(stray)
-    // A killed process may have left directory entries that exist only in the page cache.
+    // After an unclean shutdown, sync the directory: the previous process may have left entries that exist only in the page cache.
     if (!isClean) await files.syncDirectory(directory)
     const parts = {
       ...segmentParts,
@@ -277,7 +281,8 @@ export class DataDir {
     await forEachConcurrently([...this.#logs.values()], CONCURRENCY, (log) => log.close().catch(note))
     await this.#trash.close()
     await this.#pool.close()
-    // If startup failed before the logs were opened, data from an earlier unclean shutdown may still be only in the page cache.
+    // Do not write the clean shutdown marker if startup failed before the logs were recovered. Data from an earlier unclean shutdown may
+    // then still be only in the page cache.
     const isRecovered = this.owner.wasCleanShutdown || !this.#hadLogs || this.#logs.size > 0
     if (this.#health.failure === undefined && failures.length === 0 && isRecovered) {
       await this.owner.markCleanShutdown().catch(note)
@@ -286,7 +291,7 @@ export class DataDir {
     if (failures.length > 0) throw failures[0]
   }
 
-  /** Removes deleted directories left by the previous process. */
+  /** Removes the directories of deleted logs that the previous process left behind. */
   async #removeDeleted(entries: readonly string[]): Promise<void> {
     const { files } = this.#runtime
     const topics = `${this.path}/${TOPICS_DIRECTORY}`

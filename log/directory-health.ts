@@ -19,12 +19,15 @@ const CHECK_EVERY_MS = 1000
 
 const MiB = 1024 * 1024
 
-/** Writes resume when free space exceeds the reserve by this much, or by half the reserve if that is larger. */
+/**
+ * After the disk was full, writes resume when free space exceeds the reserve (`limits.disk_min_free`) by this much, or by half the reserve
+ * if that is larger.
+ */
 const RESUME_BYTES_MIN = 4 * MiB
 
 /**
- * Minimum time for which a write that ran out of space is reported to the controller. Free space does not reveal an exhausted disk quota or
- * inode table.
+ * After a write runs out of space, the disk is reported to the controller as full for at least this long. A free space check cannot detect
+ * an exhausted disk quota or inode table.
  */
 const REPORT_FULL_MS = 10_000
 
@@ -41,7 +44,7 @@ export class DirectoryHealth {
   readonly #onFailure: (error: TidemarkError) => void
   #failure: TidemarkError | undefined
   #full: TidemarkError | undefined
-  /** The result of the last check, or 0 if a write has run out of space since. */
+  /** Free bytes as of the last check, or 0 if a write has run out of space since. */
   #freeBytes = 0
   #reportFullUntilMs = Number.NEGATIVE_INFINITY
   #nextCheckMs = 0
@@ -93,7 +96,7 @@ export class DirectoryHealth {
     if (this.#failure !== undefined) throw this.#failure
   }
 
-  /** Throws `DISK_FULL` if writing `bytes` would reduce free space below the reserve. */
+  /** Throws `DISK_FULL` if writing `bytes` would reduce free space below the reserve (`limits.disk_min_free`). */
   async checkFreeSpace(bytes: number): Promise<void> {
     const freeBytes = await this.#files.freeBytes(this.#path)
     if (freeBytes - bytes >= this.#minFreeBytes) return
@@ -134,7 +137,7 @@ export class DirectoryHealth {
         this.fail(`${directory}: syncing the directory failed`, error)
         throw error
       }
-      // The open failed before any fsync was attempted, so a retry is safe.
+      // Running out of file descriptors means that the open failed and no fsync was attempted, so a retry is safe.
       await new Promise<void>((resolve) => void this.#runtime.timers.after(OPEN_RETRY_MS, resolve))
       await this.syncDirectory(directory)
     }
@@ -146,7 +149,7 @@ export class DirectoryHealth {
     this.syncMaxMs = Math.max(this.syncMaxMs, ms)
   }
 
-  /** Starts a background check if one is due. The previous result applies until it completes. */
+  /** Starts a free space check in the background if one is due. The previous result applies until it completes. */
   #checkSpaceIfDue(): void {
     const nowMs = this.#runtime.clock.monotonic()
     if (this.#isChecking || nowMs < this.#nextCheckMs) return
@@ -207,7 +210,9 @@ export function isUnreadable(error: unknown): error is Error {
   return error instanceof Error && 'code' in error && error.code === 'EIO'
 }
 
-/** After any failed fsync the kernel may have dropped the dirty pages, so a successful retry would not prove durability. */
+/**
+ * Whether the error came from an fsync. The kernel may then have dropped the dirty pages, so a successful retry would not prove durability.
+ */
 function isSyncFailed(error: Error): boolean {
   return 'syscall' in error && (error.syscall === 'fdatasync' || error.syscall === 'fsync')
 }

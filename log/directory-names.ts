@@ -1,8 +1,8 @@
 /**
- * Chooses the directory of a partition, also on file systems that ignore case (the default on macOS and Windows).
+ * Chooses the directory of a partition, including on case-insensitive file systems (the default on macOS and Windows).
  *
- * A partition uses `<topic>-<partition>`. If that path already leads to the directory of a topic whose name differs only in case, the
- * partition gets an alternate name, and keeps it until it is deleted. A case-sensitive file system never needs an alternate name.
+ * A partition uses `<topic>-<partition>`. If that path resolves to the directory of a topic whose name differs only in case, the partition
+ * gets an alternate name, and keeps it until it is deleted. A case-sensitive file system never needs an alternate name.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Files } from '../runtime/runtime.ts'
@@ -12,26 +12,32 @@ import { type PresentLog, readPartitionFile } from './partition-directory.ts'
 export interface Location {
   readonly name: string
   readonly path: string
-  /** The content of the directory's `partition.json`. Rejects with `CORRUPT_LOG` if that file is damaged. */
+  /**
+   * Reads the directory's `partition.json`, which identifies the partition stored there. Rejects with `CORRUPT_LOG` if that file is
+   * damaged.
+   */
   readonly owner: () => Promise<PresentLog | undefined>
 }
 
 export class DirectoryNames {
   readonly #files: Files
   readonly #root: string
-  /** Alternate names that may exist on disk. */
+  /** The directory names that may have been created to avoid a collision between topics that differ only in case. */
   readonly #alternates: Set<string>
-  /** The last operation on each group of colliding names, by lower-case name. */
+  /** The most recently queued operation for each lower-cased directory name. Operations on names that could collide run one at a time. */
   readonly #pending = new Map<string, Promise<unknown>>()
 
-  /** `names`: the entries of `root`. */
+  /** `root` is the directory that contains the partition directories, and `names` lists its entries. */
   constructor(files: Files, root: string, names: readonly string[]) {
     this.#files = files
     this.#root = root
     this.#alternates = new Set(names.filter((name) => name.includes(ALTERNATE_MARK)))
   }
 
-  /** Runs `work`, which may create or remove the directory, while no other work runs on a name that could collide with it. */
+  /**
+   * Runs `work` with the location of the partition's directory, which `work` may create or remove. Calls for names that differ only in case
+   * run one at a time.
+   */
   async use<Result>(topic: string, partition: number, work: (location: Location) => Promise<Result>): Promise<Result> {
     const key = partitionDirectoryName(topic, partition).toLowerCase()
     const run = async (): Promise<Result> => work(await this.#locate(topic, partition))
@@ -63,7 +69,8 @@ export class DirectoryNames {
       return other !== topic && other.toLowerCase() === topic.toLowerCase()
     } catch (error) {
       if (!TidemarkError.is(error) || error.code !== 'CORRUPT_LOG') throw error
-      // File systems that ignore case still preserve it, so the listing identifies the owner of a damaged directory.
+      // `partition.json` is damaged, so use the directory listing instead. Case-insensitive file systems preserve case, so the exact name
+      // is missing from the listing if the directory belongs to the other topic.
       return !(await this.#files.list(this.#root)).includes(name)
     }
   }

@@ -12,7 +12,7 @@ const IDENTITY_FILE = 'meta.properties.json'
 const CLEAN_SHUTDOWN_FILE = 'clean-shutdown'
 
 export interface DataDirIdentity {
-  /** Empty until the node has joined a cluster. */
+  /** The id of the directory's cluster. Empty until the node has joined one. */
   readonly clusterId: string
   readonly nodeId: number
   /** Generated randomly for a new directory, so a wiped disk gets a different id. */
@@ -24,7 +24,8 @@ export interface DataDirIdentity {
   /** Wall-clock creation time, or 0 if unknown. */
   readonly madeAtMs: number
   /**
-   * The `host:port` of a controller of another cluster that has this node id registered with a different directory. Empty if none is known.
+   * The `host:port` of a controller in another cluster where this node id is registered with a different directory id. Empty if no such
+   * controller is known.
    */
   readonly claimedBy: string
 }
@@ -54,13 +55,16 @@ export class DirectoryOwner {
     this.cleanShutdownEpoch = this.nodeEpoch = last.nodeEpoch
   }
 
-  /** Reads both files and removes the clean shutdown marker. Throws `DATA_DIR_INVALID` without changing anything. */
+  /**
+   * Reads the identity file and the clean shutdown marker, and removes the marker. Throws `DATA_DIR_INVALID`, without changing anything, if
+   * the identity file is damaged.
+   */
   static async open(path: string, runtime: Pick<Runtime, 'files' | 'random' | 'clock'>): Promise<DirectoryOwner> {
     const identity = await readIdentity(runtime.files, path)
     return new DirectoryOwner(path, runtime, { ...(await takeCleanShutdown(runtime.files, path)), identity })
   }
 
-  /** Undefined in a new directory. */
+  /** The content of the identity file. Undefined in a new directory. */
   get identity(): DataDirIdentity | undefined {
     return this.#identity
   }
@@ -92,7 +96,7 @@ export class DirectoryOwner {
     await this.#changeClaimed((current) => ({ ...current, directoryId: this.#newId(), imageOf: current.directoryId }))
   }
 
-  /** Records that the controller at `address` reported a node with this id in another cluster. */
+  /** Records that the controller at `address`, which belongs to another cluster, has a member with this node's id. */
   async noteClaim(address: string): Promise<void> {
     await this.#changeClaimed((current) => ({ ...current, claimedBy: address }))
   }
@@ -138,7 +142,7 @@ export class DirectoryOwner {
   }
 }
 
-/** Undefined in a new directory. Throws `DATA_DIR_INVALID`. */
+/** Reads the identity file. Returns undefined in a new directory, and throws `DATA_DIR_INVALID` if the file is damaged. */
 export async function readIdentity(files: Files, directory: string): Promise<DataDirIdentity | undefined> {
   const path = `${directory}/${IDENTITY_FILE}`
   const content = await readSmallFile(files, path)
@@ -163,8 +167,8 @@ export async function writeIdentity(files: Files, directory: string, identity: D
 }
 
 /**
- * Reads and removes the clean shutdown marker. The removal is durable before the first write, so that a crash is never mistaken for a clean
- * shutdown.
+ * Reads the clean shutdown marker and durably removes it. This must precede any write to the logs, so that a crash is never mistaken for a
+ * clean shutdown.
  */
 export async function takeCleanShutdown(
   files: Files,
@@ -174,7 +178,8 @@ export async function takeCleanShutdown(
   const content = await readSmallFile(files, path)
   await files.remove(path)
   await files.syncDirectory(directory)
-  // An unreadable marker yields epoch 0, so that no replica is assumed to be complete, as after an unclean shutdown.
+  // An unreadable marker yields node epoch 0. The controller then treats the shutdown as unclean, and does not assume that the node's
+  // replicas are complete.
   const { nodeEpoch } = (content && parseJsonFile(content)) ?? {}
   return { wasClean: content !== undefined, nodeEpoch: Number.isSafeInteger(nodeEpoch) ? (nodeEpoch as number) : 0 }
 }

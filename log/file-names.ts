@@ -5,11 +5,11 @@ export const LOG_SUFFIX = '.log'
 export const OFFSET_INDEX_SUFFIX = '.index'
 export const TIME_INDEX_SUFFIX = '.timeindex'
 export const SNAPSHOT_SUFFIX = '.snapshot'
-/** A compacted segment that is still being written. It is not part of the log. */
+/** Suffix of a compacted segment that is still being written. Such a file is not part of the log. */
 export const CLEANED_SUFFIX = '.cleaned'
-/** A deleted file that may still be read. It is removed later, or at the next start. */
+/** Suffix of a deleted file that may still have readers. The file is removed later, or at the next start. */
 export const DELETED_SUFFIX = '.deleted'
-/** The directory of an earlier topic with the same name, which is kept under a new name. */
+/** Suffix added to the directory of a deleted topic when a new topic with the same name needs its path. */
 export const STRAY_SUFFIX = '.stray'
 
 /** Names are shortened to this length before a label and suffix are added, to stay within the file name limit. */
@@ -27,7 +27,7 @@ export const PARTITION_FILE = 'partition.json'
 export const CHECKPOINT_FILE = 'checkpoint.json'
 export const LEADER_EPOCHS_FILE = 'leader-epoch-checkpoint'
 
-/** The offset is padded to 20 digits, so that names sort by offset. */
+/** Returns a file name made of an offset and a suffix. The offset is padded to 20 digits, so that names sort by offset. */
 export function offsetName(offset: number, suffix: string): string {
   return `${String(offset).padStart(20, '0')}${suffix}`
 }
@@ -45,7 +45,7 @@ export interface SegmentId {
   readonly generation: number
 }
 
-/** `<offset>.log`, or `<offset>.<generation>.log` once the segment has been compacted. */
+/** Returns a segment's file name: `<offset><suffix>`, or `<offset>.<generation><suffix>` once the segment has been compacted. */
 export function segmentName({ baseOffset, generation }: SegmentId, suffix: string): string {
   return offsetName(baseOffset, generation === 0 ? suffix : `.${generation}${suffix}`)
 }
@@ -61,7 +61,9 @@ export function partitionDirectoryName(topic: string, partition: number): string
   return `${topic}-${partition}`
 }
 
-/** Not allowed in topic names, so an alternate directory name cannot collide with another partition's plain name. */
+/**
+ * Marks the names from `alternateDirectoryName`. Topic names cannot contain it, so those names never collide with `<topic>-<partition>`.
+ */
 export const ALTERNATE_MARK = '~'
 
 /** A directory name that differs from that of every other partition even if case is ignored. */

@@ -19,7 +19,7 @@ export interface FileLease {
    * the lease to be released or kept again, without waiting for another lease.
    */
   keep(onReclaim: () => void): void
-  /** Must be called exactly once. */
+  /** Releases the lease, so that the pool may close the file. Must be called exactly once. */
   release(): void
 }
 
@@ -29,20 +29,20 @@ interface Entry {
   readonly key: string
   readonly opening: Promise<FileHandle>
   leaseCount: number
-  /** The file accepts no new leases and is closed when the last one is released. */
+  /** True once the file is evicted from the pool. It accepts no new leases, and is closed when the last one is released. */
   isForgotten: boolean
 }
 
 export class FilePool {
   readonly #files: Files
   readonly #openMax: number
-  /** Keyed by owner and path, least recently used first. */
+  /** The open files, keyed by owning log and path, least recently used first. */
   readonly #entries = new Map<string, Entry>()
   /** Slots in use: files that are open, opening or closing, plus slots granted to waiting requests. */
   #takenCount = 0
   readonly #closing = new Set<Promise<void>>()
   readonly #waiting: Deferred<void>[] = []
-  /** Reclaim callbacks of kept leases, oldest first. */
+  /** The idle leases held through `FileLease.keep`, oldest first, each with the callback that asks its holder to release it. */
   readonly #kept = new Map<FileLease, () => void>()
 
   constructor(files: Files, openMax: number) {
@@ -111,7 +111,7 @@ export class FilePool {
   #open(key: string, path: string, mode: LeaseMode): Entry {
     const entry: Entry = { key, opening: this.#openFile(path, mode), leaseCount: 0, isForgotten: false }
     this.#entries.set(key, entry)
-    // `lease` reports the failure.
+    // Remove a file that failed to open from the pool. `lease` reports the error to the caller.
     entry.opening.catch(() => this.#forget(entry))
     return entry
   }
@@ -184,7 +184,7 @@ export class FilePool {
     entry.leaseCount--
     if (entry.leaseCount > 0) return
     if (entry.isForgotten) this.#close(entry)
-    // Each file that is already closing will free a slot for one waiting request.
+    // Close this idle file only if more requests are waiting for a slot than there are files already closing.
     else if (this.#waiting.length > this.#closing.size) this.#forget(entry)
   }
 

@@ -10,7 +10,7 @@ export interface SegmentIndexes {
 export class IndexCache {
   readonly #maxBytes: number
   #usedBytes = 0
-  /** Keyed by segment path, least recently used first. */
+  /** The cached indexes, keyed by segment path, least recently used first. */
   readonly #entries = new Map<string, SegmentIndexes>()
 
   constructor(maxBytes: number) {

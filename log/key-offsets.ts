@@ -7,18 +7,18 @@
 import type { Random } from '../runtime/runtime.ts'
 import { HASH_WORDS, hashKey, SECRET_BYTES } from './key-hash.ts'
 
-/** Four 32-bit hash words and a 64-bit offset. */
+/** Size of a hash table slot: four 32-bit hash words and a 64-bit offset. */
 const SLOT_BYTES = HASH_WORDS * 4 + 8
 /** Linear probing becomes slow above this load factor. */
 const LOAD_FACTOR_MAX = 0.8
-/** One slot must stay empty to terminate the probe for an unknown key. */
+/** Minimum table size. One slot must stay empty, so that the search for an unknown key terminates. */
 const SLOTS_MIN = 2
 const NONE = -1
 
 export class KeyOffsets {
   readonly #secret: Int32Array
   readonly #hashes: Int32Array
-  /** Indexed by slot. `NONE` marks an empty slot. */
+  /** The offset stored in each slot. `NONE` marks an empty slot. */
   readonly #offsets: Float64Array
   readonly #probe = new Int32Array(HASH_WORDS)
   readonly #keyCountMax: number

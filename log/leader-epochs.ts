@@ -17,7 +17,7 @@ const VERSION = 1
 const VERSION_WITHOUT_CRC = 0
 
 export class LeaderEpochs {
-  /** Epochs and start offsets both strictly increase. */
+  /** The cached entries. Epochs and start offsets both strictly increase. */
   #entries: LeaderEpochEntry[]
   #latest: number
 
@@ -72,7 +72,7 @@ export class LeaderEpochs {
     return Buffer.from(`${text}${checksumLineOf(text)}`)
   }
 
-  /** Parses version 0 or 1. Returns undefined if the content is invalid. */
+  /** Parses a `leader-epoch-checkpoint` file of version 0 or 1. Returns undefined if the content is invalid. */
   static parse(content: Buffer): LeaderEpochs | undefined {
     const text = content.toString('latin1')
     const entries = text.split('\n').flatMap((line) => {

@@ -57,7 +57,7 @@ export class LogSegments {
     this.#compaction = recovered.compaction
   }
 
-  /** Sorted by offset; the last one is the active segment. Empty until the first append. */
+  /** All segments, sorted by offset; the last one is the active segment. Empty until the first append. */
   get all(): readonly Segment[] {
     return this.#all
   }
@@ -89,8 +89,8 @@ export class LogSegments {
   }
 
   /**
-   * Whether `sparseBelow` has advanced since the last checkpoint. If so, a checkpoint must precede the next write, or recovery would
-   * mistake the new gaps for corruption.
+   * Whether the range in which offset gaps are allowed (`sparseBelow`) has grown since the last checkpoint. If so, a checkpoint must
+   * precede the next write, or recovery would mistake the new gaps for corruption.
    */
   get hasUncheckpointedGaps(): boolean {
     return this.#compaction.sparseBelow > this.#checkpoint.compaction.sparseBelow
@@ -146,7 +146,8 @@ export class LogSegments {
       logStartOffset: this.logStartOffset,
       recoveryOffset: flushedOffset,
       activeSinceMs: this.active?.firstAppendMs ?? 0,
-      // A gap too wide for one segment leaves an empty segment beyond the log end. Recovery finds it by its file name.
+      // Omit an empty segment that starts beyond the log end, which a very wide compaction gap can leave. Recovery finds it by its file
+      // name.
       segments: this.#all.filter(({ baseOffset }) => baseOffset <= flushedOffset).map(({ mark }) => mark),
       compaction: this.#compaction,
     })
@@ -172,8 +173,8 @@ export class LogSegments {
   }
 
   /**
-   * Ensures that the checkpoint lists these segments. Must be called before they are dropped from it, because recovery adopts every segment
-   * created after the checkpoint and would restore them.
+   * Ensures that the checkpoint lists `segments`, and must be called before they are deleted. Recovery adopts every segment file that is
+   * newer than the checkpoint, and would otherwise restore them.
    */
   async #ensureCheckpointed(segments: readonly Segment[], flushedOffset: number): Promise<void> {
     const marked = new Set(this.#checkpoint.segments.map(({ baseOffset }) => baseOffset))
@@ -187,8 +188,9 @@ export class LogSegments {
   }
 
   /**
-   * Replaces adjacent sealed segments with their compacted copy, or with nothing if no batch remains. The checkpoint write is the commit
-   * point: before it the old files belong to the log, and after it the new one does. The unused files are removed now or at the next start.
+   * Replaces adjacent sealed segments with their compacted copy, or just removes them if no batch remains. The checkpoint write is the
+   * commit point: before it the old files belong to the log, and after it the copy does. The unused files are removed now or at the next
+   * start.
    */
   async replaceSegments(
     removed: readonly Segment[],
@@ -236,8 +238,8 @@ export class LogSegments {
   }
 
   /**
-   * Rewrites the last checkpoint with a new log start offset and without the deleted segments. If the disk is full, their indexes are
-   * removed first to free space.
+   * Rewrites the last checkpoint with a new log start offset and without the deleted segments. If the disk is full, removes those segments'
+   * indexes to free space and tries again.
    */
   async #checkpointLogStart(logStartOffset: number, removed: readonly Segment[]): Promise<void> {
     const checkpoint = { ...this.#checkpoint, logStartOffset, segments: this.#marksWithout(removed) }

@@ -93,12 +93,12 @@ export class LogWriter {
     return this.#flushedOffset
   }
 
-  /** Bytes added and not yet written. */
+  /** Size of the batches that are queued but not yet written, in bytes. */
   get queuedBytes(): number {
     return this.#queuedBytes
   }
 
-  /** Throws if appends are currently rejected. */
+  /** Throws if the log cannot accept appends: the disk is full or has failed, or the process recently ran out of file descriptors. */
   checkWritable(): void {
     this.#parts.health.checkWritable()
     if (this.#backoff === undefined) return
@@ -218,7 +218,8 @@ export class LogWriter {
 
   async #writeNext(): Promise<void> {
     try {
-      // Under constant load a write or fsync is always in progress, so the log must release its file explicitly or other logs could starve.
+      // If other logs are waiting for a file descriptor, sync and release this log's file first. Under constant load it would never become
+      // idle, and they would starve.
       if (this.#parts.pool.hasWaiters) await this.#flushAll()
       const segment = await this.#segmentFor(this.#queue[0] as CachedBatch)
       const position = segment.sizeBytes
@@ -237,7 +238,7 @@ export class LogWriter {
     }
   }
 
-  /** Returns the segment for `next`, rolling if necessary. */
+  /** Returns the segment to which batch `next` must be written, rolling the active segment if necessary. */
   async #segmentFor(next: CachedBatch): Promise<Segment> {
     const { config } = this.#log
     const active = await this.#segments.prepareActive(this.#writtenOffset, config.indexIntervalBytes)
@@ -252,8 +253,8 @@ export class LogWriter {
   }
 
   /**
-   * Returns `active` if its index can represent the offsets of `next`. A compacted leader's log can have a gap too wide for that. In that
-   * case `active` is empty, and is replaced with a segment that starts at `next`.
+   * Returns the segment `active` if the offsets of batch `next` fit its index, which stores 31-bit relative offsets. A compaction gap in
+   * the leader's log can be too wide for that. `active` is then empty, and is replaced with a segment that starts at `next`.
    */
   async #startingFor(next: CachedBatch, active: Segment): Promise<Segment> {
     const isWithin = next.baseOffset >= active.baseOffset && next.lastOffset - active.baseOffset <= RELATIVE_OFFSET_MAX
@@ -307,8 +308,8 @@ export class LogWriter {
   }
 
   /**
-   * With durability `fsync`, every write is synced immediately. Otherwise only a waiting caller or too much unsynced data triggers an fsync
-   * here.
+   * Whether to start an fsync now. With durability `fsync`, every write is synced immediately. Otherwise the result is true only if a
+   * caller is waiting for an fsync or too much data is unsynced.
    */
   #isSyncDue(): boolean {
     return this.#log.config.durability === 'fsync' || this.#flushWaiters.length > 0 || this.#unflushedBytes > BACKGROUND_FLUSH_BYTES
@@ -349,11 +350,14 @@ export class LogWriter {
    */
   async #flushAll(): Promise<void> {
     await this.whenFlushed(this.#writtenOffset)
-    // After a failure, an fsync of rolled-back data may still be in progress.
+    // Keep the file open while an fsync is running. After a failure, an fsync of rolled-back data may still be in progress.
     if (!this.#isSyncing) this.#releaseFile()
   }
 
-  /** Called when the write or sync loop ends, and on `stop`. Once both loops are idle, releases or keeps the file and wakes `whenIdle`. */
+  /**
+   * Called when the write or sync loop ends, and on `stop`. Once both loops are idle, it resolves `whenIdle` and releases the file, unless
+   * the file still has unsynced data.
+   */
   #settle(): void {
     if (this.#isWriting || this.#isSyncing) return
     if (this.#flushedOffset === this.#writtenOffset) this.#releaseFile()
@@ -392,7 +396,8 @@ export class LogWriter {
   }
 
   /**
-   * Rolls back the queue and rejects appends for a while. Without this backoff, a follower would immediately fetch the same batches again.
+   * Handles a lack of file descriptors: rolls back the queued appends and rejects new ones for a while. Without this backoff, a follower
+   * would immediately fetch the same batches again.
    */
   #backOff(error: TidemarkError): void {
     const { runtime, pool } = this.#parts
@@ -415,7 +420,8 @@ export class LogWriter {
         lease.release()
       }
     } catch (error) {
-      // A file with a torn write is still open. If it has to be opened, it was not written.
+      // Running out of file descriptors means that the file was not open. The failed write then never reached it, and there is nothing to
+      // truncate.
       if (isOutOfFiles(error)) return
       this.#parts.health.fail(`${active.path}: truncating a torn write failed`, error)
     }

@@ -70,7 +70,7 @@ export class OffsetIndex {
     return low === 0 ? 0 : this.#position(low - 1)
   }
 
-  /** Oldest first. */
+  /** Yields the index entries in offset order. */
   *entries(): Generator<{ readonly relativeOffset: number; readonly position: number }> {
     for (let at = 0; at < this.#count; at++) yield { relativeOffset: this.#offset(at), position: this.#position(at) }
   }

@@ -1,6 +1,6 @@
 /**
- * Manages a partition's directory and its `partition.json`. The topic id in that file identifies the owner; the directory name is only for
- * readability.
+ * Manages a partition's directory and its `partition.json`. The topic id in that file determines which topic the directory belongs to; the
+ * directory name is only for readability.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Files, Log } from '../runtime/runtime.ts'
@@ -24,9 +24,9 @@ interface DirectoryContext {
 }
 
 /**
- * Durably creates the directory, or verifies that it belongs to the `expected` partition. `present` is its current owner. If the topic was
- * deleted and recreated while this node was down, the old directory is renamed and kept. Throws `DATA_DIR_INVALID` without changing
- * anything.
+ * Durably creates the directory, or verifies that it belongs to the `expected` partition. `present` is the partition currently stored
+ * there, if any. If the topic was deleted and recreated while this node was down, the old directory is renamed and kept. Throws
+ * `DATA_DIR_INVALID`, without changing anything, if the directory has data but no `partition.json`.
  */
 export async function claimPartitionDirectory(
   { files, log }: DirectoryContext,
@@ -44,15 +44,15 @@ export async function claimPartitionDirectory(
 }
 
 /**
- * The new path for an old topic's directory. It is kept because only the metadata can authorize a deletion, and the metadata no longer
- * contains that topic.
+ * Returns the path to which the directory of an earlier topic with the same name is renamed. The directory is not deleted, because only the
+ * metadata can authorize a deletion, and the metadata no longer contains that topic.
  */
 function strayPath(directory: string, { topicId, partition }: PresentLog): string {
   const at = directory.lastIndexOf('/') + 1
   return directory.slice(0, at) + asideName(directory.slice(at), `${topicId}-${partition}`, STRAY_SUFFIX)
 }
 
-/** Returns undefined if the file does not exist. Throws `CORRUPT_LOG` if it is corrupt. */
+/** Reads a directory's `partition.json`. Returns undefined if the file does not exist, and throws `CORRUPT_LOG` if it is corrupt. */
 export async function readPartitionFile(files: Files, directory: string): Promise<PresentLog | undefined> {
   const path = `${directory}/${PARTITION_FILE}`
   const content = await readLogFile(files, path)

@@ -54,17 +54,17 @@ export interface PartitionLogParts extends LogParts {
 export interface Appended {
   readonly baseOffset: number
   readonly lastOffset: number
-  /** The batch was already in the log. The offsets are those of the original append. */
+  /** True if the batch was already in the log. The offsets are then those of the original append. */
   readonly duplicate: boolean
-  /** 0 unless the topic uses log append time. */
+  /** The timestamp that the log assigned to the batch. 0 unless the topic uses log append time. */
   readonly appendTimeMs: number
 }
 
 /** Receives a log's progress synchronously. */
 export interface LogListener {
-  /** The written, flushed or log start offset advanced. */
+  /** Called when the written offset, the flushed offset or the log start offset advances. */
   advanced(): void
-  /** The appends at and above `fromOffset` were rolled back before they became durable. */
+  /** Called when the appends at and above `fromOffset` are rolled back before becoming durable. */
   undone(fromOffset: number, error: TidemarkError): void
 }
 
@@ -122,15 +122,17 @@ export class PartitionLog {
     return this.#segments.logStartOffset
   }
 
-  /** Wall-clock time of the last late append (see `isLate`), or 0 if there was none. */
+  /** Wall-clock time at which a batch with old timestamps (see `isLate`) was last appended, or 0 if there was none. */
   get lateAppendMs(): number {
     return this.#lateAppendMs
   }
 
   /**
-   * Wall-clock time of the last late append to the segment containing `offset` or the next one, or 0 if there was none. A fetch at `offset`
-   * is served from one of these two segments. The leader sends this to followers, which cannot otherwise distinguish late records from
-   * records that they replicate late.
+   * Returns when a batch with old timestamps (see `isLate`) was last appended to the segment that contains `offset` or to the next segment,
+   * or 0 if never. A fetch at `offset` is served from one of these two segments.
+   *
+   * The leader sends this time to followers. They cannot otherwise tell whether a record was already old when it was produced, or was only
+   * replicated with a delay.
    */
   lateAppendMsAt(offset: number): number {
     const segments = this.#segments.all
@@ -174,14 +176,14 @@ export class PartitionLog {
   }
 
   /**
-   * Whether data was written since the last checkpoint. False once the log is closed or deleted, because its directory may belong to a new
-   * log.
+   * Whether data was written since the last checkpoint. False once the log is closed or deleted, because its directory may then belong to a
+   * new log.
    */
   get isCheckpointDue(): boolean {
     return this.#ended === undefined && this.#segments.isCheckpointDue
   }
 
-  /** Whether the sequence of the producer's next batch can be verified. */
+  /** Whether the log has state for this producer, and so can verify the sequence number of its next batch. */
   knowsProducer(producerId: number): boolean {
     return this.#producers.knows(producerId)
   }
@@ -231,9 +233,9 @@ export class PartitionLog {
   }
 
   /**
-   * Appends a batch from the leader, keeping its offsets and epoch. The batch must continue this log; gaps are allowed below the leader's
-   * `sparseBelow`. Throws `CORRUPT_BATCH`, `OFFSET_OUT_OF_RANGE` (the batch does not continue the log), `DISK_FULL`, `BUSY` or
-   * `STORAGE_FAILED` without appending anything.
+   * Appends a batch from the leader, keeping its offsets and epoch. The batch must continue this log, except that offset gaps are allowed
+   * below `sparseBelow`, where the leader has compacted its log. Throws `CORRUPT_BATCH`, `OFFSET_OUT_OF_RANGE` (the batch does not continue
+   * the log), `DISK_FULL`, `BUSY` or `STORAGE_FAILED` without appending anything.
    */
   appendAsFollower(batch: Buffer, leaderEpoch: number, sparseBelow = 0, lateAppendMs = 0): void {
     if (this.#ended !== undefined) throw this.#ended
@@ -273,8 +275,8 @@ export class PartitionLog {
 
   /**
    * Reads whole batches, starting with the one that contains `offset`. Only batches that end below `endOffset` are returned, and the first
-   * one may exceed `maxBytes`. Returns an empty array at the end. Throws `OFFSET_OUT_OF_RANGE`, or `CORRUPT_LOG` for invalid lengths,
-   * offsets or epochs.
+   * one may exceed `maxBytes`. Returns an empty array if there is no such batch. Throws `OFFSET_OUT_OF_RANGE` for an offset outside the
+   * log, or `CORRUPT_LOG` for invalid lengths, offsets or epochs.
    *
    * Checksums are normally verified by the reader. A reader that received a corrupt batch retries with `isSuspect`, which bypasses the
    * cache and verifies the checksums here.
@@ -285,7 +287,7 @@ export class PartitionLog {
     return this.#retryOnSegmentRemoval((end, sparseBelow) =>
       this.#readFromDisk({ offset, maxBytes, endOffset: Math.min(endOffset, end), sparseBelow, checkCrc: isSuspect }),
     ).catch((error: unknown) => {
-      // The log start offset may have advanced past `offset` during the read.
+      // Report `OFFSET_OUT_OF_RANGE` instead if the log start offset advanced past `offset` during the read.
       this.checkOffset(offset)
       throw error
     })
@@ -341,7 +343,8 @@ export class PartitionLog {
   }
 
   async #lookUp<T extends TimedOffset | undefined>(endOffset: number, find: (range: OffsetRange) => Promise<T>): Promise<T> {
-    // Lookups read the files. With durability `none`, records can be visible before they are written, so wait for them.
+    // Timestamp lookups read only the segment files. With durability `none`, consumers can see records that are not written yet, so flush
+    // those records first.
     const visibleEnd = Math.min(endOffset, this.#logEndOffset)
     if (this.writtenOffset < visibleEnd) await this.#writer.whenFlushed(visibleEnd)
     for (;;) {
@@ -412,8 +415,8 @@ export class PartitionLog {
   }
 
   /**
-   * Whether retention has deleted, or is about to delete, the records below `offset` on other replicas. Undefined while cluster time is
-   * unknown.
+   * Whether the records below `offset` have reached, or nearly reached, the retention limits, so that other replicas may have deleted them.
+   * Undefined while cluster time is unknown.
    */
   isOutdatedBelow(offset: number): Promise<boolean | undefined> {
     return this.#retention.isOutdatedBelow(offset)

@@ -42,12 +42,12 @@ interface BatchMetadata {
 
 interface Producer {
   lastSeenMs: number
-  /** Oldest first, never empty. */
+  /** The producer's most recent batches, oldest first. Never empty. */
   batches: BatchMetadata[]
 }
 
 export class ProducerState {
-  /** Least recently active first. */
+  /** The state of each producer, by producer id, least recently active first. */
   readonly #producers = new Map<number, Producer>()
 
   get producerCount(): number {
@@ -95,8 +95,8 @@ export class ProducerState {
   }
 
   /**
-   * Records a batch appended at `baseOffset`. Batches at or above `writtenOffset` may still be rolled back by `truncate`, so they do not
-   * count toward the window.
+   * Records a batch appended at `baseOffset`, and drops the producer's batches beyond the last `DUPLICATE_WINDOW`. Batches at or above
+   * `writtenOffset` may still be rolled back by `truncate`, so they do not count toward that limit.
    */
   update(batch: ProducerBatch, baseOffset: number, nowMs: number, writtenOffset: number): void {
     const metadata: BatchMetadata = {
@@ -116,7 +116,7 @@ export class ProducerState {
     producer.batches.push(metadata)
     while (producer.batches.length > DUPLICATE_WINDOW && (producer.batches[DUPLICATE_WINDOW] as BatchMetadata).lastOffset < writtenOffset)
       producer.batches.shift()
-    // Moves the producer to the end of the map.
+    // Reinsert the producer, which keeps the map ordered by last activity.
     this.#producers.delete(batch.producerId)
     this.#producers.set(batch.producerId, producer)
   }
@@ -161,7 +161,7 @@ export class ProducerState {
     return out
   }
 
-  /** Returns undefined if the snapshot is invalid. The caller then rebuilds the state from the log. */
+  /** Parses a producer snapshot. Returns undefined if it is invalid, and the caller then rebuilds the state from the log. */
   static parse(content: Buffer): ProducerState | undefined {
     if (content.length < HEADER_BYTES || content.readInt16BE(0) !== VERSION || content.readUInt32BE(2) !== crc32c(content, 6))
       return undefined
@@ -177,7 +177,7 @@ export class ProducerState {
       if (batchCount <= 0 || batchCount > (content.length - at) / BATCH_BYTES) return undefined
       const batches = Array.from({ length: batchCount }, (_, batch) => readBatchMetadata(content, at + batch * BATCH_BYTES))
       at += batchCount * BATCH_BYTES
-      // `serialize` writes only safe integers and could not write larger values back.
+      // Reject values that are not safe integers. `serialize` never writes them, and could fail when writing them back.
       const numbers = [id, lastSeenMs, ...batches.flatMap(({ baseOffset, lastOffset }) => [baseOffset, lastOffset])]
       if (!numbers.every(Number.isSafeInteger)) return undefined
       state.#producers.set(id, { lastSeenMs, batches })

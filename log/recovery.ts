@@ -23,14 +23,14 @@ import { checkBegin, checkEnd, corruptLogError, findSegments, readCheckpoint, wi
 import { TimeIndex } from './time-index.ts'
 
 export interface RecoveredLog {
-  /** Sorted by offset; the last one is the active segment. Empty for a new partition. */
+  /** The segments, sorted by offset; the last one is the active segment. Empty for a new partition. */
   readonly segments: Segment[]
   readonly checkpoint: Checkpoint
   readonly logEndOffset: number
   readonly producers: ProducerState
   readonly epochs: LeaderEpochs
   readonly compaction: CompactionState
-  /** The checkpoint does not cover the whole log. */
+  /** True if a new checkpoint is needed, because recovery found data after the last one or rebuilt its state. */
   readonly isDirty: boolean
   /** Files left over from an interrupted roll, deletion or compaction. */
   readonly strays: readonly string[]
@@ -118,7 +118,7 @@ async function saveState({ files }: SegmentParts, directory: string, recoveryOff
     await replaceFile(files, directory, offsetName(recoveryOffset, SNAPSHOT_SUFFIX), producers.serialize(recoveryOffset))
     await replaceFile(files, directory, LEADER_EPOCHS_FILE, epochs.serialize())
   } catch (error) {
-    // On a full disk they are rebuilt again at the next start.
+    // Ignore a full disk. The epochs and the producer state are then rebuilt again at the next start.
     if (!isDiskFull(error)) throw error
   }
 }
@@ -170,8 +170,8 @@ interface RecoveryRange {
   readonly from: number
   readonly nextOffset: number
   /**
-   * The base offset of the next segment, where this one ended when it was sealed. Any later batches in this file are left from a truncation
-   * that did not reach the disk. Undefined for the last segment.
+   * The offset at which this segment must end: the base offset of the next segment, or undefined for the last segment. Any later batches in
+   * this file are left from a truncation that did not reach the disk.
    */
   readonly endsAt: number | undefined
   /** Compaction gaps are allowed below this offset. */
@@ -204,8 +204,8 @@ async function recoverSegment(
       expected = readLastOffset(batch) + 1
       replay.apply(batch)
       segment.noteBatch(batch, position, options.indexIntervalBytes, options.nowMs)
-      // The time of a late append is stored only in the checkpoint. Without this, retention would immediately delete records with old
-      // timestamps.
+      // The append time of a batch with old timestamps is stored only in the checkpoint, so it was lost in the crash. Use the current time,
+      // or retention could delete the records immediately.
       if (isLate(batch, options.nowMs)) segment.lateAppendMs = Math.max(segment.lateAppendMs, options.nowMs)
       return true
     },
@@ -217,7 +217,7 @@ async function recoverSegment(
   // Do not truncate unreadable data: it may be intact, and may have been acknowledged since the checkpoint.
   if (damage?.isUnreadable === true && expected !== endsAt)
     throw corruptLogError(`${segment.path} at byte ${damage.position}: ${damage.what}`)
-  // The version that wrote the records may have acknowledged them.
+  // Do not truncate an intact batch in another format: the tidemark version that wrote it may have acknowledged its records.
   if (damage?.isOtherFormat === true)
     throw corruptLogError(
       `${segment.path} at byte ${damage.position}: ${damage.what}, with a valid checksum: another version of tidemark wrote this batch. Start that version`,
@@ -244,8 +244,8 @@ export async function activateSegment(segment: Segment, endOffset: number, inter
 }
 
 /**
- * Rewrites verified batches in place. An fsync alone is not enough: after a failed fsync, the kernel marks the unwritten pages as clean and
- * may evict them at any time.
+ * Writes verified batches back to the same position, so that the next fsync covers them. After a failed fsync, the kernel marks the
+ * unwritten pages as clean, so another fsync alone would not write them, and they may be evicted at any time.
  */
 async function rewriteInPlace(segment: Segment, batches: readonly PlacedBatch[]): Promise<void> {
   const [first, last] = [batches[0], batches.at(-1)]
@@ -292,7 +292,8 @@ async function replayDurablePart(segments: readonly Segment[], start: Checkpoint
     let epochError: Damage | undefined
     const end = await segment?.scan({ from: 0, to: mark.sizeBytes, firstOffset: mark.baseOffset, checkCrc: false }, (batch, position) => {
       const epoch = readLeaderEpoch(batch)
-      // The checksum does not cover the epoch, and a wrong entry could make a replica truncate valid records.
+      // Check that leader epochs never decrease. The checksum does not cover the epoch, and a wrong one could make a replica truncate valid
+      // records.
       if (epoch < replay.epochs.latest) epochError = { position, what: `leader epoch ${epoch} follows ${replay.epochs.latest}` }
       else replay.apply(batch)
       return epochError === undefined

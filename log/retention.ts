@@ -1,4 +1,7 @@
-/** Advances the log start offset: on an explicit request, to follow the leader, or to enforce retention. */
+/**
+ * Advances the log start offset in order to enforce retention, to serve a request to delete records, or to match the leader's log start
+ * offset.
+ */
 import { isCompacted, isRetentionLimited, type TopicConfig } from '../protocol/topic-config.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
 import type { LogSegments } from './log-segments.ts'
@@ -88,7 +91,7 @@ export class LogRetention {
     if (!isRetentionLimited(config)) return false
     const kept = this.#segments.all.filter((_, at) => this.#endOf(at) > offset)
     const keptBytes = kept.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
-    // Compacted replicas differ in size, so any size limit might have been reached on another replica.
+    // Compacted replicas differ in size, so with any `retention.bytes` limit, assume that another replica may have reached it.
     if (keptBytes >= retentionBytes || (retentionBytes < Number.POSITIVE_INFINITY && isCompacted(config))) return true
     if (retentionMs === Number.POSITIVE_INFINITY) return false
     const nowMs = this.#time.atLeast()
@@ -97,7 +100,7 @@ export class LogRetention {
       : (await this.#log.offsetForTimestamp(nowMs - retentionMs * NEARLY_EXPIRED_RATIO, offset)) === undefined
   }
 
-  /** The base offset of the next segment, or infinity for the active segment. */
+  /** The end offset of the segment at index `at`: the base offset of the next segment, or infinity for the active segment. */
   #endOf(at: number): number {
     return this.#segments.all[at + 1]?.baseOffset ?? Number.POSITIVE_INFINITY
   }

@@ -23,7 +23,7 @@ export interface ScrubCursor {
 
 export interface ScrubStep {
   readonly bytes: number
-  /** Undefined at the end of the log, or after corruption was found. */
+  /** Where the next step starts. Undefined at the end of the log, or after corruption was found. */
   readonly next: ScrubCursor | undefined
   readonly isDamaged: boolean
 }
@@ -35,7 +35,7 @@ export interface ScrubTarget {
     readonly flushedOffset: number
     damaged(error: TidemarkError): void
   }
-  /** Sorted by offset. The array changes when segments are removed or replaced. */
+  /** The log's segments, sorted by offset. The array is modified in place when segments are removed or replaced. */
   readonly segments: readonly Segment[]
 }
 

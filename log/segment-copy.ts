@@ -13,10 +13,10 @@ import { TimeIndex } from './time-index.ts'
 /** Size of the write buffer. */
 const WRITE_BYTES = 1024 * 1024
 
-/** Bytes between fsyncs. A single fsync of the whole segment would delay the fsyncs of other logs. */
+/** Bytes written between fsyncs. A single fsync of the whole segment would delay the fsyncs of other logs. */
 const SYNC_BYTES = 8 * 1024 * 1024
 
-/** Positions in an index are 31-bit. */
+/** Maximum segment size. The offset index stores file positions in 31 bits. */
 const SEGMENT_BYTES_MAX = 2 ** 31 - 1
 
 export interface CopyParts extends SegmentParts {
@@ -109,8 +109,8 @@ export class SegmentCopy {
 }
 
 /**
- * Translates write errors. A full disk or a lack of file descriptors only aborts the copy; any other error marks the data directory as
- * failed.
+ * Runs `work` and converts its errors to storage errors. A full disk or a lack of file descriptors only aborts the compacted copy; any
+ * other error marks the data directory as failed.
  */
 async function withWriteErrors<T>({ health }: CopyParts, segment: Segment, work: () => Promise<T>): Promise<T> {
   try {

@@ -2,10 +2,10 @@
  * Determines which files make up a partition's log (the segments in the checkpoint plus those created after it), and validates them against
  * the checkpoint.
  *
- * The checkpoint has a checksum, but it could have been edited by hand or restored from a different backup than the segments. Trusting it
- * could truncate valid data, leave a gap, or prevent the replica from ever finding its divergence point with the leader. Both ends of the
- * log are therefore validated, which reads a few KiB after the last offset index entry. Corruption in between is detected when that data is
- * read.
+ * The checkpoint has a checksum, but it could have been edited by hand or restored from a different backup than the segments. Trusting such
+ * a checkpoint could truncate valid data, leave a gap, or prevent the replica from ever finding where it diverges from the leader. The
+ * log's start and end offsets are therefore compared with the checkpoint, which takes reading a few KiB after the last offset index entry.
+ * Corruption between the two ends is detected when that data is read.
  */
 import { readLastOffset } from '../protocol/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
@@ -27,7 +27,7 @@ import {
 import { OffsetIndex } from './offset-index.ts'
 import { RELATIVE_OFFSET_MAX, Segment, type SegmentParts } from './segment.ts'
 
-/** Returns undefined if the partition has no checkpoint. */
+/** Reads the partition's checkpoint. Returns undefined if there is none. */
 export async function readCheckpoint(parts: SegmentParts, directory: string): Promise<Checkpoint | undefined> {
   const path = `${directory}/${CHECKPOINT_FILE}`
   const content = await readLogFile(parts.files, path)
@@ -38,7 +38,7 @@ export async function readCheckpoint(parts: SegmentParts, directory: string): Pr
 export function withoutCheckpoint(names: readonly string[]): Checkpoint {
   const ids = names.flatMap((name) => segmentOfName(name, LOG_SUFFIX) ?? [])
   const first = ids.length === 0 ? 0 : Math.min(...ids.map(({ baseOffset }) => baseOffset))
-  // Only the checkpoint recorded the extent of compaction gaps, so allow them anywhere in a compacted log.
+  // Without the checkpoint, the extent of the compaction gaps is unknown, so allow gaps anywhere in a log that has been compacted.
   const sparseBelow = ids.some(({ generation }) => generation > 0) ? Number.MAX_SAFE_INTEGER : 0
   const compaction = { ...NEVER_COMPACTED, sparseBelow }
   return { logStartOffset: first, recoveryOffset: first, activeSinceMs: 0, segments: [], compaction }
@@ -49,7 +49,7 @@ export function chooseSegments(names: readonly string[], start: Checkpoint): Rea
   const marked = new Set(start.segments.map(({ baseOffset }) => baseOffset))
   const chosen = new Map<number, SegmentId>(start.segments.map((mark) => [mark.baseOffset, mark]))
   for (const one of names.flatMap((name) => segmentOfName(name, LOG_SUFFIX) ?? [])) {
-    // Without a checkpoint there may be several generations of a segment. Use the latest.
+    // Without a checkpoint, both a segment and its compacted replacement may exist. Use the one with the higher generation.
     const isLater = one.baseOffset >= start.recoveryOffset && !marked.has(one.baseOffset)
     if (isLater && one.generation >= (chosen.get(one.baseOffset)?.generation ?? 0)) chosen.set(one.baseOffset, one)
   }

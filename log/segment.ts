@@ -28,7 +28,7 @@ import { OffsetIndex } from './offset-index.ts'
 import { memoryForRead } from './read-memory.ts'
 import { type TimeEntry, TimeIndex } from './time-index.ts'
 
-/** Indexes hold offsets relative to the segment's base in 31 bits. */
+/** Maximum distance of an offset from its segment's base offset. The indexes store that distance in 31 bits. */
 export const RELATIVE_OFFSET_MAX: number = 2 ** 31 - 1
 
 /** Extra bytes per read, because the index entry usually points up to this far before the requested batch. */
@@ -44,12 +44,15 @@ export interface SegmentParts {
 /** Maximum number of sequential readers whose positions a segment tracks. */
 const READ_ENDS_MAX = 16
 
-/** Receives each batch as a view that is valid only during the call. Returning false stops the scan before that batch. */
+/** A callback that receives each batch as a buffer view, valid only during the call. Returning false stops the scan before that batch. */
 export type BatchVisitor = (batch: Buffer, position: number) => boolean | undefined
 
 const LATE_MS = 60_000
 
-/** Whether a batch is late, meaning that its timestamps are much older than its append time. Retention measures its age from the append. */
+/**
+ * Whether a batch is late, meaning that its timestamps are over a minute older than its append time. Retention measures the age of such a
+ * batch from its append time.
+ */
 export function isLate(batch: Buffer, appendMs: number): boolean {
   return appendMs - readMaxTimestamp(batch) > LATE_MS
 }
@@ -60,22 +63,22 @@ export class Segment {
   /** Number of times compaction has rewritten the segment. */
   readonly generation: number
   readonly #parts: SegmentParts
-  /** Bytes of whole, valid batches. */
+  /** The segment's size in bytes, counting only complete, valid batches. */
   sizeBytes: number
   /** Wall-clock time of the first append. Undefined while the segment is empty. */
   firstAppendMs: number | undefined
-  /** Wall-clock time of the last late append (see `isLate`), or 0 if there was none. */
+  /** Wall-clock time at which a batch with old timestamps (see `isLate`) was last appended, or 0 if there was none. */
   lateAppendMs = 0
   /** The indexes while the segment is active. Those of a sealed segment are in the cache or on disk. */
   active: SegmentIndexes | undefined
-  /** The largest timestamp, -1 in an empty segment. Undefined until the index is read. */
+  /** The largest record timestamp, or -1 in an empty segment. Undefined until the time index is loaded. */
   maxTimestamp: number | undefined
   #maxTimestampOffset = 0
   #bytesSinceIndexEntry = 0
   /** Whether this process has rebuilt the indexes. If so, a failed lookup means that the log file itself is corrupt. */
   #isIndexRebuilt = false
   #readEnds: ReadEnds | undefined
-  /** Corruption found while rebuilding the indexes. Every lookup that needs them throws it. */
+  /** The corruption found in the log file while rebuilding the indexes. Every later lookup that needs the indexes throws this error. */
   #damage: TidemarkError | undefined
 
   constructor(parts: SegmentParts, directory: string, baseOffset: number, sizeBytes: number, generation = 0) {
@@ -88,7 +91,7 @@ export class Segment {
 
   get mark(): SegmentMark {
     const { baseOffset, sizeBytes, generation, lateAppendMs } = this
-    // The late append time can be omitted if a newer record timestamp already determines retention.
+    // Store `lateAppendMs` only if it is later than every record timestamp, because retention uses the later of the two.
     return { baseOffset, sizeBytes, generation, lateAppendMs: lateAppendMs > (this.maxTimestamp ?? 0) ? lateAppendMs : undefined }
   }
 
@@ -176,8 +179,8 @@ export class Segment {
     const offsets = offsetBytes && OffsetIndex.parse(offsetBytes, this.sizeBytes)
     const times = timeBytes && TimeIndex.parse(timeBytes)
     times?.truncate(endOffset - this.baseOffset)
-    // Verify the largest timestamp, which every non-empty segment must have. If it were too small, retention would delete the segment
-    // early.
+    // Verify the last time index entry, which every non-empty segment must have. It holds the segment's largest timestamp, and if that were
+    // too small, retention would delete the segment early.
     const isValid =
       offsets !== undefined &&
       times !== undefined &&
@@ -210,7 +213,8 @@ export class Segment {
     const end = this.#readEnds?.take(range.offset)
     const start = end ?? (await this.indexes(intervalBytes)).offsets.lookup(range.offset - this.baseOffset)
     const found = await this.#readFrom(start, range)
-    // No matching batch was skipped if the scan started at a previous read's end or at the segment start, or passed over an earlier batch.
+    // Whether the scan certainly did not start past the requested batch. That holds if it started at a previous read's end or at the start
+    // of the segment, or if it passed over an earlier batch. Otherwise a wrong index entry may have skipped the batch.
     const isCertain = end !== undefined || start === 0 || found.position > start
     const damage = validateRead(found, range, isCertain)
     if (damage === undefined) return found.kind === 'batches' ? found.batches : undefined
@@ -218,8 +222,8 @@ export class Segment {
     if (isIndexTrusted) throw this.#corruptLogError(damage)
     // The index has no checksum, so it may be the cause. Rebuild it and retry; a second failure means that the log file is corrupt.
     this.#parts.indexes.put(this.path, await this.#rebuildIndexes(intervalBytes))
-    // Remove the bad index files, so that they are not reloaded after a cache eviction. If the disk is read-only, only the cached copy is
-    // correct.
+    // Remove the invalid index files, so that they are not loaded again after a cache eviction. Ignore failures: on a read-only disk, only
+    // the cached indexes are corrected.
     for (const suffix of [OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX]) await this.#parts.files.remove(this.pathOf(suffix)).catch(() => {})
     return this.read(range, intervalBytes)
   }
@@ -244,7 +248,7 @@ export class Segment {
     }
   }
 
-  /** Throws `CORRUPT_LOG` if the log file itself is corrupt. */
+  /** Rebuilds the indexes by scanning the log file. Throws `CORRUPT_LOG` if that file is corrupt. */
   async #rebuildIndexes(intervalBytes: number): Promise<SegmentIndexes> {
     if (this.#damage !== undefined) throw this.#damage
     const scratch = new Segment(this.#parts, this.directory, this.baseOffset, 0)
@@ -266,7 +270,7 @@ export class Segment {
     return indexes
   }
 
-  /** Adds the largest timestamp as the last entry, unless it is there already. */
+  /** Adds the segment's largest timestamp as the last time index entry, unless it is there already. */
   #finishTimes(times: TimeIndex): void {
     if (this.maxTimestamp !== undefined && this.maxTimestamp >= 0) times.append(this.maxTimestamp, this.#maxTimestampOffset)
   }
@@ -306,8 +310,8 @@ export class Segment {
   async #writeIndex(suffix: string, bytes: Buffer): Promise<void> {
     const { files } = this.#parts
     const path = this.pathOf(suffix)
-    // A crash could leave a partial new file that looks like a complete index, so new files are written atomically. An existing file only
-    // grows and is written in place.
+    // Write a new or rebuilt index atomically, because a crash could leave a partial file that looks like a complete index. Otherwise the
+    // index has only grown, and is written in place.
     if (bytes.length > 0 && (this.#isIndexRebuilt || (await files.stat(path)) === undefined))
       return replaceFile(files, this.directory, path.slice(this.directory.length + 1), bytes)
     const handle = await files.open(path, 'create')
@@ -337,7 +341,7 @@ function validateRead(found: ReadResult, { offset, sparseBelow }: ReadRange, isC
  * batch too early.
  */
 class ReadEnds {
-  /** Oldest first. */
+  /** The next offset and file position of each recent read, oldest first. */
   readonly #ends: { readonly offset: number; readonly position: number }[] = []
 
   /** Records that a read ended just before the batch at `offset`, which starts at `position`. */

@@ -3,15 +3,15 @@
  * copy.
  *
  * The cache has one size limit for the whole data directory and evicts in write order. Unwritten batches are never evicted, because the
- * cache holds their only copy. Callers of `append` limit their total size.
+ * cache holds their only copy. Callers of `PartitionLog.append` must limit the total size of unwritten batches.
  */
 import { readLastOffsetDelta } from '../protocol/batch-header.ts'
 import { invariant } from '../runtime/invariant.ts'
 
-/** Replaces the buffer of an evicted batch whose entry is still in the queue. */
+/** An empty buffer that replaces a batch's buffer when the batch leaves the cache. It marks stale entries in the eviction queue. */
 const EVICTED = Buffer.alloc(0)
 
-/** A list is compacted only once it has more than this many unused slots. */
+/** An array of cached batches is shrunk only once it has more than this many stale entries. */
 const SLACK_MAX = 64
 
 /** Estimated memory overhead per cached batch. */
@@ -31,14 +31,14 @@ export class TailCache {
   /** The eviction queue: written batches of all partitions, in write order. Entries before `#head` have been evicted. */
   #queue: CachedBatch[] = []
   #head = 0
-  /** Queue entries whose batches were removed other than by eviction. */
+  /** Number of stale entries in the eviction queue: batches that left the cache by truncation or compaction rather than by eviction. */
   #deadCount = 0
 
   constructor(maxBytes: number) {
     this.maxBytes = maxBytes
   }
 
-  /** Includes unwritten batches. */
+  /** Memory used by the cached batches, including unwritten ones, in bytes. */
   get usedBytes(): number {
     return this.#usedBytes
   }
@@ -83,7 +83,10 @@ export class TailCache {
 
 export class LogTail {
   readonly #cache: TailCache
-  /** `#batches[#head...]` are cached, in order of offset and without gaps. `#batches[#unwritten...]` are not written yet. */
+  /**
+   * This log's batches, in offset order and without gaps. Those from index `#head` on are cached, and those from index `#unwritten` on are
+   * not written to disk yet.
+   */
   #batches: CachedBatch[] = []
   #head = 0
   #unwritten = 0
@@ -138,7 +141,7 @@ export class LogTail {
     this.#cache.noteRemoved(count)
   }
 
-  /** For `TailCache`: evicts `batch`, which must be the oldest. */
+  /** Called by `TailCache` to evict `batch`, which must be this log's oldest cached batch. */
   drop(batch: CachedBatch): void {
     invariant(this.#batches[this.#head] === batch && this.#head < this.#unwritten, "a log's oldest written batch is evicted first")
     this.#dropOldest()
@@ -175,7 +178,7 @@ export class LogTail {
     batch.buffer = EVICTED
   }
 
-  /** The first cached batch that ends at or after `offset`. */
+  /** Returns the index of the first cached batch that ends at or after `offset`. */
   #find(offset: number): number {
     let low = this.#head
     let high = this.#batches.length

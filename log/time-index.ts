@@ -5,9 +5,10 @@
  * entry = int64 timestamp, int32 offset - base offset                        (12 bytes, big-endian)
  * ```
  *
- * An entry (T, O) means that T is the largest timestamp so far and belongs to the batch that ends at O. Timestamps strictly increase. An
- * entry is added with an offset index entry if the maximum has grown, and again when the segment is sealed, so the last entry holds the
- * segment's largest timestamp. The index has no checksum, so `Segment` verifies an entry against its batch before using it.
+ * An entry (T, O) means that T is the largest timestamp so far and belongs to the batch that ends at O. Timestamps strictly increase. If
+ * the largest timestamp has grown, an entry is added whenever the offset index gets one, and when the segment is sealed. The last entry
+ * therefore holds the segment's largest timestamp. The index has no checksum, so `Segment` verifies an entry against its batch before using
+ * it.
  */
 const ENTRY_BYTES = 12
 const INITIAL_ENTRIES = 16
@@ -54,7 +55,7 @@ export class TimeIndex {
     return this.#count === 0 ? -1 : this.#timestamp(this.#count - 1)
   }
 
-  /** Adds an entry if the maximum has grown. */
+  /** Adds an entry, unless `timestampMs` is at or below the largest indexed timestamp. */
   append(timestampMs: number, relativeOffset: number): void {
     if (timestampMs <= this.maxTimestamp) return
     if ((this.#count + 1) * ENTRY_BYTES > this.#bytes.length) {
@@ -84,7 +85,7 @@ export class TimeIndex {
     return this.#count === 0 ? undefined : this.#entry(this.#count - 1)
   }
 
-  /** Oldest first. */
+  /** Yields the index entries in timestamp order. */
   *entries(): Generator<TimeEntry> {
     for (let at = 0; at < this.#count; at++) yield this.#entry(at)
   }

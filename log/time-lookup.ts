@@ -33,7 +33,8 @@ export async function findTimestamp(
     for await (const batch of batchesOf(segment, { ...range, startOffset: from }, intervalBytes)) {
       if (readMaxTimestamp(batch) < timestampMs) continue
       const found = await findInBatch(batch, range, (_, recordMs) => recordMs >= timestampMs)
-      // The producer-supplied maximum timestamp may exceed that of every record, in which case the scan continues.
+      // The maximum timestamp in the batch header comes from the producer and may exceed that of every record. If no record matches,
+      // continue with the next batch.
       if (found !== undefined) return found
     }
   }

@@ -77,7 +77,8 @@ function checkpointOf(point: TruncationPoint, checkpoint: Checkpoint): Checkpoin
     recoveryOffset: endOffset,
     activeSinceMs: position > 0 ? checkpoint.activeSinceMs : 0,
     segments: removesSegment(point) ? kept : [...kept, { baseOffset, sizeBytes: position, generation, lateAppendMs }],
-    // Keep `sparseBelow`: until the old tail is deleted, recovery may restore it, including its gaps.
+    // Leave `sparseBelow`, the offset below which gaps are allowed, unchanged. After a crash, recovery may restore the truncated records
+    // along with their gaps.
     compaction: { ...checkpoint.compaction, cleanOffset: Math.min(checkpoint.compaction.cleanOffset, endOffset) },
   }
 }
@@ -94,7 +95,9 @@ export async function beginAt(parts: SegmentParts, directory: string, offset: nu
   await writeFileAtomic(parts.files, directory, CHECKPOINT_FILE, serializeCheckpoint(checkpoint))
 }
 
-/** Returns undefined if no batch ends at or above `offset`. */
+/**
+ * Finds where to cut the log in order to remove every batch that ends at or above `offset`. Returns undefined if there is no such batch.
+ */
 async function findTruncationPoint(
   parts: SegmentParts,
   directory: string,

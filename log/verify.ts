@@ -151,7 +151,10 @@ class Verifier {
     }
   }
 
-  /** Returns the expected base offset of the next segment, or undefined if corruption prevents determining it. */
+  /**
+   * Verifies a segment and its indexes. Returns the expected base offset of the next segment, or undefined if corruption prevents
+   * determining it.
+   */
   async #checkSegment(id: SegmentId, isLast: boolean, { segments, compaction, recoveryOffset }: Checkpoint): Promise<number | undefined> {
     const base = id.baseOffset
     const name = segmentName(id, LOG_SUFFIX)
@@ -164,7 +167,7 @@ class Verifier {
     let expected = base
     let end = 0
     for await (const item of dumpSegment(this.#files, `${this.#directory}/${name}`)) {
-      // Recovery truncates the last segment at the first error after its durable part, because a crash can leave such a tail.
+      // An error in the last segment beyond its durable size is repairable: a crash can leave such a tail, and recovery truncates it.
       const severity = isLast && item.position >= durableBytes ? 'repairable' : 'damage'
       if (item.kind === 'damage') {
         this.#report(name, item.position, item.isOtherFormat === true || item.isUnreadable === true ? 'damage' : severity, item.what)

@@ -5,8 +5,8 @@ export type AccessEntry = NonNullable<AccessRecord['entry']>
 
 export interface AccessChange {
   readonly key: string
-  /** Undefined if the entry was created. */
+  /** The entry before the change. Undefined if the entry was created. */
   readonly before: AccessEntry | undefined
-  /** Undefined if the entry was removed. */
+  /** The entry after the change. Undefined if the entry was removed. */
   readonly after: AccessEntry | undefined
 }

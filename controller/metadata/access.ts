@@ -11,7 +11,7 @@ export { AccessRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 export type { AccessToken, Acl, Quota, ScramCredential } from '../../protocol/gen/tidemark/v1/metadata.ts'
 export type { AccessChange, AccessEntry } from './access-entry.ts'
 
-/** Limit on entries of all kinds combined, because every node keeps them all in memory. */
+/** Maximum total number of credentials, tokens, ACLs and quotas. Every node keeps them all in memory. */
 export const ACCESS_ENTRIES_MAX = 200_000
 
 /** Returns the entry's unique key. */
@@ -37,7 +37,7 @@ export function isSameEntry(one: AccessEntry | undefined, other: AccessEntry | u
   return Buffer.compare(bytes as Uint8Array, others as Uint8Array) === 0
 }
 
-/** Applies all changes in the request atomically. Throws `LIMIT_EXCEEDED`. */
+/** Sets and removes credentials, tokens, ACLs and quotas atomically. Throws `LIMIT_EXCEEDED` if there would be too many entries. */
 export function alterAccess(image: MetadataImage, { records, removedUsers }: AlterAccessRequest): Decision<Record<string, never>> {
   const deleted = new Set(removedUsers)
   const removedUsersEntries = deleted.size === 0 ? [] : [...image.access.values()].filter((entry) => deleted.has(ownerOf(entry) ?? ''))
@@ -50,9 +50,10 @@ export function alterAccess(image: MetadataImage, { records, removedUsers }: Alt
 }
 
 /**
- * Determines, for each principal that is removed or whose credentials change, whether it counts as deleted afterwards. Removing a password
- * deletes a user who has no other credential, because that is how Kafka's tools delete users. Revoking the last token does not, because the
- * user may have a client certificate or an OIDC account.
+ * Returns, for each principal that is removed or whose credentials change, whether the user counts as deleted afterwards.
+ *
+ * Removing a user's password deletes the user if no other credential remains, because that is how Kafka's tools delete users. Revoking the
+ * last token does not delete the user, who may still have a client certificate or an OIDC account.
  */
 function deletedUsers({ access }: MetadataImage, changes: readonly AccessRecord[], removed: ReadonlySet<string>): Map<string, boolean> {
   const isCredential = (entry: AccessEntry | undefined) => entry?.$case === 'scram' || entry?.$case === 'token'

@@ -45,10 +45,11 @@ function alterNode(
       if (!node.draining) checkEnoughBrokers(image, nodeId, drained)
       return [record(true)]
     case 'undrain':
-      // Write a record even if the node is not draining, so that a delayed drain request becomes stale.
+      // Write a record even if the node is not draining. That advances the node's version, so an older drain request that arrives late is
+      // rejected.
       return [record(false)]
     case 'remove':
-      // Accept a node in controlled shutdown: it stops a full session timeout before it is fenced.
+      // A node in controlled shutdown may be removed too, because it is fenced only a full session timeout after it has stopped.
       if (!node.fenced && !node.shuttingDown) throw new TidemarkError('NODE_IN_USE', `node ${nodeId} is alive; stop it first`)
       checkEmpty(image, nodeId)
       return [{ record: { $case: 'removeNode', value: { nodeId } } }]

@@ -68,7 +68,7 @@ class ImageDraft {
   readonly #removedVersions = new Map<string, number>()
   /** Changed access entries, by key. Undefined marks a removed entry. */
   readonly #access = new Map<string, AccessEntry | undefined>()
-  /** Undefined while unchanged from the base image. */
+  /** A modified copy of the webhook definitions, by name. Undefined until a record changes a webhook. */
   #pushes: Map<string, StoredSubscription> | undefined
   /** Changed group settings, by group name. */
   readonly #groupConfigs = new Map<string, Readonly<Record<string, string>>>()
@@ -87,7 +87,7 @@ class ImageDraft {
     this.#nodeConfigs = base.nodeConfigs
   }
 
-  /** `version` is the image version after the record's batch. */
+  /** Applies one record to the draft. `version` is the image version after the record's batch. */
   apply({ record }: MetadataRecord, version: number): void {
     invariant(record !== undefined, 'every metadata record has a type known to this version; this one was written by a newer version')
     switch (record.$case) {
@@ -191,7 +191,7 @@ class ImageDraft {
     )
   }
 
-  /** Returns the base image's version of each topic that existed in it. */
+  /** Returns the previous state of each of `topics`, omitting topics that the base image does not contain. */
   #replaced(topics: readonly TopicMetadata[]): TopicMetadata[] {
     return topics.flatMap(({ name, topicId }) => {
       const before = this.#base.topics.get(name)

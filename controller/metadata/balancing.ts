@@ -51,7 +51,7 @@ export function drainReplicas(image: MetadataImage): MetadataRecord[] {
   let free = freeReassignmentSlots(image, nodes)
   for (const { topic, partition, state } of partitionsOf(image)) {
     if (free <= 0) break
-    // A target chosen in an earlier step has since gone down and must be replaced.
+    // Whether a replica that an earlier drain step added is on a node that has since gone down. Another node must then be chosen.
     const isLost = (id: number): boolean =>
       !nodes.isAlive(id) && state.addingReplicas.includes(id) && state.removingReplicas.some(isDraining)
     let target = targetReplicas(state)
@@ -69,7 +69,10 @@ export function drainReplicas(image: MetadataImage): MetadataRecord[] {
   return records
 }
 
-/** Starts reassignments to the `filling` nodes, up to their share of replicas. `filled` lists the nodes that need no more. */
+/**
+ * Starts reassignments to the `filling` nodes until each holds an even share of the replicas. `filled` in the result lists the nodes that
+ * need no more replicas.
+ */
 export function fillNodes(image: MetadataImage, filling: Iterable<number>): { records: MetadataRecord[]; filled: number[] } {
   const nodes = nodeStates(image)
   const mayHold = (nodeId: number): boolean => {
@@ -117,8 +120,8 @@ function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads,
 }
 
 /**
- * Returns `target` with `nodeId` replacing the node that has the most replicas. `nodeId` goes first if it leads less than its share.
- * Returns undefined if the change would not improve the balance.
+ * Returns the replica list `target` with `nodeId` in place of the most loaded node. `nodeId` becomes the preferred leader if it leads fewer
+ * partitions than its share and the current one leads more. Returns undefined if no change would improve the balance.
  */
 function withNode(
   target: readonly number[],

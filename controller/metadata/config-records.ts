@@ -16,10 +16,10 @@ type Fields = Omit<TopicConfigRecord, 'topicId'>
 
 const NO_CHANGE: Fields = { key: '', value: undefined }
 
-/** Settings that level 2 added. Level 1 skips their fields. */
+/** Topic settings introduced at feature level 2. They are stored in record fields that nodes at level 1 skip. */
 const LEVEL_2_SETTINGS: ReadonlyMap<string, Feature> = new Map([['retention.hold.unfinished', 'retention-hold']])
 
-/** Settings unknown to nodes below level 3. */
+/** Topic settings unknown to nodes below feature level 3. */
 const LEVEL_3_SETTINGS: ReadonlySet<string> = new Set([
   'internal.segment.bytes',
   'message.downconversion.enable',
@@ -27,7 +27,7 @@ const LEVEL_3_SETTINGS: ReadonlySet<string> = new Set([
   'message.timestamp.difference.max.ms',
 ])
 
-/** Settings for which nodes below level 3 accept only one value. */
+/** Topic settings for which nodes below feature level 3 accept only the value given here. */
 const OLD_ONLY_VALUES: ReadonlyMap<string, string> = new Map([
   ['compression.type', 'producer'],
   ['errors.deadletterqueue.group.enable', 'false'],
@@ -37,7 +37,7 @@ const OLD_ONLY_VALUES: ReadonlyMap<string, string> = new Map([
   ['unclean.leader.election.enable', 'false'],
 ])
 
-/** The limits of nodes below level 3, where they are narrower than those in `TOPIC_SETTINGS`. */
+/** The value ranges that nodes below feature level 3 accept, where they are narrower than those in `TOPIC_SETTINGS`. */
 const OLD_LIMITS: Readonly<Record<string, { readonly min?: number; readonly max?: number }>> = {
   'max.compaction.lag.ms': { min: 1000 },
   'max.message.bytes': { min: 1024 },
@@ -47,7 +47,7 @@ const OLD_LIMITS: Readonly<Record<string, { readonly min?: number; readonly max?
   'segment.ms': { min: 1000 },
 }
 
-/** The syntax that nodes below level 3 accept for kept settings (Kafka settings stored without effect), by kind. */
+/** The syntax that nodes below feature level 3 accept for kept settings (Kafka settings stored without effect), by kind. */
 const OLD_KEPT_SYNTAX = {
   boolean: /^(true|false)$/,
   integer: /^-?\d{1,19}$/,
@@ -56,10 +56,10 @@ const OLD_KEPT_SYNTAX = {
   list: /^.{0,256}$/,
 }
 
-/** Limits that a leader below level 3 would not enforce. */
+/** Topic settings that limit produced records, and that a leader below feature level 3 would not enforce. */
 const PRODUCE_LIMITS = ['max.decompressed.message.bytes', 'message.timestamp.before.max.ms', 'message.timestamp.difference.max.ms']
 
-/** Sets a validated value, or resets the setting if `value` is undefined. */
+/** Creates the record that sets a topic setting to a validated value, or resets the setting if `value` is undefined. */
 export function configRecord(topicId: string, key: string, value: string | undefined): MetadataRecord {
   const exact = { exactKey: key, exactValue: value }
   if (LEVEL_3_SETTINGS.has(key)) return topicRecord(topicId, { ...NO_CHANGE, ...exact })
@@ -81,7 +81,10 @@ export function checkSettingsSupported(image: MetadataImage, texts: Readonly<Rec
   }
 }
 
-/** Raises the cluster's level before records that an older node can neither apply nor safely skip. All nodes must support the level. */
+/**
+ * Returns `records`, preceded by a record that raises the cluster's feature level if an older node could neither apply nor safely skip one
+ * of them. Throws `UPGRADE_REQUIRED` unless all nodes support that level.
+ */
 export function withRequiredLevel(image: MetadataImage, records: readonly MetadataRecord[]): MetadataRecord[] {
   const level = records.reduce((highest, record) => Math.max(highest, requiredLevel(record)), 0)
   return [...raiseFeatureLevel(image, level).records, ...records]
@@ -95,7 +98,7 @@ function requiredLevel({ record }: MetadataRecord): number {
     : 0
 }
 
-/** Nodes below level 3 exit when they read such a group setting. */
+/** Whether `key` is one of a group's `consumer.*` settings. Nodes below feature level 3 exit when they read such a setting. */
 export function isConsumerSetting(key: string): boolean {
   return key.startsWith('consumer.')
 }
@@ -119,7 +122,7 @@ function oldFields(key: string, value: string | undefined): Fields {
   return OLD_ONLY_VALUES.has(key) || keptSetting(key) !== undefined ? { ...NO_CHANGE, keptKey: key, keptValue: value } : { key, value }
 }
 
-/** Returns the closest value that nodes below level 3 accept, or undefined for their default. */
+/** Returns the closest value that nodes below feature level 3 accept, or undefined if they should use their default. */
 function oldValue(key: string, text: string): string | undefined {
   if (OLD_ONLY_VALUES.has(key)) return OLD_ONLY_VALUES.get(key) === text ? text : undefined
   const kept = keptSetting(key)

@@ -18,7 +18,7 @@ import { MIN_ISR_KEY, needsImplicitMinIsr, USUAL_MIN_ISR } from './topic-default
 
 type Texts = Readonly<Record<string, string>>
 
-/** Maximum characters of a value. It bounds the size of the metadata. */
+/** Maximum length of a setting's value, in characters. It bounds the size of the metadata. */
 export const CONFIG_TEXT_MAX_LENGTH = 256
 
 /** Maximum characters of a list of throttled replicas: the longest string that Kafka's protocol can carry. */
@@ -67,8 +67,8 @@ export function checkNewSettings(image: MetadataImage, texts: Texts): void {
 }
 
 /**
- * Older nodes reject all writes to a partition with fewer replicas than `min.insync.replicas`. Throws `UPGRADE_REQUIRED` for such a setting
- * while the cluster has an older node.
+ * Throws `UPGRADE_REQUIRED` if `min.insync.replicas` exceeds the replication factor while the cluster has an older node. Such a node would
+ * reject all writes to the partition.
  */
 export function checkMinIsrSupported(image: MetadataImage, texts: Texts, replicas: number): void {
   if (Number(texts[MIN_ISR_KEY]) > replicas) checkAllNodesSupport(image, 'capped-min-isr')
@@ -85,7 +85,7 @@ function checkLengths(texts: Texts): void {
   }
 }
 
-/** Sets `min.insync.replicas`. Also works for internal topics. */
+/** Returns the records that set a topic's `min.insync.replicas` and update its partitions to match. Also works for internal topics. */
 export function setMinIsr(image: MetadataImage, topic: TopicMetadata, minIsr: number): MetadataRecord[] {
   const after = { ...topic, config: { ...topic.config, minInsyncReplicas: minIsr } }
   return [configRecord(topic.topicId, MIN_ISR_KEY, String(minIsr)), ...followMinIsr(image, topic, after)]
@@ -102,7 +102,7 @@ function alterTopicConfig(image: MetadataImage, topic: TopicMetadata, { set, res
   const resetRecord = (key: string): MetadataRecord =>
     key === MIN_ISR_KEY && needsImplicitMinIsr(topic) ? implicitMinIsrRecord(topicId) : configRecord(topicId, key, undefined)
   return [
-    // Record the reset even if the setting was not set, so that a delayed request to set it becomes stale.
+    // Record the reset even if the setting was not set. That advances the topic's version, so an older request to set it is rejected.
     ...[...new Set(reset)].map(resetRecord),
     ...Object.entries(set).map(([key, value]) => configRecord(topicId, key, value)),
   ]
@@ -111,7 +111,7 @@ function alterTopicConfig(image: MetadataImage, topic: TopicMetadata, { set, res
 /** Maximum number of groups with their own settings. */
 const GROUPS_MAX = 100_000
 
-/** The group need not exist. Its settings take effect when its first member joins. */
+/** Returns the records that change a group's settings. The group need not exist: the settings take effect when its first member joins. */
 function alterGroupConfig(image: MetadataImage, entry: AlterConfig): MetadataRecord[] {
   const { groupConfigs } = image
   const group = entry.resource?.name ?? ''
@@ -135,7 +135,10 @@ function changed(before: Texts, { set, reset }: AlterConfig): Record<string, str
   return { ...Object.fromEntries(Object.entries(before).filter(([key]) => !reset.includes(key))), ...set }
 }
 
-/** Adds the partition changes for every topic whose effective `min.insync.replicas` the records change, directly or through the default. */
+/**
+ * Appends partition updates to `records` for every topic whose effective `min.insync.replicas` they change, either directly or through the
+ * cluster-wide default.
+ */
 function withMinIsrEffects(image: MetadataImage, records: MetadataRecord[]): MetadataRecord[] {
   const changesMinIsr = (kind: 'topicConfig' | 'nodeConfig'): boolean =>
     records.some(({ record }) => record?.$case === kind && record.value.key === MIN_ISR_KEY)
@@ -146,8 +149,12 @@ function withMinIsrEffects(image: MetadataImage, records: MetadataRecord[]): Met
 }
 
 /**
- * A snapshot from an older node turns an implicit minimum into the topic's own, so after a rolling upgrade nodes can disagree about which
- * it is. That matters once a cluster-wide default exists. These records make every node adopt the controller's view.
+ * Returns records that restate, for each topic with the standard `min.insync.replicas`, whether that value is a default or was set
+ * explicitly.
+ *
+ * A snapshot from an older node turns the default into an explicit setting, so nodes can disagree after a rolling upgrade. The difference
+ * matters once a cluster-wide default is set, because that overrides only the default. These records make every node agree with the
+ * controller.
  */
 function restateUsualMinIsr({ topics, clusterConfigs }: MetadataImage): MetadataRecord[] {
   if (Object.hasOwn(clusterConfigs, MIN_ISR_KEY)) return []
@@ -158,7 +165,10 @@ function restateUsualMinIsr({ topics, clusterConfigs }: MetadataImage): Metadata
   })
 }
 
-/** Updates the partition state that depends on `min.insync.replicas`: the ELR, and whether a reassignment can complete. */
+/**
+ * Updates the partition state that depends on `min.insync.replicas`: the eligible leader replicas (ELR), and whether a reassignment can
+ * complete.
+ */
 function followMinIsr(image: MetadataImage, before: TopicMetadata, after: TopicMetadata): MetadataRecord[] {
   if (before.config.minInsyncReplicas === after.config.minInsyncReplicas) return []
   const nodes = nodeStates(image)

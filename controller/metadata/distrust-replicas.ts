@@ -1,4 +1,4 @@
-/** Removes replicas that are corrupt or have lost records from the ISR and ELR. Pure. */
+/** Removes replicas that are corrupt or have lost records from the ISR and from the eligible leader replicas (ELR). Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { DistrustedReplica, DistrustReplicaResult, DistrustReplicasRequest, DistrustReplicasResponse } from '../requests.ts'
@@ -12,7 +12,7 @@ export function distrustReplicas(image: MetadataImage, request: DistrustReplicas
   checkCluster(image, request.clusterId)
   const { nodeId } = requireCurrentIncarnation(image, request.nodeId, request.nodeEpoch)
   const records: MetadataRecord[] = []
-  // Two changes to one partition would start from the same state, so the second would undo the first.
+  // Reject duplicate partitions. Both changes would be computed from the same state, so the second would undo the first.
   const keyOf = ({ topicId, partition }: DistrustedReplica): string => `${topicId}-${partition}`
   const checkUnique = repeatChecker('partition', request.replicas.map(keyOf))
   const replicas = request.replicas.map((entry) => {
@@ -44,14 +44,15 @@ function distrust(image: MetadataImage, senderId: number, entry: DistrustedRepli
       `node ${leader} leads ${where} in epoch ${current.leaderEpoch}, not node ${senderId} in ${leaderEpoch}`,
     )
   const isCounted = isr.includes(replicaId) || elr.includes(replicaId)
-  // A replica outside the ISR and ELR still needs a change if it reports itself in the current epoch: the leader may be about to add it
-  // based on an earlier fetch, and only a new leader epoch prevents that.
+  // A replica outside the ISR and ELR needs no change, unless it reported its own data loss in the current leader epoch. The leader may
+  // then be about to add it to the ISR based on an earlier fetch, and only a new leader epoch prevents that.
   if (!isCounted && (replicaId !== senderId || leaderEpoch < current.leaderEpoch)) return undefined
   const states = nodeStates(image)
   // Keep the last available complete replica even if it is corrupt, because no other has as much data.
   if (![...isr, ...elr].some((id) => id !== replicaId && states.mayLead(id)))
     throw new TidemarkError('ELIGIBLE_LEADERS_NOT_AVAILABLE', `no other live node has a complete replica of ${where}`)
-  // The replica starts over without a new node epoch. The new leader epoch makes the leader discard its earlier fetch progress.
+  // Start a new leader epoch, so that the leader discards the fetch progress it has recorded for the replica. The leader would not
+  // otherwise notice that the replica starts over, because the node epoch stays the same.
   return changePartition(
     topic,
     partition,

@@ -64,7 +64,10 @@ function partitionsNeedingElection(topic: TopicMetadata, election: Election, nod
   })
 }
 
-/** Throws `ELECTION_NOT_NEEDED`, or `ELIGIBLE_LEADERS_NOT_AVAILABLE` when no replica can take over. */
+/**
+ * Elects a leader for one partition. Throws `ELECTION_NOT_NEEDED` if the partition already has a suitable leader, or
+ * `ELIGIBLE_LEADERS_NOT_AVAILABLE` if no replica can take over.
+ */
 function electLeader(
   topic: TopicMetadata,
   partition: number,

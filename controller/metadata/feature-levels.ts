@@ -13,7 +13,9 @@ import type { Decision } from './decision.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'
 
 interface FeatureRow {
-  /** The lowest level that supports the feature. Rows added after a release get a higher level than all rows of that release. */
+  /**
+   * The lowest level that supports the feature. A feature added after a release must get a higher level than all features in that release.
+   */
   readonly level: number
   /** Names the feature in errors. */
   readonly title: string
@@ -52,7 +54,7 @@ export function levelOf(feature: Feature): number {
   return FEATURES[feature].level
 }
 
-/** The version that a node of this release registers with. */
+/** Returns the version string that a node registers with: the release, followed by the supported feature level. */
 export function versionWithLevel(release: string): string {
   return `${release}+level.${FEATURE_LEVEL}`
 }
@@ -97,7 +99,10 @@ export function raiseFeatureLevel(image: MetadataImage, level: number): Decision
   return { records: [{ record: { $case: 'featureLevel', value: { level } } }], response: {} }
 }
 
-/** Throws `DATA_DIR_INVALID` if a registering node does not support the cluster's level. Nodes of every version exit on that code. */
+/**
+ * Throws `DATA_DIR_INVALID` if a registering node does not support the cluster's feature level. That error code is used because it makes
+ * nodes of every version exit.
+ */
 export function checkNodeLevel(image: MetadataImage, node: Pick<NodeMetadata, 'nodeId' | 'version'>): void {
   const level = featureLevelOf(node)
   if (level >= image.featureLevel) return

@@ -14,7 +14,7 @@ export interface NodeMetadata {
   readonly nodeId: number
   readonly incarnationId: string
   readonly directoryId: string
-  /** The data directory's start count at registration, or 0 if not tracked. */
+  /** How many times the node had started with its data directory when it registered, or 0 if it does not track that. */
   readonly starts: number
   readonly host: string
   readonly port: number
@@ -24,20 +24,23 @@ export interface NodeMetadata {
   /** The release, followed by the node's feature level if it declares one. See `feature-levels.ts`. */
   readonly version: string
   readonly roles: readonly string[]
-  /** Identifies this incarnation of the node. Higher than the epoch of every earlier registration. */
+  /** Identifies this incarnation (process run) of the node. Higher than the epoch of every earlier registration. */
   readonly nodeEpoch: number
-  /** A fenced node leads no partition and is in no ISR. A node is fenced until it has caught up, and when its session expires. */
+  /**
+   * A fenced node leads no partition and is in no ISR. A node is fenced from its registration until it has caught up with the metadata, and
+   * again when its session expires.
+   */
   readonly fenced: boolean
   /** The node is in controlled shutdown and is transferring its leaderships. */
   readonly shuttingDown: boolean
   /** An operator is draining the node. It gets no new replicas. */
   readonly draining: boolean
   /**
-   * If the node's disk is full, the approximate number of bytes that must be freed. Such a node gets no new replicas, and leads only where
-   * no in-sync replica has free space.
+   * If the node's disk is full, the approximate number of bytes that must be freed. Such a node gets no new replicas, and leads a partition
+   * only if no in-sync replica has free space.
    */
   readonly diskMissingBytes: number | undefined
-  /** Throttle for the reassignments that drain or fill the node, in bytes per second. Undefined means unlimited. */
+  /** Throttle for reassignments that drain the node or give it its share of replicas, in bytes per second. Undefined means unlimited. */
   readonly moveThrottle?: number | undefined
   /** The metadata version of the node's last change. */
   readonly changedVersion: number
@@ -46,13 +49,13 @@ export interface NodeMetadata {
 export interface PartitionMetadata {
   readonly replicas: readonly number[]
   readonly isr: readonly number[]
-  /** -1 if there is no leader. */
+  /** The leader's node id, or -1 if there is no leader. */
   readonly leader: number
   readonly leaderEpoch: number
   readonly partitionEpoch: number
   /**
-   * Eligible leader replicas: replicas that left the ISR as it fell below `min.insync.replicas`. They have all committed records, because
-   * the high watermark does not advance in that state.
+   * Eligible leader replicas (ELR): replicas whose removal left the ISR below `min.insync.replicas`. They have all committed records,
+   * because the high watermark does not advance while the ISR is below that minimum.
    */
   readonly elr: readonly number[]
   /**
@@ -63,7 +66,7 @@ export interface PartitionMetadata {
   readonly removingReplicas: readonly number[]
   /** Throttle for replication to `addingReplicas`, in bytes per second. Undefined if unlimited or no reassignment is in progress. */
   readonly moveThrottle?: number | undefined
-  /** The previous leader while the partition has none, otherwise -1. Also -1 if unknown. */
+  /** While the partition has no leader, the node id of its last leader. -1 if it has a leader or the last one is unknown. */
   readonly lastKnownLeader: number
   /** The metadata version of the partition's last change. */
   readonly changedVersion: number
@@ -75,9 +78,9 @@ export interface TopicMetadata {
   readonly internal: boolean
   /** The metadata version of the last change to a setting or the partition count. */
   readonly changedVersion: number
-  /** The topic's own settings, as written. */
+  /** The settings that were set explicitly on this topic, as unparsed strings. */
   readonly configs: Readonly<Record<string, string>>
-  /** The controller chose `USUAL_MIN_ISR` as the topic's default `min.insync.replicas`. False if the topic has its own. */
+  /** True if the topic's `min.insync.replicas` defaults to `USUAL_MIN_ISR` (2) instead of 1. False if the topic sets a value explicitly. */
   readonly hasImplicitMinIsr?: boolean
   /** The effective settings, including defaults. */
   readonly config: TopicConfig
@@ -91,24 +94,24 @@ export interface MetadataImage {
    * version 0.
    */
   readonly version: number
-  /** Empty before the first record. */
+  /** The cluster id. Empty until the first metadata record assigns it. */
   readonly clusterId: string
   /** The feature level that a node must support to join the cluster. */
   readonly featureLevel: number
   readonly nodes: ReadonlyMap<number, NodeMetadata>
-  /** Keyed by name. The iteration order is unspecified. */
+  /** All topics, keyed by name. The iteration order is unspecified. */
   readonly topics: SharedMap<TopicMetadata>
   readonly topicNamesById: SharedMap<string>
   readonly removedTopics: RemovedTopics
-  /** The total across all topics. */
+  /** The number of partitions across all topics. */
   readonly partitionCount: number
   /** The first producer id that has not been allocated. */
   readonly nextProducerId: number
   /** Credentials, tokens, ACLs and quotas, keyed by `accessKey`. */
   readonly access: SharedMap<AccessEntry>
-  /** Each group's own settings, as written, keyed by group name. */
+  /** The settings that were set explicitly on each group, as unparsed strings, keyed by group name. */
   readonly groupConfigs: SharedMap<Readonly<Record<string, string>>>
-  /** The cluster-wide values of the settings in `protocol/cluster-config.ts`, as written. */
+  /** The cluster-wide values of the settings in `protocol/cluster-config.ts`, as unparsed strings. */
   readonly clusterConfigs: Readonly<Record<string, string>>
   /** The metadata version of the last change to `clusterConfigs`, or 0 if there was none. */
   readonly clusterConfigsVersion: number

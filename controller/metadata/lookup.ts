@@ -3,7 +3,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from './image.ts'
 
-/** Returns a topic, including internal ones. Throws `UNKNOWN_TOPIC`. */
+/** Returns the named topic, which may be an internal one. Throws `UNKNOWN_TOPIC` if it does not exist. */
 export function anyTopic(image: MetadataImage, name: string): TopicMetadata {
   const topic = image.topics.get(name)
   if (topic === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(name)}`)
@@ -14,7 +14,7 @@ export function topicById({ topics, topicNamesById }: MetadataImage, topicId: st
   return topics.get(topicNamesById.get(topicId) ?? '')
 }
 
-/** Throws `UNKNOWN_PARTITION`. */
+/** Returns the partition's metadata. Throws `UNKNOWN_PARTITION` if the partition does not exist. */
 export function existingPartition(topic: TopicMetadata, partition: number): PartitionMetadata {
   const state = topic.partitions[partition]
   if (state === undefined)
@@ -26,8 +26,8 @@ export function existingPartition(topic: TopicMetadata, partition: number): Part
 }
 
 /**
- * Throws `INVALID_UPDATE_VERSION` if `subject` changed after `asOfVersion`; 0 skips the check. This rejects a timed-out request that
- * arrives after later ones.
+ * Throws `INVALID_UPDATE_VERSION` if `subject` changed after `asOfVersion`, the metadata version that the request is based on; 0 skips the
+ * check. This prevents a delayed request from overwriting later changes.
  */
 export function checkUnchanged(subject: string, changedVersion: number, asOfVersion = 0): void {
   if (asOfVersion === 0 || changedVersion <= asOfVersion) return
@@ -36,7 +36,8 @@ export function checkUnchanged(subject: string, changedVersion: number, asOfVers
 }
 
 /**
- * Returns a topic that clients may change. Throws `UNKNOWN_TOPIC`, `INVALID_REQUEST` for an internal topic, or `INVALID_UPDATE_VERSION`.
+ * Returns a topic that a client may change. Throws `UNKNOWN_TOPIC` if it does not exist, `INVALID_REQUEST` if it is internal, or
+ * `INVALID_UPDATE_VERSION` if it changed after `asOfVersion`.
  */
 export function existingTopic(image: MetadataImage, name: string, asOfVersion = 0): TopicMetadata {
   const topic = anyTopic(image, name)
@@ -60,7 +61,7 @@ export function isReassigning({ addingReplicas, removingReplicas }: PartitionMet
   return addingReplicas.length > 0 || removingReplicas.length > 0
 }
 
-/** Throws `UNKNOWN_NODE`. */
+/** Returns the node's metadata. Throws `UNKNOWN_NODE` if the node is not registered. */
 export function existingNode(image: MetadataImage, nodeId: number): NodeMetadata {
   const node = image.nodes.get(nodeId)
   if (node === undefined) throw new TidemarkError('UNKNOWN_NODE', `node ${nodeId} is not registered`)

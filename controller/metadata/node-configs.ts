@@ -10,13 +10,13 @@ import { checkUnchanged, existingNode } from './lookup.ts'
 
 type Configs = Pick<MetadataImage, 'clusterConfigs' | 'nodeConfigs'>
 
-/** `Infinity`: not throttled. */
+/** A node's replication rate limits. `Infinity` means unthrottled. */
 export interface ReplicationThrottle {
   readonly leaderBytesPerSecond: number
   readonly followerBytesPerSecond: number
 }
 
-/** The node's own rates, else the cluster-wide ones. */
+/** Returns the node's replication rate limits: its own overrides if set, otherwise the cluster-wide values. */
 export function replicationThrottleOf(image: Configs, nodeId: number): ReplicationThrottle {
   const rate = (key: string): number =>
     clusterNumber(storedConfigs(image, nodeId), key) ?? clusterNumber(image.clusterConfigs, key) ?? Number.POSITIVE_INFINITY
@@ -26,7 +26,10 @@ export function replicationThrottleOf(image: Configs, nodeId: number): Replicati
   }
 }
 
-/** The node that a resource name refers to; undefined for the empty name, which is the whole cluster. Throws `INVALID_REQUEST`. */
+/**
+ * Parses a config resource name as a node id. Returns undefined for the empty name, which means the whole cluster. Throws `INVALID_REQUEST`
+ * for any other name.
+ */
 export function nodeIdOf(name: string): number | undefined {
   if (name === '') return undefined
   if (/^(0|[1-9]\d{0,9})$/.test(name)) return Number(name)
@@ -70,8 +73,8 @@ export function alterNodeConfig(
 }
 
 /**
- * Topic defaults are the same on every node. A per-node value is stored without effect, and only if ignoring it cannot delete records or
- * bypass a limit.
+ * Whether a topic default may be accepted for a single node. Topic defaults are the same on every node, so such a value is stored but has
+ * no effect. It is accepted only if ignoring it cannot delete records or bypass a limit.
  */
 function isSafeToIgnore({ clusterConfigs }: Configs, key: string, text: string): boolean {
   if (key !== 'cleanup.policy') return keptClusterSetting(key) !== undefined && key !== 'message.timestamp.difference.max.ms'
@@ -79,7 +82,7 @@ function isSafeToIgnore({ clusterConfigs }: Configs, key: string, text: string):
   return [isCompacted, isRetentionLimited].every((removesRecords) => removesRecords(requested) || !removesRecords(actual))
 }
 
-/** All values as records for a snapshot, in the same order on every node. */
+/** Returns the cluster-wide and per-node settings as snapshot records, in the same order on every node. */
 export function nodeConfigRecords(image: Configs): MetadataRecord[] {
   return [undefined, ...[...image.nodeConfigs.keys()].sort((a, b) => a - b)].flatMap((nodeId) =>
     Object.entries(storedConfigs(image, nodeId))

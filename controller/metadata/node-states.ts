@@ -45,7 +45,7 @@ export function startControlledShutdown(image: MetadataImage, node: NodeMetadata
   return [stateRecord(node, state), ...changeEach(image, states, ({ isr }) => (isr.includes(node.nodeId) ? {} : undefined))]
 }
 
-/** Returns the partition changes that end a node's previous incarnation when it registers again. */
+/** Returns the partition changes for a node that registers again, which end the leadership and ISR membership of its previous process. */
 export function endPreviousIncarnation(image: MetadataImage, before: NodeMetadata, request: RegisterNodeRequest): MetadataRecord[] {
   const { nodeId } = before
   const isOtherDisk = before.directoryId !== request.directoryId
@@ -55,7 +55,8 @@ export function endPreviousIncarnation(image: MetadataImage, before: NodeMetadat
     const { isr, elr, leader } = partition
     if (!isr.includes(nodeId) && !elr.includes(nodeId) && leader !== nodeId) return undefined
     const others = without([...isr, ...elr], [nodeId])
-    // An outdated copy of the same directory is accepted, because it has some of the records. An operator decides whether it may lead.
+    // Reject a different data directory if the old one held the only complete replica. An outdated copy of the old directory is accepted,
+    // because it has some of the records; an operator then decides whether it may lead.
     if (isOtherDisk && others.length === 0 && request.imageOf !== before.directoryId) {
       throw new TidemarkError(
         'DATA_DIR_INVALID',
@@ -82,8 +83,8 @@ export function heartbeatRecords(image: MetadataImage, node: NodeMetadata, reque
 const MiB = 2 ** 20
 
 /**
- * Rounds the missing bytes up to a power of two, and keeps the stored value while it is close. Otherwise a slowly filling disk would cause
- * a record with every heartbeat.
+ * Rounds the space that a full disk needs to free up to a power of two. Returns the stored value, `known`, while that is still close.
+ * Otherwise a slowly filling disk would produce a metadata record with every heartbeat.
  */
 function roundMissingBytes(known: number | undefined, missing: number | undefined): number | undefined {
   if (missing === undefined) return undefined
@@ -113,7 +114,10 @@ export function setDraining(node: NodeMetadata, draining: boolean): MetadataReco
   return stateRecord({ ...node, draining }, node)
 }
 
-/** Removes the throttle of a node that has been filled, so that it does not slow down later reassignments to the node. */
+/**
+ * Removes a node's reassignment throttle once the node has received its share of replicas, so that later reassignments to the node are not
+ * slowed down.
+ */
 export function endFillThrottle(node: NodeMetadata | undefined): MetadataRecord[] {
   return node === undefined || !hasFillThrottle(node) ? [] : [stateRecord({ ...node, moveThrottle: undefined }, node)]
 }

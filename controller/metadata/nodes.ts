@@ -46,7 +46,7 @@ export function registerNode(
   checkCluster(image, clusterId)
   checkNodeLevel(image, registration)
   const before = image.nodes.get(registration.nodeId)
-  // This is a retry or a delayed duplicate. A new epoch would fence the running incarnation.
+  // The same process has already registered, so this is a retry or a delayed duplicate. A new node epoch would fence that process.
   if (before?.incarnationId === registration.incarnationId)
     return { records: [], response: { clusterId: image.clusterId, nodeEpoch: before.nodeEpoch } }
   if (before !== undefined && isOutdatedDirectory(before, registration))
@@ -82,9 +82,9 @@ export interface DirectoryStart {
 /**
  * Whether a data directory is an outdated copy, such as a backup, that lacks data its node has since acknowledged.
  *
- * A node durably increments the directory's start count before reporting it. A new incarnation whose count is not above the registered one
- * must therefore be using an older copy. A copy taken during the latest run passes this check, because it includes every start. Partition
- * leaders detect its missing records from its fetch offsets.
+ * On each start, a node durably increments a counter in the directory before reporting it. A new process whose count is not above the
+ * registered count must therefore be using an older copy. A copy taken during the latest run has the current count and passes this check.
+ * In that case partition leaders detect the missing records from the node's fetch offsets.
  */
 export function isOutdatedDirectory(known: NodeMetadata, { directoryId, starts, incarnationId }: DirectoryStart): boolean {
   if (starts === 0 || directoryId !== known.directoryId) return false
@@ -129,7 +129,7 @@ export function requireCurrentIncarnation(image: MetadataImage, nodeId: number, 
   )
 }
 
-/** Throws `INCONSISTENT_CLUSTER_ID`. */
+/** Throws `INCONSISTENT_CLUSTER_ID` if `clusterId` is neither empty nor this cluster's id. */
 export function checkCluster(image: MetadataImage, clusterId: string): void {
   if (clusterId === '' || clusterId === image.clusterId) return
   throw new TidemarkError('INCONSISTENT_CLUSTER_ID', `the node belongs to cluster ${clusterId}, but this is cluster ${image.clusterId}`)

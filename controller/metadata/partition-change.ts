@@ -44,16 +44,16 @@ export interface PartitionUpdate {
   readonly removingReplicas?: readonly number[]
   /** The new reassignment throttle, if the property is present. It is cleared when the reassignment ends. */
   readonly moveThrottle?: number | undefined
-  /** Replicas that may have lost records. They are removed from both the ISR and the ELR. */
+  /** Replicas that may have lost records. They are removed from both the ISR and the eligible leader replicas (ELR). */
   readonly distrusted?: readonly number[]
   /** Forces a new leader epoch, which invalidates the fetch progress that followers reported earlier. */
   readonly startsEpoch?: boolean
   /**
-   * Writes a record even if nothing changes, so that requests based on the previous state are rejected. This is needed in two cases:
+   * Writes a record even if nothing changes, so that requests based on the previous partition state are rejected. Two cases need this:
    *
-   * - After a change to `min.insync.replicas`, a leader still using the old minimum could shrink the ISR and commit records that the new
-   *   ELR members lack.
-   * - After an operator's request, an earlier request may still be in flight.
+   * - After a change to `min.insync.replicas`, a leader still using the old minimum could shrink the ISR and commit records that the
+   *   eligible leader replicas lack.
+   * - After an operator's request, an earlier request that is still in flight must not override it.
    */
   readonly forceRecord?: boolean
   readonly election?: Election
@@ -61,11 +61,11 @@ export interface PartitionUpdate {
 
 /** The node states at the time the change takes effect. */
 export interface NodeStates {
-  /** Unfenced, so the node may remain a leader. */
+  /** Whether the node is unfenced, and so may remain a leader. */
   readonly isAlive: (nodeId: number) => boolean
-  /** Unfenced and not shutting down, so the node may become a leader. */
+  /** Whether the node is unfenced and not shutting down, and so may become a leader. */
   readonly mayLead: (nodeId: number) => boolean
-  /** The node's disk is not full. */
+  /** Whether the node's disk has free space. */
   readonly hasRoom: (nodeId: number) => boolean
 }
 
@@ -138,7 +138,7 @@ class PartitionDraft {
     if (this.#adding.length === 0 && this.#removing.length === 0) return
     const targets = this.#replicas.filter((id) => !this.#removing.includes(id))
     const isr = this.#isr.filter((id) => targets.includes(id))
-    // Replicas added by a superseded reassignment are in both lists and need not catch up.
+    // A replica in both `#adding` and `#removing` was added by a cancelled or replaced reassignment, and need not catch up.
     const hasAll = this.#adding.every((id) => isr.includes(id) || this.#removing.includes(id))
     if (!hasAll || isr.length < minInsyncOf(this.#topic.config, targets.length) || !isr.some(mayLead)) return
     this.#replicas = targets
@@ -148,8 +148,9 @@ class PartitionDraft {
   }
 
   /**
-   * Computes the ELR. A replica that leaves an ISR below the minimum stays complete, because nothing is committed in that state, regardless
-   * of any earlier minimum. Once the ISR reaches the minimum, the leader commits without that replica, so the ELR is cleared.
+   * Computes the eligible leader replicas (ELR). Nothing is committed while the ISR is below the current `min.insync.replicas`, whatever
+   * the minimum was earlier, so replicas that leave the ISR then still have every committed record. Once the ISR is back at the minimum,
+   * the leader commits without them, so the ELR is cleared.
    */
   updateElr(): void {
     const { isr, elr } = this.#before

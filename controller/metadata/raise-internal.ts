@@ -17,7 +17,9 @@ import { REPLICAS_USUAL, USUAL_MIN_ISR } from './topic-defaults.ts'
 /** Placeholder for the replica being chosen. */
 const PLACEHOLDER = -1
 
-/** Returns the records of one step, or none if there is nothing to do. */
+/**
+ * Returns the next records that raise the replication factor or `min.insync.replicas` of internal topics. Empty if there is nothing to do.
+ */
 export function raiseInternal(image: MetadataImage): MetadataRecord[] {
   const brokers = brokersOf(image)
   if (brokers.length < REPLICAS_USUAL) return []
@@ -41,7 +43,7 @@ export function raiseInternal(image: MetadataImage): MetadataRecord[] {
       records.push(record)
       free--
     }
-    // Raise the minimum only after all reassignments complete, or the topic would reject writes.
+    // Raise `min.insync.replicas` only after all reassignments complete, or the topic would reject writes.
     const isFullyReplicated = topic.partitions.every((state) => !isReassigning(state) && state.replicas.length >= REPLICAS_USUAL)
     if (isFullyReplicated && topic.config.minInsyncReplicas < USUAL_MIN_ISR) records.push(...setMinIsr(image, topic, USUAL_MIN_ISR))
   }

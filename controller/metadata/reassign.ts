@@ -80,23 +80,24 @@ export function listReassignments(image: MetadataImage): ListReassignmentsRespon
 export function reassignmentTo(before: PartitionMetadata, target: readonly number[]): PartitionUpdate {
   const origin = originalReplicas(before)
   const isComplete = (id: number): boolean => before.isr.includes(id) || before.elr.includes(id)
-  // Added replicas that are in neither the ISR nor the ELR are removed immediately.
+  // Keep the original replicas and all complete ones until the reassignment finishes. A replica that an earlier reassignment added and that
+  // has not caught up is dropped immediately.
   const others = before.replicas.filter((id) => !target.includes(id) && (origin.includes(id) || isComplete(id)))
   const replicas = [...target, ...others]
   return { replicas, addingReplicas: replicas.filter((id) => !origin.includes(id)), removingReplicas: others }
 }
 
 /**
- * Returns the replicas before the current reassignment. Their original order, and so the preferred leader, is lost, because replicas being
- * removed are listed last.
+ * Returns the replicas that the partition had before the current reassignment. Their original order, and so the preferred leader, cannot be
+ * recovered, because a reassignment lists the replicas being removed last.
  */
 function originalReplicas({ replicas, addingReplicas }: PartitionMetadata): number[] {
   return replicas.filter((id) => !addingReplicas.includes(id))
 }
 
 /**
- * Throws `INVALID_REPLICA_ASSIGNMENT` if the reassignment would lower the effective `min.insync.replicas`. For an internal topic, whose
- * settings an operator cannot change, returns the records that lower the minimum instead.
+ * Handles a reassignment to fewer replicas than `min.insync.replicas`. For an internal topic, whose settings an operator cannot change,
+ * returns the records that lower the setting. For other topics, throws `INVALID_REPLICA_ASSIGNMENT` if the effective minimum would drop.
  */
 function lowerMinIsr(image: MetadataImage, topic: TopicMetadata, partition: number, target: readonly number[]): MetadataRecord[] {
   if (topic.internal) return target.length < topic.config.minInsyncReplicas ? setMinIsr(image, topic, target.length) : []

@@ -9,7 +9,7 @@
 export const REMOVED_MAX = 1000
 
 export interface RemovedTopics {
-  /** Deletions up to this version are no longer tracked. */
+  /** Deletions at or below this metadata version have been evicted from `versions`. */
   readonly forgottenVersion: number
   /** The version in which each topic was deleted, by name, oldest first. */
   readonly versions: ReadonlyMap<string, number>

@@ -23,7 +23,7 @@ export class ReplicaLoads {
     return this.#leaderCounts.get(nodeId) ?? 0
   }
 
-  /** The minimum counts per node if replicas and leaders are spread evenly over `nodes`. */
+  /** Returns each node's even share of the replicas and leaderships, rounded down. */
   shareOf(nodes: readonly unknown[]): { readonly replicaCount: number; readonly leaderCount: number } {
     const count = Math.max(1, nodes.length)
     return { replicaCount: Math.floor(this.#replicas / count), leaderCount: Math.floor(this.#image.partitionCount / count) }
@@ -58,7 +58,7 @@ export class ReplicaLoads {
     return nodeIds.toSorted((a, b) => this.replicaCount(b) - this.replicaCount(a))[0]
   }
 
-  /** If the first replica of `target` is new, moves the node with the fewest leaderships to the front. */
+  /** If the first replica of `target` is new, makes the replica whose node leads the fewest partitions the preferred leader. */
   relieveLeader(target: number[], isFirstNew: boolean): number[] {
     const [first] = target
     if (!isFirstNew || first === undefined) return target

@@ -11,7 +11,7 @@ const SMALL_BUCKET_COUNT = 8
 /** A map that grows beyond this size switches permanently to the large bucket count. */
 const SMALL_SIZE_MAX = 64
 
-/** With 100,000 entries, a bucket holds about a hundred. Copying one bucket and the list then takes microseconds. */
+/** Bucket count of a large map. With 100,000 entries, a bucket holds about a hundred, so an update takes microseconds. */
 const LARGE_BUCKET_COUNT = 1024
 
 type Bucket<Value> = ReadonlyMap<string, Value>
@@ -85,7 +85,7 @@ export class SharedMap<Value> implements ReadonlyMap<string, Value> {
     return this.entries()
   }
 
-  /** FNV-1a. It is the same on every node, although nothing depends on that. */
+  /** Returns the key's bucket index, using the FNV-1a hash. The index is the same on every node, although nothing depends on that. */
   #bucketOf(key: string): number {
     let hash = 0x811c9dc5
     for (let at = 0; at < key.length; at++) hash = Math.imul(hash ^ key.charCodeAt(at), 0x01000193)

@@ -22,7 +22,7 @@ export interface ReplicaLink {
   readonly followerId: number
 }
 
-/** The throttle at one end of the link, in bytes per second. Undefined means unlimited. */
+/** Returns the replication throttle on the leader's or the follower's side, in bytes per second. Undefined means unlimited. */
 export function throttleRateOf(image: MetadataImage, link: ReplicaLink, direction: ThrottleDirection): number | undefined {
   const state = link.topic.partitions[link.partition]
   return lowest([configuredRate(image, link, direction), state && moveRate(image, state, link.followerId)])
@@ -64,7 +64,7 @@ function configuredRate(image: MetadataImage, link: ReplicaLink, direction: Thro
 
 type ThrottledReplicas = Readonly<Record<ThrottleDirection, ReadonlySet<string>>>
 
-/** Caches the parsed lists, which can have an entry for every replica of a topic and are consulted on every fetch. */
+/** Caches each topic's parsed `*.replication.throttled.replicas` lists. They can name every replica and are read on every fetch. */
 const parsedLists = new WeakMap<TopicMetadata['configs'], ThrottledReplicas>()
 
 function listsOf({ configs }: TopicMetadata): ThrottledReplicas {

@@ -10,7 +10,7 @@ type Texts = Readonly<Record<string, string>>
 export const MIN_ISR_KEY = 'min.insync.replicas'
 /** The standard replication factor. With three replicas, one may be lost while another is being repaired. */
 export const REPLICAS_USUAL = 3
-/** With three replicas, every acknowledged record is on at least two. */
+/** The default `min.insync.replicas` of a topic with three or more replicas: every acknowledged record is on at least two. */
 export const USUAL_MIN_ISR = 2
 
 const IMPLICIT: Texts = { [MIN_ISR_KEY]: String(USUAL_MIN_ISR) }
@@ -27,12 +27,12 @@ export function configLayers(clusterConfigs: Texts, topic: TopicMetadata): Confi
   return { own: topic.configs, cluster: inheritedConfigs(clusterConfigs, topic), builtIn: needsImplicitMinIsr(topic) ? IMPLICIT : {} }
 }
 
-/** The layers of a new topic that may not be in this node's image yet. */
+/** Returns the sources of settings for a new topic, which may not be in this node's image yet. */
 export function plannedLayers(clusterConfigs: Texts, name: string, own: Texts, replicas: number): ConfigLayers {
   return { own, cluster: inheritedConfigs(clusterConfigs, { name, internal: false }), builtIn: builtInDefaults(replicas) }
 }
 
-/** The `builtIn` layer of a topic that is created with this replication factor. */
+/** Returns the built-in defaults that depend on a new topic's replication factor. */
 export function builtInDefaults(replicas: number): Texts {
   return replicas >= REPLICAS_USUAL ? IMPLICIT : {}
 }
@@ -42,20 +42,27 @@ export function effectiveConfig(clusterConfigs: Texts, topic: TopicMetadata): To
   return parseTopicConfig(own, { ...builtIn, ...cluster })
 }
 
-/** Whether `min.insync.replicas` is implicit after a reset. A topic that never had a value keeps the minimum of 1. */
+/**
+ * Whether the topic's `min.insync.replicas` defaults to `USUAL_MIN_ISR` when it is not set explicitly. A topic with an explicit value gets
+ * that default on a reset if it has enough replicas. Any other topic keeps the default it has, which may be 1.
+ */
 export function needsImplicitMinIsr({ configs, hasImplicitMinIsr = false, partitions }: TopicMetadata): boolean {
   if (!Object.hasOwn(configs, MIN_ISR_KEY)) return hasImplicitMinIsr
   return partitions.every((state) => targetReplicas(state).length >= REPLICAS_USUAL)
 }
 
 /**
- * The `configs` of a topic description. For compatibility with existing clients, it includes the effective value of an implicit minimum.
+ * Returns the settings that a topic description lists: the explicit ones, plus the effective `min.insync.replicas` if the topic has an
+ * implicit default for it. Existing clients expect that entry.
  */
 export function listedConfigs({ configs, config, hasImplicitMinIsr }: TopicMetadata): Record<string, string> {
   return { ...configs, ...(hasImplicitMinIsr && { [MIN_ISR_KEY]: String(config.minInsyncReplicas) }) }
 }
 
-/** The cluster-wide defaults that apply to a topic. Fixed settings are copied at creation instead. */
+/**
+ * Returns the cluster-wide defaults that apply to a topic. Settings that are fixed at creation are excluded, because they are copied into
+ * the topic when it is created.
+ */
 function inheritedConfigs(clusterConfigs: Texts, { name, internal }: Pick<TopicMetadata, 'name' | 'internal'>): Texts {
   if (internal) return {}
   if (deadLetterSources(name).length > 0) return deadLetterDefaults(clusterConfigs)

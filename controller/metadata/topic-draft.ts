@@ -37,7 +37,7 @@ export class TopicDraft {
     return this.#base.topicId
   }
 
-  /** `version` is the image version with the record applied. */
+  /** Adds or updates a partition. `version` is the image version with the record applied. */
   setPartition(record: PartitionRecord, version: number): void {
     this.#partitions ??= [...this.#base.partitions]
     const { partition } = record
@@ -63,7 +63,10 @@ export class TopicDraft {
     this.#hasImplicitMinIsr = true
   }
 
-  /** `hasNewDefaults` forces the settings to be resolved again. Throws `INVALID_CONFIG` for an unknown setting. */
+  /**
+   * Returns the updated topic. `hasNewDefaults` forces its effective settings to be recomputed. Throws `INVALID_CONFIG` for an unknown
+   * setting.
+   */
   finish(clusterConfigs: Readonly<Record<string, string>>, hasNewDefaults: boolean): TopicMetadata {
     const topic = {
       ...this.#base,
@@ -75,7 +78,10 @@ export class TopicDraft {
     return this.#configs === undefined && !hasNewDefaults ? topic : { ...topic, config: effectiveConfig(clusterConfigs, topic) }
   }
 
-  /** Never lowers the version, because a snapshot lists the topic with its real version before its settings and partitions. */
+  /**
+   * Advances the topic's `changedVersion`, but never lowers it. When a snapshot is loaded, the topic record carries the real version, and
+   * the settings and partitions after it are applied with a lower one.
+   */
   #changed(version: number): void {
     this.#changedVersion = Math.max(this.#changedVersion, version)
   }

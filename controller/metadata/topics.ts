@@ -44,7 +44,7 @@ export function createTopics(image: MetadataImage, request: CreateTopicsRequest,
     request.topics.map(({ name }) => name),
   )
   const taken = new Map<string, string>()
-  // A name without dots or underscores cannot collide with a different name, so the common case skips this scan.
+  // Collect the existing names to detect those that differ only in dots and underscores. Skip the scan if no new name has either character.
   if (request.topics.some(({ name }) => /[._]/.test(name))) {
     for (const name of image.topics.keys()) taken.set(topicCollisionKey(name), name)
   }
@@ -157,8 +157,8 @@ class Plan {
   }
 
   /**
-   * Nodes that are down or have a full disk get replicas only if too few others are available. Those replicas join the ISR when their nodes
-   * recover.
+   * Adds the records for new partitions. Without an explicit assignment, nodes that are down or have a full disk get replicas only if too
+   * few others are available. Those replicas join the ISR when their nodes recover.
    */
   addPartitions(topicId: string, first: number, added: number, replicas: number, places: CreateTopic['places']): void {
     const nodes = [...this.#available, ...this.#unavailable.slice(0, Math.max(0, replicas - this.#available.length))]

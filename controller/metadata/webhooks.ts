@@ -7,10 +7,13 @@ import type { MetadataImage } from './image.ts'
 
 export type { StoredSubscription } from '../../protocol/gen/tidemark/v1/metadata.ts'
 
-/** Every node keeps all webhooks in memory, with a parked request for each. */
+/** Maximum number of webhooks. Every node keeps all of them in memory, with a parked request for each. */
 export const WEBHOOKS_MAX = 10_000
 
-/** Creates, updates or deletes a webhook. Throws `INVALID_UPDATE_VERSION` if its current state is not `before`, or `LIMIT_EXCEEDED`. */
+/**
+ * Creates, updates or deletes a webhook. Throws `INVALID_UPDATE_VERSION` if its current state is not `before`, or `LIMIT_EXCEEDED` if the
+ * cluster has too many webhooks.
+ */
 export function alterPush({ pushes }: MetadataImage, { name, before, after }: AlterPushRequest): Decision<Record<string, never>> {
   const current = pushes.get(name)
   // The change has already been applied, so this is a retry.
@@ -21,7 +24,10 @@ export function alterPush({ pushes }: MetadataImage, { name, before, after }: Al
   return { records: [{ record: { $case: 'push', value: { name, subscription: after } } }], response: {} }
 }
 
-/** Prefix of a webhook's `owner` while that user is deleted. It is part of `owner` because older versions drop new fields. */
+/**
+ * Prefix added to a webhook's `owner` when that user is deleted. A separate field would not work, because older versions drop unknown
+ * fields.
+ */
 const DELETED = 'Deleted:'
 
 /** Returns the principal of the webhook's owner if that user is deleted. */

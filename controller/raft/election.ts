@@ -8,7 +8,7 @@ import type { Raft } from './raft.ts'
 
 export function stepVoteRequest(raft: Raft, { type, from, term, index, logTerm }: Message): void {
   const canVote = raft.vote === from || (raft.vote === NO_NODE && raft.leader === NO_NODE) || (type === 'preVote' && term > raft.term)
-  // A learner also votes, because an entry that it has not received yet may have promoted it.
+  // Learners vote too: an entry that the learner has not received yet may already have promoted it to voter.
   if (!canVote || !raft.log.isUpToDate(index, logTerm)) {
     raft.send({ type: `${type === 'vote' ? 'vote' : 'preVote'}Response`, to: from, reject: true })
     return
@@ -36,7 +36,7 @@ export function stepCandidate(raft: Raft, message: Message): void {
       if (raft.role === 'candidate') countVote(raft, from, !reject)
       return
     case 'preVoteResponse':
-      // A granted pre-vote carries the proposed term.
+      // A granted pre-vote carries the proposed term, so ignore a grant for any other term.
       if (raft.role === 'preCandidate' && (reject || term === raft.term + 1)) countVote(raft, from, !reject)
       return
     default:

@@ -47,7 +47,7 @@ export class EntryLog {
     return this.unstable.offset - 1
   }
 
-  /** Returns undefined if the entry is compacted or beyond the end of the log. */
+  /** Returns the term of the entry at `index`, or undefined if the entry is compacted or beyond the end of the log. */
   term(index: number): number | undefined {
     if (index < this.firstIndex - 1 || index > this.lastIndex) return undefined
     return this.unstable.term(index) ?? this.#storage.term(index)
@@ -58,8 +58,8 @@ export class EntryLog {
   }
 
   /**
-   * Appends the new entries from a leader's append, which follow the entry (`prevIndex`, `prevTerm`). Returns the index of the append's
-   * last entry, or undefined if the log does not contain the preceding entry.
+   * Appends the entries that a leader sent, which follow the entry (`prevIndex`, `prevTerm`). Returns the index of the last entry sent, or
+   * undefined if this log does not contain the preceding entry.
    */
   acceptAppend(prevIndex: number, prevTerm: number, entries: readonly Entry[], commit: number): number | undefined {
     if (this.term(prevIndex) !== prevTerm) return undefined
@@ -126,7 +126,7 @@ export class EntryLog {
     return limitBytes([...stable, ...rest], maxBytes)
   }
 
-  /** Returns undefined if entry `from` is compacted. */
+  /** Returns the entries starting at index `from`, limited to `maxBytes`. Returns undefined if entry `from` is compacted. */
   entriesFrom(from: number, maxBytes: number): readonly Entry[] | undefined {
     return from < this.firstIndex ? undefined : this.slice(from, this.lastIndex + 1, maxBytes)
   }

@@ -15,7 +15,8 @@ export function stepFollower(raft: Raft, message: Message): void {
       return
     case 'heartbeat':
       recordLeaderContact(raft, message.from)
-      // A heartbeat commits only entries that this node has acknowledged. If the log is shorter, the node has lost durable entries.
+      // A heartbeat commits only entries that this node has acknowledged. If the log is shorter, durable entries were lost and `commitTo`
+      // throws.
       raft.log.commitTo(message.commit)
       raft.send({ type: 'heartbeatResponse', to: message.from, context: message.context })
       return
@@ -53,7 +54,8 @@ function handleAppend(raft: Raft, { from, index, logTerm, entries, commit }: Mes
     raft.send({ type: 'appendResponse', to: from, index: last })
     return
   }
-  // Hint at the last index where the logs can match. Skipping all entries with a term above the leader's saves many round trips.
+  // Reject the append, and include the last index at which the two logs can match. The hint skips all entries with a term above the
+  // append's `logTerm`, which saves many round trips.
   const hint = log.findConflictByTerm(Math.min(index, log.lastIndex), logTerm)
   raft.send({ type: 'appendResponse', to: from, index, reject: true, rejectHint: hint.index, logTerm: hint.term })
 }

@@ -2,7 +2,7 @@
 export class Inflights {
   readonly #maxCount: number
   readonly #maxBytes: number
-  /** In send order. `index` is the last entry of the append. */
+  /** The unacknowledged appends, oldest first. `index` is the index of an append's last entry. */
   #sent: { readonly index: number; readonly bytes: number }[] = []
   #bytes = 0
 
@@ -15,7 +15,7 @@ export class Inflights {
     return this.#sent.length
   }
 
-  /** The last append may exceed the size limit. Otherwise a large entry could never be sent. */
+  /** Whether the count or size limit is reached. The last append may exceed the size limit; otherwise a large entry could never be sent. */
   get isFull(): boolean {
     return this.#sent.length >= this.#maxCount || this.#bytes >= this.#maxBytes
   }

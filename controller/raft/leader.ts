@@ -6,7 +6,10 @@ import type { Raft } from './raft.ts'
 
 const NO_DATA = new Uint8Array(0)
 
-/** Makes a winning candidate the leader. It appends an empty entry, because a leader can commit only entries of its own term directly. */
+/**
+ * Makes a winning candidate the leader, and appends an empty entry. Entries of earlier terms can be committed only together with an entry
+ * of the leader's own term.
+ */
 export function becomeLeading(raft: Raft): void {
   raft.becomeLeader()
   appendEntry(raft, { index: 0, term: 0, type: 'normal', data: NO_DATA })
@@ -55,14 +58,14 @@ export function stepLeader(raft: Raft, message: Message): void {
 /** Appends an entry, assigning its index and term. Returns false if that would exceed `maxUncommittedBytes`. */
 export function appendEntry(raft: Raft, entry: Entry): boolean {
   const bytes = payloadBytes(entry)
-  // The first pending proposal is accepted at any size, and empty entries are always accepted.
+  // Enforce the limit only if other proposals are pending, so that one large entry is accepted. Empty entries are always accepted.
   if (bytes > 0 && raft.uncommittedBytes > 0 && raft.uncommittedBytes + bytes > raft.config.maxUncommittedBytes) return false
   raft.uncommittedBytes += bytes
   const index = raft.log.lastIndex + 1
   raft.log.append([{ ...entry, index, term: raft.term }])
   raft.trace('append', index)
-  // The leader acknowledges its own entry once it is durable. The message carries the term, so it is ignored if the entry has been
-  // replaced.
+  // The leader sends itself an acknowledgement, which is delivered once the entry is durable. The message carries the term, so it is
+  // ignored if a later leader has replaced the entry by then.
   raft.send({ type: 'appendResponse', to: raft.id, index })
   return true
 }
@@ -94,8 +97,8 @@ export function sendAppend(raft: Raft, to: number, mayBeEmpty: boolean): boolean
 }
 
 /**
- * Advances the commit index to the highest entry on a majority, if that entry is from the current term. An entry from an earlier term could
- * still be replaced.
+ * Advances the commit index to the highest entry that a majority has stored, if that entry is from the current term. An entry from an
+ * earlier term could still be replaced. Returns whether the index advanced.
  */
 export function maybeCommit(raft: Raft): boolean {
   const index = committedIndex(raft.members.voters.map((id) => raft.progressOf(id).match))
@@ -145,7 +148,7 @@ function sendSnapshot(raft: Raft, to: number, progress: Progress): boolean {
 }
 
 function retryAppend(raft: Raft, progress: Progress, { from, index, rejectHint, logTerm }: Message): void {
-  // Skip all local entries whose term is above the follower's term at the hint.
+  // Find the last index at which the logs can match, skipping the leader's entries whose term is above the follower's `logTerm`.
   const hint = logTerm > 0 ? raft.log.findConflictByTerm(rejectHint, logTerm).index : rejectHint
   if (!progress.handleRejection(index, hint)) return
   if (progress.state === 'replicate') progress.becomeProbe()
@@ -158,7 +161,7 @@ function handleAppendAccepted(raft: Raft, progress: Progress, { from, index }: M
   if (!hasAdvanced && !(progress.state === 'probe' && progress.match === index)) return
   if (progress.state === 'probe') progress.becomeReplicate()
   else if (progress.state === 'replicate') progress.inflights.freeUpTo(index)
-  // The follower has caught up to the start of this log, whether through the snapshot or not.
+  // The follower was waiting for a snapshot, but now has all compacted entries, so normal replication can resume.
   else if (progress.match + 1 >= raft.log.firstIndex) progress.becomeReplicate()
   if (maybeCommit(raft)) broadcastAppend(raft)
   else if (wasPaused && from !== raft.id) sendAppend(raft, from, true)
@@ -172,7 +175,7 @@ function handleAppendAccepted(raft: Raft, progress: Progress, { from, index }: M
 function handleHeartbeatResponse(raft: Raft, progress: Progress, { from, context }: Message): void {
   progress.isRecentlyActive = true
   progress.isFlowPaused = false
-  // Lost responses could leave the window full forever, so each heartbeat response frees one slot.
+  // Lost append responses could leave the in-flight window full forever, so each heartbeat response frees one slot.
   if (progress.state === 'replicate' && progress.inflights.isFull) progress.inflights.freeFirst()
   if (progress.match < raft.log.lastIndex || progress.state === 'probe') sendAppend(raft, from, true)
   if (context === '') return

@@ -6,14 +6,14 @@
 
 export const NO_NODE = 0
 
-/** A change of one member. `context` is opaque to the core. */
+/** A membership change that adds or removes one node. `context` is application data that the Raft core does not interpret. */
 export interface ConfChange {
   readonly type: 'addVoter' | 'addLearner' | 'remove'
   readonly nodeId: number
   readonly context: Uint8Array
 }
 
-/** A new leader starts its term with an entry that has empty `data`. */
+/** A Raft log entry: application data or a membership change. A new leader starts its term with an entry that has empty `data`. */
 export type Entry =
   | { readonly index: number; readonly term: number; readonly type: 'normal'; readonly data: Uint8Array }
   | { readonly index: number; readonly term: number; readonly type: 'confChange'; readonly change: ConfChange }
@@ -38,7 +38,7 @@ export interface SnapshotMeta {
   readonly confState: ConfState
 }
 
-/** The state after the entry at `meta.index`. */
+/** A snapshot of the state machine after applying the entry at `meta.index`. */
 export interface Snapshot {
   readonly meta: SnapshotMeta
   readonly data: Uint8Array
@@ -59,18 +59,27 @@ export type MessageType =
   | 'readIndex'
   | 'readIndexResponse'
 
-/** Fields that a type does not use are 0, empty, false or undefined. */
+/** A message between Raft nodes. Fields that its `type` does not use are 0, empty, false or undefined. */
 export interface Message {
   readonly type: MessageType
   readonly from: number
   readonly to: number
   readonly term: number
   /**
-   * vote: the term of the sender's last entry. append: the term of the entry before `entries`. Rejecting appendResponse: the term at
-   * `rejectHint`.
+   * The term of a log entry, depending on the message type:
+   *
+   * - `vote`: the sender's last entry.
+   * - `append`: the entry before `entries`.
+   * - a rejecting `appendResponse`: the entry at `rejectHint`.
    */
   readonly logTerm: number
-  /** vote: the sender's last index. append: the index before `entries`. appendResponse: the last accepted index, or the rejected one. */
+  /**
+   * A log index, depending on the message type:
+   *
+   * - `vote`: the sender's last index.
+   * - `append`: the index before `entries`.
+   * - `appendResponse`: the last accepted index, or the `index` of the rejected append.
+   */
   readonly index: number
   readonly commit: number
   readonly entries: readonly Entry[]
@@ -79,8 +88,11 @@ export interface Message {
   readonly rejectHint: number
   readonly snapshot: Snapshot | undefined
   /**
-   * vote and preVote: `TRANSFER` for a leadership transfer. heartbeat and its response: the read round being confirmed. readIndex and its
-   * response: the id of the read.
+   * Extra data, depending on the message type:
+   *
+   * - `vote` and `preVote`: `TRANSFER` during a leadership transfer.
+   * - `heartbeat` and its response: the id of the heartbeat round that confirms pending reads.
+   * - `readIndex` and its response: the id of the read.
    */
   readonly context: string
 }
@@ -105,7 +117,7 @@ export function makeMessage(fields: Pick<Message, 'type' | 'from' | 'to'> & Part
   return { ...BLANK, ...fields }
 }
 
-/** An entry's size for the purpose of limits. */
+/** An entry's size in bytes as counted against size limits: its payload plus a fixed overhead. */
 export function entryBytes(entry: Entry): number {
   return ENTRY_OVERHEAD_BYTES + payloadBytes(entry)
 }

@@ -22,9 +22,12 @@ export class Progress {
   pendingSnapshot = 0
   /** Whether the follower has responded since the leader's last quorum check. */
   isRecentlyActive = false
-  /** The value of `isRecentlyActive` at that last check. */
+  /** Whether the follower responded between the last two quorum checks. */
   wasRecentlyActive = false
-  /** Set while a probe is outstanding or the window is full. Cleared when the follower responds to an append or a heartbeat. */
+  /**
+   * Whether appends to the follower are paused, because a probe is outstanding or too many appends are in flight. Cleared when the follower
+   * responds to an append or a heartbeat.
+   */
   isFlowPaused = false
   readonly isLearner: boolean
   readonly inflights: Inflights

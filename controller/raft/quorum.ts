@@ -9,7 +9,7 @@ export function committedIndex(matches: readonly number[]): number {
   return sorted[majority(matches.length) - 1] as number
 }
 
-/** `votes` maps a voter to true (granted) or false (rejected), and omits voters that have not responded. */
+/** Tallies an election. `votes` maps a voter to true (granted) or false (rejected), and omits voters that have not responded. */
 export function voteResult(voters: readonly number[], votes: ReadonlyMap<number, boolean>): VoteResult {
   const granted = voters.filter((id) => votes.get(id) === true).length
   const rejected = voters.filter((id) => votes.get(id) === false).length

@@ -29,13 +29,16 @@ export interface RaftEvent {
   readonly id: number
   readonly term: number
   readonly role: Role
-  /** For `vote`, the candidate voted for. For `commit`, `append` and `snapshot`, the index. Otherwise the leader. */
+  /**
+   * Depends on `kind`: the id of the candidate for `vote`, the log index for `commit`, `append` and `snapshot`, and otherwise the leader's
+   * id.
+   */
   readonly value: number
 }
 
 export interface RaftConfig {
   readonly id: number
-  /** A node campaigns after a random timeout of one to two times this many ticks without leader contact. */
+  /** The election timeout, in ticks. A node without leader contact starts an election after a random time of one to two timeouts. */
   readonly electionTicks: number
   readonly heartbeatTicks: number
   readonly storage: RaftStorage
@@ -52,7 +55,7 @@ export interface RaftConfig {
   readonly maxInflightBytes: number
   readonly preVote: boolean
   readonly checkQuorum: boolean
-  /** Uniform in [0, 1). */
+  /** Returns a uniformly distributed random number in [0, 1). */
   readonly random: () => number
   readonly trace?: (event: RaftEvent) => void
 }
@@ -80,7 +83,8 @@ export class Raft {
   /** Messages that may be sent immediately. */
   messages: Message[] = []
   /**
-   * Messages that may be sent only after the state they report is durable. This includes the node's vote and acknowledgements to itself.
+   * Messages that may be sent only after the state that they report is durable. They include the vote and the acknowledgements that this
+   * node sends to itself.
    */
   messagesAfterPersist: Message[] = []
   /** Bytes that were proposed in this term and are not applied yet. */
@@ -127,7 +131,7 @@ export class Raft {
     this.#setRole('follower')
   }
 
-  /** Changes neither the term nor the vote, so a failed pre-vote does not disrupt the other nodes. */
+  /** Enters the pre-vote phase. The term and the vote stay unchanged, so a failed pre-vote does not disrupt the other nodes. */
   becomePreCandidate(): void {
     invariant(this.role !== 'leader', 'a leader does not campaign')
     this.votes = new Map()
@@ -148,7 +152,7 @@ export class Raft {
     this.#reset(this.term)
     this.leader = this.id
     this.progressOf(this.id).becomeReplicate()
-    // Uncommitted entries may include a membership change, so block new ones until all existing entries are applied.
+    // Uncommitted entries may include a membership change, so block further membership changes until all existing entries are applied.
     this.pendingChangeIndex = this.log.lastIndex
     this.#setRole('leader')
   }
@@ -169,8 +173,8 @@ export class Raft {
   /** Queues a message in the current term, unless `fields` specifies another. */
   send(fields: Pick<Message, 'type' | 'to'> & Partial<Message>): void {
     const message = makeMessage({ ...fields, from: this.id, term: fields.term ?? this.term })
-    // A follower's messages may report state that is not durable yet. A leader's can be sent before its write, because it counts its own
-    // entries only once they are durable.
+    // A follower's or candidate's messages wait for the disk write, because they may report state that is not durable yet. A leader can
+    // send to other nodes immediately, because its own copy of an entry counts towards a majority only once it is durable.
     const isImmediate = this.role === 'leader' && message.to !== this.id
     if (isImmediate) this.messages.push(message)
     else this.messagesAfterPersist.push(message)
@@ -207,7 +211,7 @@ export class Raft {
       if (before?.isLearner === isLearner) return before
       const inflights = new Inflights(maxInflightMessages, maxInflightBytes)
       const isSelf = id === this.id
-      // This node's own entries count only when they are durable.
+      // This node's match index covers only its durable entries.
       const progress = new Progress(isSelf ? this.log.stableIndex : (before?.match ?? 0), before?.next ?? next, isLearner, inflights)
       // A new member counts as active until the next quorum check, which gives it time to respond.
       progress.isRecentlyActive = isSelf || known.size > 0

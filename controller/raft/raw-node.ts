@@ -62,7 +62,7 @@ export class RawNode {
   /** Processes a message from another node. Invalid messages are ignored. */
   step(message: Message): void {
     const isRequest = message.type !== 'appendResponse' && message.type !== 'heartbeatResponse'
-    // Accept replication responses only from members. A request may come from a new member whose entry this node has not applied yet.
+    // Accept append and heartbeat responses only from members. Other messages may come from a new member that this node does not know yet.
     if (message.from === this.#raft.id || message.to !== this.#raft.id || (!isRequest && !this.#raft.isMember(message.from))) return
     if (!isWellFormed(message)) return
     step(this.#raft, message)
@@ -80,7 +80,8 @@ export class RawNode {
     const reason =
       this.#rejectionReason() ??
       (raft.pendingChangeIndex > raft.log.applied ? 'pending-conf-change' : undefined) ??
-      // Until this leader commits in its term, a membership change by an earlier leader could still be committed instead.
+      // Wait until this leader has committed an entry in its term. Until then, a conflicting membership change from an earlier leader could
+      // still be committed.
       (hasCommittedInTerm(raft) ? undefined : 'no-commit-in-term') ??
       (keepsVoters(raft.members, change) ? undefined : 'last-voter')
     if (reason !== undefined) return { ok: false, reason }
@@ -89,7 +90,7 @@ export class RawNode {
     return result
   }
 
-  /** Call this when the entry with the change is applied. Returns the new members. */
+  /** Applies a committed membership change and returns the new members. The driver calls this when it applies the change's entry. */
   applyConfChange(change: ConfChange): ConfState {
     const raft = this.#raft
     raft.setMembers(changeMembers(raft.members, change))
@@ -100,7 +101,7 @@ export class RawNode {
       return raft.members
     }
     if (raft.transferee !== NO_NODE && !raft.members.voters.includes(raft.transferee)) raft.transferee = NO_NODE
-    // A smaller majority may already have some uncommitted entries.
+    // If the quorum has shrunk, some uncommitted entries may now be on a majority.
     if (maybeCommit(raft)) broadcastAppend(raft)
     else for (const id of raft.others) sendAppend(raft, id, false)
     return raft.members
@@ -119,8 +120,8 @@ export class RawNode {
   }
 
   /**
-   * Requests the index that a linearizable read must wait for. The result is a read state with this `context`, which never arrives if the
-   * leader changes. Returns false if the request cannot be made now.
+   * Requests the commit index that a linearizable read must wait for. The result appears in `Ready.readStates` with this `context`, or
+   * never if the leader changes. Returns false if the request cannot be made now.
    */
   readIndex(context: string): boolean {
     const raft = this.#raft
@@ -137,7 +138,7 @@ export class RawNode {
 
   reportUnreachable(id: number): void {
     const progress = this.#raft.progress.get(id)
-    // The appends in flight were probably lost.
+    // The appends in flight were probably lost, so stop pipelining and probe the follower's log again.
     if (this.#raft.role === 'leader' && progress?.state === 'replicate') progress.becomeProbe()
   }
 

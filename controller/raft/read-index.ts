@@ -15,7 +15,7 @@ export interface ReadRequest {
 const MAX_WAITING = 10_000
 
 export class ReadRequests {
-  /** In request order. */
+  /** The pending reads, oldest first. */
   #waiting: { readonly request: ReadRequest; readonly round: string; readonly acks: Map<number, boolean> }[] = []
   /** The number of requests so far. It is never reset. */
   #count = 0
@@ -29,10 +29,10 @@ export class ReadRequests {
   }
 
   /**
-   * The round that the next heartbeats carry. Confirming the newest request also confirms all earlier ones.
+   * The round id of the newest pending read, which the next heartbeats carry. Confirming that read also confirms all earlier ones.
    *
-   * Rounds use the leader's own counter rather than the request's context. A node may reuse a context after a restart, and responses to the
-   * first request must not confirm the second.
+   * Round ids come from the leader's own counter rather than from the request's context. A node may reuse a context after a restart, and
+   * heartbeat responses for the first request must not confirm the second.
    */
   get lastRound(): string {
     return this.#waiting.at(-1)?.round ?? ''

@@ -9,18 +9,18 @@ export interface SoftState {
 }
 
 export interface Ready {
-  /** Undefined if unchanged since the last `Ready`. */
+  /** The current leader and role, or undefined if they are unchanged since the last `Ready`. */
   readonly softState: SoftState | undefined
   readonly hardState: HardState | undefined
-  /** Entries to write. They replace all log entries from the first one's index on. */
+  /** Entries to write. They replace all log entries at or after the index of the first one. */
   readonly entries: readonly Entry[]
   /** A snapshot to write and install before `entries`. */
   readonly snapshot: Snapshot | undefined
-  /** Entries to apply, in order, once everything above is durable. */
+  /** Entries to apply, in order, once `snapshot`, `entries` and `hardState` are durable. */
   readonly committedEntries: readonly Entry[]
   /** Messages that may be sent immediately. */
   readonly messages: readonly Message[]
-  /** Messages that may be sent once everything above is durable. */
+  /** Messages that may be sent once `snapshot`, `entries` and `hardState` are durable. */
   readonly messagesAfterPersist: readonly Message[]
   readonly readStates: readonly ReadState[]
   /** Whether a durable write is required before `messagesAfterPersist` are sent. */
@@ -58,6 +58,6 @@ export interface Status extends HardState, SoftState {
   readonly lastIndex: number
   readonly confState: ConfState
   readonly transferee: number
-  /** Empty unless this node is the leader. */
+  /** The replication progress of each member. Empty unless this node is the leader. */
   readonly peers: readonly PeerStatus[]
 }

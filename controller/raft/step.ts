@@ -31,14 +31,17 @@ export function step(raft: Raft, message: Message): void {
   else stepCandidate(raft, message)
 }
 
-/** Handles a message with a higher term, adopting that term unless it is only proposed. Returns false if the message must be ignored. */
+/**
+ * Handles a message with a higher term, and adopts that term unless a pre-vote only proposes it. Returns false if the message must be
+ * ignored.
+ */
 function handleHigherTerm(raft: Raft, { type, term, from, context, reject }: Message): boolean {
   if (type === 'vote' || type === 'preVote') {
     // A node with an active leader ignores vote requests, except during a leadership transfer.
     const hasActiveLeader = raft.config.checkQuorum && raft.leader !== NO_NODE && raft.electionElapsed < raft.config.electionTicks
     if (hasActiveLeader && context !== TRANSFER) return false
   }
-  // A pre-vote request and its grant carry a term that has not started.
+  // Do not adopt the term of a pre-vote request or a granted pre-vote, because that term has not started.
   if (type === 'preVote' || (type === 'preVoteResponse' && !reject)) return true
   const isFromLeader = type === 'append' || type === 'heartbeat' || type === 'snapshot'
   raft.becomeFollower(term, isFromLeader ? from : NO_NODE)
@@ -46,8 +49,9 @@ function handleHigherTerm(raft: Raft, { type, term, from, context, reject }: Mes
 }
 
 function handleLowerTerm(raft: Raft, { type, from }: Message): void {
-  // The sender may be a partitioned leader, which this response makes step down. Alternatively, this node may be stuck in a higher term
-  // than the cluster. The response then forces an election in an even higher term, which lets this node rejoin.
+  // Respond to a leader of a lower term, so that it learns this node's term and steps down. Either that leader is stale after a network
+  // partition, or this node's term is ahead of the cluster's. In the second case the resulting election raises the cluster's term, which
+  // lets this node rejoin.
   const isFromLeader = type === 'append' || type === 'heartbeat'
   if (isFromLeader && (raft.config.checkQuorum || raft.config.preVote)) raft.send({ type: 'appendResponse', to: from })
   else if (type === 'preVote') raft.send({ type: 'preVoteResponse', to: from, reject: true })

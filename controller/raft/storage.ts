@@ -1,4 +1,4 @@
-/** The core's read interface to durable entries, and the in-memory implementation that fronts every durable store. */
+/** The interface through which the Raft core reads durable entries, and its implementation, an in-memory copy of the durable store. */
 import { invariant } from './invariant.ts'
 import { type ConfState, type Entry, type HardState, limitBytes, type Snapshot } from './messages.ts'
 
@@ -8,7 +8,10 @@ export interface RaftStorage {
   firstIndex(): number
   /** The index of the newest entry, or of the snapshot if no entry follows it. */
   lastIndex(): number
-  /** Returns undefined if the entry is compacted or beyond the end. The term of the last compacted entry is still available. */
+  /**
+   * Returns the term of the entry at `index`, or undefined if the entry is compacted or beyond the end. The term of the last compacted
+   * entry is still available.
+   */
   term(index: number): number | undefined
   /** Returns the entries in `[from, to)`, which must exist. The result is limited to `maxBytes`, but has at least one entry. */
   entries(from: number, to: number, maxBytes: number): readonly Entry[]
@@ -17,11 +20,14 @@ export interface RaftStorage {
 
 const EMPTY_SNAPSHOT: Snapshot = { meta: { index: 0, term: 0, confState: { voters: [], learners: [] } }, data: new Uint8Array(0) }
 
-/** Holds the entries after `compacted`, the last discarded entry, of which only the index and term are kept. `compacted <= snapshot`. */
+/**
+ * Holds the newest snapshot and the log entries in memory. Only entries that the snapshot covers may be compacted (discarded), and the
+ * index and term of the last such entry are kept.
+ */
 export class MemoryStorage implements RaftStorage {
   #hardState: HardState = { term: 0, vote: 0, commit: 0 }
   #snapshot: Snapshot = EMPTY_SNAPSHOT
-  /** The entry just before the first one. */
+  /** The last compacted entry, which directly precedes `#entries`. */
   #compacted = { index: 0, term: 0 }
   #entries: Entry[] = []
 
@@ -62,7 +68,7 @@ export class MemoryStorage implements RaftStorage {
     this.#hardState = hardState
   }
 
-  /** Appends entries, replacing all existing entries from the first one's index on. */
+  /** Appends entries, replacing all existing entries at or after the index of the first one. */
   append(entries: readonly Entry[]): void {
     const [first] = entries
     if (first === undefined) return
@@ -75,8 +81,8 @@ export class MemoryStorage implements RaftStorage {
   }
 
   /**
-   * Replaces all state with a snapshot. Pass `compacted` if the entries after it will be appended again, even though the snapshot covers
-   * some.
+   * Replaces all state with a snapshot. The log then continues after `compacted`, which defaults to the snapshot's last entry. Pass an
+   * earlier entry in order to append retained entries that the snapshot also covers.
    */
   applySnapshot(snapshot: Snapshot, compacted: { readonly index: number; readonly term: number } = snapshot.meta): void {
     const { index, term } = compacted

@@ -12,19 +12,19 @@ export class Unstable {
     this.offset = offset
   }
 
-  /** Undefined if there is no unstable entry or snapshot. */
+  /** The index of the last entry that is not yet durable, or else of the pending snapshot. Undefined if there is neither. */
   get lastIndex(): number | undefined {
     if (this.entries.length > 0) return this.offset + this.entries.length - 1
     return this.snapshot?.meta.index
   }
 
-  /** Returns undefined if the entry is not in the unstable part. */
+  /** Returns the term of the entry at `index`, or undefined if that entry is not in this non-durable tail of the log. */
   term(index: number): number | undefined {
     if (index < this.offset) return this.snapshot?.meta.index === index ? this.snapshot.meta.term : undefined
     return this.entries[index - this.offset]?.term
   }
 
-  /** Appends entries, replacing all existing entries from the first one's index on. */
+  /** Appends entries, replacing all existing entries at or after the index of the first one. */
   append(entries: readonly Entry[]): void {
     const [first] = entries
     if (first === undefined) return

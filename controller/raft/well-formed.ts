@@ -2,8 +2,8 @@
 import { type ConfState, type Message, NO_NODE } from './messages.ts'
 
 /**
- * All numbers must be non-negative integers. Entries must be consecutive from `index + 1`, with terms that never decrease or exceed the
- * sender's. A snapshot must have an index, at least one voter, and no duplicate members.
+ * Whether a message is structurally valid. All numbers must be non-negative integers. Entries must be consecutive from `index + 1`, with
+ * terms that never decrease or exceed the sender's. A snapshot must have an index, at least one voter, and no duplicate members.
  */
 export function isWellFormed({ from, term, logTerm, index, commit, rejectHint, entries, snapshot }: Message): boolean {
   if (from === NO_NODE || ![from, term, logTerm, index, commit, rejectHint].every(isCount)) return false
