@@ -56,10 +56,16 @@ export type RemoteBroker = RemoteNode &
   RemoteSchedules &
   RemoteWebhooks
 
-/** The memory for unsent fetch responses of all connections, as a multiple of the largest response. Beyond it, responses are kept small. */
+/**
+ * The node-wide memory budget for unsent fetch responses, as a multiple of the maximum response size (`limits.fetch_bytes`). While the
+ * budget is exhausted, the node sends only small responses.
+ */
 const RESPONSE_MEMORY_FACTOR = 16
 
-/** Parked requests are authorized again after a revocation, and their wait is recomputed after a change of a quota. */
+/**
+ * Whether an ACL, credential or quota change requires waking the parked requests. After a revocation they must be authorized again, and
+ * after a quota change their throttle time must be recomputed.
+ */
 function affectsParked({ before, after }: AccessChange): boolean {
   return before !== undefined || after?.$case === 'quota' || (after?.$case === 'acl' && after.value.denied)
 }
@@ -77,7 +83,7 @@ export interface BrokerParts {
   readonly controller: Pick<ActiveController, 'send'>
   readonly controllerId: () => number
   readonly producerIds: ProducerIds
-  /** Partitions call `onWaiting` when an acknowledgement starts to wait. */
+  /** Creates the registry of local partitions. A partition calls `onWaiting` when a write starts to wait for its acknowledgement. */
   readonly createPartitions: (onWaiting: (partition: Partition) => void) => PartitionRegistry
   readonly connect: RouterParts<RemoteBroker>['connect']
   readonly createGroups: (partitions: PartitionRegistry) => Promise<GroupCoordinator>
@@ -172,17 +178,17 @@ export class Broker implements PartitionServices {
     this.offsetLookups = new OffsetLookups(this.readMemory)
   }
 
-  /** Throws unless `lazyGroups` is loaded. */
+  /** The group coordinator. Throws if `lazyGroups` has not been loaded yet. */
   get groups(): GroupCoordinator {
     return this.lazyGroups.loaded
   }
 
-  /** Throws unless `lazyQueues` is loaded. */
+  /** The queue service. Throws if `lazyQueues` has not been loaded yet. */
   get queues(): Queues {
     return this.lazyQueues.loaded
   }
 
-  /** Throws unless `lazyShares` is loaded. */
+  /** The Kafka share groups. Throws if `lazyShares` has not been loaded yet. */
   get shares(): ShareGroups {
     return this.lazyShares.loaded
   }
@@ -200,7 +206,8 @@ export class Broker implements PartitionServices {
     this.#state = 'serving'
     const load = (isInUse: boolean, event: string, coordinator: { load(): Promise<unknown> }): void => {
       if (!isInUse) return
-      // Loading fails if another version was installed over this one and the node has not been restarted yet.
+      // The coordinator's module is imported on demand. The import can fail if another tidemark version was installed over this one and the
+      // node has not been restarted yet.
       coordinator.load().catch((error: unknown) => this.runtime.log.error(event, { error: TidemarkError.from(error) }))
     }
     const loadCoordinators = (): void => {
@@ -258,7 +265,10 @@ export class Broker implements PartitionServices {
     return this.guard?.accessOf(peer) ?? FULL_ACCESS
   }
 
-  /** The connection's unacknowledged bytes continue to count against the budgets of the node and the partitions. */
+  /**
+   * Discards the produce budget of a closed connection. Its unacknowledged bytes continue to count against the budgets of the node and the
+   * partitions.
+   */
   connectionClosed(peer: string): void {
     this.#connections.delete(peer)
   }

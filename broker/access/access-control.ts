@@ -33,7 +33,7 @@ export interface AccessControlParts {
   /** Milliseconds since the Unix epoch. */
   readonly now: () => number
   readonly image: () => MetadataImage
-  /** Called for every denial. */
+  /** Called when the ACLs deny an operation, so that the denial can be audited. */
   readonly decided: (decision: AuthorizationEvent) => void
 }
 
@@ -80,7 +80,10 @@ export class AccessControl {
     this.#generation++
   }
 
-  /** `host` is the client's IP address. `login` is undefined for an unauthenticated client. */
+  /**
+   * Creates the `Access` that checks one caller's permissions. `host` is the client's IP address. `login` is undefined for an
+   * unauthenticated client.
+   */
   accessOf(login: Login | undefined, host: string): Access {
     return new CallerAccess(this, login, host)
   }
@@ -122,7 +125,7 @@ export class AccessControl {
     return this.settings.admins.some((admin) => principal === `User:${admin}`)
   }
 
-  /** Audits a denial and returns its error, or undefined if ACLs are not enforced. */
+  /** Audits a denial and returns the authorization error for the client. Returns undefined if ACLs are not enforced. */
   refuse(request: AuthorizationRequest, { rule }: Verdict): TidemarkError | undefined {
     const { principal, host, operation, type, name } = request
     const { isEnforced } = this
@@ -144,7 +147,8 @@ export class AccessControl {
 /** Suggests the command that grants the permission. Returns an empty string if a name contains characters that a shell could interpret. */
 function grantHint(user: string, operation: AclOperation, type: ResourceType, name: string): string {
   if (![user, name].every((word) => /^[\w.:@-]+$/.test(word))) return ''
-  // Producers and consumers are denied `describe` first. Suggest `read` or `write`, which they need next and which imply it.
+  // The first permission that a producer or consumer fails on is `describe`. Suggest `read` or `write` instead: the client needs one of
+  // them next, and both imply `describe`.
   const describes = operation === 'describe' && (type === 'topic' || type === 'group')
   const flag = describes || operation === 'read' ? '--read' : operation === 'write' ? '--write' : `--operation ${operation}`
   const toWrite = describes && type === 'topic' ? ', or --write,' : ''

@@ -9,11 +9,11 @@ import type { TidemarkError } from '../../protocol/errors.ts'
 export interface Login {
   readonly user: string
   /**
-   * The password or token that was used. The login ends when this entry changes. Undefined for a client certificate, an OIDC token and the
-   * configured admin password.
+   * The metadata entry of the password or token that was used. The login becomes invalid when this entry changes. Undefined for a client
+   * certificate, an OIDC token and the configured admin password.
    */
   readonly credential: AccessEntry | undefined
-  /** Milliseconds since the Unix epoch. Undefined if the login does not expire. */
+  /** Expiry time of the login, in milliseconds since the Unix epoch. Undefined if the login does not expire. */
   readonly expiresMs: number | undefined
 }
 
@@ -45,9 +45,9 @@ export const ANONYMOUS = 'User:ANONYMOUS'
 export type Permission = readonly [operation: AclOperation, type: ResourceType, name: string]
 
 export interface Access {
-  /** How the caller authenticated, and its IP address. Absent where no ACLs apply. */
+  /** How the caller authenticated, and its IP address. Absent if the caller is not subject to ACLs. */
   readonly identity?: { readonly login: Login | undefined; readonly host: string }
-  /** For example `User:billing`. */
+  /** The caller's principal, for example `User:billing`. */
   readonly principal: string
   /** Returns the authorization error, or undefined if the operation is allowed. Denials are audited. */
   refusal(operation: AclOperation, type: ResourceType, name: string): TidemarkError | undefined
@@ -59,7 +59,7 @@ export interface Access {
   allowsSome(operation: AclOperation, type: ResourceType): boolean
 }
 
-/** The access of every client when authentication is disabled. */
+/** Grants all permissions. Every client has this access when authentication is disabled. */
 export const FULL_ACCESS: Access = {
   principal: ANONYMOUS,
   refusal: () => undefined,
@@ -68,7 +68,7 @@ export const FULL_ACCESS: Access = {
   allowsSome: () => true,
 }
 
-/** The access of a node that acts on its own behalf. Unlike `FULL_ACCESS`, it is exempt from quotas too. */
+/** Grants all permissions to a node that acts on its own behalf. Unlike `FULL_ACCESS`, it is also exempt from quotas. */
 export const NODE_ACCESS: Access = { ...FULL_ACCESS }
 
 /** Throws the authorization error for the first permission that the caller lacks. */

@@ -17,7 +17,7 @@ import { type AclOperation, ANONYMOUS, type ResourceType } from './access.ts'
 const WILDCARD_PRINCIPAL = 'User:*'
 const ANY = '*'
 
-/** For each operation, the other operations whose allow rules imply it. */
+/** Maps an operation to the operations that imply it. For example, a rule that allows `read` also allows `describe`. */
 const IMPLIED_BY: Partial<Readonly<Record<AclOperation, readonly string[]>>> = {
   describe: ['read', 'write', 'delete', 'alter'],
   'describe-configs': ['alter-configs'],
@@ -42,7 +42,7 @@ export interface Verdict {
   readonly isAllowed: boolean
   /** The deciding rule, or undefined if no rule matches. */
   readonly rule: Acl | undefined
-  /** Why access is denied, where `rule` alone does not show it. */
+  /** The reason for a denial, if `rule` alone does not explain it. */
   readonly explanation?: string
 }
 
@@ -86,11 +86,15 @@ export class AclIndex {
     return allIn(this.#rules.get(ANONYMOUS)).some(({ denied }) => !denied)
   }
 
-  /** Finds a deny rule on a source topic, if the requested topic could be one of its dead-letter topics. */
+  /**
+   * Finds a deny rule that a dead-letter topic inherits from its source topic. The possible source topics are derived from the requested
+   * topic's name.
+   */
   #sourceDeny(request: AuthorizationRequest): Acl | undefined {
     const { principal, name } = request
     const denies = (rule: Acl): boolean => rule.denied && covers(rule, request)
-    // A prefix rule that matches the source also matches the dead-letter topic itself, unless that name was truncated.
+    // Only exact rules are checked here. A prefix rule that matches the source topic also matches the dead-letter topic directly, unless
+    // the source name was truncated to form the dead-letter topic's name. That case is handled below.
     for (const source of deadLetterSources(name))
       for (const { exact } of this.#rulesOf(principal)) {
         const rule = exact.get(keyOf('topic', source))?.find(denies)
@@ -152,7 +156,7 @@ function covers({ host, operation, denied }: Acl, request: AuthorizationRequest)
   return !denied && IMPLIED_BY[request.operation]?.includes(operation) === true
 }
 
-/** Why a matching allow rule does not apply; undefined if it does. */
+/** Returns the reason why an allow rule that matches the request still does not grant it, or undefined if the rule grants it. */
 function exclusionFrom(rule: Acl, { principal, operation, type, name }: AuthorizationRequest): string | undefined {
   if (principal === ANONYMOUS && rule.principal === WILDCARD_PRINCIPAL)
     return 'an allow rule for * applies to authenticated users only; clients without credentials need a rule for ANONYMOUS'

@@ -3,8 +3,9 @@
  *
  * The subject is read from DER, because the parsed form that Node.js provides loses the order and the grouping of the attributes.
  *
- * Not `@peculiar/asn1-x509`, which `tidemark cert create` uses: it decodes an invalid UTF8String as Latin-1, so two different subjects
- * could map to the same principal. Java's format and escaping would have to be written here in any case.
+ * This module does not use `@peculiar/asn1-x509`, although `tidemark cert create` does. That library decodes an invalid UTF8String as
+ * Latin-1, so two different subjects could map to the same principal. Java's format and escaping would have to be implemented here in any
+ * case.
  */
 import { isAscii, isUtf8 } from 'node:buffer'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -12,7 +13,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 export interface DerValue {
   readonly tag: number
   readonly content: Buffer
-  /** Tag, length and content. */
+  /** The complete encoding of the value: tag, length and content. */
   readonly encoded: Buffer
 }
 
@@ -33,7 +34,10 @@ const KEYWORDS: ReadonlyMap<string, string> = new Map([
 
 const STRING_TAGS = { utf8: 0x0c, printable: 0x13, teletex: 0x14, ia5: 0x16, bmp: 0x1e } as const
 
-/** `certificate` is DER. Returns an empty string for an empty subject. Throws `UNAUTHENTICATED` for a malformed encoding. */
+/**
+ * Returns the subject of a DER certificate as an RFC 2253 string, which is empty for an empty subject. Throws `UNAUTHENTICATED` for a
+ * malformed encoding.
+ */
 export function subjectName(certificate: Buffer): string {
   const [signed] = childrenOf(readDer(certificate)[0])
   const [_serial, _algorithm, _issuer, _validity, subject] = childrenOf(signed).filter(({ tag }) => tag !== VERSION_TAG)
@@ -83,12 +87,15 @@ function formatOid(content: Buffer): string {
     arcs.push(arc)
     arc = 0n
   }
-  // The first number encodes two arcs.
+  // DER packs the first two components (arcs) of an OID into one number.
   const [first = 0n, ...rest] = arcs
   return [...(first < 80n ? [first / 40n, first % 40n] : [2n, first - 80n]), ...rest].join('.')
 }
 
-/** Undefined if the value is not a valid string: replacement characters would map different values to the same text. */
+/**
+ * Decodes an ASN.1 string value. Returns undefined if the value is not a valid string, because replacing invalid characters would map
+ * different values to the same text.
+ */
 function decodeString({ tag, content }: DerValue): string | undefined {
   switch (tag) {
     case STRING_TAGS.utf8:
@@ -107,7 +114,10 @@ function decodeString({ tag, content }: DerValue): string | undefined {
   }
 }
 
-/** Java escapes more than the RFC requires: every `=` and `#`, and each space or carriage return at either end. */
+/**
+ * Escapes an attribute value as Java does. Java escapes more than RFC 2253 requires: every `=` and `#`, and each leading or trailing space
+ * or carriage return.
+ */
 function escapeValue(text: string): string {
   const characters = text.split('')
   const isVisible = (character: string): boolean => character !== ' ' && character !== '\r'

@@ -1,6 +1,7 @@
 /**
- * The caller of a request, as one node describes it to another. The receiving node authorizes the request and charges quotas as if the
- * caller had connected to it. Where nodes authenticate each other, it trusts the description only together with the node proof.
+ * The identity of the original caller, which a node attaches to a request that it forwards. The receiving node authorizes the request and
+ * charges quotas as if the caller had connected directly. If nodes authenticate each other, the receiver trusts this identity only when the
+ * request proves knowledge of the cluster secret (`node-secret.ts`).
  */
 import { createHash } from 'node:crypto'
 import { type AccessEntry, AccessRecord, accessKey } from '../../controller/metadata/access.ts'
@@ -9,16 +10,16 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { type Access, FULL_ACCESS, NODE_ACCESS } from './access.ts'
 import type { AccessControl } from './access-control.ts'
 
-/** How long to wait for metadata that the forwarding node already has. */
+/** Maximum time that the receiving node waits for its metadata to catch up with that of the forwarding node. */
 const CATCH_UP_MS = 1000
 
 export interface ForwardedCaller {
-  /** The forwarding node acts on its own behalf. */
+  /** Set if the forwarding node sends the request on its own behalf, not for a client. */
   readonly isNode?: true
   readonly clientId?: string
   /** The client's IP address. Absent if the forwarding node does not authenticate clients. */
   readonly host?: string
-  /** Absent for an anonymous client. */
+  /** The authenticated user name. Absent for an anonymous client. */
   readonly user?: string
   /** The password or token that the user authenticated with: its key in the metadata, and a digest that changes when it is replaced. */
   readonly credential?: { readonly key: string; readonly digest: string }
@@ -37,7 +38,7 @@ export function encodeCaller(access: Access, clientId: string | undefined, versi
   return Buffer.from(JSON.stringify(caller)).toString('base64url')
 }
 
-/** Returns undefined if the header is malformed. */
+/** Decodes the header that `encodeCaller` produces. Returns undefined if the header is malformed. */
 export function decodeCaller(header: string): ForwardedCaller | undefined {
   try {
     const caller = JSON.parse(Buffer.from(header, 'base64url').toString()) as ForwardedCaller
@@ -47,12 +48,15 @@ export function decodeCaller(header: string): ForwardedCaller | undefined {
   }
 }
 
-/** For a node that does not authenticate clients. */
+/** Returns the access for a forwarded caller who is not subject to ACLs: another node, or any client if authentication is off. */
 export function unauthenticatedAccess({ isNode }: ForwardedCaller): Access {
   return isNode === true ? NODE_ACCESS : FULL_ACCESS
 }
 
-/** The caller's permissions on this node. Rejects with `UNAUTHENTICATED` if its credential has been revoked or replaced. */
+/**
+ * Returns the permissions on this node of the caller identified in a forwarded request's `header`. Rejects with `UNAUTHENTICATED` if the
+ * caller's credential has been revoked or replaced.
+ */
 export async function forwardedAccess(control: AccessControl, view: MetadataView, header: string): Promise<Access> {
   const caller = decodeCaller(header)
   if (caller === undefined) throw new TidemarkError('INVALID_REQUEST', 'the forwarded caller is malformed', { outcome: 'failed' })
@@ -69,7 +73,10 @@ export async function forwardedAccess(control: AccessControl, view: MetadataView
   throw new TidemarkError('UNAUTHENTICATED', `the credential of ${user} was revoked or replaced`, { outcome: 'failed' })
 }
 
-/** Changes when the credential is replaced. Schedules store it, so the way it is computed must not change. */
+/**
+ * Returns a digest of a password or token entry, which changes when the credential is replaced. Schedules persist this digest, so the
+ * algorithm must not change.
+ */
 export function credentialDigest(entry: AccessEntry): string {
   let digest = digests.get(entry)
   if (digest === undefined) {

@@ -34,7 +34,7 @@ export interface GuardParts {
   readonly runtime: Runtime
   readonly view: MetadataView
   readonly time: ClusterTime
-  /** Undefined: no cluster secret is configured. The node then uses a random one until it stops. */
+  /** The cluster secret. Undefined if none is configured; the node then uses a random secret until it stops. */
   readonly nodes: NodeSecret | undefined
   readonly audit: Audit
   /** True if the TLS listener requests client certificates. */
@@ -49,7 +49,7 @@ export class Guard {
   readonly #audit: Audit
   readonly #view: MetadataView
   readonly #requestsClientCertificates: boolean
-  /** Undefined if OIDC is not configured. */
+  /** The verifier of OIDC tokens. Undefined if OIDC is not configured. */
   readonly #provider: Lazy<IdentityProvider> | undefined
   readonly #timers: Timers
   readonly #now: () => number
@@ -83,7 +83,8 @@ export class Guard {
     let hadSessionKey = allNodesSupport(view.image, 'session-key')
     view.subscribe((image, { changedAccess }) => {
       const hasSessionKey = allNodesSupport(image, 'session-key')
-      // Cached callers may have presented session tokens without a cluster signature.
+      // All nodes now support signing session tokens with the cluster secret. Clear the cache, because it may hold callers whose tokens
+      // lack that signature.
       if (hasSessionKey && !hadSessionKey) this.#callers.clear()
       hadSessionKey = hasSessionKey
       if (changedAccess.length === 0) return
@@ -92,7 +93,7 @@ export class Guard {
     })
   }
 
-  /** Rejects with `INVALID_CONFIG` if the admin password file is invalid. */
+  /** Reads the admin password file, if one is configured, and creates the guard. Rejects with `INVALID_CONFIG` if the file is invalid. */
   static async open(parts: GuardParts): Promise<Guard> {
     const { settings, runtime, view, time, audit } = parts
     const { adminPasswordFile, admins } = settings
@@ -108,7 +109,8 @@ export class Guard {
       builtin,
       refused,
       sessionKeys: nodes.sessionKeys,
-      // In optional mode the nodes need not share a secret, and a session grants nothing that an anonymous client lacks.
+      // With `auth.mode=optional`, session tokens need no signature from the cluster secret. In that mode the nodes may not share a secret,
+      // and an authenticated client has no more permissions than an anonymous one.
       requiresClusterSignature: () => settings.mode === 'required' && allNodesSupport(view.image, 'session-key'),
     })
     return new Guard(parts, nodes, logins)
@@ -125,7 +127,7 @@ export class Guard {
     return this.#tlsPeers.has(peer) || isLoopback(host) || this.#tlsProxies.check(host, familyOf(host))
   }
 
-  /** Throws `TLS_REQUIRED` if `authorization` holds a password and the connection is not private. */
+  /** Throws `TLS_REQUIRED` if `authorization` holds a password and the connection is not safe from eavesdropping (see `isPrivate`). */
   #checkPrivacy(peer: string, authorization: string | undefined): void {
     if (!isBasic(authorization) || this.isPrivate(peer)) return
     const message = `Basic authentication from ${hostOf(peer)} requires TLS: connect with TLS, use a token, or list your TLS proxy in auth.tls_proxies`
@@ -133,8 +135,8 @@ export class Guard {
   }
 
   /**
-   * A connection has presented a trusted certificate. It is audited only when a client request uses it, because other nodes present one
-   * with every connection.
+   * Stores the login of a connection that has presented a trusted client certificate. The login is audited later, when a client request
+   * uses it, because other nodes also present a certificate on every connection.
    */
   certified(peer: string, certificate: PeerCertificate): void {
     const user = certificateUser(certificate, this.#settings.certificateUser)
@@ -161,18 +163,27 @@ export class Guard {
     return this.#certificates.get(peer)
   }
 
-  /** The access of a connection without further credentials: that of its client certificate, or anonymous. */
+  /**
+   * Returns the permissions of a connection that presents no password or token: those of its client certificate's user, or else those of an
+   * anonymous client.
+   */
   accessOf(peer: string): Access {
     return this.control.accessOf(this.certificateLogin(peer), hostOf(peer))
   }
 
-  /** Audits a login and returns its access. */
+  /**
+   * Records a login in the audit log and returns the caller's permissions. `login` is undefined for an anonymous client, which is not
+   * audited.
+   */
   accessFor(login: Login | undefined, peer: string): Access {
     if (login !== undefined) this.#audit.loggedIn(login.user, hostOf(peer))
     return this.control.accessOf(login, hostOf(peer))
   }
 
-  /** The permissions of the caller that another node has described. Only for a request with the node proof. */
+  /**
+   * Returns the permissions of the original caller of a forwarded request. Call this only after `isNode` has verified that the request
+   * comes from a node of this cluster.
+   */
   forwarded(caller: string): Promise<Access> {
     return forwardedAccess(this.control, this.#view, caller)
   }
@@ -201,7 +212,8 @@ export class Guard {
   }
 
   /**
-   * Like `identify`, but also rejects an anonymous caller with `UNAUTHENTICATED`, unless anonymous clients have at least one permission.
+   * Authenticates a request like `identify`. In addition, rejects an anonymous caller with `UNAUTHENTICATED` if anonymous clients have no
+   * permissions at all.
    */
   async admit(peer: string, authorization: string | undefined, relay?: string): Promise<Access> {
     const access = await this.identify(peer, authorization, relay)

@@ -13,7 +13,10 @@ import { ProviderKeys, type ProviderRuntime } from './provider-keys.ts'
 /** Asymmetric algorithms only. With a shared key, any party that can verify a token could also forge one. */
 const ALGORITHMS = ['RS256', 'RS384', 'RS512', 'PS256', 'PS384', 'PS512', 'ES256', 'ES384', 'ES512', 'EdDSA', 'Ed25519']
 
-/** How far the provider's clock may be ahead of the cluster's (`nbf`). Expiry is exact. */
+/**
+ * How far the OIDC provider's clock may be ahead of the cluster's when the not-before claim (`nbf`) is checked. The expiry time is checked
+ * without tolerance.
+ */
 const CLOCK_TOLERANCE_S = 30
 
 const EXPIRED = 'the OIDC token has expired'
@@ -30,13 +33,16 @@ export class IdentityProvider {
     this.#keys = new ProviderKeys(settings.issuer, runtime)
   }
 
-  /** Rejects with `UNAUTHENTICATED`, and with `UNAVAILABLE` if the provider is down and the token's key is not cached. */
+  /**
+   * Verifies an OIDC token and returns its login. Rejects with `UNAUTHENTICATED` for an invalid token, or with `UNAVAILABLE` if the
+   * provider is down and the token's signing key is not cached.
+   */
   async check(token: string): Promise<Login> {
     const { audience, userClaim } = this.#settings
     const payload = await this.#verify(token).catch((error: unknown) => {
       throw refusalOf(error)
     })
-    // Access tokens of Amazon Cognito have no `aud`.
+    // Amazon Cognito access tokens have no `aud` claim, so their `client_id` is compared with the audience instead.
     const claim = payload.aud === undefined && payload.client_id !== undefined ? 'client_id' : 'aud'
     if (![payload[claim]].flat().includes(audience)) throw refused(`its ${claim} claim does not match auth.oidc_audience`)
     const user = payload[userClaim]
@@ -50,7 +56,7 @@ export class IdentityProvider {
     try {
       return await this.#verifyWith(token, async (...header) => (await this.#keys.current())(...header))
     } catch (error) {
-      // Without a key id, a new key looks like a wrong signature.
+      // The provider may have rotated its keys. If the token has no key id, a new signing key shows up as a failed signature check.
       const mayBeNewKey =
         error instanceof errors.JWKSNoMatchingKey ||
         (error instanceof errors.JWSSignatureVerificationFailed && decodeProtectedHeader(token).kid === undefined)
@@ -84,13 +90,13 @@ export class IdentityProvider {
   }
 }
 
-/** Names the problem without quoting the token. */
+/** Converts a token verification failure to the error for the client. The message names the problem without quoting the token. */
 function refusalOf(error: unknown): TidemarkError {
   if (TidemarkError.is(error)) return error
   if (error instanceof errors.JWTExpired) return outdatedToken(EXPIRED)
   if (error instanceof errors.JWTClaimValidationFailed) return refused(`its ${error.claim} claim is missing or not valid for this cluster`)
   if (error instanceof errors.JOSEError) return refused('it is not signed by the provider')
-  // For example an RSA key that is too short.
+  // Any other error is a problem with the provider's key, for example an RSA key that is too short.
   return refused(`the provider's key is unusable: ${(error as Error).message}`)
 }
 

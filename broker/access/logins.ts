@@ -27,7 +27,7 @@ export const TOKEN_PREFIX = 'tmk_'
 
 const NONCE_BYTES = 18
 
-/** Longer than any token that the cluster issues. OIDC tokens are verified elsewhere. */
+/** Length limit for session and API tokens, above the length of any token that the cluster issues. It does not apply to OIDC tokens. */
 const TOKEN_LENGTH_MAX = 4096
 
 /** Maximum number of queued password verifications. */
@@ -36,7 +36,7 @@ const CHECKS_MAX = 256
 /** Maximum number of verified passwords in the cache. */
 const VERIFIED_MAX = 10_000
 
-/** An address may fail this many times in a burst, and then once per `FAILURE_INTERVAL_MS`. */
+/** An IP address may fail authentication this many times in a burst, and then once per `FAILURE_INTERVAL_MS`. */
 const FAILURES_MAX = 20
 const FAILURE_INTERVAL_MS = 1000
 const ADDRESSES_MAX = 100_000
@@ -49,7 +49,10 @@ export interface LoginsParts {
   /** The first superuser, if its password is configured in `auth.admin_password_file`. */
   readonly builtin: { readonly user: string; readonly password: string } | undefined
   readonly sessionKeys: SessionKeys
-  /** False while other nodes may issue session tokens without a cluster signature that this node can verify. */
+  /**
+   * Whether a session token must be signed with the cluster secret. False while other nodes may issue tokens that lack this signature, or
+   * whose signature this node cannot verify.
+   */
   readonly requiresClusterSignature: () => boolean
   /**
    * Reports a failed attempt. `user` is set only if that user exists. `reason` is for the operator and may reveal whether a user exists, so
@@ -69,7 +72,10 @@ export class Logins {
   readonly #tokens = new Map<string, AccessToken>()
   /** Maps the digest of a verified user and password to the credential that it matched. */
   readonly #verified = new Map<string, Secrets>()
-  /** For each address, the monotonic time at which its failure count returns to zero. */
+  /**
+   * The rate limit on failed authentication attempts. Maps each IP address to the monotonic time at which its failure count has decayed to
+   * zero.
+   */
   readonly #failures = new Map<string, number>()
 
   private constructor(parts: LoginsParts) {
@@ -112,7 +118,10 @@ export class Logins {
     return { user, credential: this.#credentialOf(user, mechanism), expiresMs: undefined }
   }
 
-  /** Rejects with `UNAUTHENTICATED`, or with `BUSY` if too many verifications are queued. */
+  /**
+   * Verifies a plaintext password and returns the login. Rejects with `UNAUTHENTICATED` for a wrong user name or password, or with `BUSY`
+   * if too many verifications are queued.
+   */
   async checkPassword(user: string, password: string): Promise<Login> {
     const mechanism = SCRAM_MECHANISMS.find((one) => this.#secretsOf(user, one) !== undefined) ?? SCRAM_MECHANISMS[0]
     const secrets = this.#secretsOf(user, mechanism)
@@ -127,7 +136,9 @@ export class Logins {
     return { user, credential: this.#credentialOf(user, mechanism), expiresMs: undefined }
   }
 
-  /** Verifies a session token or an API token. Returns undefined for any other kind of token. Throws `UNAUTHENTICATED`. */
+  /**
+   * Verifies a session token or an API token, and throws `UNAUTHENTICATED` if it is invalid. Returns undefined for any other kind of token.
+   */
   checkToken(token: string): Login | undefined {
     if (token.length > TOKEN_LENGTH_MAX) return undefined
     if (token.startsWith(SESSION_PREFIX)) return this.#checkSession(token)
@@ -194,7 +205,8 @@ export class Logins {
       throw outdatedToken(
         'the session token is not signed with the current key (after an upgrade, restart or secret rotation): log in again',
       )
-    // Bounds streams that were opened while the cluster signature was not required.
+    // Cap the login at `SESSION_MS`, whatever expiry the token claims. This limits the lifetime of streams that were opened while tokens
+    // did not need to be signed with the cluster secret.
     const expiresMs = Math.min(session.expiresMs, nowMs + SESSION_MS)
     return { user, credential: this.#credentialOf(user, mechanism), expiresMs }
   }

@@ -18,10 +18,13 @@ const { InterceptingCall, status } = grpc
 const LENGTH_MIN = 16
 
 export class NodeSecret {
-  /** The value that this node presents to other nodes. */
+  /** The value, derived from the cluster secret, that this node sends to authenticate itself to other nodes. */
   readonly proof: string
   readonly sessionKeys: SessionKeys
-  /** Digests of the accepted proofs. */
+  /**
+   * Digests of the proofs that this node accepts from other nodes: one for the cluster secret, and one for the secondary secret if it is
+   * set.
+   */
   readonly #accepted: readonly Buffer[]
 
   constructor(secret: string, secondary?: string) {
@@ -31,7 +34,10 @@ export class NodeSecret {
     this.#accepted = [secret, ...others].map((one) => digestOf(proofOf(one)))
   }
 
-  /** Rejects with `INVALID_CONFIG`. */
+  /**
+   * Reads the cluster secret and the optional secondary secret. Rejects with `INVALID_CONFIG` if a file is unreadable or invalid, or a
+   * secret is too short.
+   */
   static async read({ clusterSecretFile, secondaryClusterSecretFile }: AuthSettings, files: Files): Promise<NodeSecret> {
     const secret = await readSecret('auth.cluster_secret_file', clusterSecretFile, files)
     if (secondaryClusterSecretFile === '') return new NodeSecret(secret)
@@ -43,7 +49,10 @@ export class NodeSecret {
     return this.#accepted.some((accepted) => timingSafeEqual(digest, accepted))
   }
 
-  /** Wraps `dial` so that every call carries the proof. `refused` is called with the address of a node that rejects it. */
+  /**
+   * Wraps `dial` so that every call to another node carries this node's proof of the cluster secret. `refused` is called with the address
+   * of a node that rejects the proof.
+   */
   dial(dial: Dial, refused: (address: string) => void): Dial {
     return (address, options, clock) => {
       const interceptors: grpc.Interceptor[] = [
@@ -86,7 +95,10 @@ function proofOf(secret: string): string {
   return createHmac('sha256', secret).update('tidemark node').digest('base64url')
 }
 
-/** Independent of the proof, which crosses the network. */
+/**
+ * Derives the key that signs session tokens. It must be independent of the value from `proofOf`, because that value is sent over the
+ * network.
+ */
 function sessionKeyOf(secret: string): Buffer {
   return createHmac('sha256', secret).update('tidemark session key').digest()
 }

@@ -7,11 +7,13 @@ import type { ScramMechanism } from '../../protocol/scram.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { ScramExchange } from './scram-exchange.ts'
 
-/** Limit across all addresses. Each exchange takes about 1 KB. */
+/** Maximum number of pending SCRAM exchanges across all IP addresses. Each takes about 1 KB. */
 const PENDING_MAX = 20_000
-/** Limit per address. It is high because many clients behind one address may start at the same time. */
+/**
+ * Maximum number of pending SCRAM exchanges per IP address. It is high because many clients behind one address may start at the same time.
+ */
 const PENDING_PER_HOST_MAX = 2000
-/** A client needs only two round trips and a few milliseconds of CPU time. */
+/** Time allowed for completing a SCRAM exchange. A client needs only two round trips and a few milliseconds of CPU time. */
 const TIMEOUT_MS = 30_000
 
 const ID_BYTES = 16
@@ -31,7 +33,10 @@ export class PendingExchanges {
     this.#runtime = runtime
   }
 
-  /** Returns the exchange id that the second step must present. Throws `BUSY`. */
+  /**
+   * Stores an exchange after its first step, and returns the id that the client must present in the second step. Throws `BUSY` if too many
+   * exchanges are pending.
+   */
   add(host: string, pending: PendingExchange): Buffer {
     const nowMs = this.#runtime.clock.monotonic()
     for (const [id, { expiresMs }] of this.#pending) {
@@ -47,7 +52,7 @@ export class PendingExchanges {
     return id
   }
 
-  /** Removes and returns an exchange, but only for the address that started it. */
+  /** Removes and returns a pending exchange. Returns undefined if it is unknown, has expired, or was started from another IP address. */
   take(host: string, id: Uint8Array): PendingExchange | undefined {
     const key = Buffer.from(id).toString('base64')
     const found = this.#pending.get(key)

@@ -10,13 +10,19 @@ import { isSafeUrl } from '../config/setting-values.ts'
 
 const RESPONSE_TIMEOUT_MS = 5000
 
-/** A key that the provider withdraws is accepted for at most this long, as long as the provider responds. */
+/**
+ * Cached keys older than this are fetched again. While the provider is reachable, this also limits how long a key that it has withdrawn is
+ * still accepted.
+ */
 export const KEYS_FRESH_MS = 600_000
 
 /** How long the last fetched keys are used while the provider is down. */
 export const KEYS_USABLE_MS = 86_400_000
 
-/** The minimum time between two fetches. Any client can trigger one with an unknown key id. */
+/**
+ * Minimum time between two fetches of the keys. The limit is needed because any client can trigger a fetch by sending a token with an
+ * unknown key id.
+ */
 export const FETCH_INTERVAL_MS = 1000
 
 export type ProviderRuntime = Pick<Runtime, 'clock' | 'timers' | 'log'>
@@ -24,7 +30,7 @@ export type ProviderRuntime = Pick<Runtime, 'clock' | 'timers' | 'log'>
 export class ProviderKeys {
   readonly #issuer: string
   readonly #runtime: ProviderRuntime
-  /** All times are monotonic. */
+  /** The last fetched keys. `fetchedMs` and `#attemptedMs` are on the monotonic clock. */
   #cached: { readonly keys: JWTVerifyGetKey; readonly fetchedMs: number } | undefined
   #attemptedMs = Number.NEGATIVE_INFINITY
   #isDown = false
@@ -35,18 +41,22 @@ export class ProviderKeys {
     this.#runtime = runtime
   }
 
-  /** Rejects with `UNAVAILABLE` if the provider is down and there are no usable keys. */
+  /**
+   * Returns the signing keys, and fetches them again if the cached ones are stale. Rejects with `UNAVAILABLE` if the provider is down and
+   * the cached keys are missing or too old to use.
+   */
   async current(): Promise<JWTVerifyGetKey> {
     const cached = this.#cached
     const ageMs = this.#runtime.clock.monotonic() - (cached?.fetchedMs ?? 0)
     if (cached === undefined || ageMs >= KEYS_USABLE_MS) return this.refresh()
     if (ageMs < KEYS_FRESH_MS) return cached.keys
     const refreshed = this.refresh().catch(() => cached.keys)
-    // Once the provider is known to be down, requests do not wait for further attempts to time out.
+    // If the previous fetch failed, use the cached keys at once and refresh in the background, so that requests do not wait for another
+    // timeout.
     return this.#isDown ? cached.keys : refreshed
   }
 
-  /** Fetches the keys. Concurrent callers share one fetch. Rejects with `UNAVAILABLE`. */
+  /** Fetches the keys. Concurrent callers share one fetch. Rejects with `UNAVAILABLE` if the fetch fails. */
   refresh(): Promise<JWTVerifyGetKey> {
     this.#fetching ??= this.#fetch().finally(() => {
       this.#fetching = undefined

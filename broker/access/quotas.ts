@@ -14,10 +14,10 @@ import { ANONYMOUS, NODE_ACCESS } from './access.ts'
 export const QUOTA_KEYS = ['producer_byte_rate', 'consumer_byte_rate'] as const
 export type QuotaKey = (typeof QUOTA_KEYS)[number]
 
-/** The burst window. Kafka averages its rates over about the same period. */
+/** A caller can save up this much time's worth of unused quota for a burst. Kafka averages its rates over about the same period. */
 const WINDOW_MS = 10_000
 
-/** Bounds memory, because clients can choose arbitrary client ids. */
+/** Maximum number of token buckets. It bounds memory, because clients can choose arbitrary client ids. */
 const BUCKETS_MAX = 100_000
 
 /** The part of `RequestContext` that selects a quota. */
@@ -26,12 +26,12 @@ export interface QuotaCaller {
   readonly clientId?: string | undefined
 }
 
-/** The rate that applies to a caller, and the user and client id that share its bucket. */
+/** The quota rate that applies to a caller. Callers whose matches have the same `user` and `clientId` share one token bucket. */
 export interface QuotaMatch {
   readonly bytesPerSecond: number
-  /** Undefined if all users with this client id share the bucket. */
+  /** The user that the token bucket belongs to. Undefined if all users with this client id share the bucket. */
   readonly user: string | undefined
-  /** Undefined if all clients of this user share the bucket. */
+  /** The client id that the token bucket belongs to. Undefined if all clients of this user share the bucket. */
   readonly clientId: string | undefined
 }
 
@@ -195,7 +195,7 @@ export function quotaKey(user: string | undefined, clientId: string | undefined)
   return accessKey({ $case: 'quota', value: { user, clientId, limits: {} } })
 }
 
-/** Kafka's quotas name users without the `User:` prefix that ACLs use. */
+/** Removes the `User:` prefix from a principal. As in Kafka, ACLs use the prefix and quotas do not. */
 function userOf(principal: string): string {
   return principal.replace(/^User:/, '')
 }

@@ -12,11 +12,11 @@ export interface RequestContext {
   /** The remote end of the connection, as `address:port`. */
   readonly peer: string
   /**
-   * The `host:port` that the caller connected to, or empty if unknown. Responses advertise the node addresses that are reachable in the
-   * same way.
+   * The `host:port` that the caller connected to, or empty if unknown. If nodes advertise several addresses, it determines which of them a
+   * response lists.
    */
   readonly listener: string
-  /** The index in `listen` of the listener that accepted the connection. */
+  /** The listener that accepted the connection, as an index into the `listen` setting. */
   readonly arrivedAt: number
   /** The client id, if the caller sent one. It is chosen by the client and is not authenticated. */
   readonly clientId: string | undefined

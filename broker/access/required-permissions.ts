@@ -2,15 +2,15 @@
  * The permissions that each gRPC method, Kafka API and HTTP route requires. Tests verify these tables against a running node, and the table
  * in docs/security.md is generated from them. When ACLs are enforced, a gRPC method that is not listed here is denied.
  *
- * The operations perform the checks, once for all transports. A check before dispatch could not do that job: results are authorized per
- * topic or partition, lists are filtered, and parked requests are authorized again after a revocation.
+ * The checks themselves are in the operations, which all transports share. A single check before dispatch would not be enough: results are
+ * authorized per topic or partition, lists are filtered, and parked requests are authorized again after a revocation.
  */
 import type { AclOperation, ResourceType } from './access.ts'
 
 export interface RequiredPermission {
   readonly operation: AclOperation
   readonly type: ResourceType
-  /** Permissions with the same value are alternatives: any one of them is sufficient. */
+  /** Marks alternatives: among permissions that have the same `or` value, any one is sufficient. */
   readonly or?: string
 }
 
@@ -20,17 +20,20 @@ const cluster = (operation: AclOperation): RequiredPermission => ({ operation, t
 const either = (...permissions: readonly RequiredPermission[]): readonly RequiredPermission[] =>
   permissions.map((permission) => ({ ...permission, or: 'either' }))
 
-/** For requests that any admitted client may send, because they reveal nothing about other users' resources. */
+/** No permission is required. Used for requests that reveal nothing about other users' resources. */
 const NONE: readonly RequiredPermission[] = []
 
 const CREATE = either(topic('create'), cluster('create'))
 const INIT_PRODUCER = either(topic('write'), cluster('idempotent-write'))
-/** For topic settings. Node settings require the same operation on the cluster. */
+/** The permission for describing a topic's settings. Node settings require the same operation on the cluster resource. */
 const DESCRIBE_CONFIGS = [topic('describe-configs')]
 const ALTER_CONFIGS = [topic('alter-configs')]
 const COMMIT = [group('read'), topic('read')]
 
-/** Keyed by the method path without `/tidemark.v1.`. `Access/Authenticate` is not listed, because it needs no credentials. */
+/**
+ * The permissions for each gRPC method, keyed by its path without `/tidemark.v1.`. `Access/Authenticate` is not listed, because it needs no
+ * credentials.
+ */
 export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermission[]>> = {
   'Cluster/DescribeCluster': NONE,
   'Cluster/DescribeTopics': [topic('describe')],
@@ -80,7 +83,7 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'Queues/ResetQueue': [group('delete'), topic('read')],
   'Queues/PeekJobs': [group('describe'), topic('read')],
   'Queues/PurgeQueues': [group('delete'), topic('read')],
-  // `read` is on the dead-letter topic, `write` on the topic of the queue.
+  // In the `DeadLetters` methods, the topic permission `read` refers to the dead-letter topic, and `write` to the queue's own topic.
   'DeadLetters/ListDeadLetters': [group('describe'), topic('read')],
   'DeadLetters/RedriveDeadLetters': [group('read'), topic('read'), topic('write')],
   'DeadLetters/DropDeadLetters': [group('read'), topic('read')],
@@ -101,7 +104,7 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'Schedules/CancelDelayedRecords': [topic('delete')],
 }
 
-/** Keyed by the Kafka API name. */
+/** The permissions for each Kafka API, keyed by its name. */
 export const KAFKA_PERMISSIONS: Readonly<Record<string, readonly RequiredPermission[]>> = {
   Produce: [topic('write')],
   Fetch: [topic('read')],
@@ -156,7 +159,10 @@ export const KAFKA_PERMISSIONS: Readonly<Record<string, readonly RequiredPermiss
 
 const WORK = [group('read'), topic('read')]
 
-/** Keyed by method and path. A gRPC method that is called over HTTP requires the permissions in `GRPC_PERMISSIONS`. */
+/**
+ * The permissions for each HTTP route, keyed by method and path. A gRPC method that is called over HTTP requires the permissions in
+ * `GRPC_PERMISSIONS`.
+ */
 export const HTTP_PERMISSIONS: Readonly<Record<string, readonly RequiredPermission[]>> = {
   'GET /topics/{topic}/records': [topic('read')],
   'POST /topics/{topic}/records': [topic('write')],

@@ -4,8 +4,8 @@
  *
  * An unknown user fails at the same step and with the same error as a wrong password, which prevents user enumeration.
  *
- * Not a library: `node:crypto` does the cryptography, and the rest is two messages. They need decoy credentials and a workaround for
- * librdkafka's nonce, which a conforming implementation rejects.
+ * No SCRAM library is used, because `node:crypto` does the cryptography and only two messages remain to be handled. Handling them requires
+ * decoy credentials and a workaround for librdkafka's nonce, which a conforming implementation rejects.
  */
 import { timingSafeEqual } from 'node:crypto'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -33,14 +33,17 @@ export async function verifyPassword(
   return timingSafeEqual(secretsOf(mechanism, salted, salt, iterations).storedKey, storedKey)
 }
 
-/** One exchange: two client messages and two responses. Methods throw `UNAUTHENTICATED`, which ends the exchange. */
+/**
+ * The state of one SCRAM exchange, which has two client messages and two responses. The methods throw `UNAUTHENTICATED` for a malformed
+ * message or a wrong password, which ends the exchange.
+ */
 export class ScramExchange {
   readonly #mechanism: ScramMechanism
   readonly #findSecrets: FindSecrets
   readonly #makeNonce: () => string
   #user = ''
   #secrets: Secrets | undefined
-  /** The accepted values of the client-final message without its proof. */
+  /** The strings that the client-final message may consist of, once its proof field is removed. */
   #expected: readonly string[] = []
   #transcript = ''
   #isProven = false
@@ -65,7 +68,7 @@ export class ScramExchange {
     return this.#secrets !== undefined
   }
 
-  /** `n,,n=user,r=nonce` → `r=nonce…,s=salt,i=iterations`. */
+  /** Handles the client-first message (`n,,n=user,r=nonce`) and returns the server-first message (`r=nonce…,s=salt,i=iterations`). */
   begin(message: string): string {
     if (this.isStarted) throw malformed('the exchange has already started')
     const parts = /^([ny]),(?:a=([^,]*))?,(n=([^,]+),r=([!-+\--~]+))$/.exec(message)
@@ -83,13 +86,14 @@ export class ScramExchange {
     const serverFirst = `r=${combinedNonce},s=${Buffer.from(secrets.salt).toString('base64')},i=${secrets.iterations}`
     const header = `${binding},${authorizationId === undefined ? '' : `a=${authorizationId}`},`
     const bound = `c=${Buffer.from(header).toString('base64')}`
-    // librdkafka before 2.6.1, used by kcat and many other clients, repeats the client nonce. The server nonce is still verified.
+    // Also accept the client nonce twice in a row, as librdkafka before 2.6.1 sends it (kcat and many other clients use librdkafka). The
+    // server nonce is still verified.
     this.#expected = [`${bound},r=${combinedNonce}`, `${bound},r=${nonce}${combinedNonce}`]
     this.#transcript = `${bare},${serverFirst}`
     return serverFirst
   }
 
-  /** `c=…,r=nonce…,p=proof` → `v=signature`. */
+  /** Verifies the client-final message (`c=…,r=nonce…,p=proof`) and returns the server-final message (`v=signature`). */
   finish(message: string): string {
     const secrets = this.#secrets
     if (secrets === undefined || this.#expected.length === 0) throw malformed('unexpected client-final message')

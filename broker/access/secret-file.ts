@@ -6,7 +6,10 @@ import { readSmallFile } from '../../runtime/small-file.ts'
 
 const BYTES_MAX = 4096
 
-/** Rejects with `INVALID_CONFIG`. The message names the setting and the file, but never quotes the contents. */
+/**
+ * Reads the secret from the file that `setting` names. Rejects with `INVALID_CONFIG` if the file is unreadable or invalid. The error
+ * message names the setting and the file, but never quotes the contents.
+ */
 export async function readSecretFile(setting: string, path: string, files: Files): Promise<string> {
   const name = `${setting}: ${path}`
   const bytes = await readSmallFile(files, path, BYTES_MAX).catch(({ message }: Error) => {

@@ -5,9 +5,9 @@ import type { Guard } from './guard.ts'
 import type { Quotas } from './quotas.ts'
 
 export interface AccessServices extends NodeServices {
-  /** Undefined if authentication is off. Every client then has full access. */
+  /** Authenticates callers. Undefined if authentication is off, in which case every client has full access. */
   readonly guard: Guard | undefined
-  /** Undefined if auditing is off. */
+  /** The audit log. Undefined if auditing is off. */
   readonly audit: Audit | undefined
   readonly quotas: Quotas
 }

@@ -1,9 +1,9 @@
 /**
  * The format of session tokens: `tms_<claims>.<password signature>.<cluster signature>`.
  *
- * The password signature uses the user's SCRAM server key, so a token ends when the password changes. That key is in the data directory.
- * The cluster signature uses a key that is not, so a copy of the data directory is not enough to create a token. Nodes without the feature
- * `session-key` neither write nor read the cluster signature.
+ * The password signature uses the user's SCRAM server key, so changing the password invalidates the token. The server key is stored in the
+ * data directory. The cluster signature uses a key derived from the cluster secret, which is not stored there, so a copy of the data
+ * directory is not enough to forge a token. Nodes without the feature `session-key` neither write nor verify the cluster signature.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -11,7 +11,10 @@ import { isScramMechanism, type ScramMechanism } from '../../protocol/scram.ts'
 
 export const SESSION_PREFIX = 'tms_'
 
-/** The first key signs. All keys verify. */
+/**
+ * The keys for the cluster signature of session tokens. New tokens are signed with the first key, and a signature by any of the keys is
+ * accepted.
+ */
 export type SessionKeys = readonly [Uint8Array, ...Uint8Array[]]
 
 export interface SessionClaims {
@@ -31,7 +34,7 @@ export function signSession({ user, mechanism, expiresMs }: SessionClaims, serve
   return `${SESSION_PREFIX}${signed}.${sign(key, signed)}`
 }
 
-/** Verifies nothing by itself. Throws `UNAUTHENTICATED` for a malformed token. */
+/** Parses a session token without verifying its signatures or its expiry. Throws `UNAUTHENTICATED` for a malformed token. */
 export function parseSession(token: string): SessionToken {
   const [claims = '', passwordSignature = '', clusterSignature = ''] = token.slice(SESSION_PREFIX.length).split('.')
   return {
@@ -46,7 +49,7 @@ function parseClaims(claims: string): SessionClaims {
     const [user, mechanism, expiresMs] = JSON.parse(Buffer.from(claims, 'base64url').toString('utf8')) as [string, ScramMechanism, number]
     if (typeof user === 'string' && isScramMechanism(mechanism) && typeof expiresMs === 'number') return { user, mechanism, expiresMs }
   } catch {
-    // Reported below.
+    // The error for a malformed token is thrown below.
   }
   throw new TidemarkError('UNAUTHENTICATED', 'the session token is malformed')
 }

@@ -4,7 +4,10 @@ import type { Access, AclOperation } from './access.ts'
 
 export type TopicFilter = (topic: string) => boolean
 
-/** Accepts the topics that the caller may describe. Caches its decisions, so use one filter per response. */
+/**
+ * Returns a filter that accepts the topics that the caller may describe. The filter caches its decisions, so create a new one for each
+ * response.
+ */
 export function visibleTo(access: Access): TopicFilter {
   const decisions = new Map<string, boolean>()
   return (topic) => {
@@ -15,8 +18,8 @@ export function visibleTo(access: Access): TopicFilter {
 }
 
 /**
- * Like `Access.refusal`, for a topic that the request identifies indirectly: by its id, or through a webhook. If the caller may not
- * describe the topic, the error refers to it by `alias`. The audit log still records the name.
+ * Returns the authorization error, if any, for a topic that the request identifies indirectly: by its id, or through a webhook. If the
+ * caller may not describe the topic, the error uses `alias` in place of the topic name. The audit log still records the name.
  */
 export function indirectRefusal(access: Access, operation: AclOperation, topic: string, alias: string): TidemarkError | undefined {
   const refusal = access.refusal(operation, 'topic', topic)
@@ -24,7 +27,7 @@ export function indirectRefusal(access: Access, operation: AclOperation, topic: 
   return new TidemarkError(refusal.code, `${access.principal} may not ${operation} ${alias}`, { outcome: 'failed' })
 }
 
-/** Throws the `indirectRefusal`. */
+/** Like `indirectRefusal`, but throws the authorization error. */
 export function checkIndirect(access: Access, operation: AclOperation, topic: string, alias: string): void {
   const refusal = indirectRefusal(access, operation, topic, alias)
   if (refusal !== undefined) throw refusal

@@ -23,12 +23,12 @@ export interface ConfigSourceEntry {
 }
 
 export interface ConfigSources {
-  /** Unparsed values, keyed by setting name. */
+  /** Unparsed values of command-line flags, keyed by setting name. */
   readonly flags?: Readonly<Record<string, string>>
   readonly environment?: Readonly<Record<string, string | undefined>>
-  /** The parsed file. Settings are nested objects, or have dotted names. */
+  /** The parsed configuration file. Settings are nested objects, or have dotted names. */
   readonly file?: unknown
-  /** Used in error messages. */
+  /** The path of the configuration file, for error messages. */
   readonly filePath?: string
   /** Command-specific defaults that override those in `NODE_SETTINGS`. */
   readonly defaults?: Readonly<Record<string, string>>
@@ -39,13 +39,14 @@ export interface LoadedConfig {
   readonly entries: readonly ConfigSourceEntry[]
 }
 
-/** `limits.fetch_bytes` → `TIDEMARK_LIMITS_FETCH_BYTES`. */
+/** Returns the environment variable for a setting: `limits.fetch_bytes` → `TIDEMARK_LIMITS_FETCH_BYTES`. */
 export function environmentName(key: string): string {
   return `TIDEMARK_${key.replaceAll('.', '_').toUpperCase()}`
 }
 
 /**
- * Throws `INVALID_CONFIG` for an unknown, invalid or inconsistent setting, and `INSECURE_LISTEN` for an unprotected non-loopback listener.
+ * Merges the settings from all sources and validates them. Throws `INVALID_CONFIG` for an unknown, invalid or inconsistent setting, and
+ * `INSECURE_LISTEN` for an unprotected non-loopback listener.
  */
 export function loadNodeConfig(sources: ConfigSources): LoadedConfig {
   const flags = checkKeys(sources.flags ?? {}, 'flag')
@@ -175,7 +176,7 @@ export function defaultNodeConfig(overrides: ConfigOverrides = {}): NodeConfig {
   })
 }
 
-/** Stores each value in the field that its row of `NODE_SETTINGS` names. */
+/** Builds the frozen `NodeConfig` from parsed values. `NODE_SETTINGS` names the target field of each setting. */
 function configOf(values: Record<string, unknown>): NodeConfig {
   const get = <T>(key: string): T => values[key] as T
   const config: Record<string, unknown> = { tls: tlsOf(get) }
@@ -186,7 +187,7 @@ function configOf(values: Record<string, unknown>): NodeConfig {
     if (second === undefined) config[first] = values[key]
     else sections[first as Section][second] = values[key]
   }
-  // The copies get V8's fast property layout, which objects lose when many properties are added by computed name.
+  // Copy each object to restore V8's fast property layout, which an object loses when many properties are added by computed name.
   for (const [name, section] of Object.entries(sections)) config[name] = Object.freeze(Object.fromEntries(Object.entries(section)))
   return Object.freeze(Object.fromEntries(Object.entries(config))) as unknown as NodeConfig
 }
@@ -214,10 +215,13 @@ function tlsOf(get: <T>(key: string) => T): TlsSettings | undefined {
   })
 }
 
-/** Longer than any setting name. Stops the recursion on cyclic objects, which YAML aliases can create. */
+/**
+ * Maximum length of a dotted key, above that of any setting name. It stops `flatten` from recursing forever on cyclic objects, which YAML
+ * aliases can create.
+ */
 const PREFIX_LENGTH_MAX = 100
 
-/** `{ limits: { fetch_bytes: '1MiB' } }` → `{ 'limits.fetch_bytes': '1MiB' }`. */
+/** Flattens nested settings to dotted keys: `{ limits: { fetch_bytes: '1MiB' } }` → `{ 'limits.fetch_bytes': '1MiB' }`. */
 function flatten(file: unknown, source: string, prefix = ''): Record<string, string> {
   if (file === null || file === undefined) return {}
   if (prefix.length > PREFIX_LENGTH_MAX) throw new TidemarkError('INVALID_CONFIG', `${source}: ${prefix.slice(0, 30)}… is not a setting`)

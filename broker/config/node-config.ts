@@ -6,9 +6,9 @@ export type LogFormat = 'auto' | 'json' | 'pretty'
 
 export interface Limits {
   readonly connectionsMax: number
-  /** 0 means 90% of `connectionsMax`. */
+  /** Maximum number of open connections from one IP address. 0 means 90% of `connectionsMax`. */
   readonly connectionsPerAddressMax: number
-  /** Per second. */
+  /** Maximum number of new connections per second from one IP address. */
   readonly newConnectionsPerAddressMax: number
   readonly streamsPerConnectionMax: number
   readonly requestsPerStreamMax: number
@@ -38,7 +38,7 @@ export interface Limits {
 }
 
 export interface GroupSettings {
-  /** The default for members that request no timeout. The next two fields bound a requested timeout. */
+  /** The session timeout for group members that do not request one. The next two fields bound a requested timeout. */
   readonly sessionTimeoutMs: number
   readonly sessionTimeoutMinMs: number
   readonly sessionTimeoutMaxMs: number
@@ -67,9 +67,15 @@ export interface QueueSettings {
 export interface TlsSettings {
   readonly cert: string
   readonly key: string
-  /** If empty, the CAs built into Node.js are trusted. */
+  /**
+   * File with the CA certificates to trust. If empty, the CAs built into Node.js are trusted for other nodes, and no client certificate is
+   * trusted.
+   */
   readonly ca: string
-  /** If false, plaintext is accepted from clients and used for nodes that do not support TLS. */
+  /**
+   * Whether all connections must use TLS. If false, the node accepts plaintext from clients, and uses plaintext to reach nodes that do not
+   * support TLS.
+   */
   readonly isRequired: boolean
   readonly clientAuth: 'none' | 'want' | 'need'
 }
@@ -86,7 +92,7 @@ export interface OidcSettings {
 /** Authentication and authorization settings. The files are read at startup. */
 export interface AuthSettings {
   readonly mode: 'off' | 'optional' | 'required'
-  /** Superusers. */
+  /** The user names of the superusers, who bypass all ACLs. */
   readonly admins: readonly string[]
   /** File with the password of the first superuser. Empty if not set. */
   readonly adminPasswordFile: string
@@ -101,7 +107,7 @@ export interface AuthSettings {
 }
 
 export interface NodeConfig {
-  /** Never empty. */
+  /** The addresses to listen on. There is always at least one. */
   readonly listen: readonly ListenAddress[]
   /** Advertised addresses; other nodes use the first. If empty, the `listen` addresses are used. */
   readonly advertise: readonly ListenAddress[]
@@ -126,7 +132,7 @@ export interface NodeConfig {
   readonly defaultReplicas: number
   readonly retentionCheckMs: number
   readonly compactionCheckMs: number
-  /** 0 disables scrubbing. */
+  /** The period in which scrubbing verifies the checksums of all data on the node. 0 disables scrubbing. */
   readonly scrubPeriodMs: number
   readonly shutdownTimeoutMs: number
   /** The initial quorum. If this and `join` are empty, the node is the only voter. */

@@ -355,7 +355,8 @@ const ROWS = {
     defaultText: '2000',
     text: 'Maximum number of new connections per second from one IP address.',
   },
-  // Clients rely on the minimum values of this setting and the next: above them, they open another connection or stream.
+  // Clients assume that every node allows at least the minimum of this setting and of the next one. A client that needs more opens another
+  // connection or stream.
   'limits.streams_per_connection': {
     field: 'limits.streamsPerConnectionMax',
     type: integer(128, 100_000),

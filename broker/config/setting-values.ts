@@ -7,7 +7,7 @@ export type Role = 'broker' | 'controller'
 
 export interface ListenAddress {
   readonly host: string
-  /** 0: any free port. */
+  /** The TCP port. 0 picks any free port. */
   readonly port: number
 }
 
@@ -28,7 +28,10 @@ export const duration = (min: number, max: number): NodeSettingType => ({ kind: 
 export const size = (min: number, max: number): NodeSettingType => ({ kind: 'size', min, max })
 export const integer = (min: number, max: number): NodeSettingType => ({ kind: 'integer', min, max })
 
-/** Throws `INVALID_CONFIG` with the setting's name, the given text and the allowed values. */
+/**
+ * Parses the text of a setting according to its type. For an invalid value, throws `INVALID_CONFIG` with the setting's name, the given text
+ * and the allowed values.
+ */
 export function parseValue(key: string, type: NodeSettingType, text: string): unknown {
   switch (type.kind) {
     case 'string':
@@ -42,7 +45,7 @@ export function parseValue(key: string, type: NodeSettingType, text: string): un
     case 'ports':
       return parsePorts(key, text)
     case 'names':
-      // Separated by semicolons, because certificate subjects contain commas.
+      // User names are separated by semicolons, because a name can be a certificate subject, which contains commas.
       return listOf(text, ';')
     case 'origins':
       return listOf(text).map((part) => parseOrigin(key, part))
@@ -60,7 +63,7 @@ export function parseValue(key: string, type: NodeSettingType, text: string): un
   }
 }
 
-/** Normalizes to the form that browsers send: no path and no default port. */
+/** Parses a CORS origin and normalizes it to the form that browsers send: no path and no default port. */
 function parseOrigin(key: string, text: string): string {
   const url = URL.parse(text)
   if (text === '*') return text
@@ -69,7 +72,7 @@ function parseOrigin(key: string, text: string): string {
   return url.origin
 }
 
-/** Accepts a host name, a wildcard domain, an IP address or a network. */
+/** Validates an allowed webhook destination: a host name, a wildcard domain, an IP address or a network. */
 function parseDestination(key: string, text: string): string {
   const isHost = /^(\*\.)?[\w.-]+(:\d{1,5})?$/.test(text) || /^\[[\da-fA-F:.]+\](:\d{1,5})?$/.test(text)
   if (!isHost && !isNetwork(text))
@@ -77,7 +80,7 @@ function parseDestination(key: string, text: string): string {
   return text
 }
 
-/** Returns CIDR notation, also for a single address. */
+/** Parses an IP address or a network, and returns it in CIDR notation. */
 function parseNetwork(key: string, text: string): string {
   if (isIP(text) !== 0) return `${text}/${isIP(text) === 4 ? 32 : 128}`
   if (!isNetwork(text)) throw invalidValue(key, text, 'an IP address such as 10.0.0.7, or a network such as 10.0.0.0/8')
@@ -106,7 +109,7 @@ function parsePorts(key: string, text: string): readonly ListenAddress[] {
   return ports
 }
 
-/** A wildcard address occupies its port on all interfaces. */
+/** Whether two listen addresses conflict. A wildcard address occupies its port on all interfaces. */
 function isSamePort(one: ListenAddress, other: ListenAddress): boolean {
   return one.port !== 0 && one.port === other.port && (one.host === other.host || isWildcard(one.host) || isWildcard(other.host))
 }
@@ -148,14 +151,14 @@ export function isWildcard(host: string): boolean {
   return host === '0.0.0.0' || /^[0:]*:[0:]*$/.test(host)
 }
 
-/** The loopback destinations, used as `push.allow` by development nodes that listen only on loopback. */
+/** The loopback hosts and networks. A development node that listens only on loopback allows them as webhook destinations (`push.allow`). */
 export const THIS_MACHINE: readonly string[] = ['localhost', '127.0.0.0/8', '::1/128']
 
 export function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '::1' || /^127\./.test(host)
 }
 
-/** True for HTTPS, or for HTTP on loopback. Other plaintext responses could be forged. */
+/** True for an HTTPS URL, or an HTTP URL on loopback. Responses from any other HTTP URL could be forged in transit. */
 export function isSafeUrl({ protocol, hostname }: URL): boolean {
   return protocol === 'https:' || (protocol === 'http:' && isLoopback(hostname.replace(/^\[|\]$/g, '')))
 }

@@ -13,7 +13,7 @@ export interface AddressLimitsOptions {
 
 interface Address {
   openCount: number
-  /** The token bucket for new connections. It refills completely in one second. */
+  /** The number of new connections that the address may open now. This token bucket refills completely in one second. */
   tokens: number
   atMs: number
 }

@@ -2,15 +2,16 @@
  * Memory budgets for the bytes in flight on a node, a connection or a partition.
  *
  * A request that does not fit is rejected with `BUSY` and a retry delay based on the rate at which the budget drains. If the protocol has
- * no such error, the request waits instead. While requests are waiting, new arrivals may take only as many bytes as the waiters have been
- * granted, so neither group starves. An empty budget admits any request, so a request larger than the budget is slow but still possible.
+ * no such error, the request waits instead. A new request may overtake the waiting ones, but only for as many bytes as waiting requests
+ * have been granted, so that neither new nor waiting requests starve. An unused budget admits any request, so a request larger than the
+ * whole budget is slow but still possible.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock, Log } from '../../runtime/runtime.ts'
 
 /** The fraction of the budget at which the node logs a warning, before it has to reject requests. */
 const WARN_AT = 0.7
-/** The warning is re-armed when usage falls to this fraction. */
+/** After a warning, usage must fall to this fraction of the budget before the next warning is logged. */
 const RECOVERED_AT = 0.5
 
 /** Bounds of the retry delay. A shorter delay would be pointless, and a longer one would leave the client idle. */
@@ -54,18 +55,21 @@ export class ByteBudget {
     return this.#usedBytes === 0 || this.#usedBytes + bytes <= this.maxBytes
   }
 
-  /** True if a new arrival may take bytes: no request is waiting, or the waiters have had their share. */
+  /**
+   * True if a new request may take bytes without queuing: either no request is waiting, or new requests still have an allowance to overtake
+   * the waiting ones (`#aheadBytes`).
+   */
   get isOpen(): boolean {
     return this.#waiting.size === 0 || this.#aheadBytes > 0
   }
 
-  /** Takes `bytes` for a request that has not waited. */
+  /** Reserves `bytes` for a request that did not queue, and deducts them from the allowance for overtaking waiting requests. */
   takeAhead(bytes: number): void {
     this.#aheadBytes = Math.max(0, this.#aheadBytes - bytes)
     this.take(bytes)
   }
 
-  /** Takes `bytes`. Call this only when `fits` has returned true. */
+  /** Reserves `bytes` of the budget. It does not check the limit, so call `fits` first. */
   take(bytes: number): void {
     this.#usedBytes += bytes
     if (!this.#warned && this.#usedBytes >= this.maxBytes * WARN_AT) {

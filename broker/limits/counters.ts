@@ -48,6 +48,6 @@ export class Counters {
   scrubbedBytes = 0
   scrubPassCount = 0
   readonly produceLatency: LatencyHistogram = new LatencyHistogram()
-  /** Keyed by API name. */
+  /** Request statistics of the Kafka protocol, keyed by API name. */
   readonly kafka: Map<string, KafkaApiCounters> = new Map()
 }

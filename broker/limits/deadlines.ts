@@ -7,7 +7,7 @@
 import type { Clock, Timer, Timers } from '../../runtime/runtime.ts'
 
 export interface Deadline {
-  /** On the monotonic clock. */
+  /** The time at which the deadline expires, on the monotonic clock. */
   readonly atMs: number
   /** Called once, at `atMs` or later, unless the deadline was removed before. */
   expired(): void
@@ -87,7 +87,7 @@ export class Deadlines {
   }
 
   #sweep(): void {
-    // A sorted array is a heap.
+    // A sorted array is a valid binary heap, so sorting rebuilds the heap.
     this.#heap = this.#heap.filter((entry) => !entry.removed).sort((a, b) => a.deadline.atMs - b.deadline.atMs)
   }
 }

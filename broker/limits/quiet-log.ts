@@ -8,7 +8,7 @@ import type { Clock, Log } from '../../runtime/runtime.ts'
 
 const QUIET_MS = 60_000
 
-/** Bounds memory, because a reason can contain client input. */
+/** Maximum number of distinct kinds of event that are tracked. It bounds memory, because an event's `reason` can contain client input. */
 const CAUSES_MAX = 1000
 
 export function quietLog(log: Log, clock: Clock): Log {

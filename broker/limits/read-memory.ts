@@ -1,13 +1,14 @@
 /**
  * The node-wide budget for records that the node has decoded from stored batches (`limits.read_memory`).
  *
- * Each reader has a `ReadLease`. These rules keep the budget from deadlocking or starving a reader:
+ * Each reader tracks its memory in a `ReadLease`. These rules keep the budget from deadlocking or starving a reader:
  *
  * - The first `FREE_BYTES` of an active reader are not charged, so a reader of ordinary records never waits.
- * - Further records are decoded only while at most half of the budget is in use. The other half is for the one record that a reader needs
- *   to make progress. A record larger than the whole budget is admitted when the budget is empty.
- * - A reader waits only while it holds nothing, in arrival order, and gets `BUSY` after `WAIT_MS`.
- * - For a waiting reader the node drops cached records, and then disconnects clients that have not accepted a response within `STALL_MS`.
+ * - Further records are decoded only while at most half of the budget is in use. The other half is reserved for the one record that a
+ *   reader needs to make progress. A record larger than the whole budget is admitted when the budget is unused.
+ * - A reader waits for memory only while it holds none. Readers wait in arrival order, and get `BUSY` after `WAIT_MS`.
+ * - To free memory for a waiting reader, the node first drops cached records. It then disconnects clients that have not read their response
+ *   within `STALL_MS`.
  */
 import type { DecompressionPacer, ScannerOptions } from '../../protocol/record-scanner.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
@@ -22,7 +23,7 @@ const STALL_MS = 5000
 /** How often a waiting reader looks for memory to reclaim. */
 const RECLAIM_MS = 100
 
-/** A cache that has been unused for this long may be evicted for the read-ahead of another reader. */
+/** Cached records that have been unused for this long may be evicted so that another reader can read ahead. */
 const CACHE_IDLE_MS = 1000
 
 /**
@@ -44,20 +45,25 @@ interface Reclaimable {
 
 export class ReadMemory {
   readonly budget: ByteBudget
-  /** Acquire it around reading batches from a log and decoding them. Never wait for the budget meanwhile. */
+  /**
+   * Limits concurrent log reads. Hold this semaphore while reading and decoding batches, and never wait for the memory budget while holding
+   * it.
+   */
   readonly logReads: Semaphore = new Semaphore(LOG_READS_MAX)
-  /** The options to use for every scan of a stored batch on this node. */
+  /** The options that every scan of a stored batch on this node must use, so that decompression is limited node-wide. */
   readonly scannerOptions: ScannerOptions
   readonly #runtime: Pick<Runtime, 'clock' | 'timers'>
   readonly #decompressions = new Semaphore(DECOMPRESSIONS_MAX)
-  /** Oldest first, as is `#responses`. */
+  /**
+   * Leases whose memory can be reclaimed, oldest first: `#caches` for idle readers' cached records, and `#responses` for unsent responses.
+   */
   readonly #caches = new Map<ReadLease, Reclaimable>()
   readonly #responses = new Map<ReadLease, Reclaimable>()
   #waitingCount = 0
   #disconnectedCount = 0
 
   constructor(maxBytes: number, runtime: Pick<Runtime, 'clock' | 'timers'>) {
-    // Without a log: caches fill the budget in normal operation, so high usage is no reason for a warning.
+    // This budget logs no warnings, because caches fill it in normal operation.
     this.budget = new ByteBudget('bytes of decoded records on this node (limits.read_memory)', maxBytes, runtime.clock)
     this.#runtime = runtime
     this.scannerOptions = { copies: true, throttle: (chunks) => this.#throttle(chunks), pacer: new TurnPacer(runtime.timers) }
@@ -67,7 +73,10 @@ export class ReadMemory {
     return this.#disconnectedCount
   }
 
-  /** Whether readers may take `bytes` more than they need to make progress. */
+  /**
+   * Whether the budget has room for `bytes` of optional read-ahead, after evicting idle caches if necessary. False while any reader is
+   * waiting for memory.
+   */
   hasSpare(bytes = 0): boolean {
     if (this.#waitingCount > 0) return false
     const fits = (): boolean => this.budget.usedBytes + bytes <= this.budget.maxBytes * SPARE_SHARE
@@ -75,7 +84,7 @@ export class ReadMemory {
     return fits()
   }
 
-  /** Whether `bytes` that a reader needs fit now, after reclaiming what can be reclaimed. */
+  /** Tries to make room for `bytes` by evicting caches and then disconnecting stalled clients. Returns whether the bytes now fit. */
   makeRoom(bytes: number): boolean {
     const fits = (): boolean => this.budget.fits(bytes)
     this.#reclaim(this.#caches, 0, fits)
@@ -83,7 +92,10 @@ export class ReadMemory {
     return fits()
   }
 
-  /** Waits for `bytes`, and calls `granted` once they are charged. Rejects with `BUSY`. Resolves with false if `signal` aborts. */
+  /**
+   * Waits until `bytes` fit, charges them to the budget, calls `granted` and resolves with true. Resolves with false if `signal` aborts.
+   * Rejects with `BUSY` after `WAIT_MS`.
+   */
   async wait(bytes: number, granted: () => void, signal: AbortSignal | undefined): Promise<boolean> {
     if (signal?.aborted === true) return false
     const { timers } = this.#runtime
@@ -115,7 +127,10 @@ export class ReadMemory {
     }
   }
 
-  /** Registers a cache, unless the memory is needed for something else. */
+  /**
+   * Registers a lease's records as an evictable cache. Returns false if a reader is waiting for memory, or if `moreBytes` do not fit after
+   * evicting other caches.
+   */
   addCache(lease: ReadLease, moreBytes: number, reclaim: () => void): boolean {
     const fits = (): boolean => this.budget.usedBytes + moreBytes <= this.budget.maxBytes
     this.#reclaim(this.#caches, 0, fits)
@@ -128,13 +143,16 @@ export class ReadMemory {
     if (!this.#responses.has(lease)) this.#responses.set(lease, { sinceMs: this.#runtime.clock.monotonic(), reclaim })
   }
 
-  /** The lease can no longer be reclaimed. */
+  /** Unregisters a lease as a cache or an unsent response, so that its memory is no longer reclaimed. */
   remove(lease: ReadLease): void {
     this.#caches.delete(lease)
     this.#responses.delete(lease)
   }
 
-  /** Returns the number of leases reclaimed. */
+  /**
+   * Frees the memory of leases that are at least `ageMs` old, oldest first, until `isEnough` returns true. Returns the number of leases
+   * freed.
+   */
   #reclaim(leases: Map<ReadLease, Reclaimable>, ageMs: number, isEnough: () => boolean): number {
     let count = 0
     for (const [lease, { sinceMs, reclaim }] of leases) {
@@ -151,7 +169,7 @@ export class ReadMemory {
     try {
       for await (const chunk of chunks) {
         yield chunk
-        // snappy and lz4 decompress on the event loop.
+        // Yield to other work after each chunk, because snappy and lz4 decompress on the event loop.
         await new Promise<void>((resolve) => this.#runtime.timers.nextTurn(resolve))
       }
     } finally {
@@ -185,12 +203,12 @@ class TurnPacer implements DecompressionPacer {
   }
 }
 
-/** The memory of one reader. It runs one read at a time, and ends with `resize(0)`. */
+/** Tracks the memory that one reader holds. The reader must run one read at a time, and must call `resize(0)` when it is done. */
 export class ReadLease {
   readonly memory: ReadMemory
   #bytes = 0
   #chargedBytes = 0
-  /** The size that `tryGrow` has refused for a record that the reader needs. */
+  /** The lease size that the reader needs for its next record, if `tryGrow` has refused that size. Otherwise 0. */
   #neededBytes = 0
 
   constructor(memory: ReadMemory) {
@@ -201,17 +219,22 @@ export class ReadLease {
     return this.#bytes
   }
 
-  /** Whether the reader holds more than its free allowance. */
+  /** Whether any of the reader's memory is charged to the node's budget. The first `FREE_BYTES` of an active reader are not. */
   get isCharged(): boolean {
     return this.#chargedBytes > 0
   }
 
-  /** How much of `bytes` the reader can expect to get now. */
+  /**
+   * Returns the lease size that the reader can expect to get now: `bytes` if the budget has spare room, and otherwise at most `FREE_BYTES`.
+   */
   available(bytes: number): number {
     return this.memory.hasSpare(bytes - this.#bytes) ? bytes : Math.min(bytes, FREE_BYTES)
   }
 
-  /** Grows to `bytes` if there is room now. `isNeeded`: the reader cannot make progress otherwise. */
+  /**
+   * Grows the lease to `bytes` if the budget has room now, and returns whether it did. Set `isNeeded` if the reader cannot make progress
+   * without this memory.
+   */
   tryGrow(bytes: number, isNeeded: boolean): boolean {
     const { memory } = this
     const moreBytes = bytes - FREE_BYTES - this.#chargedBytes
@@ -228,8 +251,8 @@ export class ReadLease {
   }
 
   /**
-   * Waits for the memory that `tryGrow` has refused for a needed record, after which the reader repeats its read. The reader must hold no
-   * records. Resolves with false if nothing was refused or `signal` aborts. Rejects with `BUSY`.
+   * Waits for the memory that an earlier `tryGrow` with `isNeeded` was refused. The reader must hold no records, and repeats its read
+   * afterwards. Resolves with false if nothing was refused or `signal` aborts. Rejects with `BUSY` if the wait times out.
    */
   async waitForRoom(signal?: AbortSignal): Promise<boolean> {
     const bytes = this.#neededBytes - FREE_BYTES
@@ -239,7 +262,10 @@ export class ReadLease {
     return this.memory.wait(bytes, () => void (this.#chargedBytes += bytes), signal)
   }
 
-  /** Sets the size to what the reader holds, even beyond the budget: the records exist already. Ends `cache` and `awaitClient`. */
+  /**
+   * Sets the lease to the number of bytes that the reader actually holds. This may exceed the budget, because the records are already in
+   * memory. Cancels an earlier `cache` or `awaitClient`.
+   */
   resize(bytes: number): void {
     this.memory.remove(this)
     this.#bytes = bytes
@@ -256,7 +282,10 @@ export class ReadLease {
     }
   }
 
-  /** The records stay in memory until a client accepts them. `disconnect` is called if that takes too long while other readers wait. */
+  /**
+   * Marks the records as a response that a client has not read yet. If the client stalls while other readers need the memory, `disconnect`
+   * is called.
+   */
   awaitClient(disconnect: () => void): void {
     if (this.isCharged) this.memory.addResponse(this, disconnect)
   }

@@ -1,7 +1,9 @@
 /** Validation of request fields. Every error names the field, its value and the limit. */
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 
-/** `items` is a plural noun, such as "partitions". */
+/**
+ * Throws `LIMIT_EXCEEDED` if a request has more than `max` items. `items` is the plural noun for the error message, such as "partitions".
+ */
 export function checkCount(items: string, count: number, max: number): void {
   if (count > max) throw new TidemarkError('LIMIT_EXCEEDED', `${count} ${items} in one request, at most ${max} are allowed`)
 }
@@ -10,7 +12,7 @@ export function checkLength(field: string, text: string, max: number): void {
   if (text.length > max) throw new TidemarkError('INVALID_REQUEST', `${field} has ${text.length} characters, at most ${max} are allowed`)
 }
 
-/** Both bounds are inclusive. Rejects `NaN`. */
+/** Throws `INVALID_REQUEST` unless `value` is between `min` and `max`, inclusive. `NaN` is rejected too. */
 export function checkRange(field: string, value: number, min: number, max: number): void {
   if (!(value >= min && value <= max)) throw invalidRequest(`${field} is ${value}, but must be from ${min} to ${max}`)
 }

@@ -16,7 +16,7 @@ const SMALL_RESPONSE_BYTES = 256 * 1024
 export class ResponseMemory {
   readonly #maxBytes: number
   #usedBytes = 0
-  /** Shares whose fetches are waiting for the node-wide budget, in arrival order. */
+  /** The streams whose fetches are waiting for the node-wide budget, in arrival order. */
   readonly waiting: Set<ResponseShare> = new Set()
 
   constructor(maxBytes: number) {
@@ -45,7 +45,7 @@ export class ResponseMemory {
   }
 }
 
-/** The share of one stream or one unary call. */
+/** The part of the response memory that one stream or one unary call may use. */
 export class ResponseShare {
   readonly #node: ResponseMemory
   readonly #maxBytes: number
@@ -63,7 +63,7 @@ export class ResponseShare {
     return this.#node.isFull ? SMALL_RESPONSE_BYTES : Number.POSITIVE_INFINITY
   }
 
-  /** Calls `read` as soon as there is room, possibly synchronously. `read` reads one response. */
+  /** Calls `read` as soon as there is memory for another response, possibly synchronously. `read` must read only one response. */
   whenRoom(read: () => void): void {
     this.#fetches.push(read)
     this.proceed()

@@ -10,13 +10,16 @@ import type { ClusterTime as ControllerTime } from '../../controller/requests.ts
 import type { Clock, Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
 
-/** A larger difference indicates a wrong clock rather than a delayed heartbeat. */
+/** Two clocks that differ by more than this are considered skewed. A smaller difference could be caused by a delayed heartbeat. */
 const DIFFERENCE_MAX_MS = 30_000
 
-/** The controller's time lags by the transit time of heartbeats. A local clock that is ahead by no more than this is taken as correct. */
+/**
+ * The allowance for heartbeat transit time, by which the time from the controller lags. If the local clock is ahead by no more than this,
+ * the local clock is used.
+ */
 const TRANSIT_MAX_MS = 1000
 
-/** A forward jump is accepted if it is not corrected within this time. */
+/** A forward jump in cluster time is accepted once it has persisted for this long. */
 const JUMP_ACCEPTED_AFTER_MS = 3_600_000
 
 /** Clock skew between this node and the cluster, or among the nodes if `kind` is `undecided`. */
@@ -24,7 +27,7 @@ export interface ClockSkew {
   readonly kind: 'ahead' | 'behind' | 'undecided'
   readonly differenceMs: number
   readonly ownMs: number
-  /** The time according to the other clocks. If they disagree, the lower bound. */
+  /** The time according to the other nodes' clocks. If those clocks disagree, this is the lower bound of cluster time. */
   readonly clusterMs: number
 }
 
@@ -32,9 +35,9 @@ export class ClusterTime implements SharedTime {
   readonly #clock: Clock
   readonly #log: Runtime['log']
   #lastReport: { readonly time: ControllerTime; readonly atMs: number } | undefined
-  /** The accepted cluster time minus the monotonic clock. */
+  /** The offset to add to the monotonic clock to get the accepted cluster time. Undefined until the controller first reports a time. */
   #acceptedOffsetMs: number | undefined
-  /** When (monotonic) the controller first reported the pending forward jump. */
+  /** The monotonic time at which the controller first reported a forward jump that has not been accepted yet. */
   #jumpedAtMs: number | undefined
 
   constructor({ clock, log }: Pick<Runtime, 'clock' | 'log'>) {

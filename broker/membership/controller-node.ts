@@ -19,7 +19,7 @@ export interface ControllerNode {
 export interface ControllerNodeParts {
   readonly config: NodeConfig
   readonly runtime: Runtime
-  /** The metadata to which the log is applied. */
+  /** This node's view of the cluster metadata, to which committed Raft records are applied. */
   readonly view: MetadataView
   readonly directoryId: string
   readonly run: Pick<QuorumSender, 'starts' | 'incarnationId'>
@@ -73,7 +73,10 @@ export async function openControllerNode(parts: ControllerNodeParts): Promise<Co
   }
 }
 
-/** All initial voters must compute an identical list, so it omits directory ids, which only their own node knows. */
+/**
+ * Returns the initial voters of a new quorum, or none if this node joins an existing cluster. All configured voters must compute an
+ * identical list, so it omits their data directory ids, which each node knows only for itself.
+ */
 function firstVoters({ config, directoryId, address }: ControllerNodeParts): VoterDescription[] {
   if (config.join.length > 0) return []
   if (config.voters.length === 0) return [{ nodeId: config.nodeId, directoryId, ...address }]

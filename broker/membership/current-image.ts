@@ -3,7 +3,7 @@ import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { NodeServices } from './services.ts'
 
-/** All attempts fail only if another client changes the same entry each time. */
+/** Maximum number of attempts per entry. They are exhausted only if another client changes the same entry before every attempt. */
 const ATTEMPTS_MAX = 5
 
 /**

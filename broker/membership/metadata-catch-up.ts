@@ -37,8 +37,8 @@ export class MetadataCatchUp {
   }
 
   /**
-   * Synchronizes if any of these topics is unknown here, because another node may already have confirmed its creation. Call it before
-   * responding about them.
+   * Synchronizes the metadata if any of these topics is unknown on this node, because another node may already have confirmed the topic's
+   * creation. Call this before responding to a request about these topics.
    */
   async ensureTopics(topics: Iterable<string>): Promise<void> {
     for (const topic of topics) {
@@ -49,8 +49,8 @@ export class MetadataCatchUp {
   }
 
   /**
-   * Call this before rejecting a request for a missing partition, because partitions may have been added. Rejects with a retriable error if
-   * a partition is unknown here and the controller is unreachable.
+   * Synchronizes the metadata if a record names a partition that this node does not know, because partitions may just have been added. Call
+   * this before rejecting a request for a missing partition. Rejects with a retriable error if the synchronization fails.
    */
   async ensurePartitions(topic: string, records: readonly { readonly partition: number | undefined }[]): Promise<void> {
     const count = this.#view.image.topics.get(topic)?.partitions.length
@@ -60,8 +60,8 @@ export class MetadataCatchUp {
   }
 
   /**
-   * Call this before reporting that one of these topics or partitions does not exist. Contacts the controller only if one is unknown here,
-   * and then rejects like `requireSync`.
+   * Synchronizes the metadata if any of these topics or partitions is unknown on this node. Call this before reporting that one does not
+   * exist. Rejects with the retriable `UNAVAILABLE` if the synchronization fails and one is still unknown.
    */
   async ensureAll(partitions: readonly RequestedPartition[]): Promise<void> {
     const isKnown = ({ topic, topicId, partition }: RequestedPartition): boolean => {

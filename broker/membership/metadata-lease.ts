@@ -1,17 +1,18 @@
 /**
- * The lease under which a node may act as a coordinator.
+ * A lease that shows that this node's metadata is recent. A node may act as a coordinator only while the lease is valid.
  *
- * A heartbeat response carries the controller's metadata version. Once the node has applied that version, it has every change committed
- * before it sent the heartbeat, and the lease runs for one session timeout from the time of sending. A later response with a version that
- * the node has not applied yet does not end the lease: any metadata change causes that briefly, and a new coordinator waits for the whole
- * lease anyway (`staleLeaderMaxMs` in `node-lifecycle.ts`).
+ * A heartbeat response carries the controller's metadata version. Once the node has applied that version, it has every change that was
+ * committed before it sent the heartbeat. The lease is then valid for one session timeout from the time of sending.
+ *
+ * A later response with a version that the node has not applied yet does not end the lease. Every metadata change causes that situation
+ * briefly, and a new coordinator waits for the full lease duration anyway (`staleLeaderMaxMs` in `node-lifecycle.ts`).
  */
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import type { HeartbeatResponse } from '../../controller/requests.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 
 interface Renewal {
-  /** Monotonic. */
+  /** The time at which this renewal of the lease expires, on the monotonic clock. */
   readonly expiresAtMs: number
   /** The renewal takes effect when the node has applied this version. */
   readonly metadataVersion: number
@@ -21,7 +22,9 @@ export class MetadataLease {
   readonly #clock: Pick<Clock, 'monotonic'>
   readonly #view: Pick<MetadataView, 'image'>
   readonly #durationMs: number
-  /** Holds at most the renewals of one session timeout. */
+  /**
+   * The lease renewals from recent heartbeats. Expired ones are removed at each heartbeat, so the list covers at most one session timeout.
+   */
   #renewals: readonly Renewal[] = []
 
   constructor(clock: Pick<Clock, 'monotonic'>, view: Pick<MetadataView, 'image'>, durationMs: number) {

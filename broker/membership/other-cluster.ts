@@ -21,8 +21,8 @@ import type { NodeConfig } from '../config/node-config.ts'
 import { isWildcard } from '../config/setting-values.ts'
 
 /**
- * A claim stops the node only if its data directory is younger than this. An older cluster is presumably in use, and a misconfigured
- * address on other nodes must not shut it down.
+ * When another cluster claims this node as its member, the node stops only if its data directory is younger than this. An older cluster is
+ * presumably in use, and a misconfigured address on other nodes must not shut it down.
  */
 const NEW_DIRECTORY_AGE_MS = 24 * 60 * 60 * 1000
 
@@ -30,12 +30,15 @@ const NEW_DIRECTORY_AGE_MS = 24 * 60 * 60 * 1000
 const PROBE_TIMEOUT_MS = 1500
 const PROBE_INTERVAL_MS = 2000
 
-/** A claim expires after this time. The other cluster's controllers repeat it several times per second. */
+/**
+ * How long another cluster's claim on this node is reported after its last Raft message. That cluster's controllers send several messages
+ * per second.
+ */
 const CLAIM_TTL_MS = 10_000
 
 /** The data directory operations that this module needs. */
 export interface ClaimedDirectory {
-  /** Persists the address of a controller that claims this node. */
+  /** Persists the address of another cluster's controller that treats this node as its member. */
   readonly noteClaim: (address: string) => Promise<void>
   /** Resets the directory so that it belongs to no cluster. */
   readonly leaveCluster: () => Promise<DataDirIdentity>
@@ -57,7 +60,10 @@ export interface OtherClusterParts {
 export class OtherCluster {
   readonly #parts: OtherClusterParts
   #identity: DataDirIdentity
-  /** The most recent claim. `atMs` is monotonic. */
+  /**
+   * The most recent claim by another cluster that this node is its member. `by` is the address of that cluster's controller, and `atMs` is
+   * monotonic.
+   */
   #claim: { readonly clusterId: string; readonly by: string; readonly atMs: number } | undefined
   #isStopped = false
   #probeTimer: Timer | undefined
@@ -67,7 +73,7 @@ export class OtherCluster {
     this.#parts = parts
   }
 
-  /** Describes the current claim for the health check. Undefined if there is none. */
+  /** The health check message if another cluster currently treats this node as its member. Otherwise undefined. */
   get conflict(): string | undefined {
     const { runtime, config } = this.#parts
     if (this.#claim === undefined || runtime.clock.monotonic() - this.#claim.atMs > CLAIM_TTL_MS) return undefined
@@ -86,7 +92,8 @@ export class OtherCluster {
       return this.#identity
     }
     const quorum = readQuorum(await store.load())
-    // A node with other voters is already a member of their cluster. It must not wait for them here, because they may also be starting.
+    // If the stored quorum has other voters, this node already belongs to their cluster. Do not wait for a response from them, because they
+    // may also be starting.
     if (quorum === undefined || quorum.voters.some((voter) => voter.nodeId !== nodeId)) return this.#identity
     const own = this.#identity.clusterId || quorum.image.clusterId
     const { isKnown, other } = await this.#probe(own)
@@ -95,7 +102,10 @@ export class OtherCluster {
     return this.#identity
   }
 
-  /** Handles a claim from a controller of another cluster. */
+  /**
+   * Handles a Raft message from a controller of another cluster that treats this node as its member. Logs a warning, and stops the node if
+   * its data directory is new.
+   */
   claimed({ clusterId, host, port }: QuorumSender): void {
     const { runtime, config, directory, fail } = this.#parts
     const by = formatAddress(host, port)
@@ -104,7 +114,7 @@ export class OtherCluster {
     if (this.#isStopped || runtime.clock.now() - this.#identity.madeAtMs > NEW_DIRECTORY_AGE_MS) return
     this.#isStopped = true
     const error = this.#secondClusterError(clusterId, by)
-    // Persist the claim, so that the next start checks it before serving clients.
+    // Persist the other controller's address, so that the next start checks for the conflict before it serves clients.
     directory.noteClaim(by).then(
       () => fail(error),
       () => fail(error),
@@ -157,7 +167,10 @@ export class OtherCluster {
     return { isKnown: ids.includes(own), other: ids.includes(own) ? undefined : ids[0] }
   }
 
-  /** Polls until a `join` node responds. None did at startup, so this node may be running its own cluster although there is one to join. */
+  /**
+   * Polls the nodes in `join` until one responds, and stops this node if they belong to another cluster. This is needed if none responded
+   * at startup, because this node may then be running its own cluster although there is one to join.
+   */
   #scheduleProbe(own: string): void {
     const { runtime, fail } = this.#parts
     this.#probeTimer = runtime.timers.after(PROBE_INTERVAL_MS, () => {

@@ -29,7 +29,7 @@ export class ProducerIds {
 
   async #fetchBlock(): Promise<void> {
     const { firstProducerId, nextProducerId } = await this.#controller.send('allocateProducerIds', this.#node())
-    // An empty block indicates a faulty controller. Retrying immediately would be a busy loop.
+    // An empty block indicates a faulty controller. Fail the call, because requesting another block immediately would cause a busy loop.
     if (nextProducerId <= firstProducerId) throw new TidemarkError('UNAVAILABLE', 'the controller returned an empty block of producer ids')
     this.#next = firstProducerId
     this.#end = nextProducerId

@@ -66,7 +66,7 @@ export class Registration {
     this.#lease = new MetadataLease(parts.runtime.clock, parts.view, parts.sessionTimeoutMs)
   }
 
-  /** 0 until the node is registered. */
+  /** The epoch that the controller assigned to this node's registration. 0 until the node is registered. */
   get nodeEpoch(): number {
     return this.#nodeEpoch
   }
@@ -91,8 +91,8 @@ export class Registration {
   }
 
   /**
-   * Resolves once the node is registered and, if `isFollowing`, the registration is in the local metadata. Rejects on a non-retriable
-   * error.
+   * Registers the node with the controller, retrying after transient errors and rejecting on any other. If `isFollowing` is true, also
+   * waits until the registration appears in this node's metadata.
    */
   async register({ isFollowing }: { readonly isFollowing: boolean }): Promise<void> {
     while (!this.#isClosed) {
@@ -145,7 +145,7 @@ export class Registration {
     await this.#heartbeatInFlight
   }
 
-  /** Rejects if the metadata does not reach `version` in time. */
+  /** Waits until this node's metadata reaches `version`. Rejects after `APPLY_TIMEOUT_MS`. */
   async #whenApplied(version: number): Promise<void> {
     const { runtime, view } = this.#parts
     const untilMs = runtime.clock.monotonic() + APPLY_TIMEOUT_MS
@@ -157,10 +157,10 @@ export class Registration {
   }
 
   async #waitToRetry(error: TidemarkError): Promise<void> {
-    // These errors are transient. All others need operator action.
+    // Retry the registration only after a transient error. All other errors need operator action.
     const isTransient = error.retriable || error.code === 'NOT_CONTROLLER' || error.code === 'UNAVAILABLE'
     if (!isTransient) throw error
-    // The operator must stop one of the two processes with this node id, so warn once.
+    // `DUPLICATE_NODE` means that two processes use this node id, and the operator must stop one. Log a warning the first time.
     const isWarning = error.code === 'DUPLICATE_NODE' && !this.#isDuplicateLogged
     this.#isDuplicateLogged ||= isWarning
     this.#parts.runtime.log[isWarning ? 'warn' : 'debug']('registration.retried', { error })

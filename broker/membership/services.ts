@@ -34,6 +34,9 @@ export interface NodeServices {
   readonly isStopping: boolean
   /** Throws while the node is starting or stopping. */
   checkServing(): void
-  /** Calls `drain` when the node stops, to end a stream that would otherwise stay open. Returns a function that unregisters it. */
+  /**
+   * Registers `drain` to be called when the node stops, so that it can end a stream that would otherwise stay open. Returns a function that
+   * unregisters the callback.
+   */
   onStop(drain: () => void): () => void
 }

@@ -45,7 +45,7 @@ export class StoppedController {
     if (identity === undefined) throw new TidemarkError('DATA_DIR_INVALID', `${dataDir} is not the data directory of a node`)
     const lock = await withStorageErrors(dataDir, () => lockDataDir(files, dataDir))
     try {
-      // Check first, because opening a missing store would create it.
+      // Check that the Raft store exists first, because opening a missing store would create it.
       if ((await files.stat(`${dataDir}/controller/log`)) === undefined) throw noQuorumStateError(dataDir, identity)
       const store = await openLevelRaftStore(`${dataDir}/controller`, files)
       try {
@@ -68,8 +68,8 @@ export class StoppedController {
   }
 
   /**
-   * `held` counts the partitions with a replica on this node. `behind` lists those for which this node is neither in the ISR nor an
-   * eligible leader.
+   * Summarizes this node's data. `held` is the number of partitions with a replica on this node. `behind` names every partition of the
+   * cluster for which this node is neither in the ISR nor an eligible leader replica.
    */
   get partitions(): { readonly held: number; readonly behind: readonly string[] } {
     const { nodeId } = this.identity
@@ -99,7 +99,7 @@ export class StoppedController {
           const { clusterId } = await call.then(
             ({ response }) => response,
             (error: TidemarkError) => {
-              // The peer is running, but TLS or authentication failed.
+              // A TLS or authentication failure means that the other controller is running, so it must not be counted as lost.
               if (error.code === 'TLS_REQUIRED' || error.code === 'UNAUTHENTICATED' || /certificate|SSL/.test(error.message)) throw error
               return { clusterId: undefined }
             },

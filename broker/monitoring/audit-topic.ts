@@ -19,7 +19,7 @@ export interface AuditTopicParts {
   readonly clock: Clock
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'send'>
-  /** Returns undefined while the node is starting. */
+  /** Returns the broker's partitions and router, or undefined while the node is starting. */
   readonly broker: () => { readonly partitions: PartitionRegistry; readonly router: Router } | undefined
 }
 

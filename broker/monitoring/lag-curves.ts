@@ -1,57 +1,64 @@
 /**
- * In-memory time series of group and queue lag for the last hour, with one point every 30 seconds. An entry that had no lag in that hour
- * stores little more than its name; any other entry uses about 1 KB. No I/O or clock access.
+ * In-memory time series of the lag of each group and queue over the last hour, with one sample (a "point") every 30 seconds. A group or
+ * queue that had no lag in that hour stores little more than its name; any other uses about 1 KB. This module does no I/O and reads no
+ * clock.
  */
 
-/** Points are aligned to multiples of this interval on all nodes, so that their series can be merged. */
+/** The sampling interval. All nodes sample at multiples of this interval, so that their series can be merged. */
 export const POINT_MS = 30_000
 const POINTS_MAX = 120
 
-/** At this limit, entries that start to lag get no series. */
+/** Maximum number of groups and queues whose lag values are stored. At this limit, the lag of further ones is not recorded. */
 const CURVES_MAX = 10_000
 
 export interface Lag {
-  /** NaN if a leader did not respond. */
+  /** The lag in records. NaN if a partition leader did not respond. */
   readonly records: number
-  /** Age of the oldest unread record. NaN if a leader did not respond. */
+  /** The age of the oldest unread record, in milliseconds. NaN if a partition leader did not respond. */
   readonly ms: number
 }
 
-/** One value for each point at which this node coordinated the group or queue, oldest first. */
+/** The lag history of a group or queue, oldest sample first. It has only the samples taken while this node was the coordinator. */
 export interface LagCurve {
-  /** Unix time in seconds. */
+  /** The time of each sample, as Unix time in seconds. */
   readonly times: readonly number[]
-  /** Null if unknown. */
+  /** The lag of each sample, in records and (`ms`) in milliseconds. Null if the lag was unknown. */
   readonly records: readonly (number | null)[]
   readonly ms: readonly (number | null)[]
 }
 
 interface Series {
-  /** The first point of the current unbroken run of samples. */
+  /** The number of the first sample since which this group or queue has been sampled without a gap. */
   since: number
   seenAt: number
-  /** The last point with nonzero lag. */
+  /** The number of the last sample with nonzero lag. */
   behindAt: number
   /** Two ring buffers: lag in records, then lag in milliseconds. Undefined if there was no lag in the last hour. */
   values: Float32Array | undefined
 }
 
-/** Marks a point at which this node did not coordinate the group or queue. */
+/** The value stored for a sample that was taken while this node did not coordinate the group or queue. */
 const ABSENT = -1
 
 export class LagCurves {
   readonly #series = new Map<string, Series>()
-  /** The point number stored in each ring buffer slot; 0 if the slot is empty or its sampling is incomplete. */
+  /**
+   * The sample number (Unix time divided by `POINT_MS`) that each ring buffer slot holds. 0 if the slot is empty or its sample is
+   * incomplete.
+   */
   readonly #points = new Float64Array(POINTS_MAX)
   #last = 0
   #curveCount = 0
 
-  /** Number of entries that have a series allocated. */
+  /** The number of groups and queues that have ring buffers of lag values allocated. */
   get curveCount(): number {
     return this.#curveCount
   }
 
-  /** Starts sampling `point`, which is Unix time divided by `POINT_MS`. Entries that are not recorded before `end` count as absent. */
+  /**
+   * Starts the sample with the number `point`, which is Unix time divided by `POINT_MS`. A group or queue that is not passed to `record`
+   * before `end` gets no value in this sample.
+   */
   begin(point: number): void {
     this.#points[point % POINTS_MAX] = 0
     for (const [name, series] of this.#series) {
@@ -86,7 +93,7 @@ export class LagCurves {
     this.#last = point
   }
 
-  /** The series for the hour that ends at `point`. */
+  /** Returns the lag history of a group or queue for the hour that ends with the sample number `point`. */
   curveOf(name: string, point: number): LagCurve {
     const series = this.#series.get(name)
     const known = [...this.#points]
@@ -103,11 +110,12 @@ export class LagCurves {
 
 function hasSample(series: Series | undefined, point: number): boolean {
   if (series?.values !== undefined) return series.values[point % POINTS_MAX] !== ABSENT
-  // Earlier points may have had lag that was not stored because of `CURVES_MAX`.
+  // A series without stored values is known to have had zero lag only after `behindAt`. Earlier samples may have had lag that was not
+  // stored because of `CURVES_MAX`.
   return series !== undefined && point >= series.since && point > series.behindAt
 }
 
-/** Allocates a series with zero lag from `since` up to, but excluding, `point`. */
+/** Allocates the ring buffers of a series, and fills in zero lag for the samples from `since` up to, but excluding, `point`. */
 function valuesSince(since: number, point: number): Float32Array {
   const values = new Float32Array(2 * POINTS_MAX).fill(ABSENT)
   for (let one = Math.max(since, point - POINTS_MAX + 1); one < point; one++) write(values, one, { records: 0, ms: 0 })

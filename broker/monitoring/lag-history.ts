@@ -33,20 +33,20 @@ interface PartitionProgress {
   readonly startOffset: number
   /** The first offset that has not been read yet. */
   readonly nextOffset: number
-  /** Ready jobs between `startOffset` and `nextOffset`. */
+  /** The number of jobs between `startOffset` and `nextOffset` that are ready to be leased. 0 for a consumer group. */
   readonly waiting: number
 }
 
 /** A consumer group, or a group's queues on one topic. */
 interface Reader {
   readonly name: string
-  /** Changes when the reader's position changes. */
+  /** A number that changes when the group's or queue's offsets change. It invalidates the cached timestamp of the oldest unread record. */
   readonly version: number
   readonly places: readonly PartitionProgress[]
 }
 
 interface Unread {
-  /** NaN if a leader did not respond. */
+  /** The lag in records. NaN if a partition leader did not respond. */
   readonly records: number
   /** The lookups for the oldest unread record of each partition. */
   readonly unfinished: readonly PositionQuery[]
@@ -54,7 +54,7 @@ interface Unread {
   readonly version: string
 }
 
-/** The oldest unread record. */
+/** The cached timestamp of a group's or queue's oldest unread record. */
 interface Oldest {
   readonly version: string
   readonly timestampMs: number
@@ -66,7 +66,7 @@ type Ends = Map<string, LogPosition | TidemarkError>
 export class LagHistory {
   readonly #broker: LagHistoryDeps
   readonly #curves = new LagCurves()
-  /** Cached for the readers that had lag in the last sample. */
+  /** The timestamp of the oldest unread record, for each group or queue that had lag in the last sample. */
   #oldest: ReadonlyMap<string, Oldest> = new Map()
   #timer: Timer | undefined
   #isClosed = false
@@ -149,7 +149,7 @@ export class LagHistory {
         const topic = topicOf(topicId)
         return topic === undefined ? [] : [{ ...place, topic, waiting: ready }]
       })
-      // The sum works as a version because start offsets only advance, except in a reset.
+      // The sum of the start offsets changes whenever the queue makes progress, because start offsets only advance, except in a reset.
       if (places.length > 0) yield { name, version: places.reduce((sum, { startOffset }) => sum + startOffset, 0), places }
     }
   }
@@ -200,7 +200,7 @@ export class LagHistory {
 
 function lagOf({ version, places }: Reader, ends: Ends): Unread {
   let records = 0
-  /** Records that were deleted before they were read. */
+  /** The number of records that were deleted before they were read. */
   let lost = 0
   const unfinished: PositionQuery[] = []
   for (const { topic, partition, startOffset, nextOffset, waiting } of places) {
@@ -216,7 +216,7 @@ function lagOf({ version, places }: Reader, ends: Ends): Unread {
   return { records, unfinished, version: `${version} ${lost}` }
 }
 
-/** Unambiguous because topic names cannot contain a newline. */
+/** Builds the key for a group, or for its queue on `topic`. The key is unambiguous because topic names cannot contain a newline. */
 function nameOf(group: string, topic: string): string {
   return `${topic}\n${group}`
 }

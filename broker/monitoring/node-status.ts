@@ -2,11 +2,11 @@
 import type { TidemarkError } from '../../protocol/errors.ts'
 
 export interface NodeStatus {
-  /** The version of the package. */
+  /** The tidemark version that this node runs. */
   readonly version: string
   portStats(): PortStats
   storageStats(): StorageStats
-  /** Undefined if the node has no TLS certificate. */
+  /** The expiry and warnings of the node's TLS certificate. Undefined if it has none. */
   certificate(): CertificateStatus | undefined
   /** Why the data directory rejects writes: it is offline or full. Undefined if it is healthy. */
   storageError(): TidemarkError | undefined
@@ -14,9 +14,12 @@ export interface NodeStatus {
   isFenced(): boolean
   /** The time since a controller last responded to this node. */
   controllerSilenceMs(): number
-  /** False on a controller that was removed from the quorum or has not been admitted yet. */
+  /**
+   * False if this node has the controller role but is not a voter: it was removed from the quorum, or has not been added yet. Otherwise
+   * true.
+   */
   hasVote(): boolean
-  /** Why another cluster regards this node as one of its members. Undefined if none does. */
+  /** A description of the conflict if another cluster treats this node as one of its members. Otherwise undefined. */
   foreignClaim(): string | undefined
 }
 

@@ -8,11 +8,11 @@ import type { Counters } from '../limits/counters.ts'
 const SAMPLE_INTERVAL_MS = 10_000
 const POINTS_MAX = 360
 
-/** One value per sample, oldest first. */
+/** The node's throughput history. Each array has one value per sample, oldest first. */
 export interface Rates {
-  /** Unix time in seconds. */
+  /** The time of each sample, as Unix time in seconds. */
   readonly times: readonly number[]
-  /** This and the following fields are rates per second. */
+  /** Records produced per second. `bytesIn` and `bytesOut` are the bytes produced and fetched per second. */
   readonly recordsIn: readonly number[]
   readonly bytesIn: readonly number[]
   readonly bytesOut: readonly number[]

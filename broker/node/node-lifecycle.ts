@@ -50,7 +50,10 @@ const JOIN_RETRY_MS = 200
 /** Timeout for fetching the voters from one `join` address. */
 const CONTACT_TIMEOUT_MS = 3000
 const CONTACT_RETRY_MS = 200
-/** Log once per this many attempts, which is about every five seconds if connections are refused immediately. */
+/**
+ * A failure to reach the cluster is logged once per this many attempts. That is about every five seconds if connections are refused
+ * immediately.
+ */
 const CONTACTS_PER_REPORT = 25
 
 export interface LifecycleOptions {
@@ -61,7 +64,7 @@ export interface LifecycleOptions {
   /** Aborts when the node must stop, including while it is still looking for the cluster. */
   readonly signal: AbortSignal | undefined
   readonly directory: ClaimedDirectory
-  /** Updated from heartbeat responses. */
+  /** The cluster time, which is updated from heartbeat responses. */
   readonly time: ClusterTime
 }
 
@@ -71,7 +74,7 @@ export class NodeLifecycle {
   readonly #config: NodeConfig
   readonly #runtime: Runtime
   #identity: DataDirIdentity
-  /** Unique to this run of the process. */
+  /** A random id that distinguishes this run of the process from earlier runs of the same node. */
   readonly #incarnationId: string
   readonly #options: LifecycleOptions
   readonly #failed: Deferred<Error> = createDeferred<Error>()
@@ -80,7 +83,10 @@ export class NodeLifecycle {
   #registration: Registration | undefined
   #otherCluster: OtherCluster | undefined
   readonly #channels: LazyChannels
-  /** The address that other nodes connect to. Empty until the node is listening, because another node may now have its previous address. */
+  /**
+   * The address that other nodes connect to. It stays empty until this node is listening, because the address from its previous run may now
+   * belong to another node.
+   */
   #address: PeerAddress = { host: '', port: 0 }
   readonly #closing = new AbortController()
   /** Aborts all waits when the node closes or must stop. */
@@ -129,7 +135,7 @@ export class NodeLifecycle {
     return this.#registration?.silenceMs ?? 0
   }
 
-  /** Describes another cluster's claim on this node, if there is one. */
+  /** A description of the conflict if another cluster treats this node as one of its members. Otherwise undefined. */
   get claim(): string | undefined {
     return this.#otherCluster?.conflict
   }
@@ -148,7 +154,8 @@ export class NodeLifecycle {
     const { sessionTimeoutMs, electionTimeoutMs } = this.#config
     // A single-node cluster has no former leader on another node.
     if (this.view.image.nodes.size <= 1) return 0
-    // A former leader stops when its metadata lease expires. A deposed controller may have renewed that lease for a little longer.
+    // A former leader stops when its metadata lease expires, after one session timeout. A controller that has lost its quorum may renew
+    // that lease until it notices the loss, so add that time.
     return sessionTimeoutMs + DEPOSED_ELECTIONS * electionTimeoutMs
   }
 
@@ -186,8 +193,8 @@ export class NodeLifecycle {
     this.#otherCluster = otherCluster
     const store = await openStore()
     this.#identity = await closeOnError(store, () => otherCluster.resolveIdentity(store))
-    // Called only if the store has no quorum state. If every start required it, controllers that all use `join` would deadlock waiting for
-    // each other.
+    // Fetches the voters from the `join` addresses, and is called only if the store has no quorum state. If every start fetched them,
+    // controllers that all use `join` would deadlock waiting for each other.
     const contacts = async () => (join.length > 0 ? this.#fetchVoters(await this.loadChannels()) : [])
     this.#controllerNode = await openControllerNode({
       config: this.#config,
@@ -245,8 +252,8 @@ export class NodeLifecycle {
     const report = this.#runtime.timers.every(WAIT_LOG_INTERVAL_MS, () => this.#logAwaitedVoters())
     try {
       if (this.#controllerNode !== undefined && join.length > 0) {
-        // Register before joining the quorum, so that a data directory that the cluster rejects cannot replace the voter with the required
-        // data.
+        // Register before joining the quorum. If the cluster rejects this data directory, the node must not replace the voter that has the
+        // required data.
         await this.#orFailure(registration.register({ isFollowing: false }))
         void this.#joinQuorum({ nodeId, directoryId: this.#identity.directoryId, ...address })
       }
@@ -313,9 +320,9 @@ export class NodeLifecycle {
   }
 
   /**
-   * Requests to be added to the quorum until the request succeeds. It is sent even if this node appears to be a voter, because only the
-   * quorum leader knows that reliably, and confirms it immediately. The local state may list the node as an initial voter although its
-   * directory was later rejected, and other nodes may lag.
+   * Requests that this node be added to the quorum, and retries until the request succeeds. The request is sent even if this node appears
+   * to be a voter, because only the quorum leader knows that reliably; for an existing voter it succeeds immediately. The local state may
+   * list the node as an initial voter although its data directory was later rejected, and other nodes may lag.
    */
   async #joinQuorum(self: VoterDescription): Promise<void> {
     const { timers, log } = this.#runtime
@@ -334,7 +341,7 @@ export class NodeLifecycle {
     }
   }
 
-  /** Resolves when the local controller knows the active controller. Requests sent earlier would fail. */
+  /** Resolves when the local controller knows which controller is active. A request to the active controller would fail before then. */
   async #whenControllerKnown(): Promise<void> {
     const log = this.#controllerNode?.log
     if (log === undefined) return
@@ -350,8 +357,8 @@ export class NodeLifecycle {
   }
 
   /**
-   * Logs the voters that this node is waiting for, with hints. A controller that was removed from the quorum while stopped is never
-   * notified, so it also waits here.
+   * Logs the voters that this node is waiting for at startup, with troubleshooting hints. A controller that was removed from the quorum
+   * while it was stopped is never notified of the removal, so it also keeps waiting for them.
    */
   #logAwaitedVoters(): void {
     const { nodeId, join, tls } = this.#config
@@ -381,8 +388,8 @@ export class NodeLifecycle {
   }
 
   /**
-   * Nodes that may know the active controller: the other voters, and the configured addresses in case all voters changed address while this
-   * node was stopped.
+   * Returns the addresses of nodes that may know the active controller. These are the other voters, and also the configured addresses in
+   * case all voters changed their address while this node was stopped.
    */
   #contacts(): readonly PeerAddress[] {
     const log = this.#controllerNode?.log
@@ -416,8 +423,8 @@ export class NodeLifecycle {
   }
 
   /**
-   * The advertised addresses after the first, for clients on other networks. A wildcard address becomes an empty string, which preserves
-   * the positions.
+   * Returns this node's advertised addresses except the first, for clients on other networks. A wildcard address becomes an empty string,
+   * so that the other addresses keep their index.
    */
   #alternativeAddresses(listening: readonly PeerAddress[]): string[] {
     const { advertise } = this.#config

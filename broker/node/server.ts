@@ -84,7 +84,7 @@ export interface StartOptions {
   readonly quorumStore?: RaftStore
   /** Number of metadata batches between snapshots. Tests lower it to force frequent snapshots. */
   readonly snapshotEvery?: number
-  /** Default: TCP. */
+  /** The network on which the node listens and connects to other nodes. Defaults to TCP. */
   readonly network?: NodeNetwork
   /** Loads the console's static files on the first console request. Omit it to run without a console. */
   readonly openConsole?: () => Promise<ConsoleFiles>
@@ -130,7 +130,7 @@ class Node implements RunningNode {
   #backgroundTasks: readonly { close(): Promise<void> }[] = []
   #replication: NodeReplication | undefined
   #traffic: Traffic | undefined
-  /** Created when the first group or queue is used. */
+  /** The lag history for the console. It is created when the first group or queue is used. */
   #lags: LagHistory | undefined
   #unsubscribe: (() => void) | undefined
   #closing: Promise<void> | undefined
@@ -168,7 +168,7 @@ class Node implements RunningNode {
     return this.#failed.promise
   }
 
-  /** Undefined if the console is disabled or unavailable. */
+  /** The function that loads the console's files. Undefined if the console is disabled or unavailable. */
   get #openConsole(): StartOptions['openConsole'] {
     return this.#config.console === 'off' ? undefined : this.#options.openConsole
   }
@@ -192,7 +192,7 @@ class Node implements RunningNode {
     this.#cluster = cluster
     void cluster.failed.then((error) => this.#fail(error))
     await this.#openGuard(cluster)
-    // Wait for both even if one fails, so that `close` can release whatever the other opened.
+    // Wait until both the controller and the listeners have finished opening, even if one fails, so that `close` can release the other.
     const opened = await Promise.allSettled([cluster.open(() => this.#quorumStore()), this.#listen(cluster)])
     for (const result of opened) if (result.status === 'rejected') throw result.reason
     await this.#join(cluster, dataDir)
@@ -292,7 +292,10 @@ class Node implements RunningNode {
     return openLevelRaftStore(`${this.#config.dataDir}/controller`, this.#runtime.files, (error) => this.#waitForDiskSpace(error))
   }
 
-  /** Called when the Raft store hits a full disk. The rest of the node keeps running, and the store retries until the node stops. */
+  /**
+   * Called when the Raft store hits a full disk. Marks the disk as full and waits before the store's next retry, while the rest of the node
+   * keeps running. Throws if the node is stopping, which ends the retries.
+   */
   async #waitForDiskSpace(error: unknown): Promise<void> {
     if (this.#closing !== undefined) throw error
     this.#dataDir?.health.markFull(error)
@@ -311,8 +314,8 @@ class Node implements RunningNode {
   }
 
   /**
-   * Rejects with `DATA_DIR_OUTDATED` if the data directory is an older copy, such as a restored backup. The directory then gets a new id,
-   * so the next start registers it as a replaced disk.
+   * Registers the node with the cluster. Rejects with `DATA_DIR_OUTDATED` if the data directory is an older copy, such as a restored
+   * backup. The directory then gets a new id, so the next start registers it as a replaced disk.
    */
   async #join(cluster: NodeLifecycle, dataDir: DataDir): Promise<void> {
     const { owner } = dataDir

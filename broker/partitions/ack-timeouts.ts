@@ -1,4 +1,7 @@
-/** Expires acknowledgements that are past their deadline. One timer serves all partitions, and runs only while an acknowledgement waits. */
+/**
+ * Times out writes that are still waiting for their acknowledgement at their deadline. One timer serves all partitions, and runs only while
+ * a write is waiting.
+ */
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { Partition } from './partition.ts'
 
@@ -15,7 +18,7 @@ export class AckTimeouts {
     this.#isStopping = isStopping
   }
 
-  /** Called when an acknowledgement of the partition starts to wait. */
+  /** Starts checking the deadlines of a partition's pending acknowledgements, until it has none left. */
   watch(partition: Partition): void {
     this.#waiting.add(partition)
     this.#schedule()

@@ -15,8 +15,8 @@ import { OffsetWaiters, type Reached } from './offset-waiters.ts'
 export type AckCondition = 'committed' | 'durable' | 'deleted'
 
 /**
- * Maximum number of appends tracked individually. Later ones are merged, because their number is unbounded while the ISR is too small to
- * commit.
+ * Maximum number of uncommitted appends that are tracked individually. Further appends are merged into the last entry, because their number
+ * is unbounded while the ISR is too small to commit.
  */
 const UNCOMMITTED_MAX = 1000
 
@@ -34,7 +34,10 @@ export class Acknowledgements {
     return this.#waiters.committed.size + this.#waiters.durable.size + this.#waiters.deleted.size
   }
 
-  /** True if an acknowledgement waits for a deletion. This is rare, and lets the append path skip that check. */
+  /**
+   * True if a request is waiting for the followers to delete records. That is rare, so the append path tests this first and usually skips
+   * computing the deleted offset.
+   */
   get awaitsDeletion(): boolean {
     return this.#waiters.deleted.size > 0
   }
@@ -44,12 +47,15 @@ export class Acknowledgements {
     this.#uncommitted.push({ endOffset, bytes: bytes + (last?.bytes ?? 0) })
   }
 
-  /** `offset` must not have been reached yet. */
+  /** Calls `reached` once `condition` holds for all records below `offset`. The caller must have checked that it does not hold yet. */
   add(condition: AckCondition, offset: number, deadlineMs: number, reached: Reached): void {
     this.#waiters[condition].add(offset, deadlineMs, reached)
   }
 
-  /** The high watermark has moved to `offset`. Returns how many bytes became readable. */
+  /**
+   * Releases the acknowledgements that wait for a commit, after the high watermark has advanced to `offset`. Returns how many bytes became
+   * readable.
+   */
   committed(offset: number): number {
     this.#waiters.committed.release(offset)
     let bytes = 0

@@ -16,8 +16,8 @@ export async function readLog(log: ReadableLog, from: number, endOffset: number,
 }
 
 /**
- * Call this when a batch from `readLog` cannot be decoded. It repeats the read with checksum verification. If the log finds corruption, it
- * takes the replica offline so that a healthy one becomes leader, and this function rejects.
+ * Checks whether a batch from `readLog` that could not be decoded is corrupt on disk, by repeating the read with checksum verification. If
+ * it is, the log takes the replica offline so that a healthy one becomes leader, and this function rejects.
  */
 export async function verifyRead(log: ReadableLog, from: number, endOffset: number, maxBytes: number): Promise<void> {
   await log.read(from, maxBytes, endOffset, true)

@@ -5,7 +5,7 @@
  */
 import type { TidemarkError } from '../../protocol/errors.ts'
 
-/** Called once, with an error unless the offset was reached. */
+/** A waiter's callback. It is called once: with undefined if the offset was reached, and otherwise with an error. */
 export type Reached = (error: TidemarkError | undefined) => void
 
 interface Waiter {
@@ -16,7 +16,8 @@ interface Waiter {
 }
 
 /**
- * Replaces a released waiter until the queue is compacted. Otherwise its callback would retain a batch that no memory budget accounts for.
+ * A placeholder that overwrites a released waiter in the queue array. Otherwise the waiter's callback would stay referenced until the array
+ * is trimmed, and would retain a batch that no memory budget accounts for.
  */
 const RELEASED: Waiter = { offset: 0, deadlineMs: 0, reached: () => {} }
 
@@ -29,7 +30,10 @@ export class OffsetWaiters {
     return this.#queue.length - this.#head
   }
 
-  /** `offset` is usually the largest so far. The exception is a duplicate batch, which waits for the offset of the original. */
+  /**
+   * Adds a waiter in offset order. `offset` is usually the largest so far, except for a duplicate batch, which waits for the offset of the
+   * original.
+   */
   add(offset: number, deadlineMs: number, reached: Reached): void {
     const waiter = { offset, deadlineMs, reached }
     const last = this.#queue.at(-1)

@@ -30,7 +30,7 @@ export function notLeader(
   })
 }
 
-/** The local replica is corrupt, and leadership is about to move to another replica. */
+/** The error for clients when the local replica is corrupt and leadership is about to move to another replica. */
 export function replicaCorrupt(partitionName: string): TidemarkError {
   return new TidemarkError(
     'LEADER_NOT_AVAILABLE',
@@ -42,7 +42,7 @@ export function replicaCorrupt(partitionName: string): TidemarkError {
   )
 }
 
-/** The node's disk has failed, and leadership is about to move to another replica. */
+/** The error for clients when this node's disk has failed and leadership is about to move to another replica. */
 export function recordsLost(partitionName: string, nodeId: number): TidemarkError {
   return new TidemarkError(
     'LEADER_NOT_AVAILABLE',

@@ -20,7 +20,9 @@ import { notHere, type RemotePartition, replicaCorrupt } from './partition-error
 import { mayBeOpenedNow, NEVER_REPORTED, openOrQuarantine } from './replication/damaged-replicas.ts'
 import type { Throttles } from './replication/throttle.ts'
 
-/** Enough concurrent opens to keep the disk busy, and few enough to bound memory and file descriptors. */
+/**
+ * Maximum number of logs that are opened concurrently: enough to keep the disk busy, and few enough to bound memory and file descriptors.
+ */
 const OPEN_CONCURRENCY = 32
 
 /** The interval of progress logging while logs are being opened. */
@@ -114,7 +116,7 @@ export class PartitionRegistry {
     }
   }
 
-  /** Like `find`, by topic id, which requests from other nodes use. */
+  /** Like `find`, but looks the partition up by topic id, as requests from other nodes do. */
   findById(topicId: string, partition: number): Partition {
     const topic = this.#namesById.get(topicId)
     if (topic === undefined) throw new TidemarkError('UNKNOWN_TOPIC_ID', `no topic with the id ${topicId} is on this node`)
@@ -259,7 +261,7 @@ export class PartitionRegistry {
   #openSlot(topic: TopicMetadata, partition: number, metadata: PartitionMetadata, reportedEpoch: number): Slot {
     const { topicId } = topic
     const slot: OpeningSlot = { state: 'opening', topicId, opened: Promise.resolve(), latest: { topic, metadata }, reportedEpoch }
-    // A later deletion waits for `slot.opened`.
+    // Store the promise, so that a later deletion of the partition can wait until the log has been opened.
     slot.opened = this.#open(topic, partition, slot, this.#deletions.get(`${topic.name}-${partition}`))
     return slot
   }
@@ -298,7 +300,10 @@ export class PartitionRegistry {
     else if (slot.state === 'failed') this.#host.unreadable({ topic: topic.name, topicId: topic.topicId, partition: number }, slot.error)
   }
 
-  /** Runs a truncation or a reset. `change` resolves with the reopened log and, if the log was left unchanged, the reason. */
+  /**
+   * Runs a truncation or a reset of a partition's log, and installs the reopened log. `change` resolves with that log and, if the operation
+   * failed and left it unchanged, with the error, which this method then throws.
+   */
   async #change(
     partition: Partition,
     change: () => Promise<{ readonly log: PartitionLog; readonly failure: TidemarkError | undefined }>,

@@ -153,7 +153,10 @@ export class Partition implements LogListener, ParkingPlace {
     if (leaderEpoch !== undefined && leaderEpoch !== this.leaderEpoch) throw errors.wrongEpoch(this.name, leaderEpoch, this.leaderEpoch)
   }
 
-  /** Throws until a new leader's high watermark reaches the start of its epoch. Before that, earlier leaders may have committed more. */
+  /**
+   * Throws a retriable error while a new leader's high watermark is below the start offset of its epoch. Until then, an earlier leader may
+   * have committed records above that high watermark.
+   */
   checkWatermarkKnown(): void {
     if (this.#leader === undefined || this.#highWatermark >= this.#leader.epochStartOffset) return
     throw errors.watermarkUnknown(this.name, this.#host.nodeId)
@@ -198,14 +201,14 @@ export class Partition implements LogListener, ParkingPlace {
     this.reviewIsr()
   }
 
-  /** True if the replica is in the ELR, and so could be elected, although it lacks committed records. */
+  /** True if the follower lacks committed records although it is an eligible leader replica (ELR), and so could be elected. */
   lacksCommitted(fetched: ReplicaFetched): boolean {
     return this.#leader?.lacksCommitted(fetched, this.#highWatermark, countsFlushed(this.#config)) === true
   }
 
   /**
-   * Detects a replica whose log starts after records that must still be retained. Returns undefined if none are missing. `isCountedOn` is
-   * true if the controller may consider the replica complete.
+   * Checks whether a follower's log starts after records that must still be retained. Returns undefined unless such records are known to be
+   * missing. In the result, `isCountedOn` is true if the controller may still treat the replica as having all committed records.
    */
   lacksBeginning({
     nodeId,
@@ -228,7 +231,10 @@ export class Partition implements LogListener, ParkingPlace {
     if (proposal !== undefined) this.#host.proposeIsr(this, proposal)
   }
 
-  /** Applies the controller's response to an ISR proposal, ahead of the matching metadata update. */
+  /**
+   * Applies the ISR that the controller returned for an accepted proposal, without waiting for the metadata update that carries the same
+   * change.
+   */
   isrDecided(state: IsrState): void {
     this.#leader?.update(state)
     this.advanced()
@@ -247,7 +253,10 @@ export class Partition implements LogListener, ParkingPlace {
     if (this.#leader === undefined) this.#advanceHighWatermark(Math.min(highWatermark, this.#log.logEndOffset))
   }
 
-  /** Marks the start of a truncation or reset, which `replaceLog` ends. If this node is elected meanwhile, it starts leading only then. */
+  /**
+   * Marks the start of a truncation or reset of the log, which lasts until `replaceLog` is called. If this node is elected leader in the
+   * meantime, it starts leading only after `replaceLog`.
+   */
   beginChange(): void {
     this.#isChanging = true
   }
@@ -281,8 +290,8 @@ export class Partition implements LogListener, ParkingPlace {
   /** Called when the log has rolled back appends that never reached the disk. */
   undone(fromOffset: number, error: TidemarkError): void {
     this.#acks.undone(fromOffset, error)
-    // Records that were only in the page cache counted as replicated, and are now lost. If this node remained leader, its followers would
-    // truncate committed records.
+    // After a storage failure, records that were only in the page cache are lost, although they may have counted toward a commit. Take the
+    // partition out of service, because if this node remained leader, its followers would truncate committed records.
     if (error.code === 'STORAGE_FAILED' && this.#metadata.replicas.length > 1) this.retire(errors.recordsLost(this.name, this.#host.nodeId))
     else if (this.#leader === undefined) this.#host.flushed(this)
     else this.#leader.undone(fromOffset)

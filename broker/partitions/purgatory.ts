@@ -86,7 +86,7 @@ export class Purgatory {
     return true
   }
 
-  /** Completes all parked fetches, for shutdown. */
+  /** Wakes all parked fetches, at shutdown or when a permission or quota has changed. */
   wakeAll(): void {
     for (const fetch of [...this.#fetches]) fetch.wake()
   }

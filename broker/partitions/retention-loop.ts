@@ -5,7 +5,7 @@ import type { Counters } from '../limits/counters.ts'
 import type { Partition } from './partition.ts'
 import type { PartitionRegistry } from './partition-registry.ts'
 
-/** Lets queues limit retention and account for the jobs that it deletes. */
+/** The hook through which queues take part in retention. They can limit which records are deleted, and account for the jobs that are. */
 export interface RetentionHook {
   /** Called once before each pass over the partitions. */
   beginPass(): void
@@ -22,7 +22,7 @@ export class RetentionLoop {
   #pass: Promise<void> | undefined
   #isClosed = false
 
-  /** `guard` returns undefined while the cluster has no queues. */
+  /** `guard` returns the hook through which queues limit retention, or undefined while the cluster has no queues. */
   constructor(
     partitions: PartitionRegistry,
     counters: Counters,
@@ -41,7 +41,7 @@ export class RetentionLoop {
     })
   }
 
-  /** Resolves when any running pass has stopped. */
+  /** Stops the loop, and resolves when any retention pass in progress has ended. */
   async close(): Promise<void> {
     this.#isClosed = true
     this.#timer.cancel()
@@ -53,7 +53,7 @@ export class RetentionLoop {
     guard?.beginPass()
     for (const partition of this.#partitions.all()) {
       if (this.#isClosed) return
-      // The log is closed, and about to be replaced.
+      // Skip a partition whose log is being truncated or reset, or that is out of service.
       if (partition.isChanging || partition.isRetired) continue
       try {
         // Followers take their log start offset from the leader, so that all replicas retain the same records.
@@ -69,7 +69,10 @@ export class RetentionLoop {
   }
 }
 
-/** Without a queue no job is finished, so a topic that retains unfinished jobs keeps all of its records. */
+/**
+ * Applies retention while the cluster has no queues. No job can have been finished then, so a topic that is configured to retain unfinished
+ * jobs keeps all of its records.
+ */
 function applyWithoutQueues({ log, highWatermark }: Partition): Promise<number> {
   return log.applyRetention(log.config.holdsUnfinished ? log.logStartOffset : highWatermark)
 }

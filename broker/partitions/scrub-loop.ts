@@ -14,7 +14,7 @@ import type { Partition } from './partition.ts'
 /** The number of bytes read between two pauses. */
 const STEP_BYTES = 256 * 1024
 
-/** Caps the pause. A node with little data therefore scrubs it more than once per period. */
+/** Maximum pause between two scrub steps. Because of this cap, a node with little data scrubs it more than once per period. */
 const PAUSE_MAX_MS = 60_000
 
 export interface ScrubSettings {
@@ -58,7 +58,7 @@ export class ScrubLoop {
     if (settings.periodMs > 0) this.#begin(runtime.random.float())
   }
 
-  /** Resolves when any running read has finished. */
+  /** Stops scrubbing, and resolves when any read in progress has finished. */
   async close(): Promise<void> {
     this.#isClosed = true
     this.#timer?.cancel()
@@ -87,7 +87,10 @@ export class ScrubLoop {
     })
   }
 
-  /** Spreads the pass over the period, without exceeding the rate limit. */
+  /**
+   * Returns the pause after a step that read `bytes`. The pauses spread a pass over the scrub period and keep the read rate within its
+   * limit.
+   */
   #pauseMs(bytes: number): number {
     const { periodMs, bytesPerSecondMax } = this.#settings
     const part = bytes / Math.max(1, this.#totalBytes)
@@ -104,7 +107,7 @@ export class ScrubLoop {
       else cursor.place = next
       return bytes
     } catch (error) {
-      // Not an error, because the file may just have been deleted. `log.scrub` reports corruption itself.
+      // Log at debug level only, because the file may just have been deleted. `log.scrub` reports corruption itself.
       this.#runtime.log.debug('scrub.skipped', { topic: partition.topic, partition: partition.partition, error: TidemarkError.from(error) })
       this.#cursor = undefined
       return 0

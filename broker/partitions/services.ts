@@ -20,8 +20,8 @@ export interface PartitionServices extends AccessServices {
   readonly partitions: PartitionRegistry
   readonly purgatory: Purgatory
   readonly damage: () => DamageView | undefined
-  /** Unacknowledged produce bytes on this node. */
+  /** The memory budget for all unacknowledged produce requests on this node. */
   readonly produceBudget: ByteBudget
-  /** Unacknowledged produce bytes of the connection from `peer`. */
+  /** The memory budget for the unacknowledged produce requests of the connection from `peer`. */
   connectionBudget(peer: string): ByteBudget
 }

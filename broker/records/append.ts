@@ -27,8 +27,8 @@ export interface PartitionBatch extends Target {
 }
 
 /**
- * Resolves to the base offset once the batch is committed. The batch is written at most once, even if it is retried across a failover. An
- * error's `outcome` indicates whether it may have been written.
+ * Appends a batch for a client, and resolves to its base offset once it is committed. The batch is written at most once, even if it is
+ * retried across a failover. On failure, the error's `outcome` indicates whether the batch may have been written.
  */
 export function append(
   context: RequestContext,
@@ -41,19 +41,24 @@ export function append(
     const options = { kind: stamp === undefined ? 'write' : 'idempotent', timeoutMs: CLIENT_TIMEOUT_MS, retryMs, hasWaited: false } as const
     return route(context, broker, { ...target, batch: builder.buildSync('none', stamp) }, options)
   }
-  // No producer id for a conditional append: retrying one that succeeded would fail the offset check anyway.
+  // A conditional append gets no producer id. It needs no deduplication, because a retry of a successful append would fail the offset
+  // check.
   if (target.expectedOffset !== undefined) return write(undefined)
   return broker.producers.use(`${target.topicId} ${target.partition}`, builder.recordCount, write)
 }
 
-/** Appends a batch that the node generated, such as delayed records, without retries. `writer` labels it in memory budgets. */
+/**
+ * Appends a batch that the node generated, such as delayed records that are due, without retries. `writer` names the memory budget that the
+ * batch is charged to.
+ */
 export async function writeAsNode(broker: AppendDeps, writer: string, batch: PartitionBatch): Promise<void> {
   await route(nodeContext(broker, writer), broker, batch, { kind: 'write', timeoutMs: NODE_TIMEOUT_MS, retryMs: 0, hasWaited: true })
 }
 
 /**
- * Calls `write` with a producer stamp that marks a batch of `recordCount` records as built by a node (see `NODE_PRODUCER_ID_MIN`). The same
- * stamp is reused only if `write` rejects with the outcome `failed`.
+ * Calls `write` with a producer id, epoch and sequence number for a batch of `recordCount` records. The id is from the range reserved for
+ * batches that a node builds (see `NODE_PRODUCER_ID_MIN`). The same id and sequence number are used again only if `write` rejects with the
+ * outcome `failed`.
  */
 export function withNodeStamp<Result>(
   broker: AppendDeps,

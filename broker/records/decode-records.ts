@@ -4,27 +4,33 @@ import type { RecordView } from '../../protocol/batch-reader.ts'
 import { scanBatch } from '../../protocol/record-scanner.ts'
 import type { ReadLease } from '../limits/read-memory.ts'
 
-/** Memory that a reader uses for decoded records at a time. A single record may exceed it. */
+/** The amount of decoded records that one reader holds at a time, in bytes. A single record may exceed it. */
 export const WINDOW_BYTES: number = 4 * 1024 * 1024
 
 export interface Selection {
   readonly from: number
-  /** Exclusive. */
+  /** The offset at which decoding stops, exclusive. */
   readonly upTo?: number
   /** If set, only these offsets are selected. */
   readonly offsets?: ReadonlySet<number>
   readonly maxRecords?: number
   readonly maxBytes: number
-  /** The reader needs the first record to make progress, so that record may exceed `maxBytes` and use the whole budget. */
+  /**
+   * True if the reader cannot make progress without the first record. That record may then exceed `maxBytes` and use the whole read memory
+   * budget.
+   */
   readonly needsFirst: boolean
 }
 
 export interface Decoded {
-  /** Each record owns a copy of its bytes. */
+  /** The decoded records. Each has its own copy of its bytes, so it does not retain the batch. */
   readonly records: RecordView[]
   /** Every selected record before this offset is in `records`. */
   readonly nextOffset: number
-  /** Set if decoding stopped at `nextOffset` before the end of the batches: that record's timestamp, or -Infinity if it is unreadable. */
+  /**
+   * If decoding stopped before the end of the batches, the timestamp of the record at `nextOffset`, or -Infinity if that record is
+   * unreadable. Undefined if all batches were decoded.
+   */
   readonly stoppedAtMs: number | undefined
 }
 

@@ -15,10 +15,13 @@ import { TOPIC_NAME_MAX_LENGTH } from '../../protocol/names.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { Partition } from '../partitions/partition.ts'
 
-/** Long enough to cover the batches in flight behind a refused one. The hold expires because the retry may go to another node. */
+/**
+ * How long later batches of a producer are rejected after an earlier one was refused. It is long enough to cover the batches in flight
+ * behind the refused one. It is limited because the producer may send its retry to another node.
+ */
 export const HOLD_MS = 30_000
 
-/** Above this many entries, the oldest refusal is evicted. */
+/** Maximum number of refused batches that are remembered per connection. Above it, the oldest is evicted. */
 const REFUSALS_MAX = 10_000
 
 interface AddressedBatch {
@@ -31,7 +34,10 @@ interface Refusal extends ProducerBatch {
   readonly expiresMs: number
 }
 
-/** One per connection, which is the unit that a producer pipelines on. */
+/**
+ * Tracks refused batches, so that later batches of the same producer cannot overtake them. There is one instance per connection, because a
+ * producer pipelines batches within a connection.
+ */
 export class FirstBatches {
   readonly #clock: Pick<Clock, 'monotonic'>
   /** The earliest refused batch, by partition and producer. */
@@ -57,7 +63,8 @@ export class FirstBatches {
       throw new TidemarkError('BUSY', `an earlier batch of producer ${producerId} to ${name} has to be retried first`, {
         outcome: 'failed',
       })
-    // As in Kafka (KAFKA-15591), except for a recreated topic: its producers continue their sequences, and librdkafka would abort.
+    // As in Kafka (KAFKA-15591), an unknown producer must start an empty partition at sequence 0. A recreated topic is exempt, because its
+    // producers continue their old sequences, and librdkafka would abort on this error.
     if (isUnverifiable && log.logEndOffset === 0 && !removedTopics.versions.has(entry.topic))
       throw new TidemarkError('OUT_OF_ORDER_SEQUENCE', `${name} has no records yet, so producer ${producerId} must start at sequence 0`, {
         outcome: 'failed',
@@ -81,7 +88,10 @@ export class FirstBatches {
   }
 }
 
-/** Safe to call on an unvalidated batch. Returns undefined if the producer is not idempotent. */
+/**
+ * Reads the producer id, epoch and sequence from a batch, which need not be validated yet. Returns undefined if the producer is not
+ * idempotent.
+ */
 function stampOf(batch: Buffer): ProducerBatch | undefined {
   return hasClientProducerId(batch) ? producerOf(batch) : undefined
 }

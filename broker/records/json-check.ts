@@ -33,8 +33,8 @@ export function skipSpace(bytes: Buffer, start: number): number {
 }
 
 /**
- * The source text of the scalar at `path`, or of each scalar element if an array is there. As in a parsed value, an array has its indexes and
- * `length` as members, and the last of duplicate names wins. The JSON must be valid.
+ * Yields the source text of the scalar at `path` or, if the value at `path` is an array, of each of its scalar elements. As with a parsed
+ * value, a path may name an array index or `length`, and the last of duplicate member names wins. The JSON must be valid.
  */
 export function* scalarsAt(bytes: Buffer, path: readonly string[]): Generator<string> {
   let start = skipSpace(bytes, 0)
@@ -81,9 +81,10 @@ function isClosing(byte: number | undefined): boolean {
   return byte === CLOSE_OBJECT || byte === CLOSE_ARRAY
 }
 
-/** Like `isJson`, and never calls `JSON.parse`. */
+/** Whether the bytes are valid JSON. Unlike `isJson`, it always scans them in place and never calls `JSON.parse`. */
 export function hasJsonSyntax(bytes: Buffer): boolean {
-  // The closing byte of each open container. Valid JSON nests at most half as deep as it is long; unused pages take no memory.
+  // A stack of the closing brackets that the open objects and arrays expect. Valid JSON cannot nest deeper than half of its length. The
+  // unused part of the allocation takes no physical memory.
   const closers = new Uint8Array(bytes.length >>> 1)
   let depth = 0
   let at = skipSpace(bytes, 0)

@@ -11,13 +11,16 @@ const [SPACE, QUOTE, COMMA, MINUS, ZERO, NINE, BACKSLASH] = [0x20, 0x22, 0x2c, 0
 const [OPEN_BRACKET, CLOSE_BRACKET, OPEN_BRACE, CLOSE_BRACE] = [0x5b, 0x5d, 0x7b, 0x7d]
 
 export interface JsonSize {
-  /** Objects, arrays and scalars. Member names do not count. */
+  /** The number of objects, arrays and scalars in the text. Member names do not count. */
   readonly values: number
   /** Levels of nested objects and arrays. A scalar has none. */
   readonly depth: number
 }
 
-/** Accepts any text, so that limits can be checked before parsing. For invalid JSON the result covers at least the valid prefix. */
+/**
+ * Counts the values and the nesting depth of JSON text. It accepts any text, so that limits can be checked before parsing. For invalid JSON
+ * the result covers at least the valid prefix.
+ */
 export function measureJson(text: string): JsonSize {
   let [values, depth, level] = [1, 0, 0]
   for (let at = 0; at < text.length; at++) {

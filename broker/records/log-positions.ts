@@ -8,7 +8,7 @@ import { THIS_NODE } from './router.ts'
 
 export type LogPositionsDeps = LogsDeps & { readonly router: Router }
 
-/** Timeout per leader. The other leaders' results are still useful if one times out. */
+/** Timeout of the lookup at each leader. If one leader times out, the results from the others are still returned. */
 const LOOKUP_TIMEOUT_MS = 2000
 
 /** Maximum partitions per request. Each partition needs three offset lookups. */
@@ -21,7 +21,10 @@ export interface PositionQuery {
   readonly target: OffsetTarget
 }
 
-/** Returns one result per query, in order. A result is an error if the lookup failed or the leader did not respond. */
+/**
+ * Looks up the log start offset, the high watermark and the target position of each queried partition at its leader. Returns one result per
+ * query, in order. A result is an error if the lookup failed or the leader did not respond.
+ */
 export async function lookUpPositions(
   broker: LogPositionsDeps,
   queries: readonly PositionQuery[],

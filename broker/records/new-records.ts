@@ -10,7 +10,7 @@ export interface UnplacedRecord {
   readonly key: Buffer | null
   readonly value: Buffer | null
   readonly headers: readonly HeaderEntry[]
-  /** If undefined, the key determines the partition; without a key, any partition is used. */
+  /** The explicitly requested partition. If undefined, the key determines the partition, and a record without a key may go to any. */
   readonly partition: number | undefined
 }
 
@@ -26,7 +26,9 @@ export function refusalOf({ name, config, partitions }: TopicMetadata, record: U
   return refused('RECORD_TOO_LARGE', `the record of about ${bytes} bytes exceeds max.message.bytes of ${name} (${config.maxMessageBytes})`)
 }
 
-/** `keyless` chooses the partition for records that have neither a partition nor a key. */
+/**
+ * Returns a record's explicit partition, or else the partition that its key hashes to. `keyless` chooses one for a record that has neither.
+ */
 export function partitionOf(
   { config, partitions }: TopicMetadata,
   { partition, key }: Pick<UnplacedRecord, 'partition' | 'key'>,
@@ -36,7 +38,7 @@ export function partitionOf(
   return key === null ? keyless() : partitionForKey(config.partitioner, key, partitions.length)
 }
 
-/** Picks round-robin, by `turn`, among the partitions that have a leader. Returns 0 if none has one. */
+/** Picks one of the partitions that have a leader, round-robin by the counter `turn`. Returns 0 if no partition has a leader. */
 export function pickAvailablePartition({ partitions }: TopicMetadata, turn: number): number {
   const available = [...partitions.keys()].filter((number) => (partitions[number]?.leader ?? -1) >= 0)
   return available[turn % available.length] ?? 0

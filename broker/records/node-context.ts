@@ -3,7 +3,10 @@ import { type Access, NODE_ACCESS } from '../access/access.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 
-/** `purpose` labels the requests in memory budgets and error messages. */
+/**
+ * Creates the request context for the node's own work. `purpose` takes the place of the peer address, so it selects the memory budget and
+ * appears in error messages.
+ */
 export function nodeContext(
   broker: Pick<PartitionServices, 'connectionBudget'>,
   purpose: string,

@@ -20,7 +20,10 @@ type Lookup = Promise<TimedOffset | undefined>
 export class OffsetLookups {
   readonly #memory: ReadMemory
   readonly #semaphore = new Semaphore(CONCURRENT_MAX)
-  /** Cache of lookups by offset, oldest first: those in progress, and results that cannot change. Not used for compacted topics. */
+  /**
+   * Caches the lookups of `recordAt`, oldest first. It holds lookups in progress and completed ones whose result cannot change. Compacted
+   * topics are not cached.
+   */
   readonly #results = new Map<string, Lookup>()
 
   constructor(memory: ReadMemory) {
@@ -64,14 +67,14 @@ export class OffsetLookups {
       found = { offset, timestampMs }
       return 'stop'
     }
-    // Compaction may have removed every record of a batch.
+    // Read batches until a record is found, because compaction may have removed every record of a batch.
     for (let next = from, isMissing = true; isMissing; ) {
       next = Math.max(next, log.logStartOffset)
       const [batch] = next < highWatermark ? await readLog(log, next, highWatermark, 1) : []
       if (batch === undefined) break
       isMissing = await scanBatch(batch, { select }, this.#memory.scannerOptions)
       next = readLastOffset(batch) + 1
-      // A decompressor on the thread pool may still be reading a compressed batch.
+      // Free only an uncompressed batch. A decompressor on the thread pool may still be reading a compressed one.
       if (codecOf(readAttributes(batch)) === 0) freeRead(batch)
     }
     return found

@@ -1,16 +1,19 @@
 /**
- * A pool of producer ids for batches that a node writes on behalf of clients without one. With an id and a sequence number, a batch can be
- * resent after a failover without creating duplicates.
+ * A pool of producer ids for the batches that a node writes on behalf of clients that have no producer id. With an id and a sequence
+ * number, a batch can be resent after a failover without creating duplicates.
  *
- * Each producer has one batch in flight, so the number of producers per partition is bounded by this node's peak number of concurrent
- * writes to it.
+ * Each producer id has one batch in flight, so the number of ids per partition is bounded by this node's peak number of concurrent writes
+ * to that partition.
  */
 import type { ProducerStamp } from '../../protocol/batch-builder.ts'
 import { sequenceAfter } from '../../protocol/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ProducerIds } from '../membership/producer-ids.ts'
 
-/** Maximum number of partitions with idle producers. At the limit the pool is cleared, which also drops deleted topics. */
+/**
+ * Maximum number of partitions for which idle producer ids are kept. At the limit the pool is cleared, which also removes the entries of
+ * deleted topics.
+ */
 const PARTITIONS_MAX = 100_000
 
 export class ProducerPool {
@@ -22,8 +25,8 @@ export class ProducerPool {
   }
 
   /**
-   * Calls `write` with the stamp for a batch of `recordCount` records, or with undefined if no producer id could be allocated. `partition`
-   * is the pool key. Errors from `write` must have an `outcome`.
+   * Borrows a producer id, and calls `write` with the id, epoch and sequence number for a batch of `recordCount` records. `write` gets
+   * undefined if no producer id could be allocated. `partition` is the pool key. Errors from `write` must have an `outcome`.
    */
   async use<Result>(partition: string, recordCount: number, write: (stamp: ProducerStamp | undefined) => Promise<Result>): Promise<Result> {
     for (;;) {
@@ -36,7 +39,7 @@ export class ProducerPool {
         return result
       } catch (error) {
         const { code, outcome } = TidemarkError.from(error)
-        // After an indeterminate outcome the next sequence is unknown, so the producer is dropped.
+        // If the batch may have been written, the next sequence number is unknown, so the producer id is not returned to the pool.
         if (outcome !== 'failed') throw error
         // The partition has lost this producer's last batches, for example in an unclean election. Retry with another producer.
         if (code === 'OUT_OF_ORDER_SEQUENCE' && reused !== undefined) continue

@@ -29,7 +29,10 @@ export async function logRangeOf(broker: LogPositionsDeps, { topic, partition }:
   return position as LogRange
 }
 
-/** Reads batches starting with the one that contains `offset`, which must be committed. Empty if compaction has removed all of them. */
+/**
+ * Reads batches from the partition's leader, starting with the one that contains `offset`, which must be committed. The result is empty if
+ * compaction has removed all remaining records.
+ */
 export function readBatches(broker: LogPositionsDeps, target: Target, offset: number): Promise<Buffer[]> {
   const { topic, topicId, partition } = target
   return broker.router.toLeader(THIS_NODE, target, {
@@ -50,7 +53,7 @@ export function readBatches(broker: LogPositionsDeps, target: Target, offset: nu
   })
 }
 
-/** Throws unless this node leads the partition and knows its high watermark. */
+/** Returns the local partition. Throws unless this node leads it and knows its high watermark. */
 export function requireLeaderPartition(broker: Pick<PartitionServices, 'partitions'>, { topic, topicId, partition }: Target): Partition {
   const found = broker.partitions.find(topic, partition, topicId)
   found.checkLeadership(undefined)
@@ -58,7 +61,9 @@ export function requireLeaderPartition(broker: Pick<PartitionServices, 'partitio
   return found
 }
 
-/** Rejects with a retriable error if retention has just deleted the offset. */
+/**
+ * Reads batches from a local partition. Rejects with a retriable error if `offset` is out of range, as when retention has just deleted it.
+ */
 export async function readLocalBatches(partition: Partition, offset: number, maxBytes: number, endOffset: number): Promise<Buffer[]> {
   try {
     return await readLog(partition.log, offset, endOffset, maxBytes)
@@ -92,8 +97,9 @@ export async function* recordPortions(memory: ReadMemory, batch: Buffer, range: 
 }
 
 /**
- * Like `recordPortions`, but stops without an error at data that was already undecodable when produced, because earlier versions did not
- * validate compressed batches on append. Rejects if the batch was corrupted later.
+ * Like `recordPortions`, but stops without an error at records that cannot be decoded although the batch's checksum is valid. Such records
+ * can exist because earlier versions did not validate compressed batches on append. Still rejects if the batch was corrupted after it was
+ * produced.
  */
 export async function* decodablePortions(memory: ReadMemory, batch: Buffer, range: RecordRange): AsyncGenerator<readonly RecordView[]> {
   try {

@@ -20,7 +20,7 @@ export interface FetchedPartition {
 interface Source {
   readonly partition: number
   batches: readonly Buffer[]
-  /** Decoded records. Those before `index` have been taken. */
+  /** The decoded records of the partition. `take` has already returned those before `index`. */
   records: readonly RecordView[]
   index: number
   /** The offset at which decoding resumes. `nextMs` is that record's timestamp, or undefined if the batches are exhausted. */
@@ -34,7 +34,10 @@ export class RecordMerge {
   readonly #advance: (partition: number, offset: number) => void
   #sources: Source[] = []
 
-  /** Set `readsAhead` if `take` will be called repeatedly. `advance` receives a partition's next offset as records are consumed. */
+  /**
+   * Set `readsAhead` if `take` will be called repeatedly, so that records beyond those requested are decoded in advance. `advance` is
+   * called with a partition's next offset as its records are consumed.
+   */
   constructor(lease: ReadLease, readsAhead: boolean, advance: (partition: number, offset: number) => void) {
     this.#lease = lease
     this.#readsAhead = readsAhead
@@ -45,7 +48,10 @@ export class RecordMerge {
     return this.#sources.length === 0
   }
 
-  /** Replaces the contents. `max` is as for `take`. Rejects if the first record of a partition cannot be read. */
+  /**
+   * Discards the current records and loads newly fetched batches. `max` is the number of records that the next `take` will request. Rejects
+   * if the first record of a partition cannot be read.
+   */
   async load(fetched: readonly FetchedPartition[], max: number): Promise<void> {
     this.clear()
     const sources: Source[] = []
@@ -58,7 +64,7 @@ export class RecordMerge {
     this.#sources = sources
   }
 
-  /** Frees the memory of the records that were taken. */
+  /** Frees the memory of the records that `take` has already returned. */
   trim(): void {
     let bytes = 0
     for (const source of this.#sources) {
@@ -99,7 +105,9 @@ export class RecordMerge {
     return taken
   }
 
-  /** Allows for the object overhead of `max` records, which can exceed their payload size. */
+  /**
+   * Returns how much memory decoding may use now. It includes the object overhead of `max` records, which can exceed their payload size.
+   */
   #windowBytes(max: number): number {
     return this.#lease.available(WINDOW_BYTES + max * RECORD_OVERHEAD_BYTES)
   }

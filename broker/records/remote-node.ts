@@ -9,10 +9,10 @@ import type { FetchRequest, FetchResult } from './operations/fetch.ts'
 import type { ListOffsetsPartition, ListOffsetsResult } from './operations/logs.ts'
 import type { ProduceRequest } from './operations/produce.ts'
 
-/** One forwarded request. */
+/** The destination, caller and timeout of one request that is forwarded to another node. */
 export interface Hop {
   readonly nodeId: number
-  /** From `encodeCaller`. */
+  /** The identity of the original caller, as `encodeCaller` serializes it. */
   readonly caller: string
   readonly timeoutMs: number
   /** Cancels the request. */
@@ -20,9 +20,12 @@ export interface Hop {
 }
 
 export interface RemoteNode {
-  /** Takes a single-partition request. Resolves to the base offset, or rejects with the partition's error. */
+  /**
+   * Appends a batch on the remote node. The request must have exactly one partition. Resolves to the base offset, or rejects with the
+   * partition's error.
+   */
   produce(request: ProduceRequest): Promise<number>
-  /** One result per partition. */
+  /** Fetches batches from the remote node, and returns one result per partition. */
   fetch(request: FetchRequest): Promise<readonly FetchResult[]>
   listOffsets(partitions: readonly ListOffsetsPartition[]): Promise<ListOffsetsResult[]>
 }

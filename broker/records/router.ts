@@ -39,16 +39,19 @@ export interface Caller {
   readonly isForwarded?: boolean
 }
 
-/** For the node's own work, such as copying dead letters. No ACL and no quota applies. */
+/** The caller for the node's own work, such as copying dead letters. It is exempt from ACLs and quotas. */
 export const THIS_NODE: Caller = { access: NODE_ACCESS }
 
 export interface Target extends TopicPartition {
-  /** If undefined, the topic is identified by name only. */
+  /** The expected id of the topic. If undefined, the topic is identified by name only. */
   readonly topicId?: string | undefined
 }
 
 export interface RoutedCall<Result, Remote = unknown> {
-  /** `idempotent` is a change that is safe to retry after an indeterminate outcome. `write` is a change that is not. */
+  /**
+   * Determines whether the call is retried when it may already have taken effect. A `read` and an `idempotent` change are retried, and a
+   * `write` is not.
+   */
   readonly kind: 'read' | 'idempotent' | 'write'
   readonly permissions?: readonly Permission[]
   /** Timeout of one forwarded attempt. */
@@ -73,7 +76,10 @@ export interface RouterParts<Remote> {
   readonly connect: (hop: Hop) => RemoteNode & Remote
 }
 
-/** `Remote` declares the operations that a feature calls on other nodes, in addition to those of `RemoteNode`. */
+/**
+ * Routes calls to partition leaders. `Remote` declares the operations that a feature calls on other nodes, in addition to those of
+ * `RemoteNode`.
+ */
 export class Router<Remote = unknown> {
   /** The expected time to replace a crashed leader. A call that is retried for this long survives a failover. */
   readonly failoverMs: number
@@ -126,7 +132,10 @@ export class Router<Remote = unknown> {
     return [...new Set(this.#parts.view.image.topics.get(topic)?.partitions.map(({ leader }) => leader))]
   }
 
-  /** Makes one attempt on a node. Used for multi-partition calls, which must be regrouped by leader before a retry. */
+  /**
+   * Runs `call` once on the given node, without retries. Calls for several partitions use this directly, because their partitions must be
+   * regrouped by leader before a retry.
+   */
   async toNode<Result>(caller: Caller, nodeId: number, call: RoutedCall<Result, Remote>): Promise<Result> {
     const { kind, permissions = [] } = call
     const isLocal = nodeId === this.#parts.nodeId
@@ -148,7 +157,10 @@ export class Router<Remote = unknown> {
     }
   }
 
-  /** Repeats `attempt` after retriable errors for up to `retryMs`. A forwarded call is retried by the node that forwarded it. */
+  /**
+   * Repeats `attempt` after retriable errors for up to `retryMs`. A forwarded call gets only one attempt here, because the node that
+   * forwarded it does the retries.
+   */
   retry<Result>(caller: Caller, retryMs: number, attempt: () => Promise<Result>, mayRepeat = (): boolean => true): Promise<Result> {
     const { runtime } = this.#parts
     if (retryMs <= 0 || caller.isForwarded === true) return attempt()
@@ -170,7 +182,7 @@ export class Router<Remote = unknown> {
     this.#isStopping = true
   }
 
-  /** Undefined if the partition does not exist. */
+  /** The node id of the partition's leader, -1 if it has none, or undefined if the partition does not exist. */
   #leaderOf({ topic, partition }: TopicPartition): number | undefined {
     return this.#parts.view.image.topics.get(topic)?.partitions[partition]?.leader
   }

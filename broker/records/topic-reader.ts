@@ -18,7 +18,10 @@ import { LONG_POLL_GRACE_MS } from './router.ts'
 
 export type TopicReaderDeps = Pick<NodeServices, 'readMemory' | 'responseMemory' | 'view'> & FetchDeps & { readonly router: Router }
 
-/** Maximum partitions per reader. The cursor lists all of them, and a stream sends the cursor with every event. */
+/**
+ * Maximum number of partitions per reader. The cursor that HTTP clients receive lists the offset of every partition, and an event stream
+ * repeats it with every event.
+ */
 const PARTITIONS_MAX = 100
 
 /** Bounds on the fetch size per leader, which is estimated from the number of records requested. A single batch may be larger. */
@@ -43,7 +46,7 @@ export interface ReadStart {
 }
 
 export class TopicReader {
-  /** The memory of the decoded records. */
+  /** The read memory that this reader's decoded records are charged to. */
   readonly lease: ReadLease
   readonly #context: RequestContext
   readonly #broker: TopicReaderDeps
@@ -55,7 +58,10 @@ export class TopicReader {
   /** Fetched records that were not returned yet. */
   readonly #ahead: RecordMerge
 
-  /** Set `readsAhead` if `next` will be called repeatedly. Throws `INVALID_REQUEST` for too many partitions. */
+  /**
+   * Creates a reader that starts at `positions`. Set `readsAhead` if `next` will be called repeatedly, so that it decodes records in
+   * advance. Throws `INVALID_REQUEST` for too many partitions.
+   */
   constructor(context: RequestContext, broker: TopicReaderDeps, { topic, positions, followsGrowth }: ReadStart, readsAhead: boolean) {
     this.#context = context
     this.#broker = broker
@@ -96,7 +102,8 @@ export class TopicReader {
         .filter(({ batches }) => batches.length > 0)
         .map(({ partition, batches }) => ({ partition, from: this.#offsetOf(partition), batches: batches.flatMap(splitBatches) }))
       await this.#ahead.load(fetched, max)
-      // Compacted batches with no selected records have still advanced the positions.
+      // If batches arrived, skip the wait below. Even if compaction left no records to return in them, they have advanced the read
+      // positions.
       if (fetched.length > 0) continue
       const waitedMs = runtime.clock.monotonic() - startedMs
       isIdle = error === undefined
@@ -138,7 +145,10 @@ export class TopicReader {
     return this.#positions.get(partition) ?? 0
   }
 
-  /** A leader returns no batches to a throttled caller. Throws `BUSY` so that this is not mistaken for the end of the partition. */
+  /**
+   * Throws `BUSY` if a caller with a consume quota got no batches although records remain. A leader returns no batches to a throttled
+   * caller, which could be mistaken for the end of the partition.
+   */
   #checkQuota(results: readonly FetchResult[]): void {
     const hasQuota = Number.isFinite(this.#broker.quotas.readableBytes(this.#context))
     if (hasQuota && results.some(({ partition, highWatermark }) => this.#offsetOf(partition) < highWatermark))
@@ -172,7 +182,7 @@ export class TopicReader {
     return results.flat()
   }
 
-  /** Never rejects: errors are returned in the results. Returns no results if `signal` has aborted. */
+  /** Fetches from one leader. Never rejects: errors are returned in the results. Returns no results if `signal` aborts the fetch. */
   async #fetchFrom(leader: number, request: FetchRequest, signal: AbortSignal): Promise<readonly FetchResult[]> {
     const { router } = this.#broker
     const { access, clientId } = this.#context
@@ -220,7 +230,7 @@ function failed(topic: string, partition: number, error: TidemarkError): FetchRe
   return { topic, partition, error, highWatermark: 0, logStartOffset: 0, batches: [] }
 }
 
-/** Prefers a non-retriable error. */
+/** Returns the first non-retriable error in the results, or else the first error of any kind. */
 function firstError(results: readonly FetchResult[]): TidemarkError | undefined {
   const errors = results.flatMap(({ error }) => error ?? [])
   return errors.find(({ retriable }) => !retriable) ?? errors[0]

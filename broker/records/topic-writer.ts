@@ -28,18 +28,18 @@ const BATCH_BYTES = 1024 * 1024
 
 export interface NewRecord extends UnplacedRecord {
   readonly timestampMs: number
-  /** Set for a delayed record. */
+  /** When the record is to be delivered. Set only for a delayed record. */
   readonly due?: DueTime | undefined
 }
 
 export interface WrittenRecord {
-  /** Undefined for a delayed record, which is assigned a partition when it is due. */
+  /** The record's partition. Undefined for a delayed record, which is assigned a partition when it is due. */
   readonly partition: number | undefined
-  /** Undefined on error and for a delayed record. */
+  /** The record's offset. Undefined on error and for a delayed record. */
   readonly offset: number | undefined
   /** When a delayed record is due. */
   readonly deliverAtMs?: number
-  /** The error's `outcome` indicates whether the record may have been written anyway. */
+  /** Set if the write failed. The error's `outcome` indicates whether the record may have been written anyway. */
   readonly error: TidemarkError | undefined
 }
 
@@ -68,7 +68,10 @@ export class TopicWriter {
     this.#delay = delay
   }
 
-  /** Creates a missing topic if `auto_create_topics` is on. Otherwise rejects with `UNKNOWN_TOPIC`. */
+  /**
+   * Opens a writer for a topic that the caller may write to. A missing topic is created if `auto_create_topics` is on and the caller may
+   * create it. Otherwise a missing topic causes a rejection with `UNKNOWN_TOPIC`.
+   */
   static async open(context: RequestContext, broker: TopicWriterDeps, name: string, delay: DelayedWrite): Promise<TopicWriter> {
     context.access.check('write', 'topic', name)
     if (isInternalTopic(name)) throw internalTopicError(name)
@@ -95,13 +98,16 @@ export class TopicWriter {
     }
   }
 
-  /** Like `refusalOf`, but a partition is unknown only if the controller confirms it. */
+  /**
+   * Validates a record like `refusalOf`, but first synchronizes the metadata with the controller if the record names a partition that this
+   * node does not know.
+   */
   async confirmedRefusalOf(record: NewRecord): Promise<TidemarkError | undefined> {
     await this.#broker.catchUp.ensurePartitions(this.#topic.name, [record])
     return this.refusalOf(record)
   }
 
-  /** One result per record, in order. */
+  /** Appends the records, or stores the delayed ones until they are due. Returns one result per record, in order. */
   async write(records: readonly NewRecord[], options: WriteOptions): Promise<WrittenRecord[]> {
     const later = records.filter(({ due }) => due !== undefined)
     if (later.length === 0) return this.#writeNow(records, options)
@@ -151,7 +157,10 @@ export class TopicWriter {
     return results
   }
 
-  /** Only a single batch is written atomically. */
+  /**
+   * Builds one batch from all records of a conditional write, because only a single batch is written atomically. Throws `RECORD_TOO_LARGE`
+   * if they do not fit.
+   */
   #oneBatchOf(records: readonly NewRecord[]): BatchBuilder {
     const [builder] = batchesOf(records, Number.POSITIVE_INFINITY)
     const { name, config } = this.#topic

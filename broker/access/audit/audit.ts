@@ -23,13 +23,16 @@ const RETRY_MS = 1000
 const TEXT_LENGTH_MAX = 1000
 
 export interface AuditEvent {
-  /** For example `User:billing`. */
+  /** The caller's principal, for example `User:billing`. */
   readonly principal: string
   /** The client's IP address. */
   readonly host: string
   /** `log-in`, the kind of change (`create`, `alter`, `delete` …), or the operation that was denied. */
   readonly action: string
-  /** `topic`, `group`, `schedule`, `push`, `user`, `token`, `rule`, `quota`, `node`, `cluster` … */
+  /**
+   * The type of the affected resource: `topic`, `group`, `schedule`, `push` (a webhook), `user`, `token`, `rule` (an ACL), `quota`, `node`,
+   * `cluster` …
+   */
   readonly type: string
   readonly name: string
   readonly isAllowed: boolean
@@ -50,13 +53,13 @@ export interface AuditedCaller {
   readonly peer: string
 }
 
-/** Resolves once the records are committed. */
+/** Writes records to the audit topic, and resolves once they are committed. */
 export type WriteAudit = (records: readonly AuditRecord[]) => Promise<void>
 
 export class Audit {
   readonly #runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
   readonly #nodeId: number
-  /** Undefined if events go only to the node's log. */
+  /** Writes to the audit topic. Undefined if events go only to the node's log. */
   readonly #write: WriteAudit | undefined
   #buffered: AuditRecord[] = []
   #writing: Promise<void> | undefined
@@ -99,7 +102,10 @@ export class Audit {
     this.#enqueue({ principal, host, action: 'log-in', type: 'cluster', name: '', isAllowed: true })
   }
 
-  /** `user` is undefined unless the claimed name is an existing user, because it could be a misplaced password. */
+  /**
+   * Records a failed authentication. Pass `user` only if the claimed name is an existing user: an unknown name could be a password typed
+   * into the wrong field.
+   */
   logInRefused(user: string | undefined, host: string, reason: string): void {
     const principal = user === undefined ? ANONYMOUS : `User:${user}`
     const details = truncate(reason)

@@ -8,13 +8,16 @@ export interface ChangeDescriber<Request, Result> {
   /** The change that a request would make. Undefined if there is none, as in a dry run. */
   requested(request: Request): Change | undefined
   /**
-   * The change that was made according to the result, or undefined if none was. By default, a result means that the requested change was
-   * made.
+   * Returns the change that the operation actually made, judging by its result, or undefined if it made none. If this method is omitted,
+   * the requested change is recorded whenever the operation succeeds.
    */
   applied?(requested: Change, result: Result): Change | undefined
 }
 
-/** The node that receives the request from the client records it, so a forwarded request is not recorded a second time. */
+/**
+ * Wraps `operation` so that its change is audited. A forwarded request is not audited, because the node that received it from the client
+ * records it.
+ */
 export function audited<Context extends AuditedCaller & { readonly isForwarded: boolean }, Host, Request, Result>(
   operation: (context: Context, broker: Host, request: Request) => Promise<Result>,
   describer: ChangeDescriber<NoInfer<Request>, NoInfer<Result>>,
@@ -37,7 +40,10 @@ export function audited<Context extends AuditedCaller & { readonly isForwarded: 
   }
 }
 
-/** A failed change is still recorded if it may have been applied, for example after a timeout. Undefined: it was not applied. */
+/**
+ * Returns the audit entry for a change whose request failed but may still have been applied, for example after a timeout. Returns undefined
+ * if the error shows that the change was not applied.
+ */
 export function afterFailure(change: Change, error: unknown): Change | undefined {
   const { outcome, code, retriable } = TidemarkError.from(error)
   const isInterrupted = code === 'INTERNAL' || (retriable && code !== 'INVALID_UPDATE_VERSION')

@@ -16,7 +16,10 @@ import { afterFailure, type Change } from './audited.ts'
 
 type ChangesOf<Call extends ControllerCall> = (request: RequestOf<Call>) => readonly (Change | undefined)[]
 
-/** For each call, one element per entry of the response, in request order. An undefined element is not audited. */
+/**
+ * Maps each controller call to a function that lists the changes in its request. The list is in request order, so that it lines up with the
+ * per-entry results of the response. An undefined element is not audited.
+ */
 const CHANGES: { readonly [Call in ControllerCall]?: ChangesOf<Call> } = {
   createTopics: ({ topics, validateOnly }) =>
     validateOnly ? [] : topics.map(({ name, configs }) => ({ action: 'create', type: 'topic', name, details: settings(configs) })),
@@ -58,7 +61,7 @@ const CHANGES: { readonly [Call in ControllerCall]?: ChangesOf<Call> } = {
   electLeaders: ({ type }) => [{ action: 'elect-leaders', type: 'cluster', name: '', details: type }],
 }
 
-/** For the calls whose changes are known only from the response. */
+/** Lists the changes of the controller calls whose effect is known only from the response, such as a leader election. */
 const APPLIED: { readonly [Call in ControllerCall]?: (request: RequestOf<Call>, response: ResponseOf<Call>) => readonly Change[] } = {
   electLeaders: ({ type }, { partitions }) => {
     const elected = partitions.filter(({ error }) => error === undefined)
@@ -114,7 +117,10 @@ function errorsOf(response: ResponseOf<ControllerCall>): readonly (TidemarkError
   return entries?.map(({ error }) => error) ?? ('error' in response ? [response.error] : [])
 }
 
-/** No topic, group or cluster setting is secret. Any other key can be, such as Kafka's `ssl.key.password`, so its value is left out. */
+/**
+ * Formats settings as `key=value` for the audit log. No topic, group or cluster setting is secret. An unknown key could hold a secret, such
+ * as Kafka's `ssl.key.password`, so its value is omitted.
+ */
 function settings(configs: Readonly<Record<string, string>>): string {
   const isKnown = (key: string): boolean =>
     Object.hasOwn(TOPIC_SETTINGS, key) || Object.hasOwn(GROUP_SETTINGS, key) || (keptSetting(key) ?? clusterSetting(key)) !== undefined
@@ -123,12 +129,15 @@ function settings(configs: Readonly<Record<string, string>>): string {
     .join(', ')
 }
 
-/** Records only the origin of the URL: many services put a secret into the path or the query string. */
+/**
+ * Describes the creation, update or deletion of a webhook. Only the origin of its URL is recorded, because many services put a secret into
+ * the path or the query string.
+ */
 function changeOfWebhook({ name, before, after }: AlterPushRequest): Change | undefined {
   if (after === undefined) return { action: 'delete', type: 'push', name }
   const route = `${after.topic} to ${URL.parse(after.url)?.origin ?? 'an invalid URL'}`
   if (before === undefined) return { action: 'create', type: 'push', name, details: route }
-  // This is the last step of a resume, which is recorded as a whole.
+  // Updating `resumedMs` is the last step of resuming a webhook. The resume is audited as one event, so this step is skipped.
   if (before.resumedMs !== after.resumedMs) return undefined
   const changed = WEBHOOK_SETTINGS.filter((key) => !isDeepStrictEqual(before[key], after[key]))
   return { action: 'alter', type: 'push', name, details: `${route}; changed: ${changed.join(', ') || 'nothing'}` }

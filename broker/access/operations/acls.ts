@@ -20,7 +20,7 @@ export interface AclFilter {
   readonly operation?: string | undefined
   readonly resourceType?: string | undefined
   readonly resourceName?: string | undefined
-  /** `matching` selects every ACL that applies to the named resource, including prefixed and wildcard ACLs. */
+  /** The pattern type to select. `matching` selects every ACL that applies to the named resource, including prefixed and wildcard ACLs. */
   readonly pattern?: 'exact' | 'prefixed' | 'matching' | undefined
   readonly denied?: boolean | undefined
 }
@@ -53,7 +53,7 @@ export async function describeAcls(context: RequestContext, broker: AclsDeps, fi
   return matching(allAcls(broker), filter).sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
 }
 
-/** Returns one result per ACL, in order. Creating an existing ACL is not an error. */
+/** Creates ACLs, and returns one result per ACL in request order. Creating an existing ACL is not an error. */
 export async function createAcls(context: RequestContext, broker: AclsDeps, acls: readonly Acl[]): Promise<AclResult[]> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)

@@ -10,7 +10,7 @@ import type { RequestContext } from '../request-context.ts'
 import { wrongPassword } from '../scram-exchange.ts'
 import type { AccessServices } from '../services.ts'
 
-/** Limit on each string in the request, which comes from an unauthenticated client. */
+/** Maximum length of each string in the request. The limit is needed because the client is not authenticated yet. */
 const TEXT_LENGTH_MAX = 4096
 
 export type AuthenticationStep =
@@ -19,18 +19,19 @@ export type AuthenticationStep =
   | { readonly kind: 'password'; readonly user: string; readonly password: string }
 
 export interface AuthenticationResult {
-  /** Set after the first step of SCRAM. */
+  /** The id that the client must send with the second SCRAM step. Set in the response to the first step. */
   readonly exchangeId?: Buffer
   /** The SCRAM server-first or server-final message. */
   readonly message?: string
-  /** Set after the last step. */
+  /** The session token, with its expiry time and lifetime. Set once authentication is complete. */
   readonly session?: { readonly token: string; readonly expiresMs: number; readonly lastsMs: number }
 }
 
 /**
- * Returns an empty result if `auth.mode` is `off`, so that a client with credentials can also use a node that has no users.
+ * Runs one step of a SCRAM or plaintext password authentication. Returns an empty result if `auth.mode` is `off`, so that a client with
+ * credentials can also use a node that has no users.
  *
- * Rejects with `UNAUTHENTICATED`, or with `BUSY` after too many failed attempts from the same address.
+ * Rejects with `UNAUTHENTICATED` for invalid credentials, or with `BUSY` after too many failed attempts from the same address.
  */
 export async function authenticate(
   context: RequestContext,

@@ -14,8 +14,8 @@ export const QUOTAS_PER_REQUEST_MAX = 1000
 const NAME_LENGTH_MAX = 1024
 
 /**
- * The user and client id of a quota. An undefined field is not part of the quota, and an empty string selects the default quota. A quota
- * has at least one of the two.
+ * Identifies a quota by user, client id or both. An undefined field means that the quota is not specific to a user, or to a client id. An
+ * empty string selects the default quota for users, or for client ids.
  */
 export interface QuotaSubject {
   readonly user: string | undefined
@@ -23,7 +23,7 @@ export interface QuotaSubject {
 }
 
 export interface QuotaDescription extends QuotaSubject {
-  /** Bytes per second, keyed by the names in `QUOTA_KEYS`. */
+  /** The limits in bytes per second, keyed by the names in `QUOTA_KEYS`. */
   readonly limits: Readonly<Record<string, number>>
 }
 
@@ -50,7 +50,10 @@ export async function describeQuotas(context: RequestContext, broker: QuotasDeps
     .sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
 }
 
-/** Returns one result per change, in order. If two concurrent requests change different limits of one quota, one update may be lost. */
+/**
+ * Sets and removes quota limits, and returns one result per change in request order. If two concurrent requests change different limits of
+ * one quota, one update may be lost.
+ */
 export async function alterQuotas(
   context: RequestContext,
   broker: QuotasDeps,
@@ -88,7 +91,7 @@ function recordOf(
   return removed && existing === undefined ? undefined : { entry: { $case: 'quota', value: { user, clientId, limits } }, removed }
 }
 
-/** Throws `INVALID_REQUEST`. */
+/** Validates the names, keys and values of a quota change. Throws `INVALID_REQUEST` if any is invalid. */
 function checkChange({ user, clientId, set, reset }: QuotaChange): void {
   const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_REQUEST', problem)
   if (user === undefined && clientId === undefined) throw invalid('a quota must specify a user, a client id, or both')

@@ -20,7 +20,7 @@ const TOKEN_BYTES = 32
 /** A password that the client has salted, so that the node does not receive the plaintext. */
 export interface PasswordChange {
   readonly user: string
-  /** Not yet validated: an unknown mechanism is rejected with `UNSUPPORTED`. */
+  /** The SCRAM mechanism as the client sent it. `alterPasswords` rejects an unknown one with `UNSUPPORTED`. */
   readonly mechanism: string
   readonly iterations: number
   readonly salt: Buffer
@@ -92,7 +92,10 @@ export async function removeUsers(context: RequestContext, broker: UsersDeps, us
   return results
 }
 
-/** Describes `users` in order or, if undefined, all users sorted by name. A user exists as long as it has a password, a token or an ACL. */
+/**
+ * Describes the given users in request order. If `users` is undefined, describes all users, sorted by name. A user exists while it has a
+ * password, a token or an ACL.
+ */
 export async function describeUsers(
   context: RequestContext,
   broker: UsersDeps,
@@ -133,7 +136,7 @@ export async function createToken(
   return token
 }
 
-/** Rejects with `UNKNOWN_USER` when the user has no such token. */
+/** Revokes a user's API token. Rejects with `UNKNOWN_USER` if the user has no token with that name. */
 export async function removeToken(
   context: RequestContext,
   broker: UsersDeps,
@@ -195,7 +198,7 @@ function passwordRecord({ user, mechanism, iterations, salt, saltedPassword }: P
   return { entry: { $case: 'scram', value }, removed: false }
 }
 
-/** Throws `UNACCEPTABLE_CREDENTIAL`. */
+/** Validates a user name or token name. Throws `UNACCEPTABLE_CREDENTIAL` if it is invalid. */
 function checkName(kind: string, name: string): void {
   const problem =
     name === ''

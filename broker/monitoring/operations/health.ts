@@ -14,7 +14,7 @@ export type HealthDeps = Pick<PartitionServices, 'config' | 'damage' | 'partitio
   readonly lazyQueues: LazyCoordinator<Queues>
 }
 
-/** Per code. */
+/** Maximum number of queue warnings listed for each warning code. */
 const QUEUE_WARNINGS_MAX = 10
 
 export interface HealthReason {
@@ -33,7 +33,7 @@ export interface NodeHealth {
   readonly clusterId: string
   readonly version: string
   readonly partitionCount: number
-  /** Empty when healthy. */
+  /** The problems that make the node unhealthy. Empty if it is healthy. */
   readonly reasons: readonly HealthReason[]
   /** Problems that need an operator's attention but do not make the node unhealthy. */
   readonly warnings: readonly HealthReason[]
@@ -81,7 +81,10 @@ function stateReasons(broker: HealthDeps): HealthReason[] {
     : []
 }
 
-/** Without a controller, the node still serves its data, but topics cannot be created and leaders cannot be elected. */
+/**
+ * Reports that no controller has responded within the session timeout. The node still serves its data, but topics cannot be created and
+ * leaders cannot be elected.
+ */
 function controllerReasons(broker: HealthDeps): HealthReason[] {
   const silenceMs = broker.status.controllerSilenceMs()
   if (broker.state !== 'serving' || silenceMs < broker.config.sessionTimeoutMs) return []
@@ -89,22 +92,25 @@ function controllerReasons(broker: HealthDeps): HealthReason[] {
   return [{ code: 'NO_CONTROLLER', message }]
 }
 
-/** While a controller is not a voter, the quorum tolerates fewer failures than the number of controllers suggests. */
+/** Reports that this controller is not a voter. The quorum then tolerates fewer failures than the number of controllers suggests. */
 function quorumReasons(broker: HealthDeps): HealthReason[] {
   if (broker.state !== 'serving' || broker.status.hasVote()) return []
   const message = 'this controller is not a voter: it was removed from the quorum or has not been added yet (start it with join to add it)'
   return [{ code: 'NOT_A_VOTER', message }]
 }
 
-/** If two clusters use one address, clients and nodes of either may connect to the wrong cluster. */
+/**
+ * Reports that another cluster treats this node's address as one of its members. Clients and nodes of either cluster may then connect to
+ * the wrong one.
+ */
 function claimReasons(broker: HealthDeps): HealthReason[] {
   const message = broker.status.foreignClaim()
   return message === undefined ? [] : [{ code: 'TWO_CLUSTERS', message }]
 }
 
 /**
- * Only a warning, because the node uses the cluster's majority time. Its log timestamps and other programs on the machine still use the
- * wrong clock.
+ * Reports clock skew between nodes. This is only a warning, because the node uses the time of the cluster's majority. The node's log
+ * messages and other programs on the machine still use the wrong clock.
  */
 function clockWarnings({ time, config }: HealthDeps): HealthReason[] {
   const { skew } = time
@@ -154,8 +160,8 @@ function partitionReasons(broker: HealthDeps): HealthReason[] {
 }
 
 /**
- * Reported by the leader, because a lagging follower may not know that it left the ISR. A single reason covers all partitions and names one
- * example.
+ * Reports under-replicated partitions as one reason that names one example. The leader reports them, because a lagging follower may not
+ * know that it has left the ISR.
  */
 function replicaReasons(broker: HealthDeps): HealthReason[] {
   const [example, ...others] = underReplicated(broker)

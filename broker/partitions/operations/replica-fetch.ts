@@ -32,11 +32,14 @@ export interface ReplicaFetchPartition {
   /** The follower has fsynced all records below this offset. */
   readonly flushedOffset: number
   readonly logStartOffset: number
-  /** If 0, only the limit of the whole response applies. */
+  /** Maximum bytes to return for this partition. If 0, only the limit of the whole response applies. */
   readonly maxBytes: number
   /** True if the previous fetch at this offset returned corrupt records. */
   readonly suspect: boolean
-  /** Set if the follower throttles this replica: the byte limit for all throttled partitions of the response together. */
+  /**
+   * Set if the follower throttles replication of this partition. The byte limit applies to the total of all throttled partitions in the
+   * response.
+   */
   readonly throttledMaxBytes?: number | undefined
 }
 
@@ -57,8 +60,8 @@ export interface ReplicaFetchResult {
   readonly highWatermark: number
   readonly logStartOffset: number
   /**
-   * The leader's largest epoch up to the follower's last epoch, and its end offset. Undefined if the follower's log is a prefix of the
-   * leader's.
+   * Set if the follower's log has diverged from the leader's: the leader's largest epoch that is not above the follower's last epoch, and
+   * the end offset of that epoch. Undefined if the follower's log is a prefix of the leader's.
    */
   readonly diverging: { readonly epoch: number; readonly endOffset: number } | undefined
   readonly batches: readonly Buffer[]
@@ -66,21 +69,24 @@ export interface ReplicaFetchResult {
   readonly sparseBelow: number
   /** Every replica has fsynced all records below this offset. */
   readonly replicatedBelow: number
-  /** When records with already old timestamps were last appended to the segment of these batches. Retention is measured from that time. */
+  /**
+   * The last time that records with old timestamps, such as imported history, were appended to the segment that holds these batches.
+   * Retention of the segment is measured from that time.
+   */
   readonly lateAppendMs?: number | undefined
 }
 
 export interface ReplicaFetchResponse {
   /** Set if the whole request is rejected. */
   readonly error: TidemarkError | undefined
-  /** A response that is sent before the wait expires contains only the partitions that changed. */
+  /** The results by partition. If the response is sent before `maxWaitMs` expires, partitions with nothing new are omitted. */
   readonly partitions: readonly ReplicaFetchResult[]
 }
 
 /** The node services that replica fetches depend on. */
 export type ReplicaSource = Pick<PartitionServices, 'view' | 'partitions' | 'runtime' | 'checkServing' | 'damage'>
 
-/** Calls `done` once, possibly synchronously, and never after `cancel`. */
+/** Serves a follower's fetch request. Calls `done` with the response once, possibly synchronously, and never after `cancel`. */
 export function replicaFetch(
   _context: RequestContext,
   broker: ReplicaSource,
@@ -98,7 +104,9 @@ class ReplicaFetch {
   readonly #done: (response: ReplicaFetchResponse) => void
   readonly #maxBytes: number
   readonly #wake = (): void => this.#tryComplete()
-  /** The partitions whose progress report was rejected. They get no records either. */
+  /**
+   * The partitions for which the follower's reported offsets were rejected. The response has the error for each of them, and no records.
+   */
   readonly #refused = new Map<ReplicaFetchPartition, TidemarkError>()
   #parkedOn: Partition[] = []
   #timer: Timer | undefined
@@ -147,8 +155,8 @@ class ReplicaFetch {
         'INCONSISTENT_CLUSTER_ID',
         `node ${nodeId} belongs to cluster ${clusterId}, but this node belongs to cluster ${image.clusterId}`,
       )
-    // An older epoch comes from before a restart, or from a node that has left the cluster. A newer epoch is accepted, because this node's
-    // metadata may be behind.
+    // Reject an older node epoch: the fetch was sent before the follower restarted, or by a node that has left the cluster. Accept a newer
+    // one, because this node's metadata may be behind.
     const known = image.nodes.get(nodeId)?.nodeEpoch ?? 0
     if (nodeEpoch < known)
       throw new TidemarkError(
@@ -164,15 +172,17 @@ class ReplicaFetch {
     try {
       const partition = this.#partitionOf(entry)
       const { nodeId, nodeEpoch } = this.#request
-      // Report missing records only for a node epoch that is in this node's metadata. A newer registration shows whether the disk was
-      // replaced, so the controller may already have stopped relying on the replica.
+      // Report a follower for missing records only if its node epoch matches this node's metadata. With a newer epoch the follower has
+      // registered again, which tells the controller whether its disk was replaced, so the controller may already treat the replica as
+      // incomplete.
       const isKnown = nodeEpoch === this.#broker.view.image.nodes.get(nodeId)?.nodeEpoch
       if (isKnown && partition.lacksCommitted(matchingProgress(partition, entry, this.#request)))
         this.#broker.damage()?.lacksRecords(partition, nodeId)
       noteProgress(partition, entry, this.#request)
       const lack = partition.lacksBeginning({ nodeId, logStartOffset: entry.logStartOffset })
       if (lack?.isCountedOn === false) return logStartTooHigh(partition, nodeId, entry.logStartOffset)
-      // This removes the replica from the ISR and ELR. In the next leader epoch it gets the error above and resets its log.
+      // The follower's log starts too late, so report it to the controller, which removes it from the ISR and the eligible leader replicas.
+      // In the next leader epoch the follower gets `OFFSET_OUT_OF_RANGE` above and resets its log.
       if (lack !== undefined && isKnown) this.#broker.damage()?.lacksRecords(partition, nodeId)
       return undefined
     } catch (error) {
@@ -266,7 +276,8 @@ class ReplicaFetch {
   }
 
   /**
-   * A new log start offset does not end the wait, but must be included, because a fetch never times out while other partitions are busy.
+   * Keeps only the results that have records, an error, a divergence or a higher log start offset. A higher log start offset does not end
+   * the long poll by itself. It must be included here, because the long poll never times out while other partitions are busy.
    */
   #withChanges(results: readonly ReplicaFetchResult[]): ReplicaFetchResult[] {
     const requested = this.#request.partitions
@@ -304,7 +315,10 @@ class ReplicaFetch {
   }
 }
 
-/** On this error the follower resets its log to the log start offset in the response. */
+/**
+ * The error for a follower whose log starts after records that must be retained. The follower responds by resetting its log to the leader's
+ * log start offset.
+ */
 function logStartTooHigh({ name, log }: Partition, nodeId: number, logStartOffset: number): TidemarkError {
   const detail = `the replica of ${name} on node ${nodeId} starts at offset ${logStartOffset}, but records from offset ${log.logStartOffset} must be retained`
   return new TidemarkError('OFFSET_OUT_OF_RANGE', detail)

@@ -1,13 +1,14 @@
 /**
- * Recovers corrupt replicas on this node. The node sends `DistrustReplicas`, and if another live replica has all committed records, the
- * controller removes the corrupt one from the ISR and ELR and moves leadership away from it. Its log is then quarantined and refetched. The
- * request is sent even if the replica appears to be outside the ISR, because it may just have been added (see `mayBeRefetched`).
+ * Recovers corrupt replicas on this node. The node reports a corrupt replica to the controller with `DistrustReplicas`. If another live
+ * replica has all committed records, the controller removes the corrupt one from the ISR and the eligible leader replicas (ELR), and moves
+ * leadership away from it. The corrupt log is then quarantined and fetched again from the leader. The request is sent even if the replica
+ * appears to be outside the ISR, because it may just have been added (see `mayBeRefetched`).
  *
  * ```
  * corrupt ──request──> outside ISR and ELR, another leader, new leader epoch ──> quarantined and refetched
  *                └───> no other complete replica: kept, intact records are served, request retried later
  * ```
- * A leader sends the same request for a follower that the controller considers complete but that lacks committed records.
+ * A leader sends the same request for a follower that lacks committed records although the controller assumes that it has them all.
  */
 import type { ActiveController } from '../../../controller/active-controller.ts'
 import type { PartitionMetadata } from '../../../controller/metadata/image.ts'
@@ -22,7 +23,10 @@ import { OneAtATime } from './one-at-a-time.ts'
 
 const RETRY_MS = 100
 
-/** The retry interval for a replica that was kept. Another replica may have caught up by then. */
+/**
+ * The interval for reporting a corrupt replica again if the controller had to keep it because no other replica has all committed records.
+ * Another replica may have caught up by then.
+ */
 const KEPT_RETRY_MS = 10_000
 
 /** Maximum number of replicas per request. */
@@ -41,7 +45,9 @@ export interface DamagedReplica extends ReplicaName {
 interface TrackedReplica extends DamagedReplica {
   /** The corrupt log, or undefined if it could not be opened. */
   readonly log: PartitionLog | undefined
-  /** See `mayBeRefetched`. */
+  /**
+   * The last leader epoch in which this node may have reported the replica's offsets to a leader. `mayBeRefetched` explains why it matters.
+   */
   reportedEpoch: number
   state: 'relinquished' | 'kept' | 'refetched'
 }
@@ -101,10 +107,13 @@ export class DamagedReplicas {
     this.#reconcile(tracked)
   }
 
-  /** Called on the leader when a follower that the controller considers complete lacks committed records. */
+  /**
+   * Reports a follower to the controller. Called on the leader when the follower lacks committed records although the controller assumes
+   * that it has them all.
+   */
   lacksRecords({ topic, topicId, partition, leaderEpoch, highWatermark }: Partition, replicaId: number): void {
     const replica = { topicId, partition, replicaId, leaderEpoch }
-    // Report once per leader epoch. The controller's decision starts a new one.
+    // Report a follower only once per leader epoch. The controller starts a new epoch when it acts on the report.
     if (this.#incomplete.get(pendingKeyOf(replica)) === leaderEpoch) return
     this.#incomplete.set(pendingKeyOf(replica), leaderEpoch)
     this.#parts.runtime.log.error('replica.incomplete', { topic, partition, replicaId, highWatermark })
@@ -115,7 +124,7 @@ export class DamagedReplicas {
   partitionUpdated(partition: Partition): void {
     const tracked = this.#tracked.get(keyOf(partition))
     if (tracked === undefined) return
-    // The corrupt log has been replaced, or is about to be.
+    // Stop tracking the replica if its corrupt log has been replaced, or is about to be.
     if (tracked.log !== partition.log || partition.isChanging) this.#tracked.delete(keyOf(partition))
     else this.#reconcile(tracked)
   }
@@ -144,7 +153,7 @@ export class DamagedReplicas {
       this.#enqueue(replica)
       return
     }
-    // Cancel any pending request, because the refetched records will be intact.
+    // Cancel any pending corruption report for this replica, because the refetched records will be intact.
     this.#pending.delete(pendingKeyOf(replica))
     void this.#refetch(tracked)
   }
@@ -181,7 +190,10 @@ export class DamagedReplicas {
     return this.#pending.size > 0 ? delayMs : undefined
   }
 
-  /** Throws if the response does not match the requested replicas. */
+  /**
+   * Updates the state of each reported replica from the controller's response. Throws if the response does not match the requested
+   * replicas.
+   */
   #handleResponse(requested: readonly DistrustedReplica[], { replicas }: DistrustReplicasResponse): void {
     const { nodeId } = this.#parts.node()
     if (requested.some(({ topicId, partition }, at) => replicas[at]?.topicId !== topicId || replicas[at].partition !== partition))
@@ -192,7 +204,7 @@ export class DamagedReplicas {
       const error = replicas[at]?.error
       if (tracked === undefined || tracked.state === 'refetched') continue
       if (error === undefined) {
-        // The refetch starts when the metadata update arrives.
+        // The controller has accepted the report. The log is refetched when the resulting metadata update arrives.
         tracked.state = 'relinquished'
         continue
       }
@@ -219,11 +231,11 @@ function keyOf({ topicId, partition }: { readonly topicId: string; readonly part
 export const NEVER_REPORTED = -1
 
 /**
- * True if the local log can safely be discarded, even if `metadata` is stale.
+ * True if the local log can safely be discarded and fetched again from the leader, even if `metadata` is stale.
  *
  * The controller may have added the replica to the ISR since that metadata. It does so only on the basis of offsets that the replica
  * reported in the same leader epoch and node epoch. `reportedEpoch` is the last leader epoch in which the node may have reported offsets.
- * The log is therefore discarded only in a later epoch in which the replica is outside the ISR and the ELR.
+ * The log is therefore discarded only in a later epoch in which the replica is neither in the ISR nor an eligible leader replica (ELR).
  */
 function mayBeRefetched({ leader, leaderEpoch, isr, elr }: PartitionMetadata, nodeId: number, reportedEpoch: number): boolean {
   return leaderEpoch > reportedEpoch && leader >= 0 && leader !== nodeId && !isr.includes(nodeId) && !elr.includes(nodeId)
@@ -235,9 +247,9 @@ export function mayBeOpenedNow({ code }: TidemarkError, metadata: PartitionMetad
 }
 
 /**
- * Opens the log of a replica. If its durable part is corrupt and `mayBeRefetched` holds, the log is quarantined and an empty one is
- * returned. Otherwise the log is left unchanged, and the error of `DataDir.openLog` is thrown. `metadata` is a function because the
- * metadata can change while the log is being opened.
+ * Opens the log of a replica. If its fsynced part is corrupt and the log can safely be fetched again from the leader (`mayBeRefetched`),
+ * quarantines it and returns an empty log. On any other failure, leaves the log unchanged and throws the error of `DataDir.openLog`.
+ * `metadata` is a function because the metadata can change while the log is being opened.
  */
 export async function openOrQuarantine(
   dataDir: DataDir,

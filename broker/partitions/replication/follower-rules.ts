@@ -37,7 +37,10 @@ export function nextFetch(
   }
 }
 
-/** `fetchOffset` is the log end offset when the request was sent. If the log has changed since, the response is ignored. */
+/**
+ * Decides what the follower must do with the leader's response for one partition. `fetchOffset` is the follower's log end offset when the
+ * request was sent. If the log has changed since, the response's batches and divergence are ignored.
+ */
 export function stepFor(
   log: FollowerLog,
   fetchOffset: number,
@@ -45,7 +48,8 @@ export function stepFor(
 ): Step {
   if (error !== undefined) {
     if (error.code !== 'OFFSET_OUT_OF_RANGE') return { kind: 'wait', error: fromErrorDetail(error) }
-    // The leader has deleted the records, or never had them. In both cases no in-sync replica has them.
+    // The leader has deleted the requested records, or never had them. In both cases no in-sync replica has them, so restart at the
+    // leader's log start offset.
     return { kind: 'reset', offset: logStartOffset }
   }
   if (fetchOffset !== log.logEndOffset) return { kind: 'nothing' }

@@ -1,9 +1,9 @@
 /**
  * Sends ISR proposals to the controller, batching all partitions, with one request in flight at a time.
  *
- * A partition is notified when its proposal is committed or rejected. If the outcome is unknown, the request is retried, and the partition
- * uses the maximal ISR meanwhile. After a stale-epoch error the partition also keeps the maximal ISR until the next metadata update,
- * because an earlier attempt whose response was lost may have succeeded.
+ * A partition is notified when its proposal is committed or rejected. If the outcome is unknown, the request is retried. Meanwhile the high
+ * watermark waits for the members of both the current and the proposed ISR (the "maximal ISR"). After a stale-epoch error it keeps doing so
+ * until the next metadata update, because an earlier attempt whose response was lost may have succeeded.
  */
 import type { ActiveController } from '../../../controller/active-controller.ts'
 import type { AlterPartitionResult, NodeIncarnation } from '../../../controller/requests.ts'
@@ -69,14 +69,16 @@ export class IsrChanger {
       if (batch.every(([partition, proposal]) => this.#pending.get(partition) !== proposal)) delayMs = 0
     } catch (error) {
       this.#parts.runtime.log.debug('isr.unanswered', { error: TidemarkError.from(error) })
-      // The node is fenced, or reached no controller. The change may still have been committed, which the metadata or a retry will show.
+      // The request failed because this node is fenced or reached no controller. The ISR change may still have been committed, so keep
+      // retrying each proposal until newer metadata makes it obsolete.
       for (const [partition, proposal] of batch) if (!isProposalCurrent(partition, proposal)) this.#drop(partition, proposal)
     }
     return this.#pending.size > 0 ? delayMs : undefined
   }
 
   #settle(partition: IsrPartition, proposal: IsrProposal, result: AlterPartitionResult | undefined): void {
-    // Accept a result only if both its position and its topic and partition match the request.
+    // Results are matched to proposals by index. Ignore a result that names another partition or does not come from the active controller,
+    // so that the proposal is sent again.
     if (!isFromActiveController(result) || result.topicId !== partition.topicId || result.partition !== partition.partition) return
     this.#drop(partition, proposal)
     const { topic, partition: number } = partition
@@ -94,7 +96,10 @@ export function isFromActiveController(result: AlterPartitionResult | undefined)
   return result !== undefined && result.error?.code !== 'NOT_CONTROLLER'
 }
 
-/** Applies a result to the partition, unless it leaves the outcome unknown. */
+/**
+ * Notifies the partition that the controller has committed or rejected its ISR proposal. Does nothing after a stale-epoch error, because an
+ * earlier attempt may have been committed.
+ */
 export function settle(
   partition: Pick<IsrPartition, 'isrDecided' | 'isrRefused'>,
   proposal: IsrProposal,

@@ -10,8 +10,8 @@ interface LeaderPartition {
 }
 
 /**
- * Records the follower's reported progress, unless its log diverges, which makes its offsets meaningless. Throws `OFFSET_OUT_OF_RANGE` and
- * the errors of `replicaFetched`.
+ * Records the progress that a follower reported in a fetch. Does nothing if the follower's log has diverged, because its offsets are then
+ * meaningless. Throws `OFFSET_OUT_OF_RANGE` if the fetch offset is outside the leader's log, and the errors of `replicaFetched`.
  */
 export function noteProgress(
   partition: LeaderPartition,
@@ -33,15 +33,16 @@ export function divergenceOf(
   const lastEpoch = lastFetchedEpochPlusOne - 1
   const ours = log.epochEnd(lastEpoch)
   if (ours.epoch === lastEpoch && ours.endOffset >= fetchOffset) return corruptEpochDivergence(log, lastEpoch, fetchOffset)
-  // The follower continues at the leader's log start offset, and the leader no longer has the earlier epochs.
+  // Not a divergence: the follower's log ends exactly at the leader's log start offset, and the leader has deleted the earlier epochs.
   if (ours.epoch < 0 && fetchOffset === log.logStartOffset) return undefined
   return { epoch: ours.epoch, endOffset: ours.endOffset }
 }
 
 /**
- * Detects a corrupt leader epoch in the follower's last batch, a field that the checksum does not cover. The follower's log then ends
- * before that epoch starts on the leader, and it would reject all later batches for having an older epoch. It must truncate to the end of
- * the preceding epoch. The compacted part of the log is exempt, because an epoch can appear to start later there.
+ * Detects that the leader epoch in the follower's last batch is corrupt; the checksum does not cover that field. The symptom is that the
+ * follower's log ends before that epoch starts on the leader. The follower would reject all later batches for having an older epoch, so it
+ * must truncate to the end of the preceding epoch, which is returned. The check skips the compacted part of the log, because an epoch can
+ * appear to start later there.
  */
 function corruptEpochDivergence(log: LeaderPartition['log'], lastEpoch: number, fetchOffset: number): EpochEnd | undefined {
   const before = log.epochEnd(lastEpoch - 1)

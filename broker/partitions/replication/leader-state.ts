@@ -25,13 +25,13 @@ interface Progress {
   /** The follower has no records below this offset, and will not fetch any. */
   logStartOffset: number
   /**
-   * The follower has all records that the leader had at this time (monotonic). For a replica outside the ISR, negative infinity until it
-   * first catches up.
+   * The latest monotonic time at which the leader had no records beyond those that the follower has now. For a replica outside the ISR,
+   * negative infinity until it first catches up.
    */
   caughtUpAtMs: number
   /**
-   * A later log end offset of the leader and its time. Reaching it advances `caughtUpAtMs`. Without this fixed target, a follower of a busy
-   * leader would never count as caught up.
+   * A snapshot of the leader's log end offset, and the time at which it was taken. When the follower reaches that offset, `caughtUpAtMs`
+   * advances to that time. Without such a fixed target, a follower of a busy leader would never count as caught up.
    */
   catchUpTarget: { readonly endOffset: number; readonly atMs: number } | undefined
 }
@@ -70,8 +70,8 @@ export interface ReplicaRules {
 }
 
 /**
- * How long the high watermark waits for a replica that is about to join. A healthy replica needs only a few fetches, and one that stops
- * fetching must not block acknowledgements.
+ * Maximum time that the high watermark waits for a replica that is about to join the ISR. A healthy replica needs only a few fetches, and
+ * one that stops fetching must not block acknowledgements.
  */
 const JOIN_WAIT_MAX_MS = 500
 
@@ -125,7 +125,7 @@ export class LeaderState {
     this.#isr = isr
     this.#elr = elr
     this.#partitionEpoch = partitionEpoch
-    // The proposal is now either obsolete or committed.
+    // Any ISR proposal in flight was based on the previous partition epoch, so it is now either committed or obsolete.
     this.#proposal = undefined
     for (const nodeId of this.#progress.keys()) if (!replicas.includes(nodeId)) this.#progress.delete(nodeId)
   }
@@ -135,12 +135,18 @@ export class LeaderState {
     this.epochStartOffset = Math.min(this.epochStartOffset, offset)
   }
 
-  /** True if the controller may consider the replica complete: it is in the maximal ISR or in the ELR. */
+  /**
+   * True if the controller may assume that the replica has all committed records: it is in the ISR, in a proposed ISR, or is an eligible
+   * leader replica (ELR).
+   */
   isCountedOn(nodeId: number): boolean {
     return this.#isInMaximalIsr(nodeId) || this.#elr.includes(nodeId)
   }
 
-  /** The high watermark waits for the replica, so slowing it down would slow down producers. */
+  /**
+   * True if the high watermark waits for the replica, because it is in the ISR or about to join. Throttling such a replica would slow down
+   * producers.
+   */
   awaits(nodeId: number): boolean {
     return this.#isInMaximalIsr(nodeId) || this.#isJoining(nodeId)
   }
@@ -150,8 +156,8 @@ export class LeaderState {
   }
 
   /**
-   * Records a follower's fetch. `leaderEndOffset` is the end of the records available to it. With `countsFlushed`, only fsynced records
-   * count.
+   * Records the progress that a follower reported in a fetch. `leaderEndOffset` is the end of the records that the follower can fetch. If
+   * `countsFlushed` is true, only records that the follower has fsynced count as replicated.
    */
   fetched(
     { nodeId, nodeEpoch, fetchOffset, flushedOffset, logStartOffset }: ReplicaFetched,
@@ -182,8 +188,9 @@ export class LeaderState {
   }
 
   /**
-   * True if an ELR member lacks committed records. Its disk must have been replaced, because the high watermark does not advance while a
-   * replica is in the ELR. A delayed fetch does not lower the progress already reported in the same node epoch.
+   * True if an eligible leader replica (ELR) lacks committed records. Its disk must have been replaced, because the high watermark does not
+   * advance while a replica is in the ELR. Progress that was reported earlier in the same node epoch also counts, so that a delayed fetch
+   * does not cause a false result.
    */
   lacksCommitted(
     { nodeId, nodeEpoch, fetchOffset, flushedOffset }: ReplicaFetched,
@@ -271,8 +278,9 @@ export class LeaderState {
   }
 
   /**
-   * True if the replica has, in this epoch, all records that this or an earlier leader may have committed. It may still be lagging: while
-   * the high watermark is stalled, this also holds for a replica that has stopped fetching.
+   * True if the replica may join the ISR and has reported, in this leader epoch, all records that this or an earlier leader may have
+   * committed. The caller must check for lag separately: while the high watermark is stalled, a replica that has stopped fetching also
+   * passes this test.
    */
   #hasCaughtUp(nodeId: number, highWatermark: number, countsFlushed: boolean): boolean {
     const progress = this.#progress.get(nodeId)

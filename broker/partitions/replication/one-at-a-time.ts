@@ -18,7 +18,10 @@ export class OneAtATime {
     return this.#isClosed
   }
 
-  /** Schedules a run, unless one is scheduled or in flight. A run in flight must account for new work in its result. */
+  /**
+   * Schedules a run of the task, unless one is already scheduled or in flight. If new work arrives during a run, the task must therefore
+   * request another run through its return value.
+   */
   schedule(delayMs = 0): void {
     if (this.#isClosed || this.#isRunning || this.#timer !== undefined) return
     this.#timer = this.#timers.after(delayMs, () => {

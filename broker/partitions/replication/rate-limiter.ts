@@ -1,20 +1,20 @@
 /**
- * A byte rate limiter that several peers share.
+ * A byte rate limiter for replication, shared by several peer nodes.
  *
- * A transfer is charged afterwards and may exceed its allowance, so a batch of any size gets through, and the next transfer waits until the
- * debt is paid. A blocked peer waits only for the bytes that were charged before its first request. Otherwise a peer that polls more often
- * would starve the others.
+ * A transfer is charged after it completes and may exceed its allowance, so a batch of any size gets through. The next transfer then waits
+ * until the rate has made up for the excess. A blocked peer waits only for the bytes that were charged before its first blocked request.
+ * Otherwise a peer that polls more often would starve the others.
  */
 import type { Clock } from '../../../runtime/runtime.ts'
 
-/** An allowance is the bytes for this much time at the full rate, plus any credit. */
+/** One transfer may use the bytes that the rate permits in this much time, plus any credit from unused time. */
 const SLICE_MS = 100
 
-/** Unused time becomes credit up to this limit, which makes up for slow round trips. */
+/** Maximum unused time that is saved as credit for later transfers. The credit makes up for slow round trips. */
 const CREDIT_MAX_MS = 500
 
 export interface Allowance {
-  /** 0 if the peer has to wait. */
+  /** The number of bytes that the peer may transfer now. 0 if it has to wait for `waitMs`. */
   readonly bytes: number
   readonly waitMs: number
 }
@@ -22,7 +22,10 @@ export interface Allowance {
 export class RateLimiter {
   readonly #clock: Pick<Clock, 'monotonic'>
   readonly #bytesPerMs: number
-  /** Running totals. The difference is the credit or the debt. */
+  /**
+   * Running totals of the bytes that the rate has permitted so far, and of the bytes transferred. Their difference is the credit or, if
+   * negative, the debt.
+   */
   #earnedBytes = 0
   #chargedBytes = 0
   #usedAtMs: number

@@ -5,8 +5,8 @@
  * to the logs, so that the offsets it reports survive a process crash. The fsync takes longer, and the leader's acknowledgements wait for
  * it. An fsync that completes while a fetch is parked is therefore reported immediately, in a separate request that fetches no records.
  *
- * A throttled replica stays in the fetch with a byte limit, which may be 0. The leader ignores that limit once the high watermark starts to
- * wait for the replica, which the follower cannot observe.
+ * A throttled replica stays in the fetch request with a byte limit, which may be 0. The leader ignores that limit once the high watermark
+ * starts to wait for the replica. The follower cannot make that decision itself, because only the leader knows when the wait starts.
  */
 
 import { AdaptiveFetchSize } from '../../../protocol/adaptive-fetch-size.ts'
@@ -79,7 +79,7 @@ export class ReplicaFetchers {
 
   /** Assigns a partition to the fetcher of its current leader. Call it when the partition has been opened or its metadata has changed. */
   review(partition: Partition): void {
-    // The partition was still being opened when shutdown began.
+    // A partition that was still being opened when shutdown began can arrive here after `close`.
     if (this.#isClosed) return
     const { leader } = partition.metadata
     const isFollowed = leader >= 0 && leader !== this.#node.nodeId && !partition.isRetired
@@ -147,7 +147,7 @@ interface PendingFetch {
 export class ReplicaFetcher {
   readonly #leaderId: number
   readonly #node: FollowerNode
-  /** In fetch order. A partition that receives records moves to the end. */
+  /** The followed partitions, in the order in which they are requested. A partition that receives records moves to the end. */
   readonly #followed = new Map<Partition, FetchState>()
   readonly #byKey = new Map<string, FetchState>()
   readonly #unreported = new Set<FetchState>()
@@ -198,7 +198,7 @@ export class ReplicaFetcher {
     this.#followed.delete(partition)
     this.#byKey.delete(keyOf(partition))
     this.#unreported.delete(known)
-    // The next fetch may have waited only for this partition to be written.
+    // Try to fetch again, because the next fetch may have been waiting only for the removed partition's records to be written.
     this.#node.runtime.timers.nextTurn(() => this.#fetchNext())
   }
 
@@ -222,7 +222,8 @@ export class ReplicaFetcher {
   }
 
   /**
-   * Replaces the parked fetch, so that a new partition does not wait for it. All changes in one turn of the event loop share one restart.
+   * Abandons the long poll in flight and sends a new fetch, so that a newly followed partition does not wait for the old one to return. All
+   * changes in one turn of the event loop share one restart.
    */
   #restart(): void {
     if (this.#isRestartDue) return
@@ -239,7 +240,7 @@ export class ReplicaFetcher {
     if (this.#isClosed || this.#fetch !== undefined || this.#followed.size === 0) return
     const now = this.#node.runtime.clock.monotonic()
     const active = [...this.#followed.values()].filter(({ partition }) => !partition.isChanging)
-    // `progressed` calls this method again once the logs are written.
+    // Wait until all fetched records are written to the logs. `progressed` then calls this method again.
     if (!active.every(isWritten)) return
     const ready = active.filter(({ retryAtMs }) => retryAtMs <= now)
     if (ready.length === 0) {
@@ -334,7 +335,10 @@ export class ReplicaFetcher {
     else this.#fetchLater(this.#backoff())
   }
 
-  /** `fetchOffsets` is undefined for a progress report, whose response has no records. */
+  /**
+   * Applies a leader's response to each partition in it. `fetchOffsets` is undefined if the request only reported progress, in which case
+   * the response has no records.
+   */
   #applyResponse({ error, partitions }: ReplicaFetchResponseMessage, fetchOffsets: ReadonlyMap<Partition, number> | undefined): void {
     if (error !== undefined)
       this.#node.runtime.log.debug('replica.refused', { leaderId: this.#leaderId, code: error.code, message: error.message })
@@ -393,7 +397,8 @@ export class ReplicaFetcher {
   }
 
   #change(followed: FetchState, change: Promise<void>): void {
-    // After a successful change, the fetcher that follows the partition by then resumes fetching.
+    // Only a failed truncation or reset needs handling here. After a successful one, the partition notifies its current fetcher, which
+    // resumes fetching.
     change.catch((error: unknown) => this.#postpone(followed, TidemarkError.from(error)))
   }
 

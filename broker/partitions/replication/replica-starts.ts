@@ -1,9 +1,9 @@
 /**
- * Validates followers whose log starts later than the leader's.
+ * Checks whether a follower whose log starts later than the leader's is missing records that must be retained.
  *
- * That is harmless if the previous leader had just applied retention and the new leader had not yet received the new log start offset. A
- * follower that lacks any other records must refetch them, or they would be lost if it became leader. A node of an older version with a
- * wrong clock may have deleted such records.
+ * A later start is harmless if retention has expired the missing records. That happens when the previous leader had just applied retention
+ * and the new leader had not yet received the new log start offset. A follower that lacks any other records must refetch them, or they
+ * would be lost if it became leader. A node of an older version with a wrong clock may have deleted such records.
  */
 import type { PartitionLog } from '../../../log/partition-log.ts'
 
@@ -22,8 +22,8 @@ export class ReplicaStarts {
   }
 
   /**
-   * True if a replica that starts at `offset` is known to lack retained records. If that is unknown, returns false and starts a lookup for
-   * the next call.
+   * True if a replica whose log starts at `offset` is known to lack records that must be retained. If that is not known yet, returns false
+   * and starts an asynchronous check whose result later calls use.
    */
   isTooLate(log: LeaderLog, offset: number): boolean {
     if (offset <= this.logStartOffsetMax(log)) return false
@@ -39,7 +39,7 @@ export class ReplicaStarts {
       if (isOutdated === true) this.#expiredBelow = Math.max(this.#expiredBelow, offset)
       if (isOutdated === false) this.#tooLateFrom = Math.min(this.#tooLateFrom, offset)
     } catch {
-      // The log has reported the error itself, or is closed.
+      // Ignore the error: the log has already reported it, or is closed.
     }
     this.#isChecking = false
   }

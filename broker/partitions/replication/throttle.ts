@@ -1,7 +1,9 @@
 /**
- * The replication throttle of one node in one direction. The rates come from the metadata image.
+ * The replication throttle of one node in one direction: sending as a leader, or receiving as a follower. The rates come from the metadata
+ * image.
  *
- * Replicas with the same rate share one limiter. A changed rate therefore gets a new limiter, without the debt of the old one.
+ * Replicas with the same rate share one limiter. A changed rate therefore gets a new limiter, and bytes that exceeded the old rate do not
+ * count against it.
  */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { type ThrottleDirection, throttleRateOf } from '../../../controller/metadata/throttles.ts'
@@ -9,7 +11,10 @@ import type { TopicPartition } from '../../../protocol/ids.ts'
 import type { Clock } from '../../../runtime/runtime.ts'
 import { type Allowance, RateLimiter } from './rate-limiter.ts'
 
-/** A throttled replica is fetched several times in this period, so a limiter that is idle for longer is no longer in use. */
+/**
+ * A rate limiter that has been idle for longer than this is considered unused, because a throttled replica is fetched several times in this
+ * period.
+ */
 const IDLE_MS = 5000
 
 export interface ThrottleParts {
@@ -19,7 +24,7 @@ export interface ThrottleParts {
 }
 
 export interface Grant extends Allowance {
-  /** Call this with the bytes that were transferred, which may be more than `bytes`. */
+  /** Charges the bytes that were actually transferred to the throttle. They may exceed the allowance. */
   charge(bytes: number): void
 }
 
@@ -32,7 +37,7 @@ export function createThrottles(parts: ThrottleParts): Throttles {
 export class Throttle {
   readonly #direction: ThrottleDirection
   readonly #parts: ThrottleParts
-  /** Keyed by rate. */
+  /** The rate limiters, keyed by their rate in bytes per second. */
   readonly #limiters = new Map<number, RateLimiter>()
   #throttledBytes = 0
 
@@ -46,13 +51,14 @@ export class Throttle {
     return this.#throttledBytes
   }
 
-  /** The sum of the rates that currently limit a replica. */
+  /** The sum of the throttle rates that are currently in use, in bytes per second. */
   get bytesPerSecond(): number {
     return [...this.#limiters].reduce((sum, [rate, { idleMs }]) => (idleMs > IDLE_MS ? sum : sum + rate), 0)
   }
 
   /**
-   * The allowance for a replica outside the ISR, or undefined if it is not throttled. `peerId` is the node at the other end of the fetch.
+   * Returns how many bytes may be transferred now for a replica outside the ISR, or undefined if it is not throttled. `peerId` is the node
+   * at the other end of the fetch.
    */
   grant({ topic: name, partition }: TopicPartition, peerId: number): Grant | undefined {
     const { nodeId, view } = this.#parts

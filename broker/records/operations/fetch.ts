@@ -29,15 +29,15 @@ export const FETCH_PARTITIONS_MAX = 10_000
 
 export interface FetchPartition {
   readonly topic: string
-  /** If undefined, the topic is identified by name only. */
+  /** The expected id of the topic. If undefined, the topic is identified by name only. */
   readonly topicId: string | undefined
   readonly partition: number
-  /** Undefined skips the leader epoch check. */
+  /** The leader epoch that the client knows, which must match the partition's. Undefined skips the check. */
   readonly leaderEpoch: number | undefined
   /** The leader epoch of the last batch read, which ended just before `offset`. Undefined skips the truncation check. */
   readonly lastEpoch: number | undefined
   readonly offset: number
-  /** 0 means that only the request's limit applies. */
+  /** Maximum bytes to return for this partition. 0 means that only the request's limit applies. */
   readonly maxBytes: number
   /** Set if the client previously received a corrupt batch at `offset`. The read then bypasses the cache. */
   readonly isSuspect: boolean
@@ -51,7 +51,7 @@ export function fetchPartition(topic: string, partition: number, offset: number)
 export interface FetchRequest {
   readonly maxWaitMs: number
   readonly minBytes: number
-  /** 0 selects `DEFAULT_RESPONSE_BYTES`. */
+  /** Maximum bytes in the response. 0 selects `DEFAULT_RESPONSE_BYTES`. */
   readonly maxBytes: number
   readonly partitions: readonly FetchPartition[]
 }
@@ -194,7 +194,10 @@ class FetchOperation implements PendingFetch {
     this.#read(index + 1, results, bytesBefore + totalBytes(asyncResult.batches))
   }
 
-  /** Returns undefined if the result requires a disk read or a check with the controller. */
+  /**
+   * Reads one partition synchronously from the tail cache. Returns undefined if the result requires a disk read or a check with the
+   * controller.
+   */
   #readCached(entry: FetchPartition, budgetBytes: number, isFirst: boolean): FetchResult | undefined {
     try {
       // Authorize on every read, because the permission may have been revoked while the fetch was parked.
@@ -219,8 +222,8 @@ class FetchOperation implements PendingFetch {
   }
 
   /**
-   * A leader that is cut off from the cluster lacks the records that its successor has committed. It therefore confirms its leadership
-   * before reporting an offset as out of range.
+   * Handles a fetch offset beyond the log end offset. Confirms with the controller that this node is still the leader before it reports the
+   * offset as out of range, because a former leader that is cut off from the cluster lacks the records that its successor has committed.
    */
   async #confirmOutOfRange(entry: FetchPartition): Promise<FetchResult> {
     try {
@@ -276,7 +279,10 @@ class FetchOperation implements PendingFetch {
     }
   }
 
-  /** A separate method, because a closure created in `#finish` would retain the results for as long as the fetch is parked. */
+  /**
+   * Parks the fetch until more records are committed or `untilMs` passes. This is a separate method because a closure created in `#finish`
+   * would retain the read results while the fetch is parked.
+   */
   #park(partitions: readonly Partition[], missingBytes: number, untilMs: number): void {
     this.#parked = this.#broker.purgatory.park(partitions, missingBytes, untilMs, () => {
       this.#parked = undefined
@@ -313,7 +319,7 @@ function checkNotTruncated({ log, name }: Partition, { offset, lastEpoch }: Fetc
   )
 }
 
-/** Only the first batch of a response may exceed the budget. */
+/** Returns the batches, or none if they exceed `budgetBytes`. Only the first batch of a response may exceed the limit. */
 function withinBudget(batches: Buffer[], budgetBytes: number, isFirst: boolean): Buffer[] {
   return !isFirst && totalBytes(batches) > budgetBytes ? [] : batches
 }

@@ -17,8 +17,8 @@ export type LogsDeps = Pick<PartitionServices, 'audit' | 'catchUp' | 'checkServi
 }
 
 /**
- * How long DeleteRecords waits for the followers; slightly less than the client's request timeout. A retry either finds the records deleted
- * or keeps waiting.
+ * How long DeleteRecords waits for the followers to delete the records. It is slightly less than the client's request timeout. A client
+ * that retries either finds the records deleted or waits again.
  */
 const DELETE_TIMEOUT_MS = 4000
 
@@ -33,13 +33,16 @@ export type OffsetTarget =
   | { readonly kind: 'timestamp'; readonly timestampMs: number }
   /** The first record at or after this offset, used to get its timestamp. */
   | { readonly kind: 'offset'; readonly offset: number }
-  /** A position type from a newer version. Only its partition fails; the others are still served. */
+  /**
+   * A position type that only a newer version supports. The lookup fails for that partition, and the other partitions of the request are
+   * still served.
+   */
   | { readonly kind: 'unknown'; readonly name: string }
 
 export interface ListOffsetsPartition {
   readonly topic: string
   readonly partition: number
-  /** Undefined skips the leader epoch check. */
+  /** The leader epoch that the client knows, which must match the partition's. Undefined skips the check. */
   readonly leaderEpoch: number | undefined
   readonly target: OffsetTarget
 }
@@ -48,15 +51,18 @@ export interface ListOffsetsResult {
   readonly topic: string
   readonly partition: number
   readonly error: TidemarkError | undefined
-  /** Undefined if there is no such record. `timestampMs` is undefined for `earliest` and `latest`. */
+  /**
+   * The offset and timestamp that were found, or undefined if there is no such record. `timestampMs` is undefined for `earliest` and
+   * `latest`.
+   */
   readonly found: { readonly offset: number; readonly timestampMs: number | undefined } | undefined
-  /** Undefined on error. */
+  /** The partition's current leader epoch. Undefined on error. */
   readonly leaderEpoch: number | undefined
 }
 
 export interface DeleteRecordsPartition {
   readonly topic: string
-  /** If undefined, the topic is identified by name only. */
+  /** The expected id of the topic. If undefined, the topic is identified by name only. */
   readonly topicId: string | undefined
   readonly partition: number
   /** Records below this offset are deleted. Undefined if the request omits it, which is an error. */
@@ -79,7 +85,10 @@ export interface PartitionLogDescription extends LogDescription {
   readonly highWatermark: number
 }
 
-/** One result per entry, in order. */
+/**
+ * Resolves positions such as `earliest` or a timestamp to offsets, on partitions that this node leads. Returns one result per partition, in
+ * request order.
+ */
 export async function listOffsets(
   { access }: RequestContext,
   broker: LogsDeps,
@@ -198,7 +207,7 @@ export async function deleteRecords(
   )
 }
 
-/** Resolves when every replica has deleted the records. Otherwise they could reappear after a failover. */
+/** Resolves when every in-sync replica has deleted the records. Without this wait, deleted records could reappear after a failover. */
 function waitForReplicasToDelete({ runtime }: LogsDeps, partition: Partition, logStartOffset: number): Promise<void> {
   const { promise, resolve, reject } = createDeferred<void>()
   partition.when('deleted', logStartOffset, runtime.clock.monotonic() + DELETE_TIMEOUT_MS, (error) => (error ? reject(error) : resolve()))
@@ -232,7 +241,8 @@ export async function describeLogs(
       .all()
       .filter(({ topic }) => isVisible(topic))
       .map(describePartition)
-  // Filtered first: `ofTopic` throws for an unknown topic, which would reveal whether a hidden one exists.
+  // Remove the topics that the caller may not describe first. `ofTopic` throws for an unknown topic, which would reveal whether such a
+  // topic exists.
   return topics.filter(isVisible).flatMap((topic) => broker.partitions.ofTopic(topic).map(describePartition))
 }
 
@@ -259,7 +269,9 @@ export interface DiskUsage extends Omit<DataDirDescription, 'path'> {
   readonly logBytes: number
 }
 
-/** Sums segment sizes that are already in memory, so it reads no directory. */
+/**
+ * Returns the size of this node's logs and the free and total disk space. The segment sizes are already in memory, so no directory is read.
+ */
 export async function describeDiskUsage(context: RequestContext, broker: LogsDeps): Promise<DiskUsage> {
   broker.checkServing()
   const { freeBytes, totalBytes } = await describeDataDir(context, broker)

@@ -28,10 +28,10 @@ export const PRODUCE_TIMEOUT_MAX_MS = 600_000
 
 export interface ProducePartition {
   readonly topic: string
-  /** If undefined, the topic is identified by name only. */
+  /** The expected id of the topic. If undefined, the topic is identified by name only. */
   readonly topicId: string | undefined
   readonly partition: number
-  /** Undefined skips the leader epoch check. */
+  /** The leader epoch that the client knows, which must match the partition's. Undefined skips the check. */
   readonly leaderEpoch: number | undefined
   readonly batch: Buffer
   /** For a conditional append, the required log end offset. */
@@ -40,10 +40,12 @@ export interface ProducePartition {
 
 export interface ProduceRequest {
   readonly acks: Acks
-  /** 0 selects `PRODUCE_TIMEOUT_DEFAULT_MS`. */
+  /** How long to wait for the acknowledgement. 0 selects `PRODUCE_TIMEOUT_DEFAULT_MS`. */
   readonly timeoutMs: number
   readonly partitions: readonly ProducePartition[]
-  /** True if the request has already queued for memory. Other requests cannot take memory that queued requests are waiting for. */
+  /**
+   * True if the request has already waited its turn for the memory budgets. A request that has not may be refused while others are waiting.
+   */
   readonly hasWaited?: boolean
   /** True if this node built the batches, which may then use a producer id reserved for nodes. Transports never set it. */
   readonly isFromNode?: boolean
@@ -73,7 +75,10 @@ export async function initProducer(context: RequestContext, broker: ProduceDeps)
   return { producerId: await broker.producerIds.take(), producerEpoch: 0 }
 }
 
-/** Calls `done` once, possibly synchronously, with one result per partition in request order. Throws if the node is not serving. */
+/**
+ * Appends the batches of a produce request. Calls `done` once, possibly synchronously, with one result per partition in request order.
+ * Throws if the node is not serving.
+ */
 export function produce(
   context: RequestContext,
   broker: ProduceDeps,
@@ -86,7 +91,8 @@ export function produce(
   const { partitions } = request
   const results = new Array<ProduceResult>(partitions.length)
   const seen = partitions.length > 1 ? new Set<string>() : undefined
-  // Kafka clients are throttled instead of rejected: they receive a throttle time, and the node pauses their connection.
+  // Reject a caller that is over its quota, unless the request has waited for memory, as Kafka requests do. Kafka clients are throttled
+  // instead: they receive a throttle time, and the node pauses their connection.
   const overQuota = request.hasWaited ? undefined : broker.quotas.refusal(context)
   let openCount = partitions.length
   const settle = (index: number, result: ProduceResult): void => {
@@ -131,9 +137,10 @@ function appendOne(
   let release: (() => void) | undefined
   try {
     context.access.check('write', 'topic', entry.topic)
-    // Exception: nodes forward audit records to the leader of the audit topic.
+    // Internal topics reject produce requests, except for the audit records that nodes forward to the leader of the audit topic.
     if (isInternalTopic(entry.topic) && !(context.isForwarded && entry.topic === AUDIT_TOPIC)) throw internalTopicError(entry.topic)
-    // A forwarded batch is always one that a node built, never a client's own batch.
+    // Clients may not use the producer ids reserved for nodes. A forwarded batch may, because it is always built by a node, never by a
+    // client.
     if (hasNodeProducerId(entry.batch) && !isFromNode && !context.isForwarded) throw reservedProducerId()
     partition = broker.partitions.find(entry.topic, entry.partition, entry.topicId)
     partition.checkLeadership(entry.leaderEpoch)
@@ -199,7 +206,10 @@ function admit(
   }
 }
 
-/** Must be followed synchronously by the append, so that the log end offset cannot change in between. */
+/**
+ * Throws `UNEXPECTED_OFFSET` if a conditional append's expected offset is not the log end offset. The append must follow synchronously, so
+ * that the log end offset cannot change in between.
+ */
 function checkExpectedOffset({ log, name }: Partition, { expectedOffset }: ProducePartition): void {
   if (expectedOffset !== undefined && expectedOffset !== log.logEndOffset)
     throw new TidemarkError('UNEXPECTED_OFFSET', `${name} ends at offset ${log.logEndOffset}, expected ${expectedOffset}`, {

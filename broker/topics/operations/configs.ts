@@ -32,9 +32,12 @@ type Texts = Readonly<Record<string, string>>
 export interface ConfigEntry {
   readonly key: string
   readonly value: string
-  /** The value after a reset. */
+  /** The value that the setting would have if it were reset. */
   readonly defaultValue: string
-  /** `topic`, `group`, `node`, `cluster` or `default`; for a node setting, its `ConfigSource`. */
+  /**
+   * Where the value comes from: `topic`, `group`, `node`, `cluster` or `default`. For a setting from the node's configuration, a
+   * `ConfigSource` such as `flag` or `file`.
+   */
   readonly source: string
   readonly text: string
   readonly type: string
@@ -46,7 +49,7 @@ export interface ConfigDescription {
   readonly entries: readonly ConfigEntry[]
 }
 
-/** One description per resource, in order. */
+/** Returns the settings of each resource, in request order. */
 export async function describeConfigs(
   { access }: RequestContext,
   broker: ConfigsDeps,
@@ -79,13 +82,16 @@ export async function alterConfigs(
 /** Translates Kafka's broker setting names to cluster setting keys. */
 function withClusterKeys(requested: AlterConfig): AlterConfig {
   if (requested.resource?.scope !== 'cluster') return requested
-  // With two names for one setting, the controller rejects the one that is left untranslated.
+  // If the request sets one setting under both names, leave the Kafka name untranslated, so that the controller rejects it.
   const keyOf = (name: string): string => (Object.hasOwn(requested.set, clusterKeyOf(name)) ? name : clusterKeyOf(name))
   const set = Object.fromEntries(Object.entries(requested.set).map(([name, value]) => [keyOf(name), value]))
   return { ...requested, set, reset: requested.reset.map(clusterKeyOf) }
 }
 
-/** The controller checks this too, but an older controller does not support the scope and would return a misleading error. */
+/**
+ * Returns an error if the request sets cluster settings before all nodes support them. The controller checks this too, but an older
+ * controller does not know the cluster scope and would return a misleading error.
+ */
 function upgradeRefusal(image: MetadataImage, { resource, set }: AlterConfig): TidemarkError | undefined {
   try {
     if (resource?.scope === 'cluster' && Object.keys(set).length > 0) checkAllNodesSupport(image, 'cluster-settings')
@@ -140,7 +146,7 @@ function planOf(image: MetadataImage, requested: ConfigChanges): AlterConfig | A
     if (resource.scope === 'cluster') return clusterPlanOf(image, requested)
     if (resource.scope === 'group') return { resource, ...changesOf(image.groupConfigs.get(resource.name) ?? {}, {}, requested) }
     const topic = resource.scope === 'topic' ? image.topics.get(resource.name) : undefined
-    // Let the controller report the error for this resource.
+    // The resource is not an existing topic. Send it with no changes, so that the controller reports the error.
     if (topic === undefined) return { resource, set: {}, reset: [] }
     return { resource, ...changesOf(topic.configs, configLayers(image.clusterConfigs, topic).cluster, requested) }
   } catch (error) {
@@ -152,7 +158,8 @@ function clusterPlanOf(image: MetadataImage, requested: ConfigChanges): AlterCon
   const { resource } = requested
   const nodeId = nodeIdOf(resource.name)
   const plan = { resource, ...changesOf(storedConfigs(image, nodeId), nodeId === undefined ? {} : image.clusterConfigs, requested) }
-  // Kafka's reassignment tool removes throttles that were never set. That must succeed with an older controller too.
+  // If nothing changes, succeed without calling the controller. Kafka's reassignment tool removes throttles that were never set, and that
+  // must also work with an older controller that has no cluster settings.
   if (Object.keys(plan.set).length + plan.reset.length === 0) return { resource, error: undefined }
   const error = upgradeRefusal(image, plan)
   return error === undefined ? plan : { resource, error }
@@ -227,7 +234,7 @@ function topicEntries(broker: ConfigsDeps, name: string): ConfigEntry[] {
   ])
 }
 
-/** A group need not exist to have settings. */
+/** Returns the settings of a group. A group can have settings even if it does not exist. */
 function groupEntries(broker: ConfigsDeps, name: string): ConfigEntry[] {
   validateGroupId(name)
   return entriesFrom(GROUP_SETTINGS, [['group', broker.view.image.groupConfigs.get(name) ?? {}]])

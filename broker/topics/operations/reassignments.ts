@@ -60,7 +60,8 @@ export async function alterNodes(
 }
 
 /**
- * Available before the node is serving. Without a quorum the node never starts serving, and the operator needs this call to find out why.
+ * Describes the controller quorum. This works before the node is serving, because without a quorum the node never starts serving, and the
+ * operator needs this call to find out why.
  */
 export async function describeQuorum(context: RequestContext, broker: ReassignmentsDeps, request: Empty): Promise<DescribeQuorumResponse> {
   context.access.check('describe', 'cluster', CLUSTER_NAME)
@@ -74,7 +75,7 @@ export async function describeQuorumAtLeader(context: RequestContext, broker: Re
   throw new TidemarkError('NOT_CONTROLLER', 'the controllers are electing a leader; try again', { outcome: 'failed', retryAfterMs: 100 })
 }
 
-/** Available before the node is serving, like `describeQuorum`. */
+/** Adds a controller to the quorum or removes one. Like `describeQuorum`, this works before the node is serving. */
 export async function alterQuorum(
   context: RequestContext,
   broker: ReassignmentsDeps,

@@ -34,9 +34,9 @@ const METADATA_WAIT_MAX_MS = 300_000
 export interface ClusterDescription {
   readonly featureLevel: number
   readonly clusterId: string
-  /** -1 if this node knows of no active controller. */
+  /** The node id of the active controller, or -1 if this node knows of none. */
   readonly controllerId: number
-  /** Sorted by id, each with the address that the caller can reach. */
+  /** The cluster's nodes, sorted by id, each with the address that the caller can reach. */
   readonly nodes: readonly NodeMetadata[]
   readonly metadataVersion: number
 }
@@ -45,14 +45,14 @@ export interface DescribeTopicsRequest {
   /** Topic names. Ignored if `all` is set. */
   readonly topics: readonly string[]
   readonly all: boolean
-  /** Long-polls until the metadata is newer than `afterVersion`. 0 returns immediately. */
+  /** How long to wait for metadata that is newer than `afterVersion` (a long poll). 0 returns immediately. */
   readonly maxWaitMs: number
   readonly afterVersion: number
-  /** The names to create if they are missing and `auto_create_topics` is on. */
+  /** The topics to create if they are missing, `auto_create_topics` is on and the caller may create them. */
   readonly create: readonly string[]
   /** Settings for the topics created through `create`. */
   readonly configs?: Readonly<Record<string, string>>
-  /** `create` does not recreate topics that were deleted after this metadata version. */
+  /** The metadata version that the client knows. Topics listed in `create` are not recreated if they were deleted after this version. */
   readonly asOfVersion?: number | undefined
   /** If true, the response includes all changes committed before the request, or the call fails. */
   readonly current: boolean
@@ -61,13 +61,13 @@ export interface DescribeTopicsRequest {
 export interface DescribedTopic {
   readonly name: string
   readonly error: TidemarkError | undefined
-  /** Undefined on error. */
+  /** The topic's metadata. Undefined on error. */
   readonly topic: TopicMetadata | undefined
 }
 
 export interface TopicDescriptions {
   readonly metadataVersion: number
-  /** In request order, or sorted by name with `all`. */
+  /** The topics in request order, or sorted by name if the request set `all`. */
   readonly topics: readonly DescribedTopic[]
   /** Every node that leads one of the partitions, with the address that the caller can reach. */
   readonly nodes: readonly NodeMetadata[]
@@ -118,7 +118,7 @@ export async function describeTopics(
   return { metadataVersion: image.version, topics, nodes }
 }
 
-/** Resolves once this node's replicas of the new topics are open for reads and writes. */
+/** Creates topics, and resolves once this node's replicas of them are open for reads and writes. */
 export async function createTopics(
   context: RequestContext,
   broker: TopicsDeps,
@@ -134,7 +134,10 @@ export async function createTopics(
   return { topics: topics.map((result) => withoutHiddenCollision(result, context.access, broker.view.image)) }
 }
 
-/** The controller's error for a name collision names the existing topic, which the caller may not be allowed to describe. */
+/**
+ * Replaces the controller's error for a topic name collision if the caller may not describe the existing topic, because that error names
+ * it.
+ */
 function withoutHiddenCollision(result: CreateTopicResult, access: Access, image: MetadataImage): CreateTopicResult {
   const { name, error } = result
   if (error?.code !== 'INVALID_TOPIC_NAME') return result
@@ -171,7 +174,10 @@ export async function deleteTopicsById(context: RequestContext, broker: TopicsDe
   })
 }
 
-/** Without the describe permission, the id is treated as unknown so that it does not reveal the topic. */
+/**
+ * Resolves a topic id to its name. If the caller may not describe the topic, the id is treated as unknown, so that the response does not
+ * reveal the topic.
+ */
 function nameForDeletion({ access }: RequestContext, image: MetadataImage, topicId: string): string | undefined {
   const name = image.topicNamesById.get(topicId)
   return name !== undefined && access.allows('describe', 'topic', name) ? name : undefined
@@ -189,7 +195,9 @@ export async function growTopics(context: RequestContext, broker: TopicsDeps, re
   return { topics }
 }
 
-/** `create` on the cluster allows creating any topic. */
+/**
+ * Returns the authorization error if the caller may not create the topic. The `create` permission on the cluster allows creating any topic.
+ */
 function creationRefusal(access: Access, name: string): TidemarkError | undefined {
   return access.allows('create', 'cluster', CLUSTER_NAME) ? undefined : access.refusal('create', 'topic', name)
 }
@@ -250,7 +258,10 @@ export function addressedFor(
   }
 }
 
-/** A node that listens on a wildcard has no address of its own, so use the one that the caller connected to. */
+/**
+ * Returns the address that the caller connected to. It is advertised for a node that listens on a wildcard address and so has no address of
+ * its own.
+ */
 function dialled(listener: string, port: number): { readonly host: string; readonly port: number } | undefined {
   return listener === '' ? undefined : (splitAddress(listener) ?? { host: listener, port })
 }
