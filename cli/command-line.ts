@@ -5,10 +5,16 @@ import { fileURLToPath } from 'node:url'
 import { BOOTSTRAP_DEFAULT } from './connection/connect.ts'
 import { currentAddresses } from './connection/contexts.ts'
 
-/** The entry point, for starting child nodes. Resolved here because the build puts all of `cli/` into one directory. */
+/**
+ * The path of the CLI's entry point, for starting nodes as child processes. It is resolved in this top-level file because the build
+ * flattens the subfolders of `cli/` into one directory.
+ */
 export const PROGRAM = fileURLToPath(new URL('./tidemark.mjs', import.meta.url))
 
-/** Adds `--bootstrap` if the command would otherwise connect to a different cluster, or might do so in another terminal. */
+/**
+ * Returns the command prefix for reaching the cluster at `addresses`. Includes `--bootstrap` unless that cluster is the default even in
+ * another terminal, which may have different environment variables.
+ */
 export function commandFor(addresses: string): string {
   const isDefault = process.env.TIDEMARK_BOOTSTRAP === undefined && addresses === (currentAddresses() ?? BOOTSTRAP_DEFAULT)
   return isDefault ? commandName() : `${commandName()} --bootstrap ${addresses}`

@@ -10,7 +10,7 @@ import { fileURLToPath } from 'node:url'
 import type { ConsoleFiles } from '../broker/transport/node-network.ts'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
-/** Contains the sources in a clone and the built files in the package. */
+/** The console's directory. It contains the sources in a Git clone, and the built files in the npm package. */
 const consoleDirectory = join(root, 'console')
 const isClone = existsSync(join(consoleDirectory, 'main.tsx'))
 
@@ -25,7 +25,10 @@ function filesIn(directory: string): string[] {
   return readdirSync(directory, { recursive: true, encoding: 'utf8' }).filter((name) => statSync(join(directory, name)).isFile())
 }
 
-/** Resolves to the output directory. Its name is a hash of the sources, so nodes that run different sources do not conflict. */
+/**
+ * Builds the console unless a cached build exists, and resolves to the output directory. The directory name is a hash of the sources, so
+ * nodes that run different sources do not conflict.
+ */
 async function build(): Promise<string> {
   const digest = createHash('sha256').update(readFileSync(join(root, 'package-lock.json')))
   for (const name of filesIn(consoleDirectory).sort()) digest.update(name).update(readFileSync(join(consoleDirectory, name)))

@@ -22,13 +22,17 @@ export interface CompiledCode {
   readonly content: Buffer
 }
 
-/** Minimum growth factor that justifies rewriting the cache. Every start calls a few functions that earlier starts did not. */
+/**
+ * The cache is rewritten only if the new one is at least this many times larger. Every start calls a few functions that earlier starts did
+ * not, so the cache would otherwise be rewritten each time.
+ */
 const GROWTH_MIN = 1.05
 
 const running: { readonly script: Script; readonly name: string; readonly cachedBytes: number }[] = []
 
 /**
- * Runs `source`, a file next to `module` that contains one module wrapper function and is named after its digest. The build generates it.
+ * Runs a bundled source file, using the code cache if there is one. `source` is the name of a file in the same directory as `module`. The
+ * build generates that file, wraps its code in one CommonJS module wrapper, and includes its digest in its name.
  */
 export function runKept(source: string, module: NodeJS.Module, require: NodeJS.Require): void {
   const name = `tidemark-${source}.compiled`
@@ -51,8 +55,8 @@ function readCache(name: string): Buffer | undefined {
 }
 
 /**
- * Returns the cache files to write for the next start. If `isStartupComplete`, an existing cache is replaced by a sufficiently larger one.
- * Otherwise only missing caches are returned, to avoid delaying shutdown.
+ * Returns the cache files to write for the next start. If `isStartupComplete` is true, these include replacements for existing files that
+ * have grown by `GROWTH_MIN`. Otherwise only missing files are returned, to avoid delaying shutdown.
  */
 export function compiledCode(isStartupComplete: boolean): CompiledCode[] {
   const directory = getCompileCacheDir()

@@ -11,7 +11,7 @@ import { addTlsOptions } from './connection/tls-options.ts'
 
 type RegisterCommand = (program: Command) => void
 
-/** In the order shown by `--help`. */
+/** A lazy loader for each top-level command, in the order shown by `--help`. */
 const COMMANDS: Readonly<Record<string, () => Promise<RegisterCommand>>> = {
   dev: async () => (await import('./node/dev.ts')).addDev,
   serve: async () => (await import('./node/serve.ts')).addServe,

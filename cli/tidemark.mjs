@@ -5,12 +5,12 @@
  */
 import module from 'node:module'
 
-// Use `require`: importing `node:fs` evaluates all its properties, one of which loads the stream modules.
+// Load `node:fs` with `require` for faster startup. An `import` would evaluate all its properties, one of which loads the stream modules.
 const require = module.createRequire(import.meta.url)
 const { existsSync } = require('node:fs')
 const source = new URL('./main.ts', import.meta.url)
 const isClone = existsSync(source)
-// Only the built package supports the older Node.js version.
+// The minimum Node.js version. Running from a Git clone requires a newer one than the built package does.
 const needed = isClone ? [24, 12] : [22, 15]
 const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
 if (major < needed[0] || (major === needed[0] && minor < needed[1])) {

@@ -4,8 +4,8 @@ import { TidemarkError } from '../protocol/errors.ts'
 export const PORT_DEFAULT = 9092
 
 /**
- * Accepts `host`, `host:port` or `[::1]:port`, optionally prefixed with `tidemark://`, or just a local port. A string can list several
- * addresses, separated by commas. Throws `USAGE`.
+ * Parses bootstrap addresses into `host:port` strings. Accepts `host`, `host:port` or `[::1]:port`, optionally prefixed with `tidemark://`,
+ * or just a local port. A string can list several addresses, separated by commas. Throws `USAGE` for an invalid address or an empty list.
  */
 export function parseBootstrap(bootstrap: string | number | readonly string[]): string[] {
   const texts = (typeof bootstrap === 'string' || typeof bootstrap === 'number' ? String(bootstrap).split(',') : [...bootstrap])

@@ -14,7 +14,7 @@ export type { PartitionLeader, TopicInfo } from './topic-metadata.ts'
 
 export interface CallControl {
   readonly signal?: AbortSignal | undefined
-  /** Default: the client's request timeout. */
+  /** The timeout of the whole call, including retries. Default: the client's request timeout. */
   readonly timeoutMs?: number
   /** The timeout of one attempt, after which the next node is tried. It doubles each time that a node times out. */
   readonly attemptTimeoutMs?: number
@@ -26,7 +26,10 @@ export interface CallControl {
 
 /** The default timeout of one attempt, after which the next node is tried. */
 const ATTEMPT_TIMEOUT_MS = 10_000
-/** Nodes serve metadata from memory, or within a second if they have to query the controller. */
+/**
+ * The timeout of one metadata request. It is short because nodes serve metadata from memory, or within a second if they have to query the
+ * controller.
+ */
 const METADATA_ATTEMPT_TIMEOUT_MS = 1500
 
 /** Errors after which another node may succeed. */
@@ -43,7 +46,7 @@ export class ClusterClient {
   readonly transport: Transport
   readonly requestTimeoutMs: number
   readonly changes: ChangeQueue
-  /** Empty if the application did not set one. */
+  /** The client id from the `connect` options. Empty if the application did not set one. */
   readonly clientId: string
   readonly #nodes: KnownNodes
   readonly #metadata: TopicMetadata
@@ -100,7 +103,7 @@ export class ClusterClient {
     const attemptTimeoutMs = control.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS
     const { signal, release } = linkAbort(control.signal, this.closed)
     let controllerAddress: string | undefined
-    /** Doubled timeouts for nodes that timed out, so that a slow node can eventually respond. */
+    /** The attempt timeout for each node that has timed out. It doubles after every timeout, so that a slow node can eventually respond. */
     const extendedTimeoutsMs = new Map<string, number>()
     try {
       const attempt = async (): Promise<UnaryCalls[Name][1]> => {
@@ -153,12 +156,18 @@ export class ClusterClient {
     return this.#metadata.lastKnown(name)
   }
 
-  /** Returns metadata that was requested at or after `sinceMs` (monotonic), fetching it if necessary. */
+  /**
+   * Returns topic metadata from a request that was sent at or after the monotonic time `sinceMs`. Fetches it if the cached metadata is
+   * older.
+   */
   topicSince(name: string, sinceMs: number): Promise<TopicInfo> | TopicInfo {
     return this.#metadata.since(name, sinceMs)
   }
 
-  /** Fetches the metadata of a topic. Concurrent calls share a request. `allowAutoCreate` is set on the first use of a topic. */
+  /**
+   * Fetches the metadata of a topic. Concurrent calls share a request. `allowAutoCreate` lets the cluster auto-create a missing topic;
+   * callers pass it when they first use a topic.
+   */
   refresh(name: string, allowAutoCreate = false): Promise<TopicInfo> {
     return this.#metadata.refresh(name, allowAutoCreate)
   }
@@ -178,7 +187,10 @@ export class ClusterClient {
     this.#metadata.updateLeader(topic, partition, error)
   }
 
-  /** Records whether a response had new metadata. A node whose metadata never advances may be partitioned from the cluster. */
+  /**
+   * Records whether a response had a newer metadata version. This is used to switch away from a node whose metadata never advances, because
+   * that node may be cut off from the cluster.
+   */
   recordMetadataProgress(hasNewMetadata: boolean): void {
     this.#nodes.onResponse(hasNewMetadata, this.runtime.clock.monotonic())
   }
@@ -204,8 +216,8 @@ export class ClusterClient {
     this.#nodes.learn(response.nodes)
     this.recordMetadataProgress(response.metadataVersion > this.#metadataVersion)
     this.#metadataVersion = Math.max(this.#metadataVersion, response.metadataVersion)
-    // Nodes do not auto-create a topic that was deleted after `asOfVersion`, because the request could be a delayed one. This request is
-    // current, so repeat it with the newer version.
+    // A node refuses to auto-create a topic that was deleted after `asOfVersion`, in case the request was delayed and predates the
+    // deletion. This request was not delayed, so repeat it with the newer version.
     const isMissing = response.topics.some(({ name, error }) => error?.code === 'UNKNOWN_TOPIC' && create.includes(name))
     return isMissing && asOfVersion < this.#metadataVersion ? this.#describe(names, create) : response
   }
@@ -217,7 +229,10 @@ export class ClusterClient {
     return new Set(topics.map(({ name }) => name))
   }
 
-  /** Retries if a node with outdated metadata reports that a known topic does not exist. */
+  /**
+   * Throws a retriable error if the response reports a previously seen topic as unknown and its metadata version is older than the
+   * client's.
+   */
   #checkFreshness({ metadataVersion, topics }: DescribeTopicsResponse): void {
     if (metadataVersion >= this.#metadataVersion) return
     const missing = topics.find(({ name, error }) => error?.code === 'UNKNOWN_TOPIC' && this.#metadata.lastKnown(name) !== undefined)

@@ -27,7 +27,10 @@ const KNOWN_OPTIONS: KnownOptions<ConnectOptions> = {
   signal: true,
 }
 
-/** Kept short because applications often start at the same time as their node. */
+/**
+ * The maximum backoff between connection attempts. It is short because applications often start at the same time as the node they connect
+ * to.
+ */
 const CONNECT_BACKOFF_MAX_MS = 100
 
 /** A client for one cluster, created by `connect`. Its producers, consumers and `admin` share its connections. */
@@ -98,7 +101,7 @@ export class Tidemark implements AsyncDisposable {
    * producer.
    */
   async close(): Promise<void> {
-    // Wait for all members even if one fails, because the others still need the connections.
+    // Wait for every consumer and queue worker to close even if one fails, because the others still need the connections.
     const members = await Promise.allSettled([...this.#members].map((member) => member.close()))
     this.#isClosing = true
     const producers = await Promise.allSettled([...this.#producers].map((producer) => producer.close()))

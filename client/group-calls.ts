@@ -26,7 +26,7 @@ export interface GroupCallControl {
   readonly onAttempt?: () => void
 }
 
-/** The default timeout of one attempt. It includes the time that the coordinator needs to commit. */
+/** The default timeout of one attempt. It allows time for the coordinator to commit the change to its log. */
 const ATTEMPT_TIMEOUT_MS = 5000
 
 /** Errors after which the coordinator is looked up again. */
@@ -96,8 +96,8 @@ export class GroupCalls {
 
   async #find(signal: AbortSignal, timeoutMs: number): Promise<string> {
     const { coordinators } = await this.#client.call('findCoordinators', { groups: [this.group] }, { signal, timeoutMs })
-    // Repeated lookups suggest that the responding node returns an outdated coordinator, so each one counts as a response without new
-    // metadata.
+    // Count each lookup as a response without new metadata. Repeated lookups suggest that the node keeps returning an outdated coordinator,
+    // and this eventually makes the client switch to another node.
     this.#client.recordMetadataProgress(false)
     const [found] = coordinators
     if (found?.error !== undefined) throw fromErrorDetail(found.error)

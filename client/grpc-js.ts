@@ -1,4 +1,7 @@
-/** Loads grpc-js while the temporary `require` shim is installed, and then removes the shim. Later imports use the module cache. */
+/**
+ * Loads grpc-js while the temporary global `require` from `runtime/node-prerequisites.ts` is defined, and then removes that global. Later
+ * imports of grpc-js use the module cache.
+ */
 import { dropRequire } from '../runtime/node-prerequisites.ts'
 import '@grpc/grpc-js'
 

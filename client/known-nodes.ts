@@ -6,12 +6,13 @@ import type { NodeDescription } from '../protocol/gen/tidemark/v1/cluster.ts'
 import { formatAddress } from '../protocol/addresses.ts'
 
 /**
- * A node that returns no new metadata for this long may be partitioned. Failover usually completes sooner, so it does not cause a switch.
+ * How long a node may return no new metadata before the client switches to another, in case the node is cut off from the cluster. A
+ * failover usually completes sooner, so it does not cause a switch.
  */
 const NO_PROGRESS_MAX_MS = 10_000
 /**
- * Caps how much each response adds to that time. A client that polls an idle cluster every ten seconds then switches nodes only about once
- * a minute.
+ * The maximum time that one response counts towards `NO_PROGRESS_MAX_MS`. With this cap, a client that polls an idle cluster every ten
+ * seconds switches nodes only about once a minute.
  */
 const NO_PROGRESS_STEP_MAX_MS = 2000
 
@@ -24,7 +25,7 @@ export class KnownNodes {
   /** How long the preferred node has returned no new metadata. */
   #noProgressMs = 0
 
-  /** `bootstrap` has at least one address. */
+  /** `bootstrap` must contain at least one address. The first one is the initially preferred node. */
   constructor(bootstrap: readonly string[]) {
     this.bootstrap = bootstrap
     this.#preferred = bootstrap[0] as string
@@ -34,7 +35,7 @@ export class KnownNodes {
     return this.#preferred
   }
 
-  /** Switches to the next node if `address` is the preferred one. */
+  /** Records that a request to `address` failed. If that is the preferred node, switches to the next one. */
   failed(address: string): void {
     if (address !== this.#preferred) return
     this.#noProgressMs = 0
@@ -54,14 +55,16 @@ export class KnownNodes {
     if (nodes.length > 0) this.#discovered = addressesOf(nodes)
   }
 
-  /** Adds discovered nodes. Every client calls `learnAll` first, which keeps the list short. */
+  /**
+   * Adds nodes to the discovered list without removing any. The list stays short because every client first replaces it with `learnAll`.
+   */
   learn(nodes: readonly NodeDescription[]): void {
     const fresh = addressesOf(nodes).filter((address) => !this.#discovered.includes(address))
     if (fresh.length > 0) this.#discovered = [...this.#discovered, ...fresh].slice(-KNOWN_MAX)
   }
 }
 
-/** Larger than a cluster, because the list can also contain former addresses. */
+/** The maximum number of discovered addresses. It exceeds the size of a cluster, because the list can also contain former addresses. */
 const KNOWN_MAX = 256
 
 function addressesOf(nodes: readonly NodeDescription[]): string[] {

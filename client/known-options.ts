@@ -5,7 +5,10 @@ import { nearestName } from '../protocol/nearest-name.ts'
 /** The set of valid option names. The type ensures that it is complete. */
 export type KnownOptions<Options> = Readonly<Record<keyof Options, true>>
 
-/** Throws `USAGE` for an unknown option, and suggests a similar name. `owner` describes the object in the message. */
+/**
+ * Throws `USAGE` for an unknown option, and suggests a similar name. `owner` names the configured object in the error message, such as `a
+ * producer`.
+ */
 export function checkKnown<Options extends object>(options: Options, known: KnownOptions<Options>, owner: string): void {
   for (const name of Object.keys(options)) {
     if (Object.hasOwn(known, name)) continue

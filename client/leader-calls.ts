@@ -19,25 +19,26 @@ export interface LeaderCall {
 const ATTEMPT_TIMEOUT_MS = 5000
 
 /**
- * Retriable here, because the client's metadata has the partition and the leader's metadata may be lagging. If the topic was deleted, the
- * metadata refresh reports that.
+ * Errors from a leader that are retried although they are normally fatal. The client's metadata contains the partition, so the leader's
+ * metadata may just be lagging. If the topic really was deleted, the next metadata refresh fails the call.
  */
 const METADATA_LAG_ERRORS: ReadonlySet<ErrorCode> = new Set(['UNKNOWN_TOPIC', 'UNKNOWN_PARTITION'])
 
-/** Converts a leader's per-partition error. */
+/** Converts a leader's per-partition error to a `TidemarkError`, and marks it as retriable if lagging metadata could have caused it. */
 export function partitionError(detail: ErrorDetail): TidemarkError {
   return fromErrorDetail({ ...detail, retriable: detail.retriable || METADATA_LAG_ERRORS.has(detail.code as ErrorCode) })
 }
 
 export interface PartitionLogs {
-  /** Sorted by partition. */
+  /** The logs that were described successfully, sorted by partition. */
   readonly found: readonly PartitionLogDescription[]
   /** Partitions whose leader returned an error or timed out. */
   readonly failed: ReadonlyMap<number, TidemarkError>
 }
 
 /**
- * Describes the leader's log of each partition (default: all partitions). Throws `UNKNOWN_PARTITION`, `CANCELLED`, and topic-level errors.
+ * Describes the leader's log of each partition (default: all partitions). Partitions whose leader fails or times out are returned in
+ * `failed`. Throws if a partition does not exist, the call is cancelled, or the topic's metadata cannot be fetched.
  */
 export async function describeLogs(
   client: ClusterClient,
@@ -61,7 +62,10 @@ export async function describeLogs(
   return { found: [...found.values()].sort((a, b) => a.partition - b.partition), failed }
 }
 
-/** Queries the leaders and adds the results to `found`. Returns the errors of the remaining partitions. Throws `UNKNOWN_PARTITION`. */
+/**
+ * Requests the log descriptions from the partition leaders and adds them to `found`. Returns the errors of the partitions that failed.
+ * Throws `UNKNOWN_PARTITION` if a partition does not exist.
+ */
 async function describeOnLeaders(
   client: ClusterClient,
   info: TopicInfo,
@@ -84,7 +88,8 @@ async function describeOnLeaders(
   const send = async ([address, partitions]: readonly [string, readonly number[]]): Promise<void> => {
     try {
       const call = client.connection(address).call('describeLogs', { topics: [info.name] }, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal })
-      // A node describes all its replicas. Only the leader's result is used, and only once it has a high watermark.
+      // The response describes all of the node's replicas of the topic. Use only the partitions that this node leads. A new leader's result
+      // is usable only once it knows its high watermark.
       const results = new Map((await untilAborted(call, signal)).partitions.map((log) => [log.partition, log]))
       for (const partition of partitions) {
         const result = results.get(partition)
@@ -102,8 +107,8 @@ async function describeOnLeaders(
 }
 
 /**
- * Deletes the records below an offset and returns the new log start offset. A delayed attempt is harmless, because it specifies the offset
- * and the topic id.
+ * Deletes the records below an offset and returns the new log start offset. An attempt that arrives late cannot delete newer records,
+ * because the request specifies the offset and the topic id.
  */
 export async function deleteRecords(
   client: ClusterClient,

@@ -35,10 +35,13 @@ function exactNumber(rounded: number, source: string): number | bigint | JsonNum
   return String(rounded) === source ? rounded : new JsonNumber(source)
 }
 
-/** Throws `SERIALIZATION_FAILED` for `NaN` and infinities, which `JSON.stringify` would write as `null`. */
+/**
+ * Serializes a value like `JSON.stringify`, but writes each `bigint` as an exact JSON number. Throws `SERIALIZATION_FAILED` for `NaN` and
+ * infinities, which `JSON.stringify` would write as `null`.
+ */
 export function stringifyLossless(root: unknown): string {
   return JSON.stringify(root, function (this: Readonly<Record<string, unknown>>, name, value: unknown) {
-    // `value` is the result of `toJSON`, which some applications define for all bigints.
+    // Check the original property, because `value` has already been through `toJSON`, which some applications define for bigints.
     const original = this[name]
     if (typeof original === 'bigint') return rawJson(String(original))
     if (typeof value === 'bigint') return rawJson(String(value))

@@ -37,8 +37,8 @@ export function decodeField<T>(codec: Codec<T, never>, bytes: Buffer | null, whe
 }
 
 /**
- * Whether the codec returns its input unchanged. Other codecs receive a copy, because they might read or return the bytes after the
- * application has modified them.
+ * Whether the codec is a built-in one that returns bytes unchanged. Any other codec is given a copy of a byte array, because it might still
+ * use the bytes after the application has modified them.
  */
 function isPassThrough(codec: unknown): boolean {
   return codec === bytesCodec || codec === looseCodec

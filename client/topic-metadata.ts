@@ -29,7 +29,7 @@ export interface PartitionLeader {
 /** The cached metadata of a topic. */
 export interface TopicInfo {
   readonly name: string
-  /** 16 bytes. */
+  /** The 16-byte id of the topic. */
   readonly topicId: Buffer
   readonly partitioner: PartitionerName
   readonly maxMessageBytes: number
@@ -39,7 +39,10 @@ export interface TopicInfo {
   readonly receivedAtMs: number
 }
 
-/** The address of the leader. Throws `UNKNOWN_PARTITION`, `LEADER_NOT_AVAILABLE`. */
+/**
+ * Returns the address of a partition's leader. Throws `UNKNOWN_PARTITION` if the partition does not exist, or `LEADER_NOT_AVAILABLE` if it
+ * has no leader.
+ */
 export function leaderAddress({ name, partitions }: TopicInfo, partition: number): string {
   const leader = partitions[partition]
   if (leader === undefined)
@@ -48,7 +51,7 @@ export function leaderAddress({ name, partitions }: TopicInfo, partition: number
   return leader.address
 }
 
-/** The cached leader epoch in its wire encoding, in which 0 means unknown. */
+/** Returns the cached leader epoch of a partition plus one. That is its encoding in requests, where 0 means unknown. */
 export function leaderEpochPlusOne(info: TopicInfo | undefined, partition: number): number {
   return (info?.partitions[partition]?.leaderEpoch ?? -1) + 1
 }
@@ -63,7 +66,7 @@ const UNKNOWN_LEADER: PartitionLeader = { address: undefined, leaderEpoch: -1 }
 
 /** The maximum number of topics per request. */
 const NAMES_MAX = 500
-/** The minimum cache growth between two evictions of deleted topics. */
+/** The minimum number of topics that must be added to the cache before deleted topics are evicted again. */
 const EVICTION_GROWTH_MIN = 100
 
 export class TopicMetadata {
@@ -92,7 +95,7 @@ export class TopicMetadata {
     this.#list = list
   }
 
-  /** Undefined if the topic is not cached or its leaders are stale. */
+  /** Returns the cached metadata of a topic. Undefined if the topic is not cached or its leaders are stale. */
   known(name: string): TopicInfo | undefined {
     return this.#stale.has(name) ? undefined : this.#topics.get(name)
   }
@@ -102,12 +105,13 @@ export class TopicMetadata {
   }
 
   /**
-   * Fetches the metadata of a topic. Concurrent calls share a request. Set `allowAutoCreate` only on first use; later it would recreate a
-   * deleted topic. Throws `UNKNOWN_TOPIC`, or `UNAVAILABLE` if there is no valid response.
+   * Fetches the metadata of a topic. Concurrent calls share a request. Set `allowAutoCreate` only on the first use of a topic, because on
+   * later refreshes it would recreate a deleted topic. Throws `UNKNOWN_TOPIC` if the topic does not exist, or `UNAVAILABLE` if there is no
+   * valid response.
    */
   refresh(name: string, allowAutoCreate = false): Promise<TopicInfo> {
     const running = this.#refreshes.get(name)
-    // The flag cannot be added to a request that was already sent.
+    // `allowAutoCreate` is ignored if this call joins a request that was already sent.
     if (allowAutoCreate && (running === undefined || this.#queued.has(name))) this.#autoCreate.add(name)
     if (running !== undefined) return running
     const queued = createDeferred<TopicInfo>()
@@ -123,7 +127,7 @@ export class TopicMetadata {
     const info = this.#topics.get(name)
     if (info !== undefined && info.requestedAtMs >= sinceMs) return info
     const running = this.#refreshes.get(name)
-    // The request in flight may have been sent before `sinceMs`.
+    // The request in flight may have been sent before `sinceMs`, so check again when it completes.
     return running === undefined ? this.refresh(name) : running.then(() => this.since(name, sinceMs))
   }
 
@@ -199,8 +203,8 @@ export class TopicMetadata {
   }
 
   /**
-   * Evicts deleted topics. Lists all topics, because requesting them by name could auto-create them. The larger the list, the less often
-   * this runs.
+   * Evicts deleted topics from the cache. It finds them by listing all topics, because requesting them by name could auto-create them. The
+   * more topics the cluster has, the less often this runs.
    */
   async #evictDeleted(): Promise<void> {
     const known = [...this.#topics.keys()]

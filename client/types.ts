@@ -21,10 +21,10 @@ export interface OutgoingRecord<K, V> {
    * partitions.
    */
   readonly key?: K | null
-  /** In a compacted topic, null deletes the key. Such a record is called a tombstone. */
+  /** The record's value. In a compacted topic, null deletes the key; such a record is called a tombstone. */
   readonly value: V | null
   readonly headers?: OutgoingHeaders
-  /** Unix time in milliseconds. Default: now. */
+  /** The record's timestamp, as Unix time in milliseconds. Default: now. */
   readonly timestamp?: number
   /** Sends the record to this partition regardless of its key. Records with the same key can then end up in different partitions. */
   readonly partition?: number
@@ -40,9 +40,9 @@ export interface OutgoingRecord<K, V> {
 /** The result of a send: where the record was stored. */
 export interface Receipt {
   readonly topic: string
-  /** -1 for a delayed record, whose partition is assigned when it is due. */
+  /** The partition that the record was written to. -1 for a delayed record, whose partition is assigned when it is due. */
   readonly partition: number
-  /** -1n for a delayed record, and with `acks: 'none'`, which does not wait for an offset. */
+  /** The offset of the record. -1n for a delayed record, and with `acks: 'none'`, which does not wait for an offset. */
   readonly offset: bigint
   /** The record's timestamp. If the topic has `message.timestamp.type=append`, this is the log append time. */
   readonly timestamp: number
@@ -55,7 +55,7 @@ export interface Message<K, V> {
   readonly topic: string
   readonly partition: number
   readonly offset: bigint
-  /** Unix time in milliseconds. */
+  /** The record's timestamp, as Unix time in milliseconds. */
   readonly timestamp: number
   /** The decoded key, or null if the record has none. */
   readonly key: K | null
@@ -169,7 +169,7 @@ export interface ReadingOptions {
   readonly fetchBytes?: Size
   /** How long the node holds a fetch request while waiting for records (long poll). Default 60 s. */
   readonly maxWait?: Duration
-  /** The minimum amount of data that the node waits for before it responds to a fetch. Default 1. */
+  /** The minimum amount of data that the node waits for before it responds to a fetch. Default 1 byte. */
   readonly minBytes?: Size
   /**
    * What to do when the position is out of range: fail with `OFFSET_OUT_OF_RANGE`, or reset to the start or end of the partition. A reset

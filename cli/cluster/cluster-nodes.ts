@@ -55,7 +55,7 @@ function nodes(options: GlobalOptions): Promise<void> {
         return {
           node: nodeId,
           address: `${host}:${port}`,
-          // Only for machine-readable output. In a table, the state column shows it.
+          // Include `alive` only in machine-readable output. In a table, the `state` column already shows it.
           ...(options.output !== 'table' && { alive: node.alive }),
           state: stateOf(node, replicas),
           controller: nodeId === cluster.controllerId,
@@ -122,8 +122,8 @@ async function remove(nodeId: number, options: GlobalOptions): Promise<void> {
   await withClient(options, async ({ admin }) => {
     const [{ nodes }, { members }] = await Promise.all([admin.describeCluster(), admin.cluster.describeQuorum()])
     const isMember = members.some((member) => member.nodeId === nodeId)
-    // Unregister first: the cluster rejects this for a node that is alive or has replicas, and such a node must stay in the quorum. A node
-    // that is already unregistered but still a voter is only removed from the quorum.
+    // Unregister the node before removing it from the quorum. Unregistering fails if the node is alive or has replicas, which leaves such a
+    // node in the quorum. If the node is already unregistered but still a quorum member, only the second step runs.
     if (!isMember || nodes.some((node) => node.nodeId === nodeId)) await admin.cluster.removeNode(nodeId)
     if (isMember) await admin.cluster.removeController(nodeId)
     note(`node ${nodeId} is no longer part of the cluster`)

@@ -89,7 +89,7 @@ async function findProblems(options: GlobalOptions, warnings: string[]): Promise
     return await withClient({ ...options, timeout: `${timeoutMs}ms` }, async (tm: Tidemark) => {
       const cluster = await tm.admin.describeCluster()
       const topics = await tm.admin.listTopics()
-      // Offline partitions come early, because a long list is truncated.
+      // List offline partitions before less severe problems, because a long list is truncated.
       return [
         ...clusterReasons(cluster),
         ...topics.flatMap(leaderlessReasons),

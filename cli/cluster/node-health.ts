@@ -7,14 +7,14 @@ import { readTlsFiles, tlsFilesOf } from '../connection/tls-options.ts'
 
 export interface NodeHealth {
   readonly status: string
-  /** Undefined if the caller lacks the describe permission on the cluster. */
+  /** The reasons why the node is unhealthy. Undefined if the caller lacks the describe permission on the cluster. */
   readonly reasons?: readonly { readonly code: string; readonly message: string }[]
   readonly warnings?: readonly { readonly code: string; readonly message: string }[]
 }
 
 const LOOPBACK_HOST = /^(127\.|localhost$|\[?::1)/
 
-/** Rejects if the node does not respond within `timeoutMs`. */
+/** Requests `/healthz` from the node at `address`. Rejects if the node does not respond within `timeoutMs`. */
 export async function fetchHealth(address: string, options: GlobalOptions, timeoutMs: number): Promise<NodeHealth> {
   const { host, port } = splitAddress(address) ?? { host: address, port: 0 }
   const tls = readTlsFiles(tlsFilesOf(options))
@@ -29,7 +29,10 @@ export async function fetchHealth(address: string, options: GlobalOptions, timeo
   return JSON.parse(text) as NodeHealth
 }
 
-/** A password is sent only over TLS or loopback (`isPrivate`). Otherwise the request is anonymous and the response has less detail. */
+/**
+ * Builds the `Authorization` header for the health request. A password is sent only over TLS or loopback (`isPrivate`). Otherwise the
+ * request is anonymous and the response has less detail.
+ */
 async function authorizationFor(options: GlobalOptions, isPrivate: boolean): Promise<string | undefined> {
   const login = await readCredentials(options, false)
   if (login === undefined) return undefined

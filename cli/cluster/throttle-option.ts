@@ -12,7 +12,7 @@ export const THROTTLE_OPTION = [
   'limit replication to this many bytes per second per node, such as 10MiB; `off` removes the limit',
 ] as const
 
-/** Bytes per second, written as a size with or without `/s`. Throws `USAGE`. */
+/** Parses `--throttle` to bytes per second. The value is `off`, or a size with an optional `/s`. Throws `USAGE` if it is invalid. */
 export function throttleOf({ throttle }: ThrottleFlags): number | 'off' | undefined {
   if (throttle === undefined || throttle === 'off') return throttle
   const rate = sizeOf(throttle.replace(/\/s$/, ''), '--throttle')

@@ -4,7 +4,10 @@ import { type Command, Option } from 'commander'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { promptSecret, readSecretFile } from '../terminal/secret-input.ts'
 
-/** The options under commander's names, which contexts also store. Holds file paths only, not secrets. */
+/**
+ * The values of `--user`, `--password-file` and `--token-file`. Saved contexts store them too. They contain only a user name and file
+ * paths, never secrets.
+ */
 export interface AuthFlags {
   readonly user?: string | undefined
   readonly passwordFile?: string | undefined
@@ -28,7 +31,7 @@ export function addAuthOptions(program: Command): Command {
     )
 }
 
-/** The options given on the command line, ignoring the environment. */
+/** Returns the authentication options that were given on the command line, with absolute paths. Environment variables are ignored. */
 export function explicitAuthFlags(program: Command): AuthFlags | undefined {
   const fromCli = authFlagsFrom(program, 'cli')
   validateAuthFlags(fromCli)

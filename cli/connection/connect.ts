@@ -19,7 +19,7 @@ export interface GlobalOptions extends TlsFlags, AuthFlags {
   readonly timeout: string
 }
 
-/** Commands that do not use a context, so a missing or invalid context must not make them fail. */
+/** Commands that do not use a saved context (connection settings), and so must not fail if the context is missing or invalid. */
 export const COMMANDS_WITHOUT_CONTEXT: ReadonlySet<string> = new Set([
   'dev',
   'serve',
@@ -34,7 +34,7 @@ export const COMMANDS_WITHOUT_CONTEXT: ReadonlySet<string> = new Set([
 
 export const BOOTSTRAP_DEFAULT = '127.0.0.1:9092'
 
-/** Kept short so that a command fails quickly when no node is running. */
+/** The maximum time to wait for a connection. It is short so that a command fails quickly when no node is running. */
 const CONNECT_TIMEOUT_MS = 5000
 
 /** Connects, calls `work`, and closes the connection even if `work` throws. */
@@ -52,7 +52,10 @@ export async function withClient<T>(options: GlobalOptions, work: (tm: Tidemark)
   }
 }
 
-/** Grace period after an interrupt or a closed standard output, for committing, leaving the group and finishing in-flight records. */
+/**
+ * How long a command may keep running after an interrupt, or after standard output is closed. It uses the time to finish in-flight records,
+ * commit, and leave its group.
+ */
 export const INTERRUPT_GRACE_MS = 1000
 
 /**

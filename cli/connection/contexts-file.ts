@@ -9,7 +9,7 @@ import type { AuthFlags } from './auth-options.ts'
 
 export interface KnownCluster {
   readonly addresses: string
-  /** Undefined for plaintext connections. */
+  /** The paths of the TLS files. Undefined for plaintext connections. */
   readonly tls?: TlsFiles | undefined
   /** The user name and the path of the password or token file. Undefined for anonymous access. */
   readonly login?: AuthFlags | undefined
@@ -18,11 +18,11 @@ export interface KnownCluster {
 export interface Contexts {
   /** The name of the cluster that commands use by default. */
   readonly current: string | undefined
-  /** Keyed by context name. */
+  /** The saved clusters, keyed by context name. */
   readonly clusters: ReadonlyMap<string, KnownCluster>
 }
 
-/** Throws `INVALID_CONFIG` when the file cannot be read. */
+/** Reads the saved contexts. A missing file means that there are none. Throws `INVALID_CONFIG` if the file cannot be read or parsed. */
 export function readContexts(): Contexts {
   const path = contextsFile()
   try {
@@ -56,7 +56,7 @@ function pickStrings(found: unknown, names: readonly string[]): Readonly<Record<
   return Object.fromEntries(texts.filter(([name]) => names.includes(name)))
 }
 
-/** Replaces the file atomically, so a crash cannot leave it partially written. */
+/** Saves the contexts. Replaces the file atomically, so a crash cannot leave it partially written. */
 export function writeContexts({ current, clusters }: Contexts): void {
   const path = contextsFile()
   const temporaryPath = `${path}.${process.pid}`
@@ -64,7 +64,7 @@ export function writeContexts({ current, clusters }: Contexts): void {
   const addresses = [...clusters].map(([name, cluster]) => [name, cluster.addresses])
   const tls = [...clusters].flatMap(([name, cluster]) => (cluster.tls === undefined ? [] : [[name, cluster.tls]]))
   const logins = [...clusters].flatMap(([name, { login }]) => (login === undefined ? [] : [[name, login]]))
-  // `tls` and `logins` are separate top-level keys, so older versions that do not support them ignore them.
+  // `tls` and `logins` are stored as separate top-level keys, so that older versions can still read the file and simply ignore those keys.
   const content = {
     current,
     clusters: Object.fromEntries(addresses),

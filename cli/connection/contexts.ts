@@ -29,7 +29,7 @@ export function addContexts(program: Command): void {
   })
 }
 
-/** Throws `USAGE` unless `--bootstrap` was given on the command line. */
+/** Returns the value of `--bootstrap`. Throws `USAGE` unless it was given on the command line. */
 function explicitBootstrap(program: Command): string {
   if (program.getOptionValueSource('bootstrap') === 'cli') return program.getOptionValue('bootstrap') as string
   throw new TidemarkError('USAGE', 'the cluster addresses are missing: pass them as an argument or with --bootstrap')
@@ -44,7 +44,9 @@ export function currentAddresses(): string | undefined {
   }
 }
 
-/** Precedence: flags, environment, current context, default address. */
+/**
+ * Selects the cluster to connect to, with its credentials and TLS files. Precedence: flags, environment, current context, default address.
+ */
 function chooseCluster(program: Command): void {
   const source = program.getOptionValueSource('bootstrap')
   const { context } = program.opts<{ readonly context?: string }>()

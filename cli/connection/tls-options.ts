@@ -5,14 +5,14 @@ import { type Command, Option } from 'commander'
 import type { TlsOptions } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
-/** File paths, all optional. Without `ca`, the CAs built into Node.js are trusted. */
+/** The paths of the PEM files for a TLS connection, all optional. Without `ca`, the CAs built into Node.js are trusted. */
 export interface TlsFiles {
   readonly ca?: string
   readonly cert?: string
   readonly key?: string
 }
 
-/** The options under commander's names. */
+/** The values of the `--tls` and `--tls-*` options, as commander parses them. */
 export interface TlsFlags {
   readonly tls?: boolean
   readonly tlsCa?: string
@@ -34,13 +34,16 @@ export function addTlsOptions(program: Command): Command {
     .addOption(new Option('--tls-key <file>', 'private key for --tls-cert (PEM)').env('TIDEMARK_TLS_KEY'))
 }
 
-/** The options given on the command line, ignoring the environment. */
+/** Returns the TLS options that were given on the command line. Environment variables are ignored. */
 export function explicitTlsFlags(program: Command): TlsFlags {
   const flags = program.opts<TlsFlags>()
   return Object.fromEntries(FLAGS.filter((name) => program.getOptionValueSource(name) === 'cli').map((name) => [name, flags[name]]))
 }
 
-/** Returns undefined if TLS is off. Paths are made absolute so that they stay valid in another working directory. */
+/**
+ * Returns the paths from the TLS options, or undefined if TLS is off. Paths are made absolute so that they stay valid in another working
+ * directory.
+ */
 export function tlsFilesOf({ tls, tlsCa, tlsCert, tlsKey }: TlsFlags): TlsFiles | undefined {
   const named = Object.entries({ ca: tlsCa, cert: tlsCert, key: tlsKey }).filter(([, path]) => path !== undefined && path !== '')
   if (!tls && named.length === 0) return undefined

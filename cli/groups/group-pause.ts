@@ -35,13 +35,17 @@ function resume(group: string, options: GlobalOptions): Promise<void> {
   })
 }
 
-/** Whether the name is in use as a consumer group or a queue group (if not, it may be a typo), and how many members ignore a pause. */
+/**
+ * Reports whether a consumer group or queue with this name exists, so that a typo can be pointed out. Also counts the group's Kafka
+ * consumers, which cannot be paused.
+ */
 async function inspectGroup({ admin }: Tidemark, group: string): Promise<{ readonly isUsed: boolean; readonly kafkaCount: number }> {
   try {
     const { members } = await admin.groups.describe(group)
     return { isUsed: true, kafkaCount: members.filter(({ isKafka, isAway }) => isKafka && !isAway).length }
   } catch (error) {
-    // The change has succeeded. A principal that may alter the group may lack permission to describe it.
+    // Ignore other errors, because the pause or resume has already succeeded. The principal may have permission to alter the group but not
+    // to describe it.
     if (!TidemarkError.is(error) || error.code !== 'GROUP_ID_NOT_FOUND') return { isUsed: true, kafkaCount: 0 }
   }
   const queues = await admin.queues.describe({ group }).catch(() => undefined)

@@ -66,7 +66,10 @@ function throwFirst(results: readonly ResetResult[]): void {
 
 type ParsedTarget = Exclude<ResetTarget, { group: string } | { at: Time }> | { readonly at: number } | { readonly all: bigint }
 
-/** Parses `--to`. A plain offset is returned as `all`, and applies to every selected partition. Throws `USAGE`. */
+/**
+ * Parses the `--to` option. A plain offset is returned in the field `all`, and applies to every selected partition. Throws `USAGE` for an
+ * invalid target.
+ */
 export function parseTarget(text: string, nowMs: number): ParsedTarget {
   if (text === 'earliest' || text === 'start') return 'earliest'
   if (text === 'latest' || text === 'end') return 'latest'
@@ -91,13 +94,15 @@ export function parseTarget(text: string, nowMs: number): ParsedTarget {
   )
 }
 
-/** Parses `orders` or `orders:0,2`. */
+/** Parses a `--topic` value: a topic with an optional partition list, such as `orders` or `orders:0,2`. */
 export function selectionOf(text: string): Selection {
   const [topic = '', partitions = ''] = text.split(':')
   return { topic, partitions: partitions === '' ? [] : partitions.split(',').map((one) => wholeNumber(one.trim(), '--topic')) }
 }
 
-/** Builds a target with the same offset for every selected partition. A dry run lists the partitions. */
+/**
+ * Builds a reset target with the same offset for every selected partition. Uses a dry-run reset to find out which partitions are selected.
+ */
 async function sameOffsetTarget({ admin }: Tidemark, name: string, offset: bigint, topics: readonly Selection[]): Promise<ResetTarget> {
   const partitions = await admin.groups.resetOffsets(name, 'earliest', { topics, dryRun: true })
   return { offsets: partitions.map(({ topic, partition }) => ({ topic, partition, offset })) }

@@ -135,14 +135,17 @@ async function lagOfAll({ admin }: Tidemark, options: GlobalOptions): Promise<Ro
           : { lagMs: behindMs, noProgressMs }),
       })
     } catch (error) {
-      // The group was deleted after it was listed.
+      // Skip a group that was deleted after it was listed.
       if (!TidemarkError.is(error) || error.code !== 'GROUP_ID_NOT_FOUND') throw error
     }
   }
   return rows
 }
 
-/** In a table, `paused` replaces the state, because it explains why the group makes no progress. */
+/**
+ * Returns the state columns of a group. A table shows `paused` in place of the state, because that explains why the group makes no
+ * progress.
+ */
 function stateOf({ state, paused }: Pick<GroupDescription, 'state' | 'paused'>, { output }: GlobalOptions): Row {
   return output === 'table' ? { state: paused ? 'paused' : state } : { state, paused }
 }

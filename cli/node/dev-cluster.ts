@@ -103,8 +103,8 @@ async function waitUntilReady(node: ChildProcess, nodeId: number, port: number):
 }
 
 /**
- * Returns `requested` if that port is free, or any free port if it is 0. Throws `ADDRESS_IN_USE`. The check is done here because a node
- * waits for its peers first and would report the conflict late.
+ * Returns `requested` if that port is free, or any free port if `requested` is 0. Throws `ADDRESS_IN_USE` if the port is taken. Ports are
+ * checked before the nodes start, because a node first waits for its peers and would report the conflict late.
  */
 async function freePort(requested: number): Promise<number> {
   const server = net.createServer()

@@ -9,7 +9,7 @@ import { wholeNumber } from '../terminal/arguments.ts'
 import { commandFor, commandName } from '../command-line.ts'
 import { addNodeOptions, loadFromFlags, type NodeFlags } from './node-options.ts'
 
-/** Used with `--nodes`. A single node uses the `data_dir` setting. */
+/** The default data directory for `--nodes`. A single node uses the default of the `data_dir` setting instead. */
 const DATA_DIR_DEFAULT = './tidemark-data'
 const PORT_DEFAULT = 9092
 
@@ -21,7 +21,7 @@ interface DevFlags extends NodeFlags {
 
 const DEFAULTS = { log_level: 'warn', auto_create_topics: 'true' }
 
-/** About as many as a laptop can run comfortably. */
+/** The maximum value of `--nodes`: about as many nodes as a laptop can run comfortably. */
 const NODES_MAX = 9
 
 export function addDev(program: Command): void {

@@ -1,25 +1,29 @@
 /**
  * Tunes how V8 accounts for buffer memory.
  *
- * Buffers are allocated outside the V8 heap, but by default they trigger full collections against a limit that is only a few dozen
- * megabytes for a node's small heap. Transferring one gigabyte of batches would cause about two hundred full collections that free almost
- * nothing.
+ * Buffers are allocated outside the V8 heap. By default, V8 runs a full garbage collection whenever they grow by a limit that depends on
+ * the heap size, and for a node's small heap that is only a few dozen megabytes. Transferring one gigabyte of batches would cause about two
+ * hundred full collections that free almost nothing.
  *
- * The V8 flag set here costs up to 100 MiB under load and nothing when idle. That bound requires a cap on heap growth: on a machine with
- * plenty of memory, V8 lets garbage grow to four times the live data, and under load the live data includes the node's full memory budgets.
+ * The V8 flag set here avoids this. It costs up to 100 MiB under load and nothing when idle, provided that heap growth is capped too.
+ * Without the cap, on a machine with plenty of memory, V8 lets garbage grow to four times the live data. Under load, the live data includes
+ * the node's full memory budgets.
  */
 import { createRequire } from 'node:module'
 
-/** The flag is not set on smaller machines, where more frequent collections are preferable to an OOM kill. */
+/** The minimum available memory for tuning V8. With less, more frequent collections are preferable to an OOM kill. */
 const MEMORY_MIN_BYTES = 1024 * 1024 * 1024
 
-/** The V8 version in Node 22 does not support the flag and would print a warning. */
+/** The oldest V8 version that supports the accounting flag. The V8 in Node 22 does not, and would print a warning. */
 const MIN_V8_VERSION = 13
 
-/** Allowed growth of the heap and buffers between two full collections. With 0, V8 chooses. */
+/** How much the heap and buffers may grow between two full collections, in percent. With 0, V8 would choose the value. */
 const GROWTH_PERCENT = 100
 
-/** Takes effect immediately; `false` restores V8's defaults. Loads its modules lazily to keep them off the startup path. */
+/**
+ * Sets the V8 flags for buffer accounting and heap growth, with immediate effect. Passing `false` restores V8's defaults. Loads its modules
+ * lazily to keep them off the startup path.
+ */
 export function tuneBufferAccounting(isEnabled = true): void {
   if (Number.parseInt(process.versions.v8, 10) < MIN_V8_VERSION) return
   const require = createRequire(import.meta.url)

@@ -12,7 +12,10 @@ const MIB = 1024 * 1024
 /** No collection is forced below this resident size, so ordinary load is unaffected. */
 const RESIDENT_BYTES_MIN = 448 * MIB
 
-/** Buffers may grow by this much beyond their lowest level since the last forced collection. */
+/**
+ * A collection is forced when buffer memory has grown beyond its lowest level since the last forced collection by this many bytes, or by
+ * `GROWTH_SHARE` of that level if that is more.
+ */
 const GROWTH_BYTES_MIN = 96 * MIB
 const GROWTH_SHARE = 0.25
 
@@ -21,7 +24,7 @@ const FAST_CHECK_MS = 50
 
 export interface ProcessMemory {
   residentBytes(): number
-  /** Live and dead buffers. */
+  /** The bytes allocated for buffers, including unreachable ones that have not been collected yet. */
   bufferBytes(): number
   collect(): void
 }
@@ -30,7 +33,7 @@ type Collect = (options: { readonly type: 'major'; readonly flavor: 'regular' | 
 
 let collector: Collect | undefined
 
-/** `last-resort` also returns unused heap pages to the operating system. */
+/** Forces a full garbage collection. The `last-resort` flavor also returns unused heap pages to the operating system. */
 export function collectGarbage(flavor: 'regular' | 'last-resort'): void {
   if (collector === undefined) {
     const require = createRequire(import.meta.url)
@@ -52,12 +55,16 @@ const THIS_PROCESS: ProcessMemory = {
 
 export function limitGarbage(timers: Pick<Timers, 'after'>, memory: ProcessMemory = THIS_PROCESS): Timer {
   let lowestBytes = 0
-  /** Returns whether the resident size is above the threshold. */
+  /**
+   * Forces a collection if the process is large and its buffers have grown enough. Returns whether the resident size is above
+   * `RESIDENT_BYTES_MIN`.
+   */
   const collectIfDue = (): boolean => {
     if (memory.residentBytes() <= RESIDENT_BYTES_MIN) return false
     const bytes = memory.bufferBytes()
     const isDue = bytes - lowestBytes > Math.max(GROWTH_BYTES_MIN, lowestBytes * GROWTH_SHARE)
-    // Buffers are freed shortly after a collection, and the next check sees the lower level.
+    // After a collection, restart from the current level. The buffers are freed shortly afterwards, and the next check lowers `lowestBytes`
+    // accordingly.
     lowestBytes = isDue ? bytes : Math.min(lowestBytes, bytes)
     if (isDue) memory.collect()
     return true
@@ -67,7 +74,7 @@ export function limitGarbage(timers: Pick<Timers, 'after'>, memory: ProcessMemor
     try {
       isLarge = collectIfDue()
     } catch {
-      // Reading the resident size opens a file, which fails without a free descriptor or without /proc.
+      // Skip this check. Reading the resident size opens a file, which fails if no file descriptor is free or /proc is missing.
     }
     timer = timers.after(isLarge ? FAST_CHECK_MS : SLOW_CHECK_MS, check)
   }

@@ -7,12 +7,15 @@
 import { createRequire } from 'node:module'
 import { type Crc32c, onFirstLongCrc32c, useNativeCrc32c } from '../../protocol/crc32c.ts'
 
-/** The package loads in a later tick, so the record that triggers the load is not delayed. */
+/**
+ * Arranges for the native CRC32C package to load when the first large checksum is computed. It loads in a later tick, so the record that
+ * triggers the load is not delayed.
+ */
 export function useNativeChecksumOnceNeeded(): void {
   onFirstLongCrc32c(() => setImmediate(useNativeChecksum))
 }
 
-/** Does nothing if the package is missing or has no build for this CPU. */
+/** Switches to the native CRC32C implementation. Does nothing if the package is missing or has no build for this CPU. */
 function useNativeChecksum(): void {
   try {
     const { crc32c } = createRequire(import.meta.url)('@node-rs/crc32') as { readonly crc32c: Crc32c }

@@ -83,7 +83,7 @@ function recover(nodeId: number, options: QuorumOptions): Promise<void> {
   })
 }
 
-/** Returns undefined if TLS is off. */
+/** Returns the function that opens TLS connections to the other controllers, or undefined if TLS is off. */
 async function dialOf(options: QuorumOptions): Promise<Dial | undefined> {
   const tls = readTlsFiles(tlsFilesOf(options))
   if (!tls) return undefined

@@ -12,10 +12,16 @@ import { compiledCode } from '../kept-code.ts'
 
 const POLL_INTERVAL_MS = 1000
 
-/** Event loop utilization below which the node counts as idle. The collection blocks for tens of milliseconds. */
+/**
+ * Event loop utilization below which the node counts as idle. The forced garbage collection waits for that, because it blocks for tens of
+ * milliseconds.
+ */
 const IDLE_BELOW = 0.05
 
-/** Runs the housekeeping once, as soon as the process is idle. If it has not run by then, `stop` still saves any missing code cache. */
+/**
+ * Saves the code cache and forces a garbage collection, once, as soon as the process is idle. If the node stops before that, `stop` still
+ * writes any missing code cache files.
+ */
 export function releaseMemoryWhenIdle(): { stop(): Promise<void> } {
   let before = performance.eventLoopUtilization()
   let saved: Promise<void> | undefined
@@ -37,10 +43,11 @@ export function releaseMemoryWhenIdle(): { stop(): Promise<void> } {
   }
 }
 
-/** Write errors are ignored, because the next start can compile from source. */
+/** Writes the V8 code cache for the next start. Write errors are ignored, because the next start can compile from source. */
 async function saveCodeCache(isStartupComplete: boolean): Promise<void> {
   process.getBuiltinModule('node:module').flushCompileCache?.()
-  // V8 accepts cached code only under the flags that it was created with, and the next start begins with the default flags.
+  // Temporarily restore the default V8 flags. V8 accepts cached code only under the flags that it was created with, and the next start
+  // begins with the defaults.
   tuneBufferAccounting(false)
   const files = compiledCode(isStartupComplete)
   tuneBufferAccounting()

@@ -39,7 +39,7 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   if (node === undefined) return
   await started(node)
   useNativeChecksumOnceNeeded()
-  // Deferred so that tuning does not delay the first requests.
+  // Tune V8's garbage collection after a short delay, so that it does not slow down the first requests.
   const tuning = setTimeout(tuneBufferAccounting, TUNED_AFTER_MS)
   const housekeeping = releaseMemoryWhenIdle()
   const garbageLimit = limitGarbage(runtime.timers)
@@ -60,7 +60,7 @@ async function openConsole(): Promise<ConsoleFiles> {
   return files.openConsole()
 }
 
-/** Returns undefined if a signal interrupted startup and the node shut down cleanly. */
+/** Starts the node. Returns undefined if a signal interrupted startup and the node shut down cleanly. */
 async function startUnlessStopped(start: () => Promise<RunningNode>, stop: AbortSignal): Promise<RunningNode | undefined> {
   try {
     return await start()

@@ -4,7 +4,10 @@ import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { nodeFiles } from '../../runtime/node-files.ts'
 
-/** `directory` is one node's data directory or the parent of several. Directories in use are kept and reported. */
+/**
+ * Deletes `directory`, which is one node's data directory or the parent of several. Subdirectories that a node is still using are kept and
+ * reported.
+ */
 export async function removeUnused(directory: string): Promise<void> {
   if (!existsSync(directory)) return
   const names = await readdir(directory)

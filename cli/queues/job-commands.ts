@@ -24,7 +24,7 @@ export class JobCommands {
   constructor(program: readonly string[]) {
     this.#program = program
     process.once('exit', () => this.#terminateAll())
-    // The default action of these signals would skip the `exit` event.
+    // Exit explicitly on these signals. Their default action would kill the process without the `exit` event that terminates the commands.
     for (const name of ['SIGHUP', 'SIGQUIT'] as const) process.once(name, () => process.exit(128 + constants.signals[name]))
   }
 
@@ -32,7 +32,10 @@ export class JobCommands {
     return this.#running.size
   }
 
-  /** Resolves if the command exits with status 0. Throws `USAGE` if it cannot be started. `signal` terminates it. */
+  /**
+   * Runs the command for one job, and resolves if it exits with status 0. Throws `Reject` for status 65, an ordinary error for any other
+   * status, and `USAGE` if the command cannot be started. Aborting `signal` terminates the command.
+   */
   async run(job: Job<Buffer, Buffer>, signal: AbortSignal): Promise<void> {
     const [name = '', ...args] = this.#program
     const child = spawn(name, args, { env: environmentOf(job), stdio: ['pipe', 'inherit', 'inherit'], detached: HAS_PROCESS_GROUPS })
@@ -40,7 +43,7 @@ export class JobCommands {
       child.once('error', (cause) => reject(new TidemarkError('USAGE', `cannot run ${name}: ${cause.message}`, { cause })))
       child.once('close', (code, signalName) => resolve(code ?? signalName))
     })
-    // Not every command reads its input to the end.
+    // Ignore write errors, because not every command reads its input to the end.
     child.stdin.on('error', () => {})
     child.stdin.end(job.raw ?? Buffer.alloc(0))
     let terminated: Promise<void> | undefined
@@ -60,7 +63,10 @@ export class JobCommands {
     }
   }
 
-  /** Synchronous, because the event loop no longer runs when the process exits. */
+  /**
+   * Sends SIGTERM and then SIGKILL to all running commands. It blocks in between, because the event loop no longer runs when the process
+   * exits.
+   */
   #terminateAll(): void {
     if (this.#running.size === 0) return
     for (const child of this.#running) signalGroup(child, 'SIGTERM')

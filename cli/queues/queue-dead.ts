@@ -33,10 +33,13 @@ const SKIP_REASON_TEXT: Readonly<Record<DeadLetterSkipReason, string>> = {
   leased: 'leased by a worker or an older client',
 }
 
-/** Skipped letters whose origin is printed, per reason. */
+/** For each skip reason, the maximum number of skipped dead letters whose original partition and offset are printed. */
 const EXAMPLES_MAX = 5
 
-/** Time between progress reports: on a terminal, where each replaces the last, and elsewhere. */
+/**
+ * The intervals between progress reports. Reports are frequent on a terminal, where each overwrites the last, and rare when standard error
+ * is redirected.
+ */
 const PROGRESS_TERMINAL_MS = 200
 const PROGRESS_LOG_MS = 10_000
 
@@ -137,7 +140,7 @@ class Report {
     }
   }
 
-  /** The page in flight may have taken effect too. */
+  /** Prints the totals after an error or interrupt. They are a lower bound, because the request in flight may also have taken effect. */
   interrupt(): void {
     if (this.#latest !== undefined) this.finish(this.#latest, 'stopped early: at least ', '; run the command again for the rest')
   }

@@ -39,7 +39,7 @@ async function reset(topic: string, { group, to, partition, dryRun = false }: Re
     const name = { topic, group }
     const isNew = (await admin.queues.describe(name)).length === 0
     let positions = await admin.queues.reset(name, target, { ...partitions, dryRun: true })
-    // The name may be mistyped.
+    // Warn that the queue is new, because the group or topic name may be mistyped.
     if (isNew) note(`group ${group} has no queue on ${topic} yet; the reset creates one`)
     if (!dryRun) {
       await confirm(`Reset ${plural(positions.length, 'partition')} of ${topic} for group ${group} to ${to}`, options)

@@ -11,7 +11,10 @@ import { onInterrupt } from '../terminal/interrupts.ts'
 import { JobCommands } from './job-commands.ts'
 import { note } from '../terminal/output.ts'
 
-/** The longest timer that Node.js supports. In practice, only a second signal terminates running commands. */
+/**
+ * How long to wait for running commands on shutdown. This is about the longest timer that Node.js supports, so in practice only a second
+ * signal terminates them.
+ */
 const CLOSE_TIMEOUT = '24d'
 
 interface WorkFlags {
@@ -65,7 +68,7 @@ async function work(topic: string, program: readonly string[], flags: WorkFlags,
       try {
         await commands.run(job, signal)
       } catch (error) {
-        // If the command cannot be started, every job would fail.
+        // Stop the worker if the command cannot be started, because every job would fail.
         if (TidemarkError.is(error)) {
           startError = error
           stop.abort()
@@ -88,8 +91,9 @@ async function work(topic: string, program: readonly string[], flags: WorkFlags,
 type Settings = WorkOptions<Buffer, Buffer> & { readonly concurrency: number; readonly signal: AbortSignal }
 
 /**
- * Calls `handler` exactly `limit` times. A worker with several slots may start several jobs at once, and a job that has started cannot be
- * returned without using up an attempt. So each slot is a worker of its own, which reserves its next job or stops.
+ * Calls `handler` exactly `limit` times. A concurrent worker could start too many jobs at once, and a started job cannot be returned
+ * without using up an attempt. This function therefore runs several workers with a concurrency of 1. After each job, a worker either claims
+ * one of the remaining calls or stops.
  */
 async function workLimited(
   queue: Queue<Buffer, Buffer>,

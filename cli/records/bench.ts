@@ -24,7 +24,7 @@ interface BenchFlags {
 
 /** Latency is sampled for one record in this many. */
 const SAMPLE_EVERY = 100
-/** Higher latencies are clamped to this value. */
+/** The highest latency that the histogram tracks, in microseconds. Higher latencies are clamped to this value. */
 const LATENCY_MAX_US = 600_000_000
 
 type Bench = (tm: Tidemark, flags: BenchFlags, signal: AbortSignal, topic: BenchTopic) => Promise<Row>
@@ -138,7 +138,8 @@ async function consume(tm: Tidemark, flags: BenchFlags, signal: AbortSignal, { i
 }
 
 /**
- * Each record carries its scheduled send time instead of the actual one, so the results include producer delays (no coordinated omission).
+ * Measures the latency from produce to consume at a fixed rate. Each record carries its scheduled send time instead of the actual one, so
+ * the results include delays in the producer. This avoids coordinated omission.
  */
 async function endToEnd(tm: Tidemark, flags: BenchFlags, signal: AbortSignal): Promise<Row> {
   const histogram = await createHistogram()

@@ -4,7 +4,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { printable } from '../../protocol/printable.ts'
 import { jsonText } from '../terminal/output.ts'
 
-/** Keys and values are printed as bytes, because they can be binary. */
+/** Renders one piece of the format string for a message. Keys and values are returned as bytes, because they can be binary. */
 type Part = (message: Message<Buffer, Buffer>) => string | Buffer | null
 
 const PLACEHOLDERS: Readonly<Record<string, Part>> = {

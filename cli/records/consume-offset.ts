@@ -24,11 +24,11 @@ export type OffsetBound =
 
 export interface OffsetRange {
   readonly from: OffsetBound
-  /** Exclusive. Undefined means that reading continues indefinitely. */
+  /** The exclusive end of the range. If undefined, reading continues indefinitely. */
   readonly to: OffsetBound | undefined
 }
 
-/** Throws `USAGE`. */
+/** Parses the value of `--offset`. Throws `USAGE` if it is malformed or ends before it begins. */
 export function parseOffsetRange(text: string, nowMs: number): OffsetRange {
   const isTime = text.startsWith('@')
   const body = isTime ? text.slice(1) : text

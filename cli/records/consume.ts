@@ -64,7 +64,7 @@ function consume(names: readonly string[], flags: ConsumeFlags, options: GlobalO
   })
 }
 
-/** `--offset` sets the start position only for partitions without a committed offset. */
+/** Consumes as a member of a consumer group. `--offset` sets the start position only for partitions without a committed offset. */
 function consumeInGroup(group: string, topics: Topics, flags: ConsumeFlags, options: GlobalOptions): Promise<void> {
   if (flags.partitions !== undefined || flags.exitAtEnd)
     throw new TidemarkError(
@@ -111,7 +111,10 @@ async function print(consumer: Consumer<Buffer, Buffer>, maxRecords: number, ren
   }
 }
 
-/** On a terminal, the default format prefixes each value with its topic if several topics can be read. */
+/**
+ * Returns the function that formats each record. By default it prints the value. On a terminal, it also prints the topic if several topics
+ * can be read.
+ */
 function rendererOf({ format, json }: ConsumeFlags, topics: Topics, { output }: GlobalOptions): Render {
   const isTerminal = process.stdout.isTTY === true
   if (format !== undefined) return parseConsumeFormat(format, isTerminal)
@@ -147,7 +150,7 @@ async function resolveTopics({ admin }: Tidemark, topics: Topics, signal: AbortS
 /** The topics and partitions to read. `signal` cancels the offset lookups. */
 interface ReadTarget {
   readonly topics: readonly string[]
-  /** Undefined: all partitions. */
+  /** The partitions to read. If undefined, all partitions are read. */
   readonly partitions?: readonly number[] | undefined
   readonly signal: AbortSignal
 }
@@ -165,7 +168,10 @@ async function openConsumer(tm: Tidemark, target: ReadTarget, range: OffsetRange
   })
 }
 
-/** Leaves `start` and `end` to the consumer, which looks up only the partitions that it reads. Other partitions may have no leader. */
+/**
+ * Converts the start of an `--offset` range to the consumer's `start` option. `start` and `end` are not resolved to offsets here, because
+ * other partitions may have no leader and the consumer looks up only those that it reads.
+ */
 async function startOf(tm: Tidemark, target: ReadTarget, from: OffsetBound): Promise<StartPosition> {
   if (from.kind === 'start') return 'earliest'
   if (from.kind === 'end') return 'latest'
@@ -191,7 +197,10 @@ async function resolve(tm: Tidemark, target: ReadTarget, bound: OffsetBound, isW
 
 type Bounds = Pick<PartitionOffsets, 'partition' | 'earliest' | 'highWatermark'> & { readonly atTime: bigint | undefined }
 
-/** Returns no bounds if the topic does not exist. The consumer reports that error later, unless the topic is created first. */
+/**
+ * Fetches the offsets needed to resolve `bound` in each partition. Returns an empty list if the topic does not exist; the consumer reports
+ * that error later, unless the topic has been created by then.
+ */
 async function boundsOf({ admin }: Tidemark, topic: string, { partitions, signal }: ReadTarget, bound: OffsetBound): Promise<Bounds[]> {
   const options = { signal, ...(partitions !== undefined && { partitions }) }
   try {

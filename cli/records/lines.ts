@@ -12,13 +12,13 @@ const RETURN = 0x0d
 
 export interface SplitOptions {
   readonly maxBytes?: number
-  /** The input may be binary, so CR alone never ends a line. */
+  /** True if the input may be binary. A CR alone then never ends a line. */
   readonly isBinary?: boolean
 }
 
 /**
- * Yields the lines of each chunk together, which is cheap even for millions of short ones. The last line may lack its terminator. Throws
- * `USAGE` for a line that is longer than `maxBytes`.
+ * Splits the input into lines. Yields one array of lines per chunk, which is cheap even for millions of short lines. The last line may lack
+ * its terminator. Throws `USAGE` for a line that is longer than `maxBytes`.
  */
 export async function* splitLines(
   input: AsyncIterable<Buffer>,
@@ -56,7 +56,7 @@ export function hasReturn(line: Buffer): boolean {
   return line.includes(RETURN)
 }
 
-/** Text has no control characters except whitespace and escape. */
+/** Whether the bytes look like text: they contain no control characters except whitespace and escape. */
 function isText(bytes: Buffer): boolean {
   return bytes.every((byte) => byte >= 0x20 || (byte >= 0x09 && byte <= RETURN) || byte === 0x1b)
 }

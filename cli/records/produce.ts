@@ -90,8 +90,8 @@ function produce(topic: string, files: readonly string[], flags: ProduceFlags, o
 }
 
 /**
- * Returns a failure handler that terminates the process by throwing, even while it is waiting for input. A graceful shutdown would first
- * send the records that follow the failed one.
+ * Returns the producer's failure handler. It throws an uncaught exception, which terminates the process even while it is waiting for input.
+ * A graceful shutdown is avoided because it would still send the records that follow the failed one.
  */
 function throwUnlessInterrupted(interrupted: AbortSignal): (error: TidemarkError) => void {
   return (error) => {
@@ -151,7 +151,10 @@ async function* wholeFiles(files: readonly string[], signal: AbortSignal): Async
   }
 }
 
-/** Throws `USAGE` if the input is unreadable, and `CANCELLED` on an interrupt, even while waiting for input. */
+/**
+ * Yields the chunks of a file, or of standard input. Throws `USAGE` if the input is unreadable, and `CANCELLED` on an interrupt, even while
+ * waiting for input.
+ */
 async function* readInput(file: string | undefined, signal: AbortSignal): AsyncGenerator<Buffer, void, undefined> {
   const input = file === undefined ? process.stdin : createReadStream(file)
   const stop = (): void => void input.destroy(new TidemarkError('CANCELLED', 'interrupted'))

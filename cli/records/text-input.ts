@@ -10,8 +10,9 @@ import { markOf, mayBecomeMark, unmarkedUtf16 } from '../../protocol/text-files.
 export const BYTES = 'bytes'
 
 /**
- * Converts line input to UTF-8 without a BOM. `encoding` is the value of `--encoding`. Input with neither a BOM nor an encoding passes
- * through unchanged, because records can be binary. Throws `USAGE`, with `name` identifying the input.
+ * Converts line input to UTF-8 without a byte order mark (BOM). `encoding` is the value of `--encoding`. Input with neither a BOM nor an
+ * encoding passes through unchanged, because records can be binary. Throws `USAGE` if the input cannot be decoded; `name` identifies the
+ * input in that error.
  */
 export async function* decodeLines(
   input: AsyncIterable<Buffer>,
@@ -37,7 +38,7 @@ export async function* decodeLines(
   if (decoder !== undefined) yield decoded(decoder, undefined, name)
 }
 
-/** Throws `USAGE` for an unknown encoding. */
+/** Creates a strict decoder for `encoding`. Throws `USAGE` if the encoding is unknown. */
 export function decoderOf(encoding: string): TextDecoder {
   try {
     return new TextDecoder(encoding, { fatal: true })

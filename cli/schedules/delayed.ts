@@ -69,7 +69,10 @@ function count(topic: string | undefined, options: GlobalOptions): Promise<void>
   })
 }
 
-/** `jsonl` is streamed, so it suits any number of records. The other formats are printed at the end. */
+/**
+ * Prints the delayed records of a topic. `jsonl` output is streamed, so it suits any number of records. The other formats are buffered and
+ * printed at the end.
+ */
 function list(topic: string, flags: ListFlags, options: GlobalOptions): Promise<void> {
   const { output } = options
   const max = wholeNumber(flags.num, '--num')

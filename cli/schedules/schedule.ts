@@ -88,7 +88,9 @@ function change(options: GlobalOptions, apply: (schedules: ScheduleAdmin) => Pro
   return withClient(options, ({ admin }) => apply(admin.schedules))
 }
 
-/** Tables show local times in the schedule's time zone. The other formats keep milliseconds. */
+/**
+ * Builds the output row of a schedule. A table shows times in the schedule's time zone, and the other formats show milliseconds since 1970.
+ */
 function rowOf(
   { name, topic, cron, zone, paused, next, last, raw, owner, blocked, recordHidden }: ScheduleDescription,
   { output }: GlobalOptions,

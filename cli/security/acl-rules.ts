@@ -27,7 +27,7 @@ const OPERATIONS: Readonly<Record<Kind, readonly RuleOperation[]>> = {
 
 const ALL: readonly string[] = [...new Set(Object.values(OPERATIONS).flat())]
 
-/** Parses an operation name. Throws `USAGE` with the closest valid name. */
+/** Parses an operation name. For an unknown name, throws `USAGE` and suggests the closest valid one. */
 export function operationOf(text: string): RuleOperation {
   if (ALL.includes(text)) return text as RuleOperation
   const nearest = nearestName(text, ALL)
@@ -52,8 +52,8 @@ export function operationsOf({ read, write, operation = [] }: RuleFlags): RuleOp
 }
 
 /**
- * Creates one rule for each operation and each resource that it applies to. A group without any operation defaults to `read`. Throws
- * `USAGE` if an operation or a resource ends up in no rule.
+ * Creates one rule for each combination of a resource and an operation that applies to it. If no operation is given, a group resource gets
+ * `read`. Throws `USAGE` if any given operation or resource is not used by a rule.
  */
 export function rulesOf(user: string, flags: RuleFlags): Rule[] {
   const resources = resourcesOf(flags)

@@ -70,7 +70,10 @@ async function grant(user: string, flags: RuleFlags, options: GlobalOptions): Pr
   })
 }
 
-/** Deny rules are removed only with `--deny`, because removing one increases the user's permissions. */
+/**
+ * Removes the user's ACLs that match the flags. Deny rules are removed only with `--deny`, because removing one increases the user's
+ * permissions.
+ */
 async function revoke(user: string, flags: RuleFlags, options: GlobalOptions): Promise<void> {
   const filters = filtersOf(user, flags)
   if (resourcesOf(flags).length + operationsOf(flags).length === 0)

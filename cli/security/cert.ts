@@ -68,7 +68,7 @@ async function create({ out, host, days: daysText }: CertFlags): Promise<void> {
   note(`a client: tidemark topic list --tls-ca ${fileOf('ca.pem')} --tls-cert ${fileOf('admin.pem')} --tls-key ${fileOf('admin.key')}`)
 }
 
-/** Keeps an existing secret, because all nodes must share the same one. */
+/** Generates the cluster secret file unless it exists. An existing secret is kept, because all nodes must share the same one. */
 function writeSecret(path: string): void {
   if (!existsSync(path)) writeFileSync(path, `${randomBytes(SECRET_BYTES).toString('base64url')}\n`, { mode: 0o600 })
 }
@@ -80,7 +80,7 @@ function readIssued(directory: string, name: string): Issued | undefined {
   return { cert: readFileSync(cert, 'utf8'), key: readFileSync(key, 'utf8') }
 }
 
-/** Replaces each file atomically, because a running node may reload it at any time. */
+/** Writes a certificate and its key. Replaces each file atomically, because a running node may reload it at any time. */
 function writeIssued(directory: string, name: string, { cert, key }: Issued): void {
   for (const [path, text, mode] of [
     [join(directory, `${name}.key`), key, 0o600],

@@ -8,7 +8,8 @@ import { createHash, createPrivateKey, generateKeyPairSync, type KeyObject, rand
 import { isIP } from 'node:net'
 import { AsnConvert, OctetString } from '@peculiar/asn1-schema'
 import * as x509 from '@peculiar/asn1-x509'
-// A peer dependency of both packages. It is imported, and so listed in package.json, because not every package manager installs peers.
+// `asn1js` is a peer dependency of the `@peculiar` packages. It is imported here, and therefore listed in package.json, because not every
+// package manager installs peer dependencies.
 import 'asn1js'
 
 const DAY_MS = 86_400_000

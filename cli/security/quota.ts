@@ -11,7 +11,7 @@ import { note, printRows } from '../terminal/output.ts'
 const EACH = '*'
 
 interface SubjectFlags {
-  /** Not named `user`, because the global `--user` option is the user that authenticates. */
+  /** The user that the quota applies to. The option is `--for-user` because the global `--user` names the user that authenticates. */
   readonly forUser?: string
   readonly client?: string
   readonly eachUser?: boolean

@@ -12,7 +12,7 @@ interface PasswordFlags {
 }
 
 export function addUser(program: Command): void {
-  // Must run before the hook of `context`, which resolves the credentials of every command.
+  // This hook must run before the one that `tidemark context` registers, which resolves the credentials of every command.
   program.hook('preAction', (_program, command) => takeNewPassword(program, command))
   const user = program.command('user').description('manage users and passwords')
   const withPassword = (command: Command): Command =>
@@ -38,7 +38,10 @@ export function addUser(program: Command): void {
     .action((names: readonly string[], _flags: object, command: Command) => remove(names, command.optsWithGlobals()))
 }
 
-/** The global `--password-file` option cannot authenticate without `--user`, so in that case it is taken as the new password. */
+/**
+ * Treats the global `--password-file` as `--new-password-file` if it is given without `--user`, because it cannot be meant for
+ * authentication then.
+ */
 function takeNewPassword(program: Command, command: Command): void {
   const isOnCommandLine = (name: string): boolean => program.getOptionValueSource(name) === 'cli'
   const takesPassword = command.options.some(({ long }) => long === '--new-password-file')

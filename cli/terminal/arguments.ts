@@ -2,14 +2,14 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { parseDuration, parseSize } from '../../protocol/units.ts'
 
-/** Splits `key=value`. Throws `USAGE`. */
+/** Splits `key=value` at the first `=`. Throws `USAGE` if there is no `=` or no key. */
 export function pairOf(text: string): [string, string] {
   const at = text.indexOf('=')
   if (at <= 0) throw new TidemarkError('USAGE', `${JSON.stringify(text)} is not of the form key=value`)
   return [text.slice(0, at), text.slice(at + 1)]
 }
 
-/** Throws `USAGE`, with `label` naming the argument. */
+/** Parses a non-negative integer. Throws `USAGE` for any other text; `label` names the argument in that error. */
 export function wholeNumber(text: string, label: string): number {
   const number = Number(text)
   if (!/^\d+$/.test(text) || !Number.isSafeInteger(number))
@@ -26,14 +26,14 @@ export function durationOf(text: string, label: string): number {
   return asUsage(() => parseDuration(text, label))
 }
 
-/** Parses a size such as `1MiB` to bytes. Throws `USAGE`, with `label` naming the argument. */
+/** Parses a size such as `1MiB` to bytes. Throws `USAGE` if it is invalid; `label` names the argument in that error. */
 export function sizeOf(text: string, label: string): number {
   return asUsage(() => parseSize(text, label))
 }
 
 /**
- * Rethrows errors from `parse` as `USAGE`, with `prefix` before the message. The parsers are shared with node settings, whose errors have a
- * different help text.
+ * Calls `parse` and rethrows any error as `USAGE`, with `prefix` before the message. The parsers are shared with node settings, so their
+ * own error codes would print advice about settings instead of command-line usage.
  */
 export function asUsage<T>(parse: () => T, prefix = ''): T {
   try {
@@ -48,7 +48,7 @@ export function collect(value: string, values: readonly string[] = []): readonly
   return [...values, value]
 }
 
-/** Throws `USAGE` for a duplicate header, because header names are unique within a record. */
+/** Parses `name=value` arguments to a headers object. Throws `USAGE` if a name is given twice. */
 export function headersOf(given: readonly string[]): Readonly<Record<string, string>> {
   const pairs = given.map(pairOf)
   const duplicate = pairs.find(([name], at) => pairs.findIndex((other) => other[0] === name) < at)

@@ -95,7 +95,10 @@ export function completionScript(shell: string): string {
   }
 }
 
-/** Suggests what may follow `words`: values of the last option, or commands, topics and options. */
+/**
+ * Returns the completions for the word after `words`. If an option is waiting for its value, these are its possible values. Otherwise they
+ * are subcommands, topic or group names, and options.
+ */
 export async function suggest(program: Command, words: readonly string[], options: GlobalOptions): Promise<string[]> {
   let command = program
   const path: string[] = []
@@ -137,7 +140,10 @@ function groupNames(options: GlobalOptions): Promise<string[]> {
   return namesOf(options, async ({ admin }) => (await admin.groups.list()).map(({ group }) => group))
 }
 
-/** Returns an empty list on any error and prints nothing, so that completion does not disturb the shell. */
+/**
+ * Fetches topic or group names for completion. Returns an empty list on any error and prints nothing, so that completion does not disturb
+ * the shell.
+ */
 async function namesOf(options: GlobalOptions, list: (tm: Tidemark) => Promise<string[]>): Promise<string[]> {
   try {
     const names = await withClient({ ...options, timeout: '1s', isSilent: true }, list)

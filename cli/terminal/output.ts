@@ -9,7 +9,7 @@ export type OutputFormat = 'table' | 'json' | 'jsonl' | 'yaml'
 
 export const OUTPUT_FORMATS: readonly OutputFormat[] = ['table', 'json', 'jsonl', 'yaml']
 
-/** Field names are camelCase. Table headers show them as separate words. */
+/** One row of command output. Field names are camelCase, and table headers show them as separate words. */
 export type Row = Readonly<Record<string, unknown>>
 
 /** Prints rows in the given format. The columns are the union of the rows' fields. */
@@ -58,7 +58,7 @@ export class OutputError extends Error {
   }
 }
 
-/** Writes to standard output. Rejects with an `OutputError`. */
+/** Writes to standard output. Rejects with an `OutputError` if the write fails. */
 export async function write(text: string | Buffer): Promise<void> {
   if (text.length === 0) return
   await new Promise<void>((resolve, reject) => {
@@ -74,7 +74,7 @@ export function note(text: string): void {
   process.stderr.write(`${printable(text)}\n`)
 }
 
-/** Like `JSON.stringify`, but also escapes the control characters that it leaves unescaped. */
+/** Like `JSON.stringify`, but also escapes the control characters that `JSON.stringify` leaves unescaped. */
 export function jsonText(value: unknown, indent?: number): string {
   return printable(JSON.stringify(value, jsonValue, indent), '\n')
 }
@@ -88,7 +88,7 @@ async function yamlOf(value: unknown): Promise<string> {
   const { stringify } = await import('yaml')
   const plain: unknown = JSON.parse(JSON.stringify(value, jsonValue))
   const text = stringify(plain)
-  // YAML allows escapes only between double quotes.
+  // If any character needs escaping, put all strings in double quotes, because YAML allows escapes only there.
   return printable(text, '\n') === text ? text : printable(stringify(plain, { defaultStringType: 'QUOTE_DOUBLE' }), '\n')
 }
 

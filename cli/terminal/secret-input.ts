@@ -8,7 +8,10 @@ import { decodeSecret } from '../../protocol/text-files.ts'
 
 const LENGTH_MAX = 4096
 
-/** Reads a one-line secret from a file. Throws `USAGE` with a message that names `option` but does not reveal the content. */
+/**
+ * Reads a one-line secret from a file. Throws `USAGE` if the file is unreadable or invalid. The error names `option` but does not reveal
+ * the content.
+ */
 export function readSecretFile(option: string, path: string): string {
   let bytes: Buffer
   try {
@@ -19,7 +22,7 @@ export function readSecretFile(option: string, path: string): string {
   return parseSecret(bytes, `${option}: ${path}`)
 }
 
-/** Reads a one-line secret from standard input. Throws `USAGE`. */
+/** Reads a one-line secret from standard input. Throws `USAGE` if the input is not a valid secret. */
 export async function readSecretStdin(option: string): Promise<string> {
   const chunks: Buffer[] = []
   let bytes = 0

@@ -164,7 +164,7 @@ async function remove(names: readonly string[], options: GlobalOptions): Promise
   })
 }
 
-/** Settings are `key=value` text in a table and an object in the other formats. */
+/** Formats topic settings as `key=value` text for a table. Returns the object unchanged for the other output formats. */
 function formatConfigs(configs: Readonly<Record<string, string>>, options: GlobalOptions): unknown {
   if (options.output !== 'table') return configs
   return Object.entries(configs)

@@ -33,7 +33,10 @@ export function addWebhook(program: Command): void {
   addSubcommands(program.command('webhook').description('manage webhooks, which POST the records of a topic to a URL (alias: push)'))
 }
 
-/** A hidden command instead of a commander alias, so that lazy loading, shell completion and usage lines work under this name too. */
+/**
+ * Registers `tidemark push`, an alias of `tidemark webhook`. It is a hidden command instead of a commander alias, so that lazy loading,
+ * shell completion and usage lines work under this name too.
+ */
 export function addPush(program: Command): void {
   addSubcommands(program.command('push', { hidden: true }).description('manage webhooks (alias of `tidemark webhook`)'))
 }

@@ -1,4 +1,4 @@
-/** ACL administration. The API calls an ACL a rule. */
+/** ACL administration. In the library and the gRPC API, an ACL is called a rule. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AccessRule, RuleFilter as WireFilter } from '../../protocol/gen/tidemark/v1/access.ts'
 import { Attempts, change } from './changes.ts'
@@ -50,19 +50,21 @@ export interface RuleFilter {
   readonly operation?: RuleOperation
   readonly host?: string
   readonly denied?: boolean
-  /** The resource exactly as written in the rule, including a trailing `*`. */
+  /** Selects the rules for this resource. The name must be exactly as written in the rule, including a trailing `*`. */
   readonly resource?: RuleResource
-  /** Selects every rule that applies to `resource`, including prefix and wildcard rules. */
+  /** If true, selects every rule that applies to `resource`, including prefix and wildcard rules, instead of only exact matches. */
   readonly matching?: boolean
 }
 
 export interface Verdict {
   readonly allowed: boolean
-  /** The deciding rule. Undefined if no rule matches, which denies access, or if `admin` is true. */
+  /** The rule that allowed or denied the access. Undefined if the user is a superuser, or if no rule matches (access is then denied). */
   readonly rule: Rule | undefined
   /** True if the user is a superuser (`auth.admins`) on the node that responded. */
   readonly admin: boolean
-  /** Why access is denied, where `rule` alone does not show it: for example, the rule is inherited by a dead-letter topic. */
+  /**
+   * The reason for a denial that `rule` alone does not explain, for example when a dead-letter topic inherits the rule from another topic.
+   */
   readonly explanation?: string
 }
 
@@ -133,21 +135,21 @@ function wireName(resource: RuleResource): Pick<AccessRule, 'resourceType' | 're
   throw new TidemarkError('USAGE', 'a rule must specify topic, group, transactionalId or cluster')
 }
 
-/** Accepts both `app` and Kafka's form `User:app`. */
+/** Converts a user name to a principal such as `User:app`. A name that already starts with `User:` is returned unchanged. */
 function principalOf(user: string): string {
   return `User:${user.replace(/^User:/, '')}`
 }
 
-/** Converts `orders.*` to the prefix `orders.`. A lone `*` remains the wildcard name. */
+/** Converts a resource to a gRPC resource pattern: `orders.*` becomes the prefix `orders.`. A lone `*` remains the wildcard name. */
 function patternOf(resource: RuleResource): Pick<AccessRule, 'resourceType' | 'resourceName' | 'prefixed'> {
   const { resourceType, resourceName } = wireName(resource)
   const prefixed = resourceName.length > 1 && resourceName.endsWith('*')
   return { resourceType, resourceName: prefixed ? resourceName.slice(0, -1) : resourceName, prefixed }
 }
 
-/** Throws `USAGE` for an invalid topic name, because such a rule could never match. */
+/** Converts a rule to its gRPC message. Throws `USAGE` for an invalid topic name, because such a rule could never match. */
 function wireRule(rule: Rule): AccessRule {
-  // A misspelt `denied` would turn a deny into an allow.
+  // Reject unknown fields, because a misspelt `denied` would turn a deny rule into an allow rule.
   checkKnown<object>(rule, RULE_FIELDS, 'a rule')
   const { user, operation, host = '*', denied = false } = rule
   const pattern = patternOf(rule)
@@ -161,7 +163,10 @@ function wireRule(rule: Rule): AccessRule {
 /** The values of `RulePattern` in the gRPC API. */
 const PATTERN = { any: 0, exact: 1, prefixed: 2, matching: 3 } as const
 
-/** A `Rule` type-checks as a filter. Ignoring its resource would select, and remove, the user's rules for all other resources too. */
+/**
+ * Converts a filter to its gRPC message. TypeScript also accepts a `Rule` as a filter, so the resource fields of a `Rule` are used too. If
+ * they were ignored, `remove` would also delete the user's rules for all other resources.
+ */
 function wireFilter(filter: RuleFilter): WireFilter {
   checkKnown<object>(filter, { ...RULE_FIELDS, resource: true, matching: true }, 'a rule filter')
   const { user, operation, host, denied, matching = false } = filter

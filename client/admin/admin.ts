@@ -42,7 +42,7 @@ export interface PartitionDescription {
   readonly partition: number
   /** The node id of the leader, or -1 if there is none. */
   readonly leader: number
-  /** Incremented on each leader change. */
+  /** The leader epoch, which is incremented on each leader change. */
   readonly leaderEpoch: number
   /** The node ids of the replicas, with the preferred leader first. */
   readonly replicas: readonly number[]
@@ -63,9 +63,12 @@ export interface TopicDescription {
   readonly replicas: number
   /** The maximum size of a record batch, after compression. */
   readonly maxMessageBytes: number
-  /** The topic's own settings and an implicit `min.insync.replicas`, as text. `describeConfigs` includes the cluster-wide defaults. */
+  /**
+   * The settings that are set on this topic, as text. Also includes `min.insync.replicas` if it has an implicit default. To see the
+   * cluster-wide defaults too, use `describeConfigs`.
+   */
   readonly configs: Readonly<Record<string, string>>
-  /** Indexed by partition number. */
+  /** The partitions of the topic, indexed by partition number. */
   readonly partitions: readonly PartitionDescription[]
 }
 
@@ -95,15 +98,11 @@ export interface ConfigEntry {
   readonly key: string
   readonly value: string
   readonly defaultValue: string
-  /**
-   * `topic`, `flag`, `environment`, `file` or `default`.
-   */
+  /** Where the value was set: `topic`, `flag`, `environment`, `file` or `default`. */
   readonly source: string
   /** A description of the setting. */
   readonly text: string
-  /**
-   * `bytes`, `duration`, `integer`, `choice`, `list`, `boolean` or `string`.
-   */
+  /** The type of the value: `bytes`, `duration`, `integer`, `choice`, `list`, `boolean` or `string`. */
   readonly type: string
 }
 
@@ -126,9 +125,7 @@ export interface NodeInfo {
   readonly version: string
   /** The highest feature level that the node supports. Undefined if the responding node is too old to report it. */
   readonly featureLevel?: number | undefined
-  /**
-   * `broker`, `controller` or both.
-   */
+  /** The roles of the node: `broker`, `controller` or both. */
   readonly roles: readonly string[]
 }
 
@@ -181,7 +178,7 @@ export class Admin {
     this.push = new PushAdmin(client)
   }
 
-  /** Creates a topic. Resolves once the topic accepts writes. Throws `TOPIC_ALREADY_EXISTS`. */
+  /** Creates a topic. Resolves once the topic accepts writes. Throws `TOPIC_ALREADY_EXISTS` if the name is in use. */
   createTopic(topic: TopicName, options: CreateTopicOptions = {}): Promise<CreatedTopic> {
     return createTopic(this.#client, nameOf(topic), options)
   }

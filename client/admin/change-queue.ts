@@ -1,16 +1,19 @@
-/** Admission control for the admin changes of one client. */
+/** Limits how many admin changes, such as topic creations, one client sends concurrently. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import { cancelled, untilAborted } from '../../protocol/retry.ts'
 
 /**
- * The maximum number of concurrent changes per client. This is enough for the controller to batch its commits. More would not increase
- * throughput, because nodes must open each created partition, and would cause timeouts on slow disks.
+ * The maximum number of concurrent admin changes per client. This is enough for the controller to batch its commits. A higher limit would
+ * not increase throughput, because nodes must open each created partition. It would also cause timeouts on slow disks.
  */
 export const CONCURRENT_CHANGES_MAX = 16
 
-/** Limits the concurrency of a client's changes. Queued changes have not been sent, so their failure is never indeterminate. */
+/**
+ * Limits the concurrency of a client's admin changes. A change that fails while queued was never sent, so it is certain that it was not
+ * applied.
+ */
 export class ChangeQueue {
   readonly #clock: Clock
   readonly #timeoutMs: number
@@ -24,7 +27,10 @@ export class ChangeQueue {
     this.#timeoutMs = timeoutMs
   }
 
-  /** Runs `work` when a slot is free. If it is cancelled or times out while queued, the outcome is `failed`. */
+  /**
+   * Runs `work` when a concurrency slot is free. If the call is cancelled or times out while queued, rejects with an error whose `outcome`
+   * is `failed`.
+   */
   async run<Result>(work: () => Promise<Result>, signal: AbortSignal | undefined): Promise<Result> {
     const calledMs = this.#clock.monotonic()
     const acquired = this.#slots.acquire()

@@ -15,8 +15,9 @@ import { withRetries } from '../../protocol/retry.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 
 /**
- * Optimistic concurrency control: reads the current state and applies `change` to it, and starts over on a version conflict. Returns the
- * error of the change. Throws `INVALID_UPDATE_VERSION` if conflicts persist until the request timeout.
+ * Runs a change with optimistic concurrency control: calls `readState`, passes the result to `change`, and repeats both after a version
+ * conflict. Returns any other error from the response, or undefined on success. Throws `INVALID_UPDATE_VERSION` if conflicts persist until
+ * the request timeout.
  */
 export function changeWithVersionCheck<State>(
   client: ClusterClient,
@@ -30,7 +31,7 @@ export function changeWithVersionCheck<State>(
     const error = await change(state)
     if (error?.code !== 'INVALID_UPDATE_VERSION') return error
     const conflict = attempts.rejectionError(error)
-    // A single rejected attempt had no effect, so it does not count.
+    // If the request was sent only once, the rejection proves that it was not applied, so do not count it as a possibly applied attempt.
     if (attempts.count === countBefore + 1) attempts.count = countBefore
     throw conflict
   }
@@ -72,7 +73,7 @@ export async function readCurrentVersion(client: ClusterClient, signal: AbortSig
   return (await client.call('describeTopics', { ...metadataRequest([]), current: true }, { signal })).metadataVersion
 }
 
-/** Tracks the attempts of one change. */
+/** Counts how often one admin change was sent, to determine whether a change that failed may still have been applied. */
 export class Attempts {
   readonly signal: AbortSignal | undefined
   /** The number of attempts that may have been applied. */

@@ -12,9 +12,10 @@ export interface ClusterCall {
 
 export interface MoveOptions extends ClusterCall {
   /**
-   * Limits the bytes per second, such as `'10MiB'`, that each node sends and fetches to copy the new replicas. Reassignments with the same
-   * rate share it, and the throttle is removed when they finish. Repeat the call to change it: `'off'` removes it, and omitting this option
-   * keeps it.
+   * The replication throttle: the bytes per second, such as `'10MiB'`, that each node may send and fetch to copy the new replicas.
+   * Reassignments with the same rate share that bandwidth. The throttle is removed when they finish.
+   *
+   * To change the throttle, repeat the call with a new value. `'off'` removes the throttle, and omitting this option leaves it unchanged.
    */
   readonly throttle?: Size | undefined
 }
@@ -54,7 +55,10 @@ export interface ReassignmentInfo {
   /** The replicas that will be removed when the reassignment completes. A subset of `replicas`. */
   readonly removing: readonly number[]
   readonly isr: readonly number[]
-  /** The lowest throttle on a replica that is still being copied, including one set by Kafka's tools. Undefined: none. */
+  /**
+   * The lowest replication throttle among the replicas that are still being copied, including throttles set by Kafka's tools. Undefined if
+   * none is throttled.
+   */
   readonly throttleBytesPerSecond?: number | undefined
 }
 
@@ -136,7 +140,7 @@ export class ClusterAdmin {
     return (await this.#client.call('listReassignments', {}, options)).partitions
   }
 
-  /** Reassigns all replicas of a node and stops placing new ones on it. Resolves when draining has started. */
+  /** Moves all replicas of a node to other nodes, and stops placing new replicas on it. Resolves when draining has started. */
   drainNode(nodeId: number, options: MoveOptions = {}): Promise<void> {
     return this.#alterNode(nodeId, NodeAction.DRAIN, options)
   }
@@ -167,7 +171,7 @@ export class ClusterAdmin {
   }
 }
 
-/** On the wire, 0 removes the throttle. */
+/** Converts the `throttle` option to bytes per second for the request. 0 removes the throttle, and undefined leaves it unchanged. */
 function rateOf({ throttle }: MoveOptions): number | undefined {
   if (throttle === undefined) return undefined
   if (throttle === 'off') return 0

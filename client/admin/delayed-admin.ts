@@ -17,9 +17,9 @@ const REQUEST_RECORDS_MAX = 1000
 /** The undelivered delayed records of a topic. */
 export interface DelayedCount {
   readonly topic: string
-  /** Records that are not due yet. */
+  /** The number of records that are not due yet. */
   readonly waiting: number
-  /** Records that are due but have not been written to the topic yet. */
+  /** The number of records that are due but have not been written to the topic yet. */
   readonly due: number
 }
 
@@ -41,7 +41,7 @@ export interface DelayedRecord {
   readonly deliverAt: number
   /** The timestamp that the record was sent with. */
   readonly timestamp: number
-  /** The target partition. Undefined if the key selects the partition when the record is due. */
+  /** The target partition. Undefined if the partition will be chosen from the key when the record is due. */
   readonly partition: number | undefined
   /** The bytes of the key. */
   readonly rawKey: Buffer | null
@@ -63,7 +63,10 @@ export interface DelayedListOptions<K = string | Buffer> extends DelayedFilter<K
 
 /** The options of `DelayedAdmin.cancel`. Select the records with exactly one of `ids`, a filter, and `all`. */
 export interface DelayedCancelOptions<K = string | Buffer> extends DelayedFilter<K>, AdminCall {
-  /** Ids from `list`. Records that were already delivered or cancelled are not counted. */
+  /**
+   * The ids of the records to cancel, as returned by `list`. Records that were already delivered or cancelled are not counted in the
+   * result.
+   */
   readonly ids?: readonly string[] | undefined
   /** Selects all delayed records of the topic. */
   readonly all?: boolean | undefined
@@ -73,9 +76,9 @@ export interface DelayedCancelOptions<K = string | Buffer> extends DelayedFilter
 
 /** The result of `DelayedAdmin.cancel`. */
 export interface DelayedCancelResult {
-  /** Records that were cancelled, or would be in a dry run. */
+  /** The number of records that were cancelled, or would be cancelled in a dry run. */
   readonly cancelled: number
-  /** Selected records that could not be cancelled because their delivery had begun. */
+  /** The number of selected records that could not be cancelled because their delivery had begun. */
   readonly delivering: number
   /** True if `cancelled` may be too low, because a request was retried after its response was lost. The cancellation itself is complete. */
   readonly lowerBound: boolean
@@ -124,9 +127,11 @@ export class DelayedAdmin {
   }
 
   /**
-   * Cancels delayed records, and resolves when that is durable. A cancelled record is never delivered. Requires `delete` on the topic.
+   * Cancels delayed records, and resolves when the cancellation is durable. A cancelled record is never delivered. Requires the `delete`
+   * permission on the topic.
    *
-   * Many records are cancelled in several steps. After an error with the outcome `indeterminate`, some may be cancelled: repeat the call.
+   * A large selection is cancelled in several requests. If the call fails with the outcome `indeterminate`, only some of the records may
+   * have been cancelled, so repeat the call.
    */
   async cancel<K = string | Buffer>(
     topic: WrittenTopic<K, never>,

@@ -130,7 +130,9 @@ export class GroupAdmin {
     return this.#setPaused(group, { set: {}, reset: ['paused'] }, options)
   }
 
-  /** Deletes a group with all its offsets. Throws `NON_EMPTY_GROUP` while it has members, and `GROUP_ID_NOT_FOUND`. */
+  /**
+   * Deletes a group with all its offsets. Throws `NON_EMPTY_GROUP` if the group has members, and `GROUP_ID_NOT_FOUND` if it does not exist.
+   */
   async delete(group: string, { signal }: GroupCall = {}): Promise<void> {
     const attempts = new Attempts({ signal })
     const requestAt = (version: number | undefined): DeleteGroupsRequest => ({
@@ -167,7 +169,10 @@ export class GroupAdmin {
     attempts.throwIf(resources[0]?.error)
   }
 
-  /** Resolves the shift to absolute offsets first. Retrying a relative shift after a lost response would apply it twice. */
+  /**
+   * Shifts the committed offsets by a number of records. A dry run first converts the shift to absolute offsets, because retrying a
+   * relative shift after a lost response would apply it twice.
+   */
   async #shift(group: string, target: ResetTarget, options: ResetOptions): Promise<ResetResult[]> {
     const planned = await this.resetOffsets(group, target, { ...options, dryRun: true })
     const done = new Map<string, ResetResult>()
@@ -176,13 +181,17 @@ export class GroupAdmin {
     return planned.map((plan) => {
       const result = done.get(`${plan.partition} ${plan.topic}`)
       if (result === undefined) return plan
-      // If the first response was lost, the retry reports the offset that the first attempt set as the previous one.
+      // After a lost response, the retry finds the new offset already set and reports it as `previous`. Use the value from the dry run
+      // instead.
       const previous = result.previous === result.offset ? plan.previous : result.previous
       return { ...result, previous, isClamped: plan.isClamped || result.isClamped }
     })
   }
 
-  /** Each attempt carries the group version that it read, so a delayed attempt cannot overwrite a later change. */
+  /**
+   * Sends a change to the group's coordinator, with retries. Each attempt first reads the group's version and includes it in the request,
+   * so that a delayed attempt cannot overwrite a later change.
+   */
   #change<Name extends 'resetOffsets' | 'deleteGroups' | 'deleteOffsets'>(
     group: string,
     name: Name,
@@ -218,7 +227,7 @@ export class GroupAdmin {
     } catch (error) {
       if (TidemarkError.is(error) && error.code === 'UNKNOWN_TOPIC') return []
       if (!TidemarkError.is(error) || error.code !== 'TOPIC_AUTHORIZATION_FAILED') throw error
-      // The caller may not describe the internal topic, so query every broker.
+      // The caller lacks permission to describe the internal topic, so query every live broker instead.
       const { nodes } = await this.#client.describeCluster({})
       return nodes.filter(({ alive, roles }) => alive && roles.includes('broker')).map(({ host, port }) => formatAddress(host, port))
     }

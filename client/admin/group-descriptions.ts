@@ -123,7 +123,7 @@ export type ResetTarget =
   | 'earliest'
   | 'latest'
   | { readonly at: Time }
-  /** Relative to the offsets that are committed when the call starts. */
+  /** The number of records to move by, relative to the offsets that are committed when the call starts. */
   | { readonly shift: number }
   | { readonly group: string }
   | { readonly offsets: readonly PartitionPosition[] }

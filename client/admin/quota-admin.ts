@@ -18,7 +18,7 @@ export interface QuotaLimits {
 
 /** A configured quota. */
 export interface QuotaDescription extends QuotaSubject {
-  /** Bytes per second. Undefined means unlimited. */
+  /** The produce limit in bytes per second; `consumeBytes` is the consume limit. Undefined means unlimited. */
   readonly produceBytes: number | undefined
   readonly consumeBytes: number | undefined
 }

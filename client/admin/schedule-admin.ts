@@ -34,13 +34,16 @@ export interface ScheduleDescription {
   /** The scheduled time of the last run. Undefined if the schedule has not run yet. */
   readonly last: number | undefined
   /**
-   * The principal whose permissions the schedule writes with, such as `User:billing`. Undefined: the schedule was created before all nodes
-   * supported owners, and writes without a permission check until it is adopted.
+   * The principal, such as `User:billing`, whose permissions authorize the schedule's writes. Undefined if the schedule was created before
+   * all nodes supported owners. Such a schedule writes without a permission check until `adopt` gives it an owner.
    */
   readonly owner: string | undefined
-  /** Why the schedule skips its runs: the owner's permission or credential was revoked. Undefined: it is not blocked. */
+  /**
+   * The reason why the schedule is skipping its runs, which happens when the owner's permission or credential was revoked. Undefined if the
+   * schedule is not blocked.
+   */
   readonly blocked: string | undefined
-  /** True if `rawKey` and `raw` are null because the caller may not read the topic. */
+  /** True if the caller lacks permission to read the topic. `rawKey` and `raw` are then null. */
   readonly recordHidden: boolean
   /** The encoded key of the record. `raw` is its encoded value. */
   readonly rawKey: Buffer | null
@@ -111,8 +114,8 @@ export class ScheduleAdmin {
   }
 
   /**
-   * Makes the caller the owner: the schedule then writes with the caller's permissions, until the caller's current password or token is
-   * revoked. Throws `UPGRADE_REQUIRED` while a node does not support owners.
+   * Makes the caller the owner of a schedule. The schedule then writes with the caller's permissions, until the caller's current password
+   * or token is revoked. Throws `UPGRADE_REQUIRED` if any node is too old to support schedule owners.
    */
   async adopt(name: string, options: AdminCall = {}): Promise<void> {
     await this.#change(name, ScheduleAction.ADOPT, options)

@@ -24,7 +24,7 @@ export interface CreateTopicOptions {
    * least three nodes, else 1.
    */
   readonly replicas?: number
-  /** Where a record is stored when it is acknowledged. Default: the cluster default, initially `fsync`. */
+  /** How durably a record must be stored before it is acknowledged. Default: the cluster default, initially `fsync`. */
   readonly durability?: Durability
   /** The hash function that maps keys to partitions. Cannot be changed later. Default: the cluster default, initially `murmur3`. */
   readonly partitioner?: PartitionerName
@@ -70,7 +70,8 @@ export async function createTopic(client: ClusterClient, name: string, options: 
   const attempts = new Attempts(options)
   const request = { topics: [{ name, partitions, replicas, configs: configsOf(options), places: [] }], validateOnly }
   let result: CreateTopicResult | undefined
-  // The cached version suffices unless a topic with this name was deleted since. Later attempts read the current version.
+  // To save a request, the first attempt uses the cached metadata version. That version is rejected only if a topic with this name has been
+  // deleted since. Retries read the current version.
   let cachedVersion = client.metadataVersion
   const readState = async (): Promise<number> => cachedVersion || readCurrentVersion(client, attempts.signal)
   const creation = changeWithVersionCheck(client, attempts, readState, async (asOfVersion) => {
@@ -96,7 +97,7 @@ export async function createTopic(client: ClusterClient, name: string, options: 
   return { topicId: topicId.toString('base64url'), partitions: result?.partitions ?? 0, replicas: result?.replicas ?? 0 }
 }
 
-/** The error for a create request without a response, including the observed state of the topic. */
+/** Builds the error for a create request that got no response. The message says whether the topic was found afterwards. */
 function indeterminateCreateError(
   name: string,
   { code, message, cause }: TidemarkError,
@@ -132,7 +133,8 @@ export async function growTopic(client: ClusterClient, name: string, partitions:
   const isDone =
     attempts.mayHaveCaused(error, 'INVALID_PARTITIONS') && (await describe(client, name, options))?.partitions.length === partitions
   if (!isDone) attempts.throwIf(error)
-  // The next metadata response may come from a node that does not have the new partitions yet.
+  // Update the cached partition count now, because the next metadata response may come from a node that does not know the new partitions
+  // yet.
   if (options.validateOnly !== true) client.updatePartitionCount(name, partitions)
 }
 
@@ -156,7 +158,7 @@ export function changeTopic(
   })
 }
 
-/** Checks for a positive integer. The controller enforces the upper limits. */
+/** Throws `code` unless `count` is a positive 32-bit integer. The controller enforces the actual upper limits. */
 function checkCount(count: number, noun: string, code: ErrorCode): void {
   if (!Number.isInteger(count) || count < 1 || count > UINT32_MAX) throw new TidemarkError(code, `${count} ${noun}, expected 1 or more`)
 }

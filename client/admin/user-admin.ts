@@ -11,9 +11,9 @@ export interface UserCall {
 /** A token of a user, without its secret. */
 export interface TokenInfo {
   readonly name: string
-  /** Milliseconds since the Unix epoch. */
+  /** When the token was created, in milliseconds since the Unix epoch. */
   readonly createdMs: number
-  /** Milliseconds since the Unix epoch. Undefined if the token does not expire. */
+  /** When the token expires, in milliseconds since the Unix epoch. Undefined if the token does not expire. */
   readonly expiresMs: number | undefined
 }
 

@@ -8,7 +8,7 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 
-/** The output size of HMAC-SHA256, which signs the requests. */
+/** The size of a generated signing secret. It equals the output size of HMAC-SHA256, which signs the webhook requests. */
 const SECRET_BYTES = 32
 
 /** The delivery settings of a webhook. */
@@ -41,8 +41,8 @@ export interface CreatePushOptions extends PushSettings, AdminCall {
 }
 
 /**
- * Omitted settings keep their values. The exception is a `url` with a different origin: it discards the existing headers, which may contain
- * credentials.
+ * The options of `PushAdmin.update`. Omitted settings keep their values, with one exception: changing `url` to a different origin discards
+ * the existing headers, because they may contain credentials.
  */
 export interface UpdatePushOptions extends PushSettings, AdminCall {
   readonly url?: string
@@ -63,14 +63,14 @@ export interface PushDescription {
   /** The principal that created or last updated the webhook, such as `User:app`. */
   readonly owner: string
   readonly paused: boolean
-  /** The number of successful requests since the nodes started. `failed` counts the others. */
+  /** The number of successful requests since the nodes started. `failed` is the number of failed requests. */
   readonly delivered: number
   readonly failed: number
   /** The number of records that were skipped because they did not match the filter. */
   readonly passedOver: number
   /** The number of records that exhausted their attempts and were dead-lettered. */
   readonly givenUp: number
-  /** The end of the current backoff from a failing endpoint. Undefined if there is none. */
+  /** When delivery resumes, if it is currently backing off because the endpoint is failing. Otherwise undefined. */
   readonly heldUntil: number | undefined
   /** The reason why delivery has stopped, on all nodes or on one. Undefined if it has not. */
   readonly trouble: string | undefined
@@ -185,14 +185,14 @@ export class PushAdmin {
     return { status: status || undefined, tookMs, problem: problem || undefined }
   }
 
-  /** Deletes a webhook. A new webhook with the same name continues from its position. */
+  /** Deletes a webhook. Its delivery progress is kept, so a new webhook with the same name continues where this one stopped. */
   async delete(name: string, { signal }: AdminCall = {}): Promise<void> {
     const attempts = new Attempts({ signal })
     try {
       await this.#client.call('deleteSubscription', { name }, attempts)
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      // An earlier attempt deleted the webhook, but its response was lost.
+      // `UNKNOWN_SUBSCRIPTION` on a retry counts as success: an earlier attempt deleted the webhook, but its response was lost.
       if (error.code !== 'UNKNOWN_SUBSCRIPTION' || attempts.count <= 1) throw error
     }
   }
@@ -217,7 +217,10 @@ function numericSettingsOf({
   }
 }
 
-/** Rejects 0, which the gRPC API would interpret as the default value. */
+/**
+ * Returns `value` if it is a positive integer, and otherwise throws `USAGE`. 0 is invalid because the gRPC API interprets it as "use the
+ * default".
+ */
 function positive(value: number, optionName: string): number {
   if (Number.isSafeInteger(value) && value > 0) return value
   throw new TidemarkError('USAGE', `${optionName} is ${value}, expected a whole number above 0`)

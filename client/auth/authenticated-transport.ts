@@ -11,7 +11,7 @@ import type { AuthOptions } from '../types.ts'
 /** How long a stream that failed authentication waits for a new token. */
 const REAUTHENTICATION_TIMEOUT_MS = 10_000
 
-/** Throws `USAGE` if `auth` is malformed. */
+/** Wraps `transport` so that every call and stream is authenticated with `auth`. Throws `USAGE` if `auth` is malformed. */
 export function withAuthentication(transport: Transport, auth: AuthOptions, runtime: RetryRuntime): Transport {
   checkAuth(auth)
   const session = new Session(runtime, auth)
@@ -96,8 +96,8 @@ class AuthenticatedConnection implements Connection {
   }
 
   /**
-   * A node closes a stream when the token that opened it expires. To hide this from the caller, the stream is reopened after a token
-   * renewal, at a moment when no response is outstanding.
+   * Opens a stream with the current token. A node closes a stream when the token that opened it expires. To prevent that, the stream is
+   * transparently reopened after each token renewal, at a moment when no response is outstanding.
    */
   #open<Out, In extends StreamResponse>(
     events: StreamEvents<In>,
@@ -122,7 +122,7 @@ class AuthenticatedConnection implements Connection {
           events.message(message)
           return
         }
-        // The token expired before the node closed the stream.
+        // The response reports an expired token, but the node has not closed the stream yet. Close it now, which renews the token.
         stream.close()
         void closed(new TidemarkError('UNAUTHENTICATED', expired.message))
       },

@@ -4,8 +4,8 @@ import { ITERATIONS_MIN, SALT_BYTES, saltPassword, SCRAM_MECHANISMS } from '../.
 import type { Random } from '../../runtime/runtime.ts'
 
 /**
- * Salts the password for every mechanism. The iteration count equals the one that nodes report for unknown users, because a different count
- * would reveal that the user exists.
+ * Salts the password for every SCRAM mechanism. Uses the same iteration count that nodes report for unknown users, because a different
+ * count would reveal that the user exists.
  */
 export function saltForAll(user: string, password: string, random: Random): Promise<SaltedPassword[]> {
   return Promise.all(

@@ -1,7 +1,8 @@
 /**
  * The client side of SCRAM (RFC 5802): proves knowledge of the password without sending it, and verifies the node's signature.
  *
- * Not a library: `node:crypto` does the cryptography, and the rest is two messages whose key derivation is shared with the server side.
+ * No SCRAM library is needed: `node:crypto` does the cryptography, the key derivation is shared with the server code, and only two messages
+ * remain to be built.
  */
 import { timingSafeEqual } from 'node:crypto'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -19,7 +20,10 @@ export interface PasswordCredentials {
 /** Sends one step of the exchange. All steps must go to the same node. */
 export type SendStep = (request: AuthenticateRequest) => Promise<AuthenticateResponse>
 
-/** The response has an empty token if the node does not authenticate clients. Rejects with `UNAUTHENTICATED`. */
+/**
+ * Runs the SCRAM exchange and returns the node's final response, which contains a session token. The token is empty if the node has
+ * authentication disabled. Rejects with `UNAUTHENTICATED` if the exchange fails.
+ */
 export async function authenticateWithScram(
   mechanism: ScramMechanism,
   { user, password }: PasswordCredentials,

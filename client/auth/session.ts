@@ -28,7 +28,7 @@ export class Session {
   /** When to renew the token, on the monotonic clock. */
   #renewMs = Number.POSITIVE_INFINITY
   #inFlight: Promise<void> | undefined
-  /** The mechanisms to try. After a successful exchange, only the one that worked. */
+  /** The SCRAM mechanisms to try. After a successful authentication, this holds only the mechanism that worked. */
   #mechanisms: readonly ScramMechanism[] = SCRAM_MECHANISMS
   /** Connections to nodes that do not authenticate clients. */
   readonly #withoutAuthentication = new WeakSet<Connection>()
@@ -77,14 +77,14 @@ export class Session {
     this.#closed.abort()
   }
 
-  /** Concurrent callers share one authentication attempt. */
+  /** Obtains a new token from the callback or through SCRAM. Concurrent callers share one attempt. */
   #authenticate(connection: Connection, timeoutMs: number): Promise<void> {
     const login = this.#login
     const stepMs = Math.min(timeoutMs, STEP_TIMEOUT_MS)
     this.#inFlight ??= (typeof login === 'function' ? this.#fetchToken(login) : this.#exchange(connection, stepMs)).finally(() => {
       this.#inFlight = undefined
     })
-    // A slow callback outlasts the request that started it, so that the retry finds its token.
+    // Only the wait times out. A slow token callback keeps running, so that a retry of the request can use its token.
     return typeof login === 'function' ? awaitToken(this.#inFlight, this.#runtime.timers, timeoutMs) : this.#inFlight
   }
 

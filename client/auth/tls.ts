@@ -9,7 +9,10 @@ import type { TlsOptions } from '../types.ts'
 
 const KNOWN: KnownOptions<TlsOptions> = { ca: true, cert: true, key: true, serverName: true }
 
-/** Throws `USAGE` if an option is not PEM, or if the key does not match the certificate. */
+/**
+ * Creates the TLS client for the `tls` option. Throws `USAGE` if a certificate or key is not PEM, or if the key does not match the
+ * certificate.
+ */
 export function tlsClientOf(tls: true | TlsOptions): TlsClient {
   const options = tls === true ? {} : tls
   checkKnown(options, KNOWN, 'TLS')
@@ -30,7 +33,10 @@ export function tlsClientOf(tls: true | TlsOptions): TlsClient {
   }
 }
 
-/** Checks only the PEM labels. Returns undefined if `text` has a block of the expected type. */
+/**
+ * Returns an error message if `text` has no PEM block of the type that the option `name` requires, and otherwise undefined. Only the block
+ * labels are checked.
+ */
 function pemProblem(name: 'ca' | 'cert' | 'key', text: string | Buffer): string | undefined {
   if (!text.includes('-----BEGIN ')) return 'is not in PEM format: pass the contents of the file, not its path'
   const label = name === 'key' ? 'PRIVATE KEY' : 'CERTIFICATE'

@@ -4,7 +4,10 @@ import type { Timers } from '../../runtime/runtime.ts'
 import { type RetryRuntime, untilAborted } from '../../protocol/retry.ts'
 import type { TokenCallback } from '../types.ts'
 
-/** The minimum time between two refreshes. A callback with its own cache may return the same token until shortly before it expires. */
+/**
+ * The minimum time between two token refreshes. It prevents rapid polling of a callback that caches its token and returns the same one
+ * until shortly before it expires.
+ */
 const REFRESH_MIN_MS = 1000
 
 const CALLBACK_TIMEOUT_MS = 30_000
@@ -13,7 +16,10 @@ const CALLBACK = 'the auth.token function'
 
 export interface FetchedToken {
   readonly token: string
-  /** Half of the remaining lifetime of a JWT. Infinity for other tokens, which are replaced when a node rejects them. */
+  /**
+   * The delay until the token is refreshed: half of the remaining lifetime for a JWT. Infinity for other tokens, which are replaced only
+   * when a node rejects them.
+   */
   readonly refreshInMs: number
 }
 
@@ -21,7 +27,10 @@ export function isToken(token: unknown): token is string {
   return typeof token === 'string' && /^[!-~]+$/.test(token)
 }
 
-/** Rejects with a retriable `UNAVAILABLE` if the callback throws or times out, and with `USAGE` if its result is not a token. */
+/**
+ * Calls the application's token callback and computes when to refresh the token. Rejects with a retriable `UNAVAILABLE` if the callback
+ * throws or times out, and with `USAGE` if its result is not a token.
+ */
 export async function fetchToken(callback: TokenCallback, { clock, timers }: RetryRuntime, signal: AbortSignal): Promise<FetchedToken> {
   const call = async (): Promise<unknown> => {
     try {
@@ -49,12 +58,14 @@ export async function awaitToken<T>(pending: Promise<T>, timers: Timers, timeout
   }
 }
 
-/** True if the error comes from the callback and not from a node. */
+/** True if the error was caused by the application's `auth.token` callback and not by a node. */
 export function isTokenCallbackFailure({ message }: TidemarkError): boolean {
   return message.includes(CALLBACK)
 }
 
-/** The `exp` claim of a JWT in milliseconds since 1970, or infinity. */
+/**
+ * Returns the expiry time (`exp` claim) of a JWT in milliseconds since 1970. Returns infinity if the token is not a JWT or has no expiry.
+ */
 function expiryOf(token: string): number {
   try {
     const { exp } = JSON.parse(Buffer.from(token.split('.')[1] ?? '', 'base64url').toString('utf8')) as { readonly exp?: unknown }

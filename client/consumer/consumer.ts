@@ -96,7 +96,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     return streamOf(this[Symbol.asyncIterator](), () => this.close())
   }
 
-  /** Moves the position in one of this consumer's partitions. Throws `UNKNOWN_PARTITION`. */
+  /** Moves the read position in a partition. Throws `UNKNOWN_PARTITION` if this consumer does not read that partition. */
   async seek(position: PartitionPosition): Promise<void> {
     await this.#start()
     this.#reader.seek(position)
@@ -197,7 +197,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     const isFixed = this.#options.partitions !== undefined || (this.#options.end ?? 'never') !== 'never'
     await Promise.allSettled(
       [...this.#refs.keys()].map(async (topic) => {
-        // Errors are ignored here, because the fetcher encounters and reports the same ones.
+        // Refresh errors are ignored here, because the fetcher encounters and reports the same errors.
         const info = await this.#client.refresh(topic)
         if (isFixed || this.#reader.isClosed) return
         for (const partition of info.partitions.keys())

@@ -7,9 +7,12 @@ import { RequestStream, type SentRequest } from '../transport/request-stream.ts'
 import { leaderEpochPlusOne } from '../topic-metadata.ts'
 import type { PendingFetch } from './partition-fetch.ts'
 
-/** A request times out this long after its `maxWaitMs` has elapsed. */
+/** The extra time allowed for a fetch response, on top of the request's `maxWaitMs`. */
 const RESPONSE_GRACE_MS = 30_000
-/** The lowest supported bandwidth. The deadline is extended by the time to transfer the largest batch, which cannot be split. */
+/**
+ * The lowest supported network bandwidth. A fetch deadline includes the time to transfer the largest possible response at this rate,
+ * because a batch cannot be split.
+ */
 const BYTES_PER_SECOND_MIN = 16 * 1024
 /**
  * The maximum number of pending requests per stream. A node stops reading a stream at `limits.requests_per_stream` (1,024), so a further
@@ -74,8 +77,8 @@ export class FetchStream {
   }
 
   /**
-   * After many seeks, most parked requests are obsolete. If so, resets the stream to free their slots; the others are retried. Returns
-   * whether it did.
+   * Resets the stream if at least half of its request slots are not needed by a current fetch, which happens when many seeks have made
+   * parked requests obsolete. Fetches that are still needed are retried. Returns true if the stream was reset.
    */
   resetIfMostlyObsolete(): boolean {
     const active = [...this.#requests.pendingRequests.values()].filter(({ pending }) =>
@@ -103,7 +106,7 @@ export class FetchStream {
       {
         correlationId,
         maxWaitMs,
-        // With an end position, fewer than `minBytes` may remain to be read.
+        // Ignore `minBytes` if a partition has an end position, because less data than that may remain before the end.
         minBytes: pending.some(({ partition }) => Number.isFinite(partition.endOffset)) ? 1 : this.#settings.minBytes,
         maxBytes,
         partitions: pending.map(({ partition }) => {

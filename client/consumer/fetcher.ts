@@ -33,9 +33,12 @@ export interface FetcherEvents {
   failed(partition: PartitionFetch, error: TidemarkError): void
 }
 
-/** Limits the partitions per request, because each response costs work for all of them, even if only one has records. */
+/**
+ * The maximum number of partitions per fetch request. Each response costs CPU time for every partition in the request, even if only one has
+ * records.
+ */
 const PARTITIONS_PER_REQUEST = 50
-/** The minimum fetch size as a fraction of the budget, because many small responses are inefficient. */
+/** The minimum fetch size as a fraction of `prefetchBytes`, because many small responses are inefficient. */
 const BUDGET_FRACTION_MIN = 1 / 16
 
 /** The flow control state for one node. */
@@ -56,7 +59,7 @@ export class Fetcher {
   readonly #timers = new Set<Timer>()
   #bufferedBytes = 0
   #expectedBytes = 0
-  /** The application is waiting and cannot use any of the prefetched data. */
+  /** True while the application is waiting and cannot use any of the prefetched data. Fetches may then exceed the memory budget. */
   #isStarving = false
   #isScheduled = false
   #isHeld = false
@@ -80,7 +83,7 @@ export class Fetcher {
     this.schedule()
   }
 
-  /** Releases the budget of a batch that the application has taken. */
+  /** Returns the bytes of a batch to the prefetch budget, after the application has taken the batch. */
   release(batch: FetchedBatch, partition: PartitionFetch): void {
     partition.bufferedBytes -= batch.buffer.length
     this.#bufferedBytes -= batch.buffer.length
@@ -88,7 +91,7 @@ export class Fetcher {
     this.schedule()
   }
 
-  /** Signals that the application is waiting for a batch. Cleared by `release`. */
+  /** Allows fetches to exceed the prefetch budget, because the application is waiting for a batch. Applies until the next `release`. */
   starve(): void {
     this.#isStarving = true
     this.schedule()
@@ -110,8 +113,9 @@ export class Fetcher {
   }
 
   /**
-   * Fetches a corrupt batch at `offset` once more: it may have been corrupted in transit, and a disk fault on the leader triggers a
-   * failover. Rethrows `error` if it is not a corruption error or the batch was already refetched.
+   * Fetches the batch at `offset` again after it was found corrupt. The second copy may be intact, because the corruption may have happened
+   * in transit. If the leader's disk is at fault, the refetch triggers a failover. Rethrows `error` if it is not a corruption error or the
+   * batch was already refetched.
    */
   refetchCorrupt(partition: PartitionFetch, offset: number, error: unknown): void {
     if (partition.isSuspect || !TidemarkError.is(error) || error.code !== 'CORRUPT_BATCH') throw error
@@ -228,7 +232,7 @@ export class Fetcher {
     return stream
   }
 
-  /** Closes the streams to nodes that no longer lead any of the partitions, as indicated by a long idle time. */
+  /** Closes streams that have been idle for a long time, which indicates that their node no longer leads any of the fetched partitions. */
   #closeIdle(): void {
     const nowMs = this.#client.runtime.clock.monotonic()
     for (const [address, streams] of this.#streams) {
@@ -291,8 +295,8 @@ export class Fetcher {
   }
 
   /**
-   * The node does not have the topic id or partition. Either the topic was deleted or the node's metadata is lagging; a refresh shows
-   * which.
+   * Handles `UNKNOWN_TOPIC_ID` and `UNKNOWN_PARTITION` by refreshing the metadata. If the topic still has the same id, the node's metadata
+   * was lagging and the fetch is retried. Otherwise the topic was deleted, and the partition fails.
    */
   #checkTopic({ partition }: PendingFetch, error: TidemarkError): void {
     partition.isWaiting = true

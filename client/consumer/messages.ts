@@ -27,7 +27,8 @@ export interface Decoded<K, V> {
   /** The placeholder messages for undecodable records. They have no key or value and are not delivered to the application. */
   readonly undecodable: ReadonlyMap<Message<K, V>, UndecodableHandler>
   /**
-   * Set if the messages do not cover the whole batch: the offset of the next part, or of an undecodable record that will fail the consumer.
+   * The offset at which decoding must continue, or undefined if the whole batch was decoded. Decoding stops early at the size limit of a
+   * part, and before an undecodable record that will fail the consumer.
    */
   readonly restOffset: number | undefined
 }
@@ -38,12 +39,15 @@ export interface DecodingOptions {
   readonly onDecodeError: OnDecodeError
 }
 
-/** Throws `CORRUPT_BATCH`. */
+/** Creates a scanner over the records of a batch. Throws `CORRUPT_BATCH` if the batch is invalid. */
 export function scannerOf(buffer: Buffer, checkCrc: boolean): RecordScanner {
   return new RecordScanner(buffer, { checkCrc, wholeBytesMax: PART_BYTES })
 }
 
-/** The next records with offsets in `[from, end)`, and the offset of the record after them if there is one. */
+/**
+ * Reads the next records with offsets in `[from, end)`, up to `PART_BYTES`. `restOffset` is the offset of the first remaining record, if
+ * any remain.
+ */
 async function readPart(scanner: RecordScanner, from: number, end: number): Promise<{ records: RecordView[]; restOffset?: number }> {
   const records: RecordView[] = []
   let [partBytes, lastScannedOffset] = [0, from]
@@ -61,7 +65,7 @@ async function readPart(scanner: RecordScanner, from: number, end: number): Prom
     })
     return isComplete || lastScannedOffset >= end ? { records } : { records, restOffset: lastScannedOffset }
   } catch (error) {
-    // The records before one that is too large are delivered first.
+    // If a record is too large to decode, deliver the records before it first. The next call then throws the error.
     if (scanner.oversizedOffset === undefined || records.length === 0) throw error
     return { records, restOffset: scanner.oversizedOffset }
   }

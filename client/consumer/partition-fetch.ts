@@ -13,20 +13,20 @@ export interface FetchedBatch {
 export interface PendingFetch {
   readonly partition: PartitionFetch
   readonly address: string
-  /** The bytes expected in an immediate response. 0 if the partition is caught up. */
+  /** The estimated size of this partition's data in the response. 0 if the partition is caught up, so that the request may be parked. */
   expectedBytes: number
 }
 
 export class PartitionFetch {
   readonly topic: string
   readonly partition: number
-  /** Set by the first fetch, to detect that the topic was deleted and recreated. */
+  /** The topic id at the first fetch. Later fetches send it, to detect that the topic was deleted and recreated. */
   topicId: Buffer | undefined
   /** The next offset to fetch. */
   fetchOffset: number
   /** The leader epoch of the batch before `fetchOffset`, or -1 if unknown. */
   lastEpoch = -1
-  /** The last batch was corrupt. The next fetch requests that the leader verify its copy on disk. */
+  /** True if the last batch was corrupt. The next fetch then makes the leader verify its copy on disk. */
   isSuspect = false
   /** The offset after the last batch that the application took. */
   position: number
@@ -43,10 +43,13 @@ export class PartitionFetch {
   isWaiting = false
   /** Incremented by each seek, to invalidate batches that were taken before it. */
   generation = 0
-  /** The offset after the last record delivered since the last seek. Only an explicit seek may move below it. */
+  /**
+   * The offset after the last record delivered since the last seek. Only an explicit seek, not an out-of-range reset, may move the position
+   * below it.
+   */
   deliveredOffset = 0
   failureCount = 0
-  /** The last error, while `failureCount` is not 0. */
+  /** The last fetch error. Only meaningful while `failureCount` is above 0. */
   lastError: TidemarkError | undefined
   /** Monotonic time at which the application last received a batch or the partition was caught up. */
   progressMs: number
@@ -76,7 +79,10 @@ export class PartitionFetch {
     this.isSuspect = false
   }
 
-  /** Called when a fetched batch starts at or after the end position. The remaining offsets before it were removed by compaction. */
+  /**
+   * Skips to `endOffset`. Called when a fetched batch starts at or after `endOffset`, which means that compaction removed the records in
+   * between.
+   */
   passedEnd(): void {
     this.fetchOffset = this.endOffset
     this.#skipToEnd()

@@ -13,11 +13,14 @@ import type { ConsumerOptions, EndPosition, StartPosition } from '../types.ts'
 /** The offset range to read from a partition. */
 export interface PartitionRange extends TopicPartition {
   readonly start: number
-  /** Exclusive. Infinity if there is no end position. */
+  /** The offset at which reading stops (exclusive). Infinity if there is no end position. */
   readonly end: number
 }
 
-/** Throws `UNKNOWN_TOPIC`, `UNKNOWN_PARTITION`, and errors returned by the leaders. */
+/**
+ * Resolves the consumer options to a start and an end offset for each selected partition. Throws `UNKNOWN_TOPIC` or `UNKNOWN_PARTITION` if
+ * a topic or partition does not exist, and rethrows errors from the leaders.
+ */
 export async function planReading(client: ClusterClient, topics: Iterable<string>, options: ConsumerOptions): Promise<PartitionRange[]> {
   const { signal, start, end } = options
   const chosen = options.partitions && [...new Set(options.partitions)]
@@ -114,7 +117,7 @@ interface KnownPartition extends TopicPartition {
   readonly leaderEpochPlusOne: number
 }
 
-/** Adds the leaders' results to `found`. Returns the first partition error. */
+/** Makes one attempt to list the offsets of these partitions, and adds the results to `found`. Returns the first partition error. */
 async function listOnce(
   client: ClusterClient,
   partitions: readonly TopicPartition[],
@@ -126,7 +129,8 @@ async function listOnce(
   const infos = new Map(await Promise.all(topics.map(async (topic) => [topic, await client.topic(topic, { signal })] as const)))
   const leaderless = partitions.find(({ topic, partition }) => infos.get(topic)?.partitions[partition]?.address === undefined)
   if (leaderless !== undefined) client.invalidateLeaders(leaderless.topic)
-  // Send the cached leader epoch. Otherwise a deposed, partitioned leader could return stale offsets while its successor is down.
+  // Send the cached leader epoch, so that a former leader rejects the request. Otherwise a former leader that is cut off from the cluster
+  // could return stale offsets while the new leader is down.
   const known = partitions.map(
     (entry): KnownPartition => ({ ...entry, leaderEpochPlusOne: leaderEpochPlusOne(infos.get(entry.topic), entry.partition) }),
   )
@@ -178,7 +182,7 @@ function keyOf({ topic, partition }: TopicPartition): string {
   return `${partition} ${topic}`
 }
 
-/** Throws `USAGE` for an offset that is negative or beyond 2^53. */
+/** Converts a `bigint` offset to a number. Throws `USAGE` if it is negative or beyond 2^53. */
 export function toOffset(offset: bigint): number {
   if (offset < 0n || offset > BigInt(Number.MAX_SAFE_INTEGER)) throw new TidemarkError('USAGE', `offset ${offset} is outside 0 to 2^53`)
   return Number(offset)

@@ -18,10 +18,10 @@ import type { FetchedBatch, PartitionFetch } from './partition-fetch.ts'
 import { listOffsets, EARLIEST, LATEST, toOffset } from './positions.ts'
 import type { ConsumerSettings } from './settings.ts'
 
-/** A decoded batch and its source. */
+/** A decoded batch, with the partition and the raw batch that it came from. */
 export interface TakenBatch<K, V> {
   readonly partition: PartitionFetch
-  /** The generation of the partition when the batch was taken. */
+  /** The value of `partition.generation` when the batch was taken. A seek increments the generation, which invalidates the batch. */
   readonly generation: number
   readonly batch: MessageBatch<K, V>
   readonly undecodable: Decoded<K, V>['undecodable']
@@ -35,9 +35,9 @@ export interface ReaderOptions<K, V> {
   readonly refOf: (topic: string) => TopicRef<K, V, never, never>
   readonly settings: ConsumerSettings
   readonly signal: AbortSignal | undefined
-  /** Called for a partition that cannot be read. Without it, such a partition fails the reader. */
+  /** Called when a partition has a non-retriable error. If this callback is omitted, the error fails the whole reader. */
   readonly failed?: (partition: PartitionFetch, error: TidemarkError) => void
-  /** Accepts errors after which a fetch is retried although their code is not retriable. */
+  /** Returns true for errors after which a fetch should be retried even though their code is not retriable. */
   readonly isTransient?: (error: TidemarkError) => boolean
   /** Called before an out-of-range position is reset to `offset`. Fetching continues when the promise resolves. */
   readonly beforeReset?: (partition: PartitionFetch, offset: number) => Promise<void>
@@ -45,7 +45,7 @@ export interface ReaderOptions<K, V> {
 
 /** A pending call to `next`. */
 interface PendingRead {
-  /** Monotonic. */
+  /** Monotonic time at which the call started. */
   readonly sinceMs: number
   /** Whether the application can accept a batch from this partition now. */
   readonly canAccept: (partition: PartitionFetch) => boolean
@@ -55,7 +55,7 @@ export class Reader<K, V> {
   readonly #client: ClusterClient
   readonly #options: ReaderOptions<K, V>
   readonly #fetcher: Fetcher
-  /** In round-robin order. */
+  /** The partitions being read, in round-robin order. */
   #partitions: PartitionFetch[] = []
   #arrival: Deferred<void> | undefined
   #failure: TidemarkError | undefined
@@ -103,13 +103,13 @@ export class Reader<K, V> {
     this.#fetcher.add(partition)
   }
 
-  /** Discards the partition's prefetched batches and invalidates the batches already taken from it. */
+  /** Stops reading the partition. Discards its prefetched batches and invalidates the batches already taken from it. */
   remove(partition: PartitionFetch): void {
     this.#partitions = this.#partitions.filter((candidate) => candidate !== partition)
     this.#fetcher.remove(partition)
   }
 
-  /** Throws `UNKNOWN_PARTITION`. */
+  /** Returns the read state of a partition. Throws `UNKNOWN_PARTITION` if this reader does not read it. */
   find({ topic, partition }: TopicPartition): PartitionFetch {
     const found = this.#partitions.find((candidate) => candidate.topic === topic && candidate.partition === partition)
     if (found === undefined) throw new TidemarkError('UNKNOWN_PARTITION', `this consumer does not read ${topic}-${partition}`)
@@ -133,7 +133,8 @@ export class Reader<K, V> {
           continue
         }
         if (isDone()) return undefined
-        // While all handlers are busy, no partition is accepted and the budget need not be exceeded.
+        // Let the fetcher exceed its memory budget only if the application could accept a partition that has no buffered data. While all
+        // handlers are busy, it accepts none.
         if (this.#partitions.some((candidate) => candidate.buffered.length === 0 && canAccept(candidate))) this.#fetcher.starve()
         this.#arrival ??= createDeferred<void>()
         await this.#arrival.promise
@@ -144,7 +145,8 @@ export class Reader<K, V> {
   }
 
   /**
-   * Yields the messages of a batch. Stops if the batch is invalidated. If the partition is paused or the reader is held, requeues the rest.
+   * Yields the messages of a batch, and stops if the batch is invalidated, for example by a seek. If delivery is suspended by `pause` or
+   * `hold`, returns the remaining messages to the prefetch buffer.
    */
   *messagesOf(taken: TakenBatch<K, V>): ReturnType<typeof nextOffsetsOf<K, V>> {
     const { partition, raw } = taken
@@ -171,13 +173,16 @@ export class Reader<K, V> {
     arrival?.resolve()
   }
 
-  /** `next` throws this error from now on. */
+  /** Fails the reader: `next` throws from now on. If this is called several times, the first error is kept. */
   fail(error: TidemarkError): void {
     this.#failure ??= error
     this.wake()
   }
 
-  /** Moves the position and discards prefetched batches. Throws `UNKNOWN_PARTITION` or `USAGE`. */
+  /**
+   * Moves the read position and discards prefetched batches. Throws `UNKNOWN_PARTITION` if the partition is not being read, or `USAGE` for
+   * an invalid offset.
+   */
   seek({ topic, partition, offset }: PartitionPosition): void {
     const found = this.find({ topic, partition })
     this.#fetcher.seek(found, toOffset(offset))
@@ -259,7 +264,10 @@ export class Reader<K, V> {
     return partitions === undefined ? this.#partitions : partitions.map((candidate) => this.find(candidate))
   }
 
-  /** Decodes the partition's next batch. Returns undefined if it was invalidated meanwhile, or is corrupt and is being refetched. */
+  /**
+   * Removes the partition's next batch from the buffer and decodes it. Returns undefined if a seek invalidated the batch during decoding,
+   * or if the batch is corrupt and is being refetched.
+   */
   async #take(partition: PartitionFetch): Promise<TakenBatch<K, V> | undefined> {
     const { topic, generation } = partition
     const raw = partition.buffered.shift()
@@ -310,14 +318,16 @@ export class Reader<K, V> {
     partition.isWaiting = true
     try {
       const [offset = 0] = await listOffsets(this.#client, [partition], policy === 'earliest' ? EARLIEST : LATEST, this.#options.signal)
-      // The log was truncated below offsets that were already delivered. Resetting would move backwards.
+      // The log was truncated below offsets that were already delivered. Fail instead of resetting, because the position would move
+      // backwards.
       if (isCurrent() && offset < partition.deliveredOffset) throw error
       if (isCurrent()) await this.#options.beforeReset?.(partition, offset)
       if (isCurrent()) this.#fetcher.readFrom(partition, offset)
     } catch (caught) {
       const failure = TidemarkError.from(caught)
       if (isCurrent() && !failure.retriable) this.fail(failure)
-      // The next fetch is out of range again and retries the reset. `stalled` reports it if that never succeeds.
+      // After a retriable failure, the next fetch is out of range again and retries the reset. Count the failure, so that `stalled` reports
+      // a reset that never succeeds.
       partition.failureCount++
     }
     partition.isWaiting = false
@@ -326,7 +336,10 @@ export class Reader<K, V> {
   }
 }
 
-/** Adds the location, and how to skip it, to the error for an unreadable batch or oversized record. */
+/**
+ * Builds the error for an unreadable batch or an oversized record. It includes the partition, the offset, and the next offset from which
+ * reading can continue.
+ */
 function unreadable(
   { topic, partition }: PartitionFetch,
   { buffer, from }: FetchedBatch,

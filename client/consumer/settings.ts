@@ -6,11 +6,11 @@ import type { ConsumerOptions, OnDecodeError, ReadingOptions, StartPosition } fr
 import type { FetchSettings } from './fetch-stream.ts'
 
 export interface ConsumerSettings extends FetchSettings {
-  /** Infinity if disabled. */
+  /** How long the consumer may make no progress before it fails with `STALLED`. Infinity if stall detection is disabled. */
   readonly stallTimeoutMs: number
   readonly checkCrc: boolean
   readonly onOutOfRange: 'error' | 'earliest' | 'latest'
-  /** Mutable, because the options of a group's `run` can override it. */
+  /** What to do with an undecodable record. Mutable because `GroupConsumer.run` replaces it when `onFailure` is `dead-letter`. */
   onDecodeError: OnDecodeError
 }
 
@@ -29,7 +29,7 @@ export const KNOWN_READING: KnownOptions<ReadingOptions> = {
 
 const KNOWN_OPTIONS: KnownOptions<ConsumerOptions> = { group: true, start: true, end: true, partitions: true, ...KNOWN_READING }
 
-/** Throws `USAGE`. */
+/** Validates the options of a consumer without a group and applies defaults. Throws `USAGE` for an invalid option. */
 export function consumerSettings(options: ConsumerOptions): ConsumerSettings {
   if (options?.start === undefined) throw new TidemarkError('USAGE', 'a consumer needs `start`, for example "earliest" or "latest"')
   checkKnown(options, KNOWN_OPTIONS, 'a consumer')
@@ -39,12 +39,12 @@ export function consumerSettings(options: ConsumerOptions): ConsumerSettings {
   return readingSettings(options, '5m')
 }
 
-/** Throws `USAGE`. `others` lists additional allowed keywords. */
+/** Throws `USAGE` if `start` is a keyword other than `earliest`, `latest` or one of `others`. */
 export function checkStart(start: StartPosition | 'committed', others: readonly string[] = []): void {
   if (typeof start !== 'object') checkChoice(start, ['earliest', 'latest', ...others], 'start')
 }
 
-/** The settings that consumers with and without a group share. Throws `USAGE`. */
+/** Validates the options that consumers with and without a group share, and applies defaults. Throws `USAGE` for an invalid option. */
 export function readingSettings(options: ReadingOptions, stallTimeoutDefault: Duration): ConsumerSettings {
   const { stallTimeout, onOutOfRange = 'error', onDecodeError = 'fail' } = options
   checkChoice(onOutOfRange, ['error', 'earliest', 'latest'], 'onOutOfRange')

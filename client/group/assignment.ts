@@ -1,9 +1,9 @@
 /**
- * Tracks a member's partitions from assignment to release.
+ * Tracks a group member's partitions from assignment to release.
  *
  * Reading starts at the group's committed offset. A revoked partition is released when it has no work in flight and all finished work is
- * committed, or shortly before the rebalance timeout. If a partition is assigned to the member again, it waits for the work from the
- * previous assignment, so the same record is never in flight twice.
+ * committed, or shortly before the rebalance timeout. If the same partition is assigned to the member again, reading does not start until
+ * the work from the previous assignment has ended, so the same record is never in flight twice.
  */
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
@@ -21,8 +21,8 @@ import { type StartingPoint, startingPoints } from './starting-points.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 
 /**
- * Fractions of the rebalance timeout. At the first, the signal of in-flight work aborts. At the second, the partition is released even if
- * work is still in flight.
+ * Deadlines for a revoked partition, as fractions of the rebalance timeout. At `ABORT_FRACTION`, the abort signal of its handlers fires. At
+ * `RELEASE_FRACTION`, the partition is released even if handlers are still running.
  */
 const ABORT_FRACTION = 0.8
 const RELEASE_FRACTION = 0.9
@@ -33,7 +33,10 @@ const RELEASE_FRACTION = 0.9
  */
 const SHARED_LOOKUP_TIMEOUT_MS = 2000
 
-/** The topic was deleted, and possibly re-created. The coordinator will revoke the partition. */
+/**
+ * Error codes that mean that the topic was deleted, and possibly re-created. They do not fail the consumer, because the coordinator will
+ * revoke the partition.
+ */
 const TOPIC_DELETED_CODES: ReadonlySet<ErrorCode> = new Set(['UNKNOWN_TOPIC', 'UNKNOWN_TOPIC_ID', 'UNKNOWN_PARTITION'])
 
 export interface AssignmentParts<K, V> {
@@ -48,7 +51,7 @@ export interface AssignmentParts<K, V> {
   readonly leaving: AbortSignal
   /** Whether the partition was added to its topic after the member started. */
   readonly isNew: (assigned: PartitionState) => boolean
-  /** Whether the member could not see the topic when it started: the topic was created, or access was granted, later. */
+  /** Whether the topic was created, or access to it was granted, after the member started. */
   readonly isNewTopic: (assigned: PartitionState) => boolean
   /** Returns true for errors after which starting a partition is retried, although their code is not retriable. */
   readonly isTransient: (error: TidemarkError) => boolean
@@ -74,12 +77,12 @@ export class Assignment<K, V> {
     return this.#partitions.values()
   }
 
-  /** Undefined when the partition is no longer assigned. */
+  /** Returns the assignment state of the partition that `fetch` reads. Undefined if the partition is no longer assigned. */
   of(fetch: PartitionFetch): PartitionState | undefined {
     return this.#byFetch.get(fetch)
   }
 
-  /** Finds a partition that is being read or released. Throws `UNKNOWN_PARTITION`. */
+  /** Finds a partition that is being read or released. Throws `UNKNOWN_PARTITION` if it is not assigned or has not started yet. */
   find({ topic, partition }: TopicPartition): PartitionState {
     const found = this.#partitions.values().find((one) => one.topic === topic && one.partition === partition && one.state !== 'starting')
     if (found === undefined) throw new TidemarkError('UNKNOWN_PARTITION', `${topic}-${partition} is not assigned to this member`)
@@ -131,7 +134,7 @@ export class Assignment<K, V> {
   }
 
   onFetchError(fetch: PartitionFetch, error: TidemarkError): void {
-    // If the coordinator does not revoke the partition, the watchdog reports a stall.
+    // Stop fetching and count the failure, so that the watchdog reports a stall if the coordinator never revokes the partition.
     fetch.failureCount++
     fetch.isWaiting = true
     if (TOPIC_DELETED_CODES.has(error.code)) return
@@ -139,9 +142,11 @@ export class Assignment<K, V> {
   }
 
   /**
-   * Handles a reset of an out-of-range position to `offset`. The new offset is committed first. Otherwise the next owner would reset again,
-   * and skip the records written in the meantime. In-flight work may stay uncommitted, because its records are deleted. Nothing is
-   * committed if the position came from a seek past the log end or below the committed offset.
+   * Commits `offset` before an out-of-range position is reset to it. Without this commit, the partition's next owner would reset again and
+   * skip the records written in the meantime.
+   *
+   * The commit does not wait for in-flight work, whose records have already been deleted from the log. Nothing is committed if the
+   * out-of-range position came from a seek past the log end or below the committed offset.
    */
   async jump(fetch: PartitionFetch, offset: number): Promise<void> {
     const assigned = this.of(fetch)
@@ -258,8 +263,8 @@ export class Assignment<K, V> {
   }
 
   /**
-   * The coordinator removes a member that exceeds the rebalance timeout. Abandoning the work on one partition before that keeps the
-   * member's other partitions.
+   * Runs `work`, but stops waiting and aborts the partition's handlers shortly before the rebalance timeout. A member that exceeded the
+   * timeout would be removed from the group and lose its other partitions too.
    */
   async #withinTimeout(assigned: PartitionState, work: () => Promise<void>): Promise<void> {
     const { client, settings } = this.#parts

@@ -22,7 +22,7 @@ const FENCING_CODES: ReadonlySet<ErrorCode> = new Set([
 
 export interface OffsetCommit {
   readonly offset: number
-  /** -1 if unknown. */
+  /** The leader epoch of the last consumed record, or -1 if unknown. */
   readonly leaderEpoch: number
   readonly metadata: string
   /** Whether the offset may be lower than the committed one. */
@@ -31,7 +31,7 @@ export interface OffsetCommit {
 
 interface PendingCommit extends OffsetCommit {
   readonly assigned: PartitionState
-  /** `PartitionState.rewoundFrom` when the commit was requested. */
+  /** The value of `PartitionState.rewoundFrom` when the commit was requested. It is recorded as confirmed if the commit succeeds. */
   readonly overruled: number
   readonly done: Deferred<void>
 }
@@ -96,8 +96,8 @@ export class Commits {
   }
 
   /**
-   * Call after requesting all due commits. If there were none, clears `failingSinceMs`: the failed commit may belong to a released
-   * partition.
+   * Clears `failingSinceMs` if there is nothing left to commit. Call this after requesting all due commits. It prevents a false stall when
+   * the failed commit belonged to a partition that has since been released.
    */
   allRequested(): void {
     if (!this.#isSending) this.failingSinceMs = undefined
@@ -182,13 +182,13 @@ export class Commits {
     done.reject(reported)
   }
 
-  /** Does not roll back if a newer commit of the partition is queued. */
+  /** Resets the partition's commit state after a failed commit, unless a newer commit of the partition is queued. */
   #rollBack(assigned: PartitionState): void {
     if (!this.#queued.has(assigned)) assigned.onCommitFailure()
   }
 }
 
-/** Whether the member has lost the partition or its membership. The next heartbeat reports the same. */
+/** Whether the error means that the member has lost the partition or its group membership. The next heartbeat also reports that loss. */
 export function isFencing(error: TidemarkError): boolean {
   return FENCING_CODES.has(error.code)
 }

@@ -1,6 +1,7 @@
 /**
- * Dead-letters records that a member of a consumer group cannot handle, so that the group continues after them. A record is done only when
- * its copy is durable. A crash in between leaves a second copy with the same origin.
+ * Dead-letters records that a member of a consumer group cannot handle, so that the group can continue after them. A record counts as
+ * handled only when its copy in the dead-letter topic is durable. If the member crashes between that write and the offset commit, the
+ * record can be dead-lettered twice.
  */
 import {
   claimedHistory,
@@ -50,7 +51,7 @@ export class DeadLetters {
     }
   }
 
-  /** Resolves when the copy is durable. */
+  /** Copies the message to its dead-letter topic, with headers that describe the failure. Resolves when the copy is durable. */
   async write(error: unknown, message: Message<unknown, unknown>): Promise<void> {
     const { topic, partition, offset, timestamp, rawKey, raw } = message
     const death = {
@@ -63,7 +64,8 @@ export class DeadLetters {
       timestampMs: timestamp,
     }
     const originalHeaders = StoredMessage.headersOf(message)
-    // Nodes do not trust the history headers that a client writes. They read the history from the original record.
+    // The dead-letter history in these headers is unverified. Nodes ignore history written by a client, and read it from the original
+    // record instead.
     const headers = deadHeaders(originalHeaders, death, claimedHistory(originalHeaders))
     const { name, partitionCount } = await this.#destinationOf(topic)
     await this.#producer.send(name, { key: rawKey, value: raw, headers, partition: partition % partitionCount })
@@ -83,7 +85,8 @@ export class DeadLetters {
   /** Creates the dead-letter topic unless it exists. */
   async #ensure(topic: string): Promise<Destination> {
     const names = deadLetterTopics(topic, this.#group)
-    // Sequential, because an ACL may cover only the first name, and a denied request for the second would appear in the audit log.
+    // Check the candidate names one at a time. An ACL may cover only the first name, and an unnecessary request for the second would be
+    // denied and appear in the audit log.
     for (const name of names) {
       const existing = await this.#describe(name)
       if (existing !== undefined) return { name, partitionCount: existing.partitions.length }

@@ -33,7 +33,7 @@ export type GroupListener<Name extends keyof GroupEvents> = (event: GroupEvents[
 export class GroupEmitter {
   readonly #listeners = new Map<keyof GroupEvents, Set<GroupListener<never>>>()
 
-  /** Returns a function that removes the listener. */
+  /** Adds an event listener, and returns a function that removes it. */
   on<Name extends keyof GroupEvents>(name: Name, listener: GroupListener<Name>): () => void {
     const listeners = this.#listeners.get(name) ?? new Set()
     this.#listeners.set(name, listeners)
@@ -41,7 +41,7 @@ export class GroupEmitter {
     return () => void listeners.delete(listener as GroupListener<never>)
   }
 
-  /** Resolves when all listeners are done; rejects when one of them fails. */
+  /** Calls all listeners of the event. Resolves when all of them are done, and rejects if one fails. */
   async emit<Name extends keyof GroupEvents>(name: Name, event: GroupEvents[Name]): Promise<void> {
     const listeners = [...(this.#listeners.get(name) ?? [])] as GroupListener<Name>[]
     await Promise.all(listeners.map(async (listener) => listener(event)))

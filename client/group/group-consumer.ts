@@ -1,8 +1,8 @@
 /**
  * The group consumer: each partition is assigned to one member, and the group commits its progress.
  *
- * Work is in flight from when the application receives it until it is done. With the iterator, that is the last message or batch, until the
- * next one is requested. With `run`, it is the messages whose handlers are running. A revoked partition is released when it has no work in
+ * A message or batch is "in flight" while the application is processing it. With the iterator, it is in flight until the application
+ * requests the next one. With `run`, it is in flight while its handler is running. A revoked partition is released when it has no work in
  * flight.
  */
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
@@ -138,8 +138,8 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
   }
 
   /**
-   * Moves the read position in an assigned partition. Seeking backwards does not lower the committed offset. Throws `UNKNOWN_PARTITION` or
-   * `USAGE`.
+   * Moves the read position in an assigned partition. Seeking backwards does not lower the committed offset. Throws `UNKNOWN_PARTITION` if
+   * the partition is not assigned to this member, or `USAGE` for an invalid offset.
    */
   seek(position: PartitionPosition): void {
     this.#session.seek(position)
@@ -199,7 +199,10 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     return undefined
   }
 
-  /** Undecodable records are also dead-lettered, unless the application handles them with `onDecodeError`. */
+  /**
+   * Creates the dead-letter writer for `run`. Undecodable records are dead-lettered too, unless the application handles them with
+   * `onDecodeError`.
+   */
   #deadLetters(): DeadLetters {
     const deadLetters = new DeadLetters(this.#client, this.group)
     if (this.#settings.onDecodeError === 'fail') this.#settings.onDecodeError = (error, message) => deadLetters.write(error, message)

@@ -5,7 +5,7 @@
  */
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 
-/** Never rejects. */
+/** A unit of work for the pool. Its promise must never reject. */
 export type Task = () => Promise<void>
 
 export class HandlerPool {

@@ -16,22 +16,22 @@ import type { GroupSettings } from './settings.ts'
 import type { MemberHealth } from './watchdog.ts'
 
 /**
- * How long after the end of its long poll a heartbeat times out. Capped at a fraction of the session timeout, so that one lost heartbeat
- * does not expire the session.
+ * The extra time allowed for a heartbeat response, on top of its long-poll wait. Capped at a fraction of the session timeout, so that one
+ * lost heartbeat does not expire the session.
  */
 const RESPONSE_GRACE_MS = 5000
 const RESPONSE_GRACE_FRACTION = 1 / 3
 /** The delay after a heartbeat that returned early without changes, and the minimum time between two joins. */
 const MIN_DELAY_MS = 100
-/** The minimum of the node setting `groups.heartbeat_interval`. */
+/** The lower bound for the heartbeat interval. It equals the minimum allowed for the node setting `groups.heartbeat_interval`. */
 const INTERVAL_MIN_MS = 10
 /** The timeout for leaving the group. If leaving fails, the coordinator removes the member when its session expires. */
 const LEAVE_TIMEOUT_MS = 2000
 
 export interface HeartbeatEvents {
-  /** The member owns these partitions until they are `lost`, or `revoked` and then released. */
+  /** These partitions were assigned. The member owns each one until it is lost, or until it is revoked and the member releases it. */
   assigned(partitions: readonly MemberPartition[]): void
-  /** Call `release` for each partition when its work is done. */
+  /** These partitions were revoked. The receiver must call `Heartbeats.release` for each one when its work is done. */
   revoked(keys: readonly PartitionKey[]): void
   /** The member no longer owns these partitions. If some were assigned again in a new epoch, `assigned` follows. */
   lost(keys: readonly PartitionKey[], error: TidemarkError): void
@@ -66,7 +66,7 @@ export class Heartbeats {
   #graceMs = RESPONSE_GRACE_MS
   /** The earliest monotonic time at which the coordinator may expire the session. Infinite until the member has joined. */
   #sessionExpiryMs = Number.POSITIVE_INFINITY
-  /** The earliest `releaseByMs`. */
+  /** The earliest release deadline (monotonic) among the revoked partitions. Infinite if none is revoked. */
   #releaseByMs = Number.POSITIVE_INFINITY
   #lastResponseMs: number
   #isIdle = false
@@ -185,7 +185,10 @@ export class Heartbeats {
     }
   }
 
-  /** Returns true if the response came early and changed nothing. */
+  /**
+   * Sends one heartbeat and applies the response. Returns true if the response changed nothing and came early, so that the caller delays
+   * the next heartbeat.
+   */
   async #sendHeartbeat(): Promise<boolean> {
     const { clock } = this.#runtime
     const beforeEpoch = this.#epoch

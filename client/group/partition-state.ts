@@ -5,7 +5,7 @@ import type { PartitionFetch } from '../consumer/partition-fetch.ts'
 import type { AssignedPartition } from './types.ts'
 import { Watermark, type WorkRange } from './watermark.ts'
 
-/** `<topic id in URL-safe base64>/<partition>`. */
+/** Identifies a partition as `<topic id in URL-safe base64>/<partition>`. */
 export type PartitionKey = string
 
 /** A partition as the coordinator assigned it. */
@@ -35,34 +35,38 @@ export class PartitionState implements MemberPartition {
   readonly partition: number
   readonly epoch: number
   /**
-   * `starting`: the start offset is being looked up. `releasing`: revoked; no new work starts, but commits are accepted. `over`: commits
-   * are rejected.
+   * The lifecycle state of the partition:
+   *
+   * - `starting`: the start offset is being looked up.
+   * - `reading`: records are being delivered.
+   * - `releasing`: the partition was revoked. No new work starts, but commits are accepted.
+   * - `over`: the partition was released or lost, and commits are rejected.
    */
   state: 'starting' | 'reading' | 'releasing' | 'over' = 'starting'
   fetch: PartitionFetch | undefined
   /** When the lookup of the start offset began (monotonic), and its last error. */
   startingSinceMs: number | undefined
   startError: TidemarkError | undefined
-  /** At -1 until reading starts, so that nothing is committed. */
+  /** Tracks the offset below which all work is finished. That offset is -1 until reading starts, so that nothing is committed. */
   watermark: Watermark = new Watermark(-1)
-  /** With manual commits: the offset up to which the application has committed. Higher offsets are not sent. */
+  /** With manual commits, the offset up to which the application has called `commit`. No higher offset is sent to the coordinator. */
   manualOffset = -1
   /** The offset of the latest commit request, and the offset that the coordinator has confirmed. */
   requested = -1
   committed = -1
   /**
-   * The watermark when the application explicitly committed a lower offset, or -1. Automatic commits are suppressed until the watermark
-   * passes it.
+   * Protects an explicit commit of an earlier offset from being overwritten. Holds `watermark.low` (the end of the finished work) at the
+   * time of that commit, or -1 if there was none. Automatic commits are suppressed until the finished work passes this offset.
    */
   rewoundFrom = -1
-  /** The value of `rewoundFrom` for the confirmed commit. Restored when a later commit fails. */
+  /** The value that `rewoundFrom` had for the last confirmed commit. It is restored when a later commit fails. */
   #committedRewoundFrom = -1
   /** The number of seeks, and the target of the last one. */
   #seekCount = 0
   #seekTarget = -1
   /** The highest end offset of finished work, even if earlier work is unfinished. */
   #doneOffset = -1
-  /** The committed offset and the monotonic time of the last watchdog check that found no stalled commit. */
+  /** The committed offset and the monotonic time at the last watchdog check that found commits progressing normally. */
   lastHealthy: { readonly committed: number; readonly atMs: number } = { committed: -1, atMs: 0 }
   readonly #abort = new AbortController()
   #inFlightCount = 0
@@ -99,7 +103,7 @@ export class PartitionState implements MemberPartition {
     this.#seekCount++
     this.#seekTarget = offset
     this.#doneOffset = -1
-    // A backward seek lowers the manual commit offset. A forward seek does not raise it: skipped records are not committed by themselves.
+    // A backward seek lowers `manualOffset`. A forward seek does not raise it, because skipping records does not commit them.
     this.manualOffset = Math.min(this.manualOffset, offset)
     this.rewoundFrom = -1
     this.#committedRewoundFrom = -1
@@ -119,14 +123,16 @@ export class PartitionState implements MemberPartition {
     return this.hasSeekedSince(work) && work.nextOffset > this.#seekTarget
   }
 
-  /** Records a commit of an explicit offset, which may be below the watermark. */
+  /** Records a request to commit an explicit offset, which may be below the end of the finished work. */
   requestExplicit(offset: number): void {
     const { low } = this.watermark
     this.requested = offset
     this.rewoundFrom = offset < low ? low : -1
   }
 
-  /** `rewoundFrom` is the value that this field had when the commit was requested. */
+  /**
+   * Records a commit that the coordinator has confirmed. `rewoundFrom` is the value of `this.rewoundFrom` when the commit was requested.
+   */
   onCommitSuccess(offset: number, mayGoBack: boolean, rewoundFrom: number): void {
     this.committed = mayGoBack ? offset : Math.max(this.committed, offset)
     this.#committedRewoundFrom = rewoundFrom
@@ -147,7 +153,10 @@ export class PartitionState implements MemberPartition {
     return offset > this.rewoundFrom ? offset : -1
   }
 
-  /** Skips work that is not delivered to the application. With manual commits, it counts as committed if all earlier work is. */
+  /**
+   * Handles work that is never delivered, such as an undecodable record, which the application therefore cannot commit manually. If all
+   * earlier work is committed, this work counts as committed too.
+   */
   skip(work: Work): void {
     const { first, low } = this.watermark
     if (first === work && Math.max(this.manualOffset, this.committed) >= low) this.manualOffset = work.nextOffset
@@ -158,7 +167,7 @@ export class PartitionState implements MemberPartition {
     if (!this.isSuperseded(work)) this.#doneOffset = Math.max(this.#doneOffset, work.nextOffset)
   }
 
-  /** Whether finished work is uncommitted although no earlier unfinished work blocks the commit. */
+  /** Whether the committed offset could advance now: some finished work is uncommitted, and no earlier work is still queued or running. */
   get isCommitDue(): boolean {
     const { first } = this.watermark
     const isBlocked = first !== undefined && first.state !== 'over'

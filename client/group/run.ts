@@ -28,7 +28,8 @@ export async function runHandler<K, V>(
   checkChoice(options.onFailure ?? 'stop', ['stop', 'dead-letter'], 'onFailure')
   if (!Number.isInteger(concurrency) || concurrency < 1)
     throw new TidemarkError('USAGE', `concurrency is ${concurrency}, expected 1 or more`)
-  // At-most-once commits before handling. With key ordering, that commit would also cover earlier records that are still queued.
+  // At-most-once delivery commits a record before handling it. With key ordering, that commit would also cover earlier records that are
+  // still queued.
   if (delivery === 'at-most-once' && ordering === 'key')
     throw new TidemarkError('USAGE', "at-most-once delivery requires ordering 'partition', not 'key'")
   const pool = new HandlerPool(concurrency, () => session.reader.wake())
@@ -51,9 +52,9 @@ export async function runHandler<K, V>(
   try {
     for (let next = await session.next(hasCapacityFor); next !== undefined; next = await session.next(hasCapacityFor)) {
       const { taken, assigned } = next
-      // Work planned for a batch from before a seek would never finish.
+      // Skip a batch that a seek has invalidated. Its records would be tracked as pending work and never finish.
       if (!session.isCurrent(taken)) continue
-      // Plan the whole batch before any handler starts, because a handler may seek immediately.
+      // Register every message of the batch as pending work before any handler starts, because a handler may seek immediately.
       const planned = Array.from(nextOffsetsOf(taken), ({ message, nextOffset }) => ({
         taken,
         work: assigned.plan(nextOffset, taken.leaderEpoch),
@@ -62,7 +63,7 @@ export async function runHandler<K, V>(
       for (const one of planned) pool.add(orderingKeyOf(assigned, one.message), () => handle(session, handler, one, delivery).catch(fail))
     }
   } catch (error) {
-    // Finish the records before the undecodable one, so that a restart begins at that record.
+    // If a record cannot be decoded, let the handlers finish the records before it, so that a restart begins at that record.
     if (TidemarkError.is(error) && error.code === 'SERIALIZATION_FAILED') await Promise.race([pool.idle(), session.ended])
     throw error
   } finally {

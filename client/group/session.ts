@@ -42,11 +42,11 @@ export class GroupSession<K, V> {
   readonly #assignment: Assignment<K, V>
   readonly #inFlight = new Set<Work>()
   /**
-   * The partition count of each topic when this member started, by topic id. No member can have read a partition that was added later, so
-   * it is read from its start.
+   * The partition count of each topic when this member started, by topic id. A partition that was added later and has no committed offset
+   * is read from its beginning, regardless of the `start` option.
    *
-   * The coordinator ensures this while the group has members, but loses the counts when the last session expires. This copy covers a sole
-   * member that rejoins after that.
+   * The coordinator normally ensures this, but it discards its own counts when the last member's session expires. This copy covers a
+   * group's only member that rejoins after such an expiry.
    */
   readonly #partitionCounts = new Map<string, number>()
   readonly #leaving = new AbortController()
@@ -193,7 +193,7 @@ export class GroupSession<K, V> {
     if (this.#inFlight.delete(work)) work.assigned.onWorkEnd()
   }
 
-  /** Handles the application's commit of this work and all work delivered before it. */
+  /** Implements `message.commit()` and `batch.commit()`: commits this work and all earlier work of its partition. */
   async commit(work: Work, metadata = ''): Promise<void> {
     const { assigned } = work
     const { watermark } = assigned
@@ -217,8 +217,9 @@ export class GroupSession<K, V> {
   }
 
   /**
-   * Commits work before it is processed (at-most-once). Returns false if the work must be skipped, because the partition was lost or the
-   * application has seeked. Otherwise it must be processed even during `close`, because no other member will receive it.
+   * Commits work before it is processed, for at-most-once delivery. Returns false if the work must be skipped because the partition was
+   * lost or the application called `seek`. If it returns true, the caller must process the work even during `close`, because no other
+   * member will receive it.
    */
   async commitAhead(work: Work): Promise<boolean> {
     const { assigned, nextOffset, leaderEpoch } = work
@@ -250,7 +251,10 @@ export class GroupSession<K, V> {
     )
   }
 
-  /** For a partition that is being released, the seek sets the offset at which the next owner starts. */
+  /**
+   * Moves the read position of a partition. If the partition is being released, the seek instead sets the offset at which the next owner
+   * starts.
+   */
   seek(position: PartitionPosition): void {
     const offset = toOffset(position.offset)
     const releasing = this.#assignment.releasing(position)
@@ -320,7 +324,10 @@ export class GroupSession<K, V> {
     for (const topic of all.topics) count(topic)
   }
 
-  /** Never rejects. Heartbeats handle fencing errors, `#watch` retries after retriable errors, and other errors fail the session. */
+  /**
+   * Commits the finished work of a partition. Never rejects: fencing errors are handled by the heartbeat loop, commits with retriable
+   * errors are retried by `#watch`, and other errors fail the session.
+   */
   async #commitFinished(assigned: PartitionState): Promise<void> {
     const offset = assigned.offsetToCommit(this.#style === 'manual')
     if (offset <= assigned.requested || assigned.state === 'over') return

@@ -6,7 +6,7 @@ import { checkStart, type ConsumerSettings, KNOWN_READING, readingSettings } fro
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Delivery, GroupConsumerOptions, OffsetStore } from './types.ts'
 
-/** Longer than most handlers run, but short enough to report a stuck consumer in useful time. */
+/** The default `stallTimeout`. It is longer than most handlers run, but short enough that a stuck consumer is reported promptly. */
 const STALL_TIMEOUT_DEFAULT = '15m'
 
 export interface GroupSettings extends ConsumerSettings {
@@ -16,9 +16,9 @@ export interface GroupSettings extends ConsumerSettings {
   readonly assignor: string
   readonly delivery: Delivery
   readonly offsets: OffsetStore | undefined
-  /** Undefined selects the default of `run` or of the iterator. */
+  /** When to commit offsets. If undefined, the default depends on whether the application uses `run` or the iterator. */
   readonly commit: CommitSetting | undefined
-  /** 0 selects the node's default. */
+  /** The session timeout requested from the coordinator. 0 selects the node's default. */
   readonly sessionTimeoutMs: number
   readonly rebalanceTimeoutMs: number
   readonly closeTimeoutMs: number
@@ -43,7 +43,7 @@ const KNOWN_OPTIONS: KnownOptions<GroupConsumerOptions> = {
   ...KNOWN_READING,
 }
 
-/** Throws `USAGE` or `INVALID_GROUP_ID`. */
+/** Validates the options of a group consumer and applies defaults. Throws `USAGE` or `INVALID_GROUP_ID` for an invalid option. */
 export function groupSettings(options: GroupConsumerOptions): GroupSettings {
   validateGroupId(options.group)
   checkKnown(options, KNOWN_OPTIONS, 'a group consumer')

@@ -29,12 +29,12 @@ export interface StartingPointParts {
   readonly isNewTopic: (assigned: PartitionState) => boolean
 }
 
-/** Returns one result per partition, in the same order. */
+/** Resolves the offset at which to start reading each partition. The results are in the same order as `partitions`. */
 export async function startingPoints(partitions: readonly PartitionState[], parts: StartingPointParts): Promise<StartingPoint[]> {
   const stored = await Promise.all(partitions.map(async ({ publicView }) => parts.settings.offsets?.load(publicView)))
   const committed = await committedOffsets(partitions, parts)
-  // If an offset store has no offset, ignore the group's committed offset, because the store lacks the results up to it. A committed offset
-  // of 0 implies no results, so it is used.
+  // If the application has an offset store but it has no offset for a partition, ignore the group's committed offset: the store has no
+  // results for the records before it. The exception is a committed offset of 0, which has no records before it.
   const known = partitions.map((_, index) => {
     const storedOffset = stored[index]
     if (storedOffset !== undefined) return toOffset(storedOffset)
@@ -48,7 +48,10 @@ export async function startingPoints(partitions: readonly PartitionState[], part
   }))
 }
 
-/** Throws `STALE_MEMBER_EPOCH` if the node does not have this assignment. Such a node may also lack the latest commits. */
+/**
+ * Fetches the group's committed offsets for these partitions. Throws `STALE_MEMBER_EPOCH` if the responding node does not know that they
+ * are assigned to this member, because such a node may also lack the latest commits.
+ */
 async function committedOffsets(
   partitions: readonly PartitionState[],
   { calls, memberId, signal }: StartingPointParts,

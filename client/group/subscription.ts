@@ -18,8 +18,9 @@ export function subscriptionTo<K, V>(topics: ReadTopic<K, V> | readonly ReadTopi
 }
 
 /**
- * Whether the error only means that the coordinator is about to revoke a partition, or that a node has not seen a new grant yet. The
- * topics of a pattern subscription follow the ACLs, so losing access to one of them does not end the consumer.
+ * Whether the error is an authorization failure of a pattern subscription. A pattern matches only topics that the member may access, so the
+ * error is temporary: either the coordinator is about to revoke the partition, or a node has not received a new ACL yet. It must not fail
+ * the consumer.
  */
 export function isAclChange({ pattern }: Pick<Subscription<unknown, unknown>, 'pattern'>, error: TidemarkError): boolean {
   return pattern !== '' && error.code === 'TOPIC_AUTHORIZATION_FAILED'

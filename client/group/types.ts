@@ -126,6 +126,6 @@ export interface GroupPartitionLag extends TopicPartition {
   readonly highWatermark: bigint
   /** The number of records between the committed offset and the high watermark. */
   readonly lag: bigint
-  /** The age of the oldest of these records in milliseconds, or 0 if there is none. */
+  /** The age of the oldest uncommitted record in milliseconds, or 0 if there is none. */
   readonly lagMs: number
 }

@@ -4,7 +4,7 @@ import { formatDuration } from '../../protocol/units.ts'
 import type { PartitionState, Work } from './partition-state.ts'
 
 export interface MemberHealth {
-  /** All times are monotonic. */
+  /** The current time. All times in this interface are on the monotonic clock. */
   readonly nowMs: number
   /** When the next heartbeat response is due. */
   readonly responseDueMs: number

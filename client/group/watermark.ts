@@ -9,15 +9,15 @@ export interface WorkRange {
   /** The leader epoch of the last record. */
   readonly leaderEpoch: number
   isFinished: boolean
-  /** `over`: the work has ended, or was abandoned before it started. */
+  /** `planned`: not started yet. `inFlight`: being processed. `over`: the work has ended, or was abandoned before it started. */
   state: 'planned' | 'inFlight' | 'over'
 }
 
 export class Watermark {
-  /** All offsets below this one are finished. */
+  /** The low watermark: all work below this offset is finished. */
   #low: number
   #leaderEpoch = -1
-  /** In offset order. Entries before `#head` are finished, and the entry at `#head` is not. */
+  /** The tracked work ranges, in offset order. Entries before `#head` are finished, and the entry at `#head` is not. */
   #ranges: WorkRange[] = []
   #head = 0
 
@@ -50,8 +50,9 @@ export class Watermark {
   }
 
   /**
-   * Handles a seek to `offset`. Ranges that end after it will be redelivered, and planned ranges will never start, so both are dropped.
-   * In-flight ranges before it still hold the watermark back, because committing past them would lose them in a crash.
+   * Handles a seek to `offset`. Drops the ranges that end after `offset`, which will be redelivered, and the ranges that have not started,
+   * which now never will. In-flight ranges before `offset` still hold the watermark back, because committing past them would lose their
+   * records in a crash.
    */
   seek(offset: number): void {
     const inFlight = this.#ranges

@@ -20,26 +20,28 @@ import type { SendGroup } from './send-group.ts'
 import { type EncodedRecord, recordSizeError } from './record-encoding.ts'
 import type { ProducerSettings } from './settings.ts'
 
-/** The minimum number of topics before the queues of deleted topics are evicted. */
+/** Queues of deleted topics are not evicted until the producer has queues for at least this many topics. */
 const EVICTION_TOPICS_MIN = 100
 
 export interface AccumulatorEvents {
   /** A record was appended to a queue. */
   filled(): void
-  /** Enqueued records failed, and there is no `send` promise to reject. The partition is -1 for delayed records. */
+  /**
+   * Called when records passed to `enqueue` fail, because they have no `send` promise to reject. The partition is -1 for delayed records.
+   */
   lost(error: TidemarkError, waiter: Pick<ProducerBatch, 'topic' | 'partition'>, recordCount: number): void
   /** The queues of these topics were evicted. If such a topic is used again, it must get a new producer id. */
   dropped(topics: readonly string[]): void
 }
 
 interface Flush {
-  /** For each queue, the `order` of the first batch that this flush does not wait for. */
+  /** For each queue, the `order` (batch number) of the first batch that this flush does not wait for. */
   readonly until: Map<PartitionQueue, number>
   readonly done: Deferred<void>
 }
 
 export class Accumulator {
-  /** Accounts for unsettled records. Callers reserve space before `append`. */
+  /** The memory budget for records that have not been acknowledged or failed yet. Callers must reserve space in it before `append`. */
   readonly buffer: SendBuffer
   /** The non-empty queues. `append` adds queues, and the sender removes idle ones. */
   readonly busy = new Set<PartitionQueue>()
@@ -48,7 +50,7 @@ export class Accumulator {
   readonly #events: AccumulatorEvents
   readonly #choice: PartitionChoice
   readonly #buffers = new BatchBuffers()
-  /** Indexed by topic and partition. Queues are created on first use. */
+  /** The partition queues, indexed by topic and partition. Each is created on first use. */
   readonly #queues = new Map<string, PartitionQueue[]>()
   /** The topic count that triggers the next eviction of deleted topics. */
   #evictAtSize = EVICTION_TOPICS_MIN
@@ -98,8 +100,8 @@ export class Accumulator {
   }
 
   /**
-   * Completes the records of a batch, unless it is already settled. `baseOffset` is -1 if unknown. `appendTimeMs` is 0 if the records keep
-   * their own timestamps.
+   * Reports the records of a batch as acknowledged, unless they have already succeeded or failed. `baseOffset` is -1 if unknown.
+   * `appendTimeMs` is 0 if the records keep their own timestamps.
    */
   succeed(queue: PartitionQueue, batch: ProducerBatch, baseOffset: number, appendTimeMs: number): void {
     if (batch.isSettled) return
@@ -108,7 +110,7 @@ export class Accumulator {
     this.#settled(queue, batch)
   }
 
-  /** Fails the records of a batch, unless it is already settled. */
+  /** Reports the records of a batch as failed, unless they have already succeeded or failed. */
   fail(queue: PartitionQueue, batch: ProducerBatch, cause: TidemarkError, isInFlight = false): void {
     if (batch.isSettled) return
     const outcome = batch.mayBeWritten || isInFlight ? 'indeterminate' : 'failed'
@@ -119,12 +121,12 @@ export class Accumulator {
     this.#settled(queue, batch)
   }
 
-  /** Resolves when all currently buffered records are settled. Rejects with `CANCELLED` if `signal` aborts. */
+  /** Resolves when all currently buffered records are acknowledged or have failed. Rejects with `CANCELLED` if `signal` aborts. */
   async flushed(signal: AbortSignal | undefined): Promise<void> {
     await Promise.all([this.#batchesFlushed(signal), this.#delayed.flushed(signal)])
   }
 
-  /** Fails all unacknowledged delayed records. The sender fails the batches. */
+  /** Fails all unacknowledged delayed records. Ordinary batches are failed by `Sender.close`. */
   close(error: TidemarkError): void {
     this.#delayed.close(error)
   }
@@ -142,7 +144,10 @@ export class Accumulator {
     }
   }
 
-  /** Call after moving records between these queues. Extends each flush that waits for one of them to cover all of them. */
+  /**
+   * Updates pending flushes after records were moved between these queues. A flush that was waiting for any of the queues now waits for all
+   * of them.
+   */
   moved(queues: readonly PartitionQueue[]): void {
     for (const { until } of this.#flushes)
       if (queues.some((queue) => until.has(queue))) for (const queue of queues) until.set(queue, queue.nextOrder)

@@ -1,8 +1,9 @@
 /**
- * Holds sends whose records cannot be appended immediately, because topic metadata is missing, a codec is loading, or the buffer is full.
+ * Holds sends whose records cannot be appended to a batch immediately, because topic metadata is missing, the compression codec is loading,
+ * or the buffer is full.
  *
- * Sends are queued per topic to preserve their order. Each timeout starts when `send` is called, not when it reaches the head of the queue,
- * so sends that wait for the same condition time out together.
+ * Sends are queued per topic to preserve their order. The timeout of a send starts when `send` is called, not when the send reaches the
+ * head of its queue. Sends that wait for the same condition therefore time out together.
  */
 import { loadCodec } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -44,7 +45,10 @@ export class BlockedSends {
     this.#codecLoading?.catch(() => {})
   }
 
-  /** Whether a new send to this topic must be queued, for example behind other blocked sends. */
+  /**
+   * Whether a new send to this topic must be queued: the compression codec is loading, earlier sends are blocked, or the topic was
+   * recreated and its records are being repartitioned.
+   */
   mustWait(topic: string): boolean {
     return this.#codecLoading !== undefined || this.#queueTails.has(topic) || this.#recreated.held(topic) !== undefined
   }
@@ -113,8 +117,8 @@ export class BlockedSends {
   }
 
   /**
-   * Throws if a record is invalid for the topic. Refreshes the metadata first, if a node responds, because the partition count or size
-   * limit may have increased.
+   * Throws if a record is too large or specifies a partition that does not exist. Before rejecting a record, tries to refresh the metadata,
+   * because the partition count or size limit may have increased.
    */
   async #validate(known: TopicInfo, records: readonly EncodedRecord[], calledMs: number, signal: AbortSignal | undefined): Promise<void> {
     const client = this.#client
@@ -144,7 +148,8 @@ export class BlockedSends {
     } catch (caught) {
       const error = TidemarkError.from(caught)
       const remainingMs = untilMs - clock.monotonic()
-      // Metadata requests are shared, so this may be the earlier timeout of a previous send. Retry for the remaining time.
+      // This send may have joined an earlier send's metadata request, which times out sooner. Retry for the rest of this send's own
+      // timeout.
       if (!isQueuedBehindOthers || !error.retriable || remainingMs < BACKOFF_MAX_MS) throw error
       await waitAtMost(timers, remainingMs, untilAborted(client.refresh(topic, true), signal))
       const info = client.lastKnownTopic(topic)

@@ -16,13 +16,13 @@ import type { SendGroup } from './send-group.ts'
 import { NOTHING_WRITTEN } from './produce-errors.ts'
 import type { ProducerSettings } from './settings.ts'
 
-/** The target request size. The record that reaches it is still included. */
+/** The target size of a request. A request can exceed it by up to one record. */
 const REQUEST_BYTES = 1024 * 1024
 
 /** The maximum number of idle topics whose producer ids are cached. */
 const IDLE_TOPICS_MAX = 100
 
-/** Errors with which a single invalid record can fail the whole request. */
+/** Errors that a single invalid record can cause for a whole request. The request is then split to isolate that record. */
 const RECORD_LEVEL_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'RECORD_TOO_LARGE',
   'INVALID_RECORD',
@@ -50,9 +50,9 @@ interface TopicDelays {
 }
 
 export interface DelayedRecordsEvents {
-  /** Releases the buffer space of settled records. */
+  /** Called when records have been stored or have failed, to release their buffer space. */
   settled(bytes: number): void
-  /** Enqueued records failed, and there is no `send` promise to reject. */
+  /** Called when records passed to `enqueue` fail, because they have no `send` promise to reject. */
   lost(error: TidemarkError, topic: string, recordCount: number): void
 }
 
@@ -105,14 +105,14 @@ export class DelayedRecords {
     return topic
   }
 
-  /** Never rejects. */
+  /** Sends the waiting records of a topic, one request at a time, until none are left. Never rejects. */
   async #sendAll(topic: TopicDelays): Promise<void> {
     while (topic.waiting.length > 0) await this.#send(topic, topic.waiting.splice(0, countOfRequest(topic.waiting)))
     topic.isSending = false
     if (this.#topics.size > IDLE_TOPICS_MAX) this.#topics.delete(topic.name)
   }
 
-  /** Never rejects; errors are reported to the records' sends. */
+  /** Sends these records in one request and reports the result to the `send` calls that await them. Never rejects. */
   async #send(topic: TopicDelays, records: readonly PendingRecord[]): Promise<void> {
     let attemptCount = 0
     try {
@@ -126,7 +126,7 @@ export class DelayedRecords {
     } catch (caught) {
       const cause = TidemarkError.from(this.#closed.signal.aborted ? this.#closed.signal.reason : caught)
       const isUnwritten = attemptCount === 0 || (attemptCount === 1 && NOTHING_WRITTEN.has(cause.code))
-      // The sequence state on the nodes is unknown, so use a new producer id.
+      // The request may have been stored, so the next expected sequence number is unknown. Continue with a new producer id.
       if (!isUnwritten) topic.producer = undefined
       if (isUnwritten && records.length > 1 && RECORD_LEVEL_ERRORS.has(cause.code)) {
         const half = records.length >> 1
@@ -166,8 +166,9 @@ export class DelayedRecords {
     }
     const onAttempt = (): void => {
       attempted()
-      // A delay counts from the call of `send`, and the node counts from the arrival of the request. Network latency varies, so the node
-      // needs `originalDelayMs` to keep records with the same delay in order.
+      // Send the remaining delay, because a delay counts from the call of `send`, but the node counts from the arrival of the request.
+      // Network latency varies, so the message also carries `originalDelayMs`, which lets the node keep records with the same delay in
+      // order.
       for (const { message, due } of records)
         message.due =
           due.delayMs !== undefined
@@ -186,7 +187,7 @@ export class DelayedRecords {
   }
 }
 
-/** Copies the buffers, because the application may modify them after `send` returns. */
+/** Converts a record to its gRPC message. Copies the buffers, because the application may modify them after `send` returns. */
 function messageOf({ key, value, headers, timestampMs, partition, due }: EncodedRecord): DelayedRecord {
   const copy = (bytes: Buffer | null): Buffer | undefined => (bytes === null ? undefined : Buffer.from(bytes))
   const record = {

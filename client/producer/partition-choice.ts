@@ -8,7 +8,7 @@ import type { EncodedRecord } from './record-encoding.ts'
 /** The minimum interval between metadata refreshes for a leaderless partition. */
 const LEADER_REFRESH_INTERVAL_MS = 1000
 
-/** The partition that currently receives records without a key, and the `order` of the batch that they are filling. */
+/** The partition that currently receives records without a key, and the `order` (batch number) of the batch that they are filling. */
 interface Sticky {
   readonly partition: number
   readonly order: number
@@ -24,7 +24,7 @@ export class PartitionChoice {
     this.#queueOf = queueOf
   }
 
-  /** Throws `UNKNOWN_PARTITION` if an explicit partition does not exist. */
+  /** Returns the queue of the record's partition. Throws `UNKNOWN_PARTITION` if the record specifies a partition that does not exist. */
   choose(info: TopicInfo, record: EncodedRecord): PartitionQueue {
     if (record.partition !== undefined) {
       const error = unknownPartitionError(info, record.partition)
@@ -39,7 +39,10 @@ export class PartitionChoice {
     this.#sticky.delete(topic)
   }
 
-  /** Records without a key fill one batch, and then move on to the next partition that has a leader. */
+  /**
+   * Returns the queue for a record without a key. Such records go to one partition until its batch is closed, and then to the next
+   * partition that has a leader.
+   */
   #stickyQueue(info: TopicInfo): PartitionQueue {
     const { name, partitions } = info
     const sticky = this.#sticky.get(name)
@@ -61,7 +64,8 @@ export class PartitionChoice {
   #nextWithLeader({ name, partitions }: TopicInfo, from: number): number {
     if (partitions[from]?.address !== undefined) return from
     const sinceMs = this.#client.runtime.clock.monotonic() - LEADER_REFRESH_INTERVAL_MS
-    // Leaderless partitions are skipped, so nothing else would refresh their metadata. If this fails, a later record retries.
+    // Refresh the metadata in the background. No records are sent to a leaderless partition, so nothing else would discover its new leader.
+    // If the refresh fails, a later record triggers another.
     Promise.resolve(this.#client.topicSince(name, sinceMs)).catch(() => {})
     for (let at = from + 1; at < from + partitions.length; at++)
       if (partitions[at % partitions.length]?.address !== undefined) return at % partitions.length

@@ -20,20 +20,23 @@ export interface SequenceState {
   readonly epoch: number
   nextSequence: number
   /**
-   * Whether the leader has appended a batch with this producer id. Until then it accepts any first sequence, so only one batch may be in
-   * flight: if the first were rejected and the second accepted, they would be reordered.
+   * Whether the leader has appended a batch with this producer id. Until it has, the leader accepts any starting sequence number, so only
+   * one batch may be in flight. With two in flight, the leader could reject the first and accept the second, which would reorder them.
    */
   isKnown: boolean
 }
 
 /**
- * This many batches per partition may be in flight regardless of size. More are allowed only below `IN_FLIGHT_BYTES_MAX`, because large
- * batches would just queue up on the node.
+ * The number of batches per partition that may be in flight regardless of their size. More are allowed only while the bytes in flight are
+ * below `IN_FLIGHT_BYTES_MAX`, because large batches would just queue up on the node.
  */
 const IN_FLIGHT_UNSIZED_MAX = 5
 const IN_FLIGHT_BYTES_MAX = 2 * 1024 * 1024
 
-/** The window increase per acknowledgement. It is small because a rejection costs more than an undersized window. */
+/**
+ * How much a partition's in-flight limit grows per acknowledgement, in batches. Growth is slow because a rejected batch costs more than a
+ * limit that is too low.
+ */
 const WINDOW_GROWTH = 1 / 8
 
 /** The batches of one partition, in the order of their records. */
@@ -43,22 +46,25 @@ export class PartitionQueue {
   open: ProducerBatch | undefined
   readonly waiting: ProducerBatch[] = []
   readonly inFlight: ProducerBatch[] = []
-  /** An idempotent producer must obtain this before it sends to the partition. */
+  /** The producer id and sequence state for this partition. An idempotent producer must obtain it before sending. */
   identity: SequenceState | undefined
-  /** Set after a batch fails. Nothing is sent until all in-flight batches have completed. */
+  /** True after a failed attempt, until all in-flight batches have completed. Nothing is sent meanwhile. */
   isRecovering = false
   /** The number of pending waits (backoff, leader lookup, producer id request). Nothing is sent while it is positive. */
   pauseCount = 0
   /** Failures since the last acknowledgement. */
   failureCount = 0
-  /** The longest retry-after time received since the failure. */
+  /** The longest retry-after delay that a node has requested during the current recovery. The next backoff honours it. */
   retryAfterMs = 0
   /** Failed batches that were definitely not written. Later batches reuse their sequence numbers. */
   readonly gaps: ProducerBatch[] = []
   /** The partition needs a new producer id, because a batch failed with an unknown outcome or the leader's producer state has diverged. */
   needsRenewal = false
   readonly #inFlightMax: number
-  /** The current in-flight limit. It halves after a failure and grows with acknowledgements (AIMD), to avoid overloading a node. */
+  /**
+   * The current maximum number of batches in flight. It halves after a failure and grows slowly with acknowledgements (AIMD), to avoid
+   * overloading a node.
+   */
   #window: number
   readonly #buffers: BatchBuffers
   #nextOrder = 0
@@ -73,7 +79,7 @@ export class PartitionQueue {
     this.#buffers = buffers
   }
 
-  /** The order the next batch will have. */
+  /** The `order` (position in this queue) that the next new batch will get. */
   get nextOrder(): number {
     return this.#nextOrder
   }
@@ -82,7 +88,7 @@ export class PartitionQueue {
     return this.open === undefined && this.waiting.length === 0 && this.inFlight.length === 0
   }
 
-  /** The oldest unsettled batch. A requeued batch can be older than those in flight. */
+  /** The oldest batch that has not been acknowledged or failed. A batch that was requeued for a retry can be older than those in flight. */
   get oldest(): ProducerBatch | undefined {
     const inFlight = this.inFlight.find((batch) => !batch.isSettled)
     const waiting = this.waiting.find((batch) => !batch.isSettled)
@@ -114,7 +120,7 @@ export class PartitionQueue {
     return this.waiting.splice(0)
   }
 
-  /** Whether a batch may be sent now. An open batch may be sent once it has lingered and nothing is in flight. */
+  /** Whether a batch may be sent now. A batch that is still open is sent only after `lingerMs`, and only if no other batch is in flight. */
   isSendable(nowMs: number, lingerMs: number): boolean {
     if (this.pauseCount > 0 || !this.#hasInFlightCapacity || (this.isRecovering && this.inFlight.length > 0)) return false
     if (this.waiting.length > 0) return true
@@ -139,8 +145,8 @@ export class PartitionQueue {
   }
 
   /**
-   * Removes an acknowledged batch. Its buffer is reused only if it was sent once, because an earlier attempt may still be queued for the
-   * socket.
+   * Removes an acknowledged batch and raises the in-flight limit. The batch's buffer is returned to the pool only if the batch was sent
+   * once, because an earlier attempt may still be queued for the socket.
    */
   acknowledged(batch: ProducerBatch): void {
     this.finish(batch)
@@ -149,7 +155,7 @@ export class PartitionQueue {
     if (batch.attemptCount === 1) this.#buffers.giveBack(batch.builder.buffer)
   }
 
-  /** Ends recovery, once all in-flight batches have completed after a failure. */
+  /** Ends recovery and halves the in-flight limit. Called when all in-flight batches have completed after a failure. */
   recovered(): void {
     this.isRecovering = false
     this.#window = Math.max(1, this.#window / 2)
@@ -176,11 +182,11 @@ export class PartitionQueue {
   /** Reassigns the sequence numbers of a failed, unwritten batch to the batches after it. Requires that nothing is in flight. */
   closeGap(failed: ProducerBatch): void {
     if (this.identity === undefined || failed.identity !== this.identity) return
-    // An earlier gap has already freed these sequence numbers.
+    // Nothing to do if `nextSequence` was already rewound to before this batch, for an earlier failed batch.
     if (((this.identity.nextSequence - failed.baseSequence) & 0x7fffffff) >= 0x40000000) return
     this.identity.nextSequence = failed.baseSequence
     for (const batch of this.waiting) {
-      // A batch ahead of the failed one may already be on disk; it keeps its sequences.
+      // A batch that is older than the failed one may already be written, so it keeps its sequence numbers.
       if (batch.order < failed.order) continue
       batch.baseSequence = -1
       batch.identity = undefined
@@ -228,12 +234,12 @@ export class ProducerBatch {
   /** The encoded batch. Undefined before the first attempt. */
   bytes: Buffer | undefined
   identity: SequenceState | undefined
-  /** -1 until a sequence number is assigned. */
+  /** The sequence number of the first record, or -1 until one is assigned. */
   baseSequence = -1
   attemptCount = 0
-  /** An attempt ended with an unknown outcome. */
+  /** True if an attempt ended with an unknown outcome, so that the batch may be in the log. */
   mayBeWritten = false
-  /** Its records have been completed or failed. */
+  /** True once the batch's records have been reported as acknowledged or failed. */
   isSettled = false
   /** Why the last attempt failed. */
   lastError: TidemarkError | undefined
@@ -268,7 +274,10 @@ export class ProducerBatch {
     }
   }
 
-  /** Extracts the records for redistribution and marks this batch as settled. The batch must not be in a queue. */
+  /**
+   * Extracts the records so that they can be repartitioned, and marks this batch as settled. The batch must already have been removed from
+   * its queue.
+   */
   takeRecords(): PlacedRecord[] {
     this.isSettled = true
     // An earlier attempt may still be queued for the socket, so read the sent bytes instead of rebuilding in the same buffer.
@@ -281,7 +290,10 @@ export class ProducerBatch {
     })
   }
 
-  /** Fails the awaiting sends. Returns the number of enqueued records, which have no send to fail. */
+  /**
+   * Fails the `send` calls that await this batch. Returns the number of records that were added with `enqueue` instead, whose failure the
+   * caller must report.
+   */
   fail(error: TidemarkError): number {
     let enqueuedCount = 0
     for (const group of this.#groups) {
@@ -292,7 +304,10 @@ export class ProducerBatch {
   }
 }
 
-/** Falls back to no compression if it does not shrink the batch, which could otherwise exceed the topic's size limit. */
+/**
+ * Encodes the batch. Leaves it uncompressed if compression does not shrink it, because a batch that grew could exceed the topic's size
+ * limit.
+ */
 function build(builder: BatchBuilder, compression: CompressionName, stamp: ProducerStamp): Buffer {
   const bytes = builder.buildSync(compression, stamp)
   return compression !== 'none' && bytes.length >= builder.sizeBytes ? builder.buildSync('none', stamp) : bytes
@@ -303,8 +318,8 @@ const POOLED_MAX = 64
 const POOLED_BYTES_MAX = 4 * 1024 * 1024
 
 /**
- * A pool for the buffers of acknowledged batches. Buffers are off-heap memory, and V8 runs a full garbage collection for every few dozen
- * megabytes allocated.
+ * A pool that reuses the buffers of acknowledged batches. It reduces garbage collection: V8 runs a full collection for every few dozen
+ * megabytes of newly allocated buffers.
  */
 export class BatchBuffers {
   readonly #pool: Buffer[] = []

@@ -2,8 +2,8 @@
 import type { ErrorCode } from '../../protocol/errors.ts'
 
 /**
- * Errors that guarantee that nothing was written. Other errors can follow a write: after losing leadership or its topic, a leader fails
- * pending requests with NOT_LEADER, LEADER_NOT_AVAILABLE or UNKNOWN_TOPIC_ID.
+ * Errors that guarantee that the batch was not written. Any other error can occur after a write. For example, a leader that loses its
+ * leadership or its topic fails pending requests with NOT_LEADER, LEADER_NOT_AVAILABLE or UNKNOWN_TOPIC_ID.
  */
 export const NOTHING_WRITTEN: ReadonlySet<ErrorCode> = new Set([
   'BUSY',
@@ -31,7 +31,7 @@ export const NOTHING_WRITTEN: ReadonlySet<ErrorCode> = new Set([
 export const MAY_STILL_COMMIT: ReadonlySet<ErrorCode> = new Set(['REQUEST_TIMED_OUT', 'NOT_ENOUGH_REPLICAS_AFTER_APPEND'])
 
 /**
- * The leader is missing acknowledged batches, or has unacknowledged ones. Silently continuing with a new producer id would hide data loss
- * or create duplicates.
+ * Errors that mean that the leader's producer state differs from the producer's: the leader is missing acknowledged batches, or has
+ * unacknowledged ones. The batch must fail, because silently resending it with a new producer id would hide data loss or create duplicates.
  */
 export const LOST_TRACK: ReadonlySet<ErrorCode> = new Set(['OUT_OF_ORDER_SEQUENCE', 'INVALID_PRODUCER_EPOCH'])

@@ -34,14 +34,17 @@ interface ProduceRequest extends SentRequest {
 
 const WIRE_ACKS: Readonly<Record<Acks, WireAcks>> = { all: WireAcks.ALL, leader: WireAcks.LEADER, none: WireAcks.NONE }
 
-/** A request times out this long after the timeout that was sent to the node. */
+/** The extra time allowed for a produce response, on top of the timeout that the request gives the node. */
 const RESPONSE_GRACE_MS = 5000
-/** The lowest supported bandwidth. The timeout is extended by the time to transfer the request. */
+/** The lowest supported network bandwidth. A request's timeout is extended by the time to transfer the request at this rate. */
 const BYTES_PER_SECOND_MIN = 16 * 1024
-/** The time without a response after which the node may be hung. */
+/** The time without a response after which the producer checks whether the partition has a new leader. */
 const UNRESPONSIVE_AFTER_MS = 500
 
-/** Nodes buffer a whole request and reject one that is too large. A single batch may exceed this limit. */
+/**
+ * The maximum size of a request with several batches, because nodes buffer whole requests and reject those that are too large. A request
+ * with a single batch may exceed it.
+ */
 const REQUEST_BYTES_MAX = 4 * 1024 * 1024
 
 export class ProduceStream {
@@ -51,8 +54,8 @@ export class ProduceStream {
   readonly #events: ProduceStreamEvents
   readonly #requests: RequestStream<ProduceRequest, ProduceRequestMessage, ProduceResponseMessage>
   /**
-   * Monotonic time at which the oldest request last completed. The next request's timeout starts then, because on a slow link it was queued
-   * behind.
+   * Monotonic time of the last response to the oldest pending request. The next request's timeout starts no earlier, because on a slow link
+   * that request was waiting behind the previous one.
    */
   #headCompletedMs = 0
 

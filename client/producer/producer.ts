@@ -21,7 +21,10 @@ import { Sender } from './sender.ts'
 import { producerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 
-/** `enqueue` rejects a record only if the metadata is at most this old. Otherwise it returns false, and `ready` refreshes the metadata. */
+/**
+ * The maximum age of the cached metadata on which `enqueue` rejects an invalid record. If the metadata is older, `enqueue` returns false
+ * instead, and `ready` refreshes it.
+ */
 const VALIDATION_METADATA_AGE_MAX_MS = 1000
 
 /** How long `close` waits for acknowledgements. */
@@ -162,7 +165,7 @@ export class Producer implements AsyncDisposable {
     const names = new Set([typeof topic === 'object' ? topic.name : topic, condition.topic])
     for (const name of names) {
       if (name === undefined) continue
-      // Like a send, this is a first use of the topic and may auto-create it.
+      // As in `send`, the first lookup of a topic allows the cluster to auto-create it.
       const isNew = this.#client.lastKnownTopic(name) === undefined
       const found = isNew ? this.#client.refresh(name, true) : this.#client.topicSince(name, condition.sinceMs)
       await untilAborted(Promise.resolve(found), signal)
@@ -219,7 +222,10 @@ export class Producer implements AsyncDisposable {
     }
   }
 
-  /** Appends as many records as fit in the buffer. Appends none if one appears invalid; `BlockedSends` revalidates with fresh metadata. */
+  /**
+   * Appends as many records as fit in the buffer, and returns their number. Appends none if any record is invalid according to the cached
+   * metadata; `BlockedSends` then checks again with fresh metadata.
+   */
   #appendFitting(info: TopicInfo, encoded: readonly EncodedRecord[], group: SendGroup): number {
     if (encoded.some((record) => this.#accumulator.validate(info, record) !== undefined)) return 0
     for (const [index, record] of encoded.entries()) {
@@ -229,7 +235,10 @@ export class Producer implements AsyncDisposable {
     return encoded.length
   }
 
-  /** Runs `onFailure` in its own microtask, so that an exception in it cannot corrupt the producer's state. */
+  /**
+   * Records a failure of enqueued records for the next `flush`, and calls `onFailure`. The callback runs in its own microtask, so that an
+   * exception in it cannot corrupt the producer's state.
+   */
   #lost(error: TidemarkError, topic: string, partition: number, recordCount: number): void {
     this.#firstFailure ??= error
     if (this.#onFailure !== undefined) queueMicrotask(() => this.#onFailure?.(error, { topic, partition, recordCount }))
@@ -259,7 +268,7 @@ export class Producer implements AsyncDisposable {
     try {
       await withAnySignal([timeout.signal, this.#client.closed], (signal) => this.flush({ signal }))
     } catch (error) {
-      // A `send` reports its own failures. Only those of enqueued records are left to report here.
+      // Ignore the flush timeout, because each pending `send` reports its own failure. Rethrow only failures of enqueued records.
       if (TidemarkError.is(error) && error.code !== 'CANCELLED') throw error
     } finally {
       timer.cancel()

@@ -18,15 +18,18 @@ export interface EncodedRecord {
   readonly partition: number | undefined
   /** Upper bound on the record's size in a batch. */
   readonly sizeBytes: number
-  /** Set only for delayed records. */
+  /** When the record is to be delivered. Set only for delayed records. */
   readonly due?: DueTime | undefined
 }
 
 const NO_HEADERS: readonly HeaderEntry[] = []
 
 /**
- * Returns a promise only if a codec is asynchronous; the record's buffers are then copied, as in `withOwnBytes`. Throws `INVALID_TIMESTAMP`
- * or `SERIALIZATION_FAILED`. An undefined value is rejected, so that a misspelled property does not become a tombstone.
+ * Encodes a record with the topic's codecs. Returns a promise only if a codec is asynchronous, and in that case copies the application's
+ * buffers first.
+ *
+ * Throws `INVALID_TIMESTAMP` for an invalid timestamp, and `SERIALIZATION_FAILED` if a field cannot be encoded. An undefined value is
+ * rejected too, so that a misspelled property does not become a tombstone.
  */
 export function encodeRecord<K, V>(
   ref: TopicRef<unknown, unknown, K, V>,
@@ -49,7 +52,7 @@ export function encodeRecord<K, V>(
   const encoded = Promise.all([copyIfShared(key, record.key), copyIfShared(value, record.value)]).then((fields) =>
     assembled(...fields, copiedHeaders, rest),
   )
-  // This promise is never awaited if another record of the same send fails synchronously.
+  // Avoid an unhandled rejection: this promise is never awaited if another record of the same send fails synchronously.
   encoded.catch(() => {})
   return encoded
 }
@@ -63,7 +66,10 @@ function assembled(
   return { key, value, headers, timestampMs, partition, sizeBytes: BatchBuilder.sizeBoundBytes(key, value, headers), due }
 }
 
-/** Accepts any value, because the timestamp may come from untyped code. */
+/**
+ * Returns an error message for an invalid timestamp, and otherwise undefined. Accepts any type, because the value may come from untyped
+ * code.
+ */
 function timestampProblem(timestampMs: unknown): string | undefined {
   if (typeof timestampMs === 'number' && timestampMs >= 0) {
     const problem = timestampUnitProblem(timestampMs)

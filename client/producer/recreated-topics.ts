@@ -24,7 +24,10 @@ export class RecreatedTopics {
     this.#accumulator = accumulator
   }
 
-  /** If the topic is held, returns a promise that resolves when it is released. */
+  /**
+   * Checks whether the topic was recreated with a different partition count. While its records are waiting to be repartitioned, returns a
+   * promise that resolves when sending may continue. Otherwise returns undefined.
+   */
   held(topic: string): Promise<void> | undefined {
     const info = this.#client.lastKnownTopic(topic)
     const known = this.#known.get(topic)
@@ -35,7 +38,7 @@ export class RecreatedTopics {
     return this.#held.size === 0 ? undefined : this.#held.get(topic)?.promise
   }
 
-  /** Call when an in-flight batch of the topic has completed. */
+  /** Repartitions a recreated topic's records if its last in-flight batch has completed. Call this whenever a batch completes. */
   onBatchCompleted(topic: string): void {
     if (this.#held.has(topic)) this.#redistributeIfIdle(topic)
   }
@@ -44,14 +47,15 @@ export class RecreatedTopics {
     for (const topic of topics) if (!this.#held.has(topic)) this.#known.delete(topic)
   }
 
-  /** Releases all waiters, which then fail because the producer is closed. */
+  /** Wakes all sends that are waiting for a recreated topic. They then fail because the producer is closed. */
   close(): void {
     for (const { resolve } of this.#held.values()) resolve()
     this.#held.clear()
   }
 
   #recreated(known: TopicInfo, { name, partitions }: TopicInfo): void {
-    // The new leaders accept any first sequence, so limit each partition to one in-flight batch again.
+    // The recreated topic's leaders have no state for this producer and accept any starting sequence number. To preserve order, limit each
+    // partition to one in-flight batch again.
     for (const { identity } of this.#accumulator.queuesOf(name)) if (identity !== undefined) identity.isKnown = false
     if (known.partitions.length === partitions.length || this.#held.has(name)) return
     this.#held.set(name, createDeferred<void>())

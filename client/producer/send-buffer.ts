@@ -43,7 +43,7 @@ export class SendBuffer {
    */
   async take(bytes: number, waitMs: number, signal: AbortSignal | undefined): Promise<void> {
     if (this.tryTake(bytes)) return
-    // Skip the timer, because thousands of sends can time out together.
+    // Fail immediately if no time is left. Thousands of sends can time out together, and each would otherwise create a timer.
     if (waitMs <= 0) throw this.#full(bytes)
     await this.#wait(bytes, true, waitMs, signal)
   }
@@ -67,7 +67,7 @@ export class SendBuffer {
     for (const waiter of this.#waiters.splice(0)) waiter.granted.reject(error)
   }
 
-  /** An empty buffer accepts a record of any size. */
+  /** Whether `bytes` more fit in the buffer. An empty buffer accepts a record of any size. */
   #fits(bytes: number): boolean {
     return this.#usedBytes === 0 || this.#usedBytes + bytes <= this.#limitBytes
   }

@@ -5,19 +5,19 @@ import type { Receipt } from '../types.ts'
 export class SendGroup {
   readonly promise: Promise<Receipt | Receipt[]>
   readonly #receipts: Receipt[]
-  /** The number of unsettled records. */
+  /** The number of records that have not been acknowledged or failed yet. */
   #pendingCount: number
   #appendedCount = 0
   #isRestFailed = false
   #failure: TidemarkError | undefined
-  /** At least one record is written, or may be. */
+  /** True if at least one record of this send was written, or may have been. */
   #mayBeWritten = false
   #isSettled = false
   readonly #isSingle: boolean
   #resolve!: (receipts: Receipt | Receipt[]) => void
   #reject!: (error: unknown) => void
 
-  /** With `isSingle`, the promise resolves to a receipt instead of an array. */
+  /** If `isSingle` is true, the promise resolves to one receipt instead of an array of receipts. */
   constructor(recordCount: number, isSingle: boolean) {
     this.#isSingle = isSingle
     this.#receipts = new Array<Receipt>(recordCount)
@@ -34,7 +34,7 @@ export class SendGroup {
     return this.#failure
   }
 
-  /** Records that one more record was appended to a batch, which will settle it. */
+  /** Counts one more record as appended to a batch. That batch will later report the record's success or failure. */
   appended(): void {
     this.#appendedCount++
   }
@@ -46,8 +46,8 @@ export class SendGroup {
   }
 
   /**
-   * Fails one record. The promise rejects with the first error only after all records are settled, because the outcome depends on all of
-   * them.
+   * Records the failure of one record. The promise rejects with the first error, but only after every record has succeeded or failed,
+   * because the error's `outcome` depends on all of them.
    */
   fail(error: TidemarkError): void {
     this.#failure ??= error

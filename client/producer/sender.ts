@@ -30,10 +30,13 @@ export class Sender {
   readonly #accumulator: Accumulator
   readonly #recreated: RecreatedTopics
   readonly #settings: ProducerSettings
-  /** Keyed by node address. */
+  /** The produce streams, keyed by node address. */
   readonly #streams = new Map<string, ProduceStream>()
   readonly #linger: Linger
-  /** The producer id for partitions that have none yet. It is shared until one partition has to abandon it. */
+  /**
+   * The producer id to give to partitions that have none yet. When any partition has to stop using its id, this is cleared so that a new id
+   * is requested.
+   */
   #producerId: Promise<number> | undefined
   #isDrainScheduled = false
   #isClosed = false
@@ -61,7 +64,10 @@ export class Sender {
     this.#scheduleDrain()
   }
 
-  /** Makes partitions without a producer id request a new one. Other partitions keep theirs. */
+  /**
+   * Discards the shared producer id, so that the next partition that needs an id requests a new one. Partitions that already have an id
+   * keep it.
+   */
   renewProducerId(): void {
     this.#producerId = undefined
   }
@@ -131,7 +137,10 @@ export class Sender {
     return undefined
   }
 
-  /** Pauses the queue while `work` runs. After a retriable error, the next drain tries again; other errors fail the queue. */
+  /**
+   * Pauses the queue while `work`, a leader lookup or producer id request, runs. After a retriable error, the queue resumes after a
+   * backoff. Any other error fails the queue's unsent batches.
+   */
   #prepare(queue: PartitionQueue, work: () => Promise<void>): void {
     queue.pauseCount++
     work()
@@ -150,7 +159,10 @@ export class Sender {
     this.#scheduleDrain()
   }
 
-  /** Only for a partition that has not used the current producer id before. */
+  /**
+   * Creates the sequence state for a partition, starting at sequence 0 with the shared producer id. The partition must not have used that
+   * id before.
+   */
   async #newIdentity(): Promise<SequenceState> {
     this.#producerId ??= this.#client.call('initProducer', {}).then(({ producerId }) => producerId)
     const pendingId = this.#producerId
@@ -177,7 +189,10 @@ export class Sender {
     return stream
   }
 
-  /** Closes the streams to nodes that no longer lead any of the partitions, as indicated by a long idle time. */
+  /**
+   * Closes streams that have been idle for a long time, which indicates that their node no longer leads any partition that this producer
+   * writes to.
+   */
   #closeIdle(): void {
     const nowMs = this.#client.runtime.clock.monotonic()
     for (const [address, stream] of this.#streams) {
@@ -201,7 +216,7 @@ export class Sender {
           .get(address)
           ?.abandon(new TidemarkError('UNAVAILABLE', `${address} is not responding, and the partition has a new leader`))
       },
-      // If the refresh fails, the request ends with its own timeout.
+      // Ignore a failed refresh. The produce request still has its own timeout.
       () => {},
     )
   }
@@ -238,7 +253,7 @@ export class Sender {
     if (error.code === 'OUT_OF_ORDER_SEQUENCE') return queue.hasEarlierUnsettled(batch) || queue.gaps.length > 0
     // Without sequence numbers, the leader cannot deduplicate a retry.
     if (!this.#settings.idempotent && MAY_STILL_COMMIT.has(error.code)) return false
-    // The client's metadata has the partition, so the leader's metadata will catch up.
+    // Also retry `UNKNOWN_PARTITION`: the client's metadata contains the partition, so the leader's metadata is only lagging.
     return error.retriable || error.code === 'UNKNOWN_PARTITION'
   }
 
@@ -315,7 +330,7 @@ export class Sender {
     for (const batch of queue.waiting) {
       if (!isExpired(batch)) continue
       this.#accumulator.fail(queue, batch, this.#timedOut(batch))
-      // Its records have failed, so the batch must not be sent.
+      // The batch's records were just reported as failed, so block sending until recovery has removed the batch.
       queue.isRecovering = true
     }
   }
@@ -349,7 +364,7 @@ export class Sender {
   }
 }
 
-/** Fires when the oldest open batch has lingered long enough. */
+/** A timer that fires when the oldest open batch has waited for the producer's `linger` time. */
 export class Linger {
   readonly #timers: Timers
   readonly #lingerMs: number
@@ -363,7 +378,8 @@ export class Linger {
   }
 
   /**
-   * `nowMs` is monotonic. Queues that are paused or have batches in flight need no timer, because the response or resume triggers a drain.
+   * Sets the timer for the oldest open batch of these queues. `nowMs` is monotonic. Queues that are paused or have batches in flight are
+   * ignored, because the sender checks them again when they resume or get a response.
    */
   arm(queues: Iterable<PartitionQueue>, nowMs: number): void {
     if (this.#lingerMs === 0) return

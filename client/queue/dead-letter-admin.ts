@@ -1,4 +1,7 @@
-/** Lists, redrives and drops the dead letters of a queue. The cluster does the work, one page per request; this file drives the pages. */
+/**
+ * Lists, redrives and drops the dead letters of a queue. A node processes one page of letters per request, and this file loops over the
+ * pages.
+ */
 import { SKIP_REASONS, type SkipReason } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/dead_letters.ts'
@@ -14,24 +17,24 @@ import type { QueueName } from './types.ts'
 export interface DeadLetter extends Message<Buffer, Buffer> {
   /** The position of the original record. */
   readonly origin: { readonly topic: string; readonly partition: number; readonly offset: bigint }
-  /** Delivery attempts before it was dead-lettered. */
+  /** The number of delivery attempts before the record was dead-lettered. */
   readonly attempts: number
-  /** The last failure. */
+  /** The reason for the last failed attempt. */
   readonly reason: string
   /** How many times the record has been redriven. */
   readonly redriven: number
 }
 
-/** Why a redrive or drop leaves a letter unresolved. docs/dead-letters.md explains each reason. */
+/** The reason why a redrive or drop skipped a dead letter. docs/dead-letters.md explains each reason. */
 export type DeadLetterSkipReason = SkipReason
 
-/** A letter that matches the filter but stays unresolved. */
+/** A dead letter that matched the filter but was skipped, and so was neither redriven nor dropped. */
 export interface SkippedDeadLetter {
   readonly origin: DeadLetter['origin']
   readonly reason: DeadLetterSkipReason
 }
 
-/** Selects dead letters. Without a filter, all of them. */
+/** The options for listing, redriving or dropping dead letters. Without a filter, all dead letters are selected. */
 export interface DeadLetterOptions {
   /** Only letters whose failure reason contains this text. */
   readonly reason?: string
@@ -45,7 +48,7 @@ export interface DeadLetterOptions {
   readonly dryRun?: boolean
   /** Maximum number of letters to redrive or drop per second. */
   readonly rate?: number
-  /** Called for each letter before it is redriven or dropped. If it throws, the letter stays unresolved. */
+  /** Called for each dead letter before it is redriven or dropped. If the callback throws, that letter is neither redriven nor dropped. */
   readonly onLetter?: (letter: DeadLetter) => void | Promise<void>
   /** Called for each letter that is skipped. */
   readonly onSkip?: (letter: SkippedDeadLetter) => void
@@ -56,9 +59,9 @@ export interface DeadLetterOptions {
 
 /** The totals of a list, redrive or drop. */
 export interface DeadLetterResult {
-  /** Letters that were listed, redriven or dropped. */
+  /** The number of dead letters that were listed, redriven or dropped. */
   readonly count: number
-  /** Letters that were skipped because they had been redriven three times. The same as `skipped.exhausted`. */
+  /** The number of dead letters that were skipped because they had already been redriven three times. The same as `skipped.exhausted`. */
   readonly exhausted: number
   /** The number of skipped letters for each reason. */
   readonly skipped: Readonly<Record<DeadLetterSkipReason, number>>
@@ -79,13 +82,13 @@ const KNOWN: KnownOptions<DeadLetterOptions> = {
 
 const PAGE_SIZE = 1000
 
-/** With a rate, a page holds the letters of this fraction of a second. */
+/** With the `rate` option, the page size is chosen so that about this many pages are requested per second. */
 const PAGES_PER_SECOND = 10
 
 /** Backoff after a page without progress, for example while a leader indexes the keys of a large compacted partition. */
 const STALLED_BACKOFF_MS = 250
 
-/** A node retries a page through a failover before it responds. */
+/** The timeout of one page request. It is long because the node itself retries during a failover before it responds. */
 const ATTEMPT_TIMEOUT_MS = 20_000
 
 type PageRpc = 'listDeadLetters' | 'redriveDeadLetters' | 'dropDeadLetters'
@@ -98,23 +101,26 @@ export class DeadLetterAdmin {
     this.#client = client
   }
 
-  /** Counts the unresolved dead letters and calls `onLetter` for each. Changes nothing. */
+  /** Counts the dead letters that have not been redriven or dropped, and calls `onLetter` for each. Changes nothing. */
   async list(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
     return new Pager(this.#client, 'listDeadLetters', queue, { ...options, dryRun: true }).run()
   }
 
-  /** Writes dead letters to their original partitions, each once. After an interruption, another call continues with the rest. */
+  /**
+   * Writes dead letters back to their original partitions, each one only once. If the call is interrupted, calling it again continues with
+   * the remaining letters.
+   */
   async redrive(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
     return new Pager(this.#client, 'redriveDeadLetters', queue, options).run()
   }
 
-  /** Resolves dead letters without redriving them. This cannot be undone. */
+  /** Discards dead letters without redriving them. This cannot be undone. */
   async drop(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
     return new Pager(this.#client, 'dropDeadLetters', queue, options).run()
   }
 }
 
-/** One list, redrive or drop, from the first page to the last. */
+/** Runs one list, redrive or drop operation, from the first page to the last. */
 class Pager {
   readonly #client: ClusterClient
   readonly #rpc: PageRpc
@@ -122,7 +128,7 @@ class Pager {
   readonly #options: DeadLetterOptions
   readonly #skipped = Object.fromEntries(SKIP_REASONS.map((reason) => [reason, 0])) as Record<SkipReason, number>
   #count = 0
-  /** When the rate allows the next page (monotonic). */
+  /** The earliest monotonic time at which the `rate` option allows the next page. */
   #nextMs = 0
   #lastReported: wire.DeadLetter | undefined
 
@@ -153,7 +159,10 @@ class Pager {
     return this.#result()
   }
 
-  /** A dry run comes first where the caller has to see the letters beforehand, or where an empty page should not wait for the rate. */
+  /**
+   * Processes one page of dead letters. With `onLetter`, a dry run comes first, so that the callback sees the letters before they change.
+   * With `rate`, the dry run lets an empty page skip the rate limit's delay.
+   */
   async #page(token: string, pageSize: number): Promise<Page> {
     const { dryRun = false, rate, onLetter, signal } = this.#options
     if (!dryRun && rate === undefined && onLetter === undefined) return this.#request(token, pageSize, false)
@@ -169,7 +178,10 @@ class Pager {
     return page
   }
 
-  /** A page can end earlier than its dry run did. The next dry run then returns some letters again. */
+  /**
+   * Passes a letter to `onLetter` unless it was already reported. Repeats occur when a page ends earlier than its dry run did, because the
+   * next dry run returns the remaining letters again.
+   */
   async #report(letter: wire.DeadLetter): Promise<void> {
     const last = this.#lastReported
     if (last?.topic === letter.topic && last.partition === letter.partition && last.offset >= letter.offset) return

@@ -7,19 +7,23 @@ export class Lease {
   readonly partition: number
   readonly attempt: number
   readonly record: RecordView
-  /** The job's leases keep expiring, so it may be crashing its workers. See `Worker.startAlone`. */
+  /**
+   * True if the job is a suspect: its leases keep expiring, so it may be crashing its workers. A suspect runs while no other job is
+   * running.
+   */
   readonly isSuspect: boolean
   /** When the job arrived. All times in this file are monotonic. */
   readonly arrivedMs: number
   /** The lease is valid at least until this time. */
   untilMs: number
-  /** `waiting`: prefetched and not started yet. */
+  /** `waiting`: prefetched and not started yet. `running`: being processed. `ended`: settled, released or lost. */
   state: 'waiting' | 'running' | 'ended' = 'waiting'
   isAutoExtended = true
   /** An extension request is in flight. */
   isExtending = false
   /**
-   * Set once the lease has ended: creates the error that explains why. Lazy, because errors are expensive and this one is rarely needed.
+   * Creates the error that explains why the lease ended. Undefined while the lease is held. It is a function because errors are expensive
+   * to create and this one is rarely needed.
    */
   endError: (() => TidemarkError) | undefined
   readonly #abortController = new AbortController()
@@ -49,7 +53,7 @@ export interface PendingSettlement {
   readonly outcome: JobOutcome
   readonly afterMs: number
   readonly reason: string
-  /** True for the extension that reports the start of a suspect. */
+  /** True for the lease extension that tells the node that a suspect job (one that may be crashing its workers) is starting. */
   readonly isStart: boolean
   /** The settlement fails if it is not confirmed by this time. */
   readonly deadlineMs: number

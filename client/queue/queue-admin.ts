@@ -17,31 +17,34 @@ export interface QueueDescription {
   readonly group: string
   readonly topic: string
   readonly partition: number
-  /** Jobs that can be delivered, or are blocked by an earlier job with the same key. */
+  /** The number of jobs that can be delivered now, or that are only blocked by an earlier job with the same key. */
   readonly ready: number
-  /** Jobs that are waiting for a retry. */
+  /** The number of jobs that are waiting for a retry. */
   readonly delayed: number
-  /** Jobs that are leased to workers. */
+  /** The number of jobs that are leased to workers. */
   readonly leased: number
-  /** Jobs that are being copied to the dead-letter topic. */
+  /** The number of jobs that are currently being copied to the dead-letter topic. */
   readonly dead: number
   /** All records below this offset are finished. */
   readonly startOffset: bigint
   /** The age of the oldest unfinished job in milliseconds. 0: there is none. */
   readonly oldestMs: number
-  /** An operator has paused the group: its workers get no jobs. */
+  /** True if an operator has paused the group, so that its workers get no jobs. */
   readonly paused: boolean
-  /** Jobs that were acknowledged. This and the next five totals count from the creation or the last reset of the queue. */
+  /**
+   * The number of jobs that were acknowledged. This and the other totals (`failed` to `purged`) count from the creation or the last reset
+   * of the queue.
+   */
   readonly completed: number
-  /** Attempts that failed: retries, rejections and expired leases. */
+  /** The total number of failed attempts: retries, rejections and expired leases. */
   readonly failed: number
-  /** Jobs that were copied to the dead-letter topic. */
+  /** The total number of jobs that were copied to the dead-letter topic. */
   readonly deadLettered: number
-  /** Unfinished jobs that retention, or a request to delete records, removed from the log. */
+  /** The total number of unfinished jobs whose records were removed by retention or by a request to delete records. */
   readonly expired: number
-  /** Unfinished jobs that compaction removed from the log. */
+  /** The total number of unfinished jobs whose records were removed by compaction. */
   readonly compacted: number
-  /** Jobs that a purge discarded. */
+  /** The total number of jobs that `purge` discarded. */
   readonly purged: number
   /** When a job was last acknowledged, in milliseconds since 1970. 0: never. */
   readonly lastCompletedMs: number
@@ -145,8 +148,8 @@ export class QueueAdmin {
   }
 
   /**
-   * Restarts the queue: every record from `target` on is a new job, and earlier ones count as finished. Attempts and totals start at 0.
-   * Rejects with `NON_EMPTY_GROUP` while jobs are leased. Returns the new offsets.
+   * Restarts the queue: every record from `target` on is a new job, and earlier records count as finished. Attempt counts and totals are
+   * reset to 0. Returns the new start offset of each partition. Rejects with `NON_EMPTY_GROUP` while jobs are leased.
    */
   async reset(
     { topic, group }: QueueName,

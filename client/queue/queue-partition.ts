@@ -18,7 +18,7 @@ export class QueuePartition {
   readonly partition: number
   /** Settlements for the next request, in order. */
   unsent: PendingSettlement[] = []
-  /** The in-flight request that does not long-poll. There is at most one, so that settlements keep their order. */
+  /** The in-flight request that is not a long poll. There is at most one, so that job settlements reach the leader in order. */
   immediate: InFlightRequest | undefined
   /** The in-flight long poll for jobs. */
   parked: InFlightRequest | undefined
@@ -26,7 +26,7 @@ export class QueuePartition {
   hasMore = false
   /** No requests are sent, because of a leader lookup or a backoff. */
   isSuspended = false
-  /** The worker is stopping and still has to end its long poll. */
+  /** True if the worker is stopping and must still send the request that ends its long poll on this partition. */
   mustLeave = false
   /** Consecutive failures since the last successful response. */
   failureCount = 0

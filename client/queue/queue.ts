@@ -9,16 +9,16 @@ import type { JobHandler, QueueOptions, ReceivedJob, ReceiveOptions, WorkOptions
 import { START_TIMEOUT_MS, WorkSession } from './work-session.ts'
 import type { WorkerSettings } from './worker.ts'
 
-/** A running `work` or `receive` call. It is closed together with the connection. */
+/** A running `work` or `receive` call. It is closed when the client closes. */
 export interface QueueSession {
   readonly ended: Promise<void>
   close(): Promise<void>
 }
 
-/** The parts of the connection that a queue uses. */
+/** The callbacks through which a queue uses the `Tidemark` client that created it. */
 export interface QueueHost {
   readonly opened: (session: QueueSession) => void
-  /** The default of `onWarning`. */
+  /** Reports a warning if the application has not set `onWarning`. */
   readonly warn: (message: string) => void
 }
 
@@ -49,7 +49,7 @@ export class Queue<K, V> {
    * jobs are released. Rejects only with non-retriable errors; an error that the handler throws does not stop the worker.
    */
   async work(handler: JobHandler<K, V>, options: WorkOptions<K, V> = {}): Promise<void> {
-    // Otherwise every job would fail and end up as a dead letter.
+    // Check the handler up front. Without one, every job would fail and end up as a dead letter.
     if (typeof handler !== 'function') throw new TidemarkError('USAGE', 'work requires a handler function as its first argument')
     const settings = { ...workSettings(options), ...this.#common(options), startTimeoutMs: START_TIMEOUT_MS }
     const { signal, onError } = options
@@ -66,8 +66,8 @@ export class Queue<K, V> {
   }
 
   /**
-   * Yields jobs that the application settles itself. Leaving the loop releases prefetched jobs. The loop ends when the connection closes.
-   * Throws `CANCELLED` when `signal` aborts, and non-retriable errors.
+   * Yields jobs that the application settles itself with `ack`, `retry` or `reject`. Leaving the loop releases prefetched jobs. The loop
+   * ends when the connection closes. Throws `CANCELLED` when `signal` aborts, and also throws any non-retriable error.
    */
   async *receive(options: ReceiveOptions = {}): AsyncGenerator<ReceivedJob<K, V>, void, undefined> {
     const receiving = receiveSettings(options)

@@ -32,7 +32,8 @@ export class ReceiveSession<K, V> {
     this.#worker = new Worker(client, settings, {
       capacity: () => {
         this.#waiting = this.#waiting.filter(({ state }) => state === 'waiting')
-        // While the application is processing a job, the next one arrives in the response to its settlement.
+        // Unless the application is waiting for a job, its unsettled jobs count towards `max`. The next job then arrives in the response to
+        // a settlement.
         return settings.max - this.#waiting.length - (this.#wakeUp === undefined ? this.#unsettled.size : 0)
       },
       onJob: (lease) => {
@@ -51,7 +52,7 @@ export class ReceiveSession<K, V> {
     return this.#ended.promise
   }
 
-  /** Throws `UNKNOWN_TOPIC`. */
+  /** Starts leasing jobs. Throws `UNKNOWN_TOPIC` if the topic does not exist. */
   async start(): Promise<void> {
     try {
       await this.#worker.start()
@@ -88,7 +89,8 @@ export class ReceiveSession<K, V> {
   }
 
   /**
-   * Releases prefetched jobs. The application can still settle the jobs that it received, until their leases expire or the client closes.
+   * Stops leasing and releases prefetched jobs. The application can still settle the jobs that it received, until their leases expire or
+   * the client closes.
    */
   close(): Promise<void> {
     this.#closing ??= this.#stop()

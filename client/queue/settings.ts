@@ -18,7 +18,7 @@ export interface WorkSettings extends LeaseSettings {
   readonly backoffMs: number
   readonly backoffMaxMs: number
   readonly closeTimeoutMs: number
-  /** Undefined if handlers have no timeout. */
+  /** The maximum run time of a handler. Undefined if there is no limit. */
   readonly timeoutMs: number | undefined
 }
 
@@ -54,7 +54,7 @@ const KNOWN_RECEIVE: KnownOptions<ReceiveOptions> = {
   signal: true,
 }
 
-/** Throws `USAGE`, `INVALID_GROUP_ID`. */
+/** Validates the options of a queue. Throws `USAGE` or `INVALID_GROUP_ID` for an invalid option. */
 export function checkQueue(options: QueueOptions): void {
   checkKnown(options, KNOWN_QUEUE, 'a queue')
   if (typeof options.group !== 'string')
@@ -63,7 +63,7 @@ export function checkQueue(options: QueueOptions): void {
   checkChoice(options.start ?? 'earliest', ['earliest', 'latest'], 'start')
 }
 
-/** Throws `USAGE`, `INVALID_CONFIG`. */
+/** Validates the options of `Queue.work` and applies defaults. Throws `USAGE` or `INVALID_CONFIG` for an invalid option. */
 export function workSettings<K, V>(options: WorkOptions<K, V>): WorkSettings {
   const { retry = {}, concurrency = 1 } = options
   checkKnown(options, KNOWN_WORK, 'work')
@@ -78,18 +78,18 @@ export function workSettings<K, V>(options: WorkOptions<K, V>): WorkSettings {
   }
 }
 
-/** Throws `USAGE`, `INVALID_CONFIG`. */
+/** Validates the options of `Queue.receive` and applies defaults. Throws `USAGE` or `INVALID_CONFIG` for an invalid option. */
 export function receiveSettings(options: ReceiveOptions): ReceiveSettings {
   checkKnown(options, KNOWN_RECEIVE, 'receive')
   return { ...leaseSettings(options, options.attempts, 'attempts'), max: count(options.max ?? 1, 'max', JOBS_MAX) }
 }
 
-/** Parses a lease duration. Throws `USAGE`, `INVALID_CONFIG`. */
+/** Parses a lease duration to milliseconds. Throws `INVALID_CONFIG` if it is malformed, or `USAGE` if it is out of range. */
 export function leaseMs(duration: Duration, name: string): number {
   return within(parseDuration(duration, name), LEASE_MIN_MS, LEASE_MAX_MS, name)
 }
 
-/** Parses the delay before a retry. Throws `USAGE`, `INVALID_CONFIG`. */
+/** Parses the delay before a retry to milliseconds. Throws `INVALID_CONFIG` if it is malformed, or `USAGE` if it is out of range. */
 export function retryDelayMs(duration: Duration, name: string): number {
   return within(parseDuration(duration, name), 0, DELAY_MAX_MS, name)
 }

@@ -38,7 +38,10 @@ export interface QueueOptions {
 
 /** The retry policy. Durations are milliseconds or strings such as `'10s'`. */
 export interface RetryOptions {
-  /** How many attempts may fail before the job is dead-lettered. A crash that another job may have caused does not count. Default 5. */
+  /**
+   * How many attempts may fail before the job is dead-lettered. If a worker crashes while it holds several jobs, so that the cause is
+   * unclear, the crash does not count as a failed attempt. Default 5.
+   */
   readonly attempts?: number
   /** The delay before the first retry. It doubles with each attempt. Default 10 s. */
   readonly backoff?: Duration
@@ -48,8 +51,9 @@ export interface RetryOptions {
 
 interface TakingOptions {
   /**
-   * With `key`, only the oldest unfinished job of each key is delivered, and it also blocks its key while it waits for a retry. All workers
-   * of a group must use the same value. Default `none`: oldest first, regardless of keys.
+   * The order in which jobs are delivered. `none` (default): oldest first, regardless of keys. `key`: only the oldest unfinished job of
+   * each key is delivered, so later jobs with that key also wait while it waits for a retry. All workers of a group must use the same
+   * value.
    */
   readonly ordering?: 'none' | 'key'
   /** The time until the jobs of an unresponsive worker are redelivered: 1 s to 12 h. Default 30 s. */
@@ -80,7 +84,10 @@ export interface WorkOptions<K = unknown, V = unknown> extends TakingOptions {
 export interface ReceiveOptions extends TakingOptions {
   /** Maximum number of jobs that are leased at a time. Other workers cannot receive them meanwhile. Default 1. */
   readonly max?: number
-  /** How many attempts may fail before the job is dead-lettered. A crash that another job may have caused does not count. Default 5. */
+  /**
+   * How many attempts may fail before the job is dead-lettered. If a worker crashes while it holds several jobs, so that the cause is
+   * unclear, the crash does not count as a failed attempt. Default 5.
+   */
   readonly attempts?: number
 }
 

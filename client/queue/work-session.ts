@@ -14,7 +14,10 @@ import type { WorkSettings } from './settings.ts'
 import type { Job, JobHandler, WorkOptions } from './types.ts'
 import { Worker, type WorkerSettings } from './worker.ts'
 
-/** The number of jobs finished in this window determines how many are prefetched, so that free handlers do not wait for the node. */
+/**
+ * The time window over which the handlers' throughput is measured. The number of jobs finished in one window determines how many are
+ * prefetched, so that a free handler need not wait for the node.
+ */
 const PREFETCH_WINDOW_MS = 100
 const PREFETCH_MAX = 1000
 /** A prefetched job that has not started within this time is released to other workers. */
@@ -31,9 +34,12 @@ export class WorkSession<K, V> {
   readonly #worker: Worker
   readonly #pool: HandlerPool
   readonly #ended = Promise.withResolvers<void>()
-  /** Jobs finished since `sinceMs`, and in the `PREFETCH_WINDOW_MS` before that. */
+  /** The recent throughput: `doneCount` jobs have finished since `sinceMs`, and `beforeCount` in the `PREFETCH_WINDOW_MS` before that. */
   #recent = { sinceMs: 0, doneCount: 0, beforeCount: 0 }
-  /** Suspects that wait to run alone; the first may be running. No other job starts while there are any. */
+  /**
+   * Suspect jobs, which may be crashing their workers and therefore run one at a time. The first may be running. No other job starts while
+   * this list is not empty.
+   */
   readonly #suspects: Lease[] = []
   #isolated: Promise<void> = Promise.resolve()
   #failure: { readonly error: unknown } | undefined
@@ -63,7 +69,7 @@ export class WorkSession<K, V> {
     return this.#ended.promise
   }
 
-  /** Resolves after `close`. Rejects with non-retriable errors. */
+  /** Starts the worker, and resolves when the session has been closed. Rejects if a non-retriable error stopped the session. */
   async run(): Promise<void> {
     await this.#worker.start().catch((error: unknown) => {
       // Ignore the error if the session was closed during startup.
@@ -86,7 +92,7 @@ export class WorkSession<K, V> {
     this.#pool.clear()
     await waitAtMost(timers, closeTimeoutMs, Promise.all([this.#pool.idle(), this.#isolated]))
     this.#worker.abortAll(new TidemarkError('CLOSED', 'the worker was stopped before the handler finished'))
-    // Handlers that observe the signal finish in this event loop turn.
+    // Give handlers one event loop turn to react to the abort.
     await new Promise<void>((resolve) => timers.nextTurn(resolve))
     await waitAtMost(timers, Math.max(LAST_SETTLEMENTS_MS, closeTimeoutMs / 2), this.#worker.drained())
     this.#worker.end()
@@ -105,7 +111,10 @@ export class WorkSession<K, V> {
     else this.#pool.add(`${lease.partition} ${lease.record.offset} ${lease.attempt}`, () => this.#handle(lease))
   }
 
-  /** Never rejects. A suspect is settled before the next job starts, or a crash in that job would count against it. */
+  /**
+   * Runs the suspect jobs one at a time, after all other handlers have finished. Each suspect's result is confirmed before the next job
+   * starts, so that a crash in the next job is not attributed to the suspect. Never rejects.
+   */
   async #runSuspects(): Promise<void> {
     this.#worker.releaseWaiting()
     await this.#pool.idle()
@@ -120,7 +129,7 @@ export class WorkSession<K, V> {
 
   #prefetchCount(): number {
     const { sinceMs, doneCount, beforeCount } = this.#recent
-    // No job has finished recently: the handlers are slow, or the queue was empty.
+    // Do not prefetch if no job has finished recently: the handlers are slow, or the queue was empty.
     if (this.#client.runtime.clock.monotonic() - sinceMs > 3 * PREFETCH_WINDOW_MS) return 0
     return Math.min(PREFETCH_MAX, 2 * Math.max(doneCount, beforeCount))
   }
@@ -177,7 +186,8 @@ export class WorkSession<K, V> {
     const { timers } = this.#client.runtime
     const timer = timers.after(timeoutMs, () => {
       timedOut.reject(error)
-      // Abort in the next turn, when the job is already settled: it is redelivered even if the handler keeps running.
+      // Abort the handler's signal only in the next event loop turn. By then the job's retry has been requested, so the job is redelivered
+      // even if the handler keeps running.
       timers.nextTurn(() => lease.abort(error))
     })
     try {
@@ -187,7 +197,7 @@ export class WorkSession<K, V> {
     }
   }
 
-  /** Does not wait for the response, so the next handler can start immediately. */
+  /** Reports the outcome of a job to the node. Does not wait for the response, so the next handler can start immediately. */
   #settle(lease: Lease, job: Job<K | Buffer, V | Buffer>, outcome: JobOutcome, error?: unknown): void {
     if (error !== undefined) this.#onError?.(error, job)
     const afterMs = outcome === JobOutcome.RETRY && !lease.signal.aborted ? this.#backoffMs(lease.attempt) : 0

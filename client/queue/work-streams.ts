@@ -5,7 +5,10 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { RequestStream } from '../transport/request-stream.ts'
 import type { InFlightRequest } from './queue-partition.ts'
 
-/** Each partition has at most two requests in flight, and a node stops reading a stream at `limits.requests_per_stream` (1,024) of them. */
+/**
+ * The maximum number of partitions that share a stream. Each partition has at most two requests in flight, and a node stops reading a
+ * stream that has `limits.requests_per_stream` (1,024) pending requests.
+ */
 const PARTITIONS_PER_STREAM = 250
 
 export interface WorkStreamEvents {
@@ -25,7 +28,7 @@ export class WorkStreams {
     this.#events = events
   }
 
-  /** Returns the request as it was sent. */
+  /** Sends a request on the stream for its node and partition. Returns the request with its correlation id added. */
   send(request: Omit<InFlightRequest, 'correlationId'>, message: Omit<WorkRequest, 'correlationId'>): InFlightRequest {
     const key = `${request.address} ${Math.floor(request.partition.partition / PARTITIONS_PER_STREAM)}`
     let stream = this.#streams.get(key)

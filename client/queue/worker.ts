@@ -1,13 +1,15 @@
 /**
- * A worker: leases jobs from all partitions of a topic, extends their leases, and sends their settlements.
+ * A queue worker: leases jobs from all partitions of a topic, extends their leases, and sends their settlements (acknowledge, retry or
+ * reject).
  *
  * - Each partition has at most two requests in flight. One returns immediately: it carries settlements, and leases jobs if any are
  *   available. The other is a long poll for jobs.
- * - Partitions with jobs share the session's free capacity in round-robin order. Long polls may return a few more jobs than that. A job
- *   that is not started in time is released, which does not count as an attempt.
- * - A lease is extended until its job is settled. If the extensions fail, its signal aborts shortly before the job can be redelivered.
- * - A lease counts from when the node responded, not from when the response was read, because the response may have been delayed or the
- *   process stalled.
+ * - The number of jobs that the application can accept is divided among the partitions that have jobs, in round-robin order. Long polls may
+ *   return a few more jobs than that. A job that is not started in time is released, which does not count as an attempt.
+ * - A lease is extended until its job is settled. If the extensions fail, the job's signal aborts shortly before the job can be
+ *   redelivered.
+ * - A lease starts when the node responded, not when the response was read, because the response may have been delayed or this process may
+ *   have stalled.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome, type LeasedJob, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
@@ -23,11 +25,11 @@ import { type InFlightRequest, QueuePartition } from './queue-partition.ts'
 import type { LeaseSettings } from './settings.ts'
 import { WorkStreams } from './work-streams.ts'
 
-/** The node's limit for one response. */
+/** The maximum number of jobs that a node returns in one response. */
 const JOBS_PER_REQUEST = 1000
 /** Maximum duration of a long poll. */
 const MAX_WAIT_MS = 30_000
-/** A long poll times out this long after its response was due. */
+/** The extra time allowed for a long poll's response, on top of `MAX_WAIT_MS`. */
 const RESPONSE_GRACE_MS = 30_000
 /** The worker backs off if a long poll returns empty within this time. */
 const MIN_POLL_MS = 100
@@ -42,12 +44,12 @@ export interface WorkerSettings extends LeaseSettings {
   readonly fromEnd: boolean
   /** A job that has not started within this time is released. */
   readonly startTimeoutMs: number
-  /** Called at most once. */
+  /** Reports a warning from a node. Called at most once per worker. */
   readonly onWarning: (message: string) => void
 }
 
 export interface WorkerEvents {
-  /** How many more jobs the session can accept, including those that are already requested. */
+  /** Returns how many more jobs the session can accept. Jobs that have been requested but have not arrived are not subtracted. */
   capacity(): number
   onJob(lease: Lease): void
   /** Reports a non-retriable error. */
@@ -66,12 +68,12 @@ export class Worker {
   readonly #settings: WorkerSettings
   readonly #events: WorkerEvents
   readonly #streams: WorkStreams
-  /** In round-robin order. */
+  /** The partitions of the topic, in round-robin order. */
   #partitions: QueuePartition[] = []
   readonly #leases = new Set<Lease>()
   readonly #timers = new Set<Timer>()
   #hasWarned = false
-  /** Jobs requested by in-flight requests, not counting long polls. */
+  /** The number of jobs that in-flight requests have requested, not counting long polls. */
   #expectedCount = 0
   #state: 'new' | 'running' | 'stopping' | 'ended' = 'new'
   #isScheduled = false
@@ -88,7 +90,7 @@ export class Worker {
     })
   }
 
-  /** Throws `UNKNOWN_TOPIC`. */
+  /** Looks up the topic's partitions and starts leasing jobs. Throws `UNKNOWN_TOPIC` if the topic does not exist. */
   async start(): Promise<void> {
     const { partitions } = await this.#client.refresh(this.#settings.topic, true)
     if (this.#state !== 'new') return
@@ -121,8 +123,11 @@ export class Worker {
   }
 
   /**
-   * Call before `begin` of a suspect, when no other job is running. From then on an expiry of its lease counts against it, so the
-   * settlements of other jobs are sent first. If the start cannot be reported, the job is released.
+   * Tells the node that a suspect job, one that may be crashing its workers, is about to run. Call this before `begin`, when no other job
+   * is running.
+   *
+   * From then on, an expiry of the lease counts as a failed attempt of this job, so the settlements of other jobs are sent first. If the
+   * node cannot be notified, the job is released.
    */
   async startAlone(lease: Lease): Promise<void> {
     await this.drained()
@@ -130,7 +135,7 @@ export class Worker {
     await this.settle(lease, JobOutcome.EXTEND, { afterMs: this.#settings.leaseMs, isStart: true }).catch(() => this.release(lease))
   }
 
-  /** Releases the jobs that have not started, except suspects. */
+  /** Releases the jobs that have not started, except suspect jobs, which are waiting to run alone. */
   releaseWaiting(): void {
     for (const lease of [...this.#leases]) if (lease.state === 'waiting' && !lease.isSuspect) this.release(lease)
   }
@@ -156,13 +161,17 @@ export class Worker {
   stop(): void {
     if (this.#state !== 'new' && this.#state !== 'running') return
     this.#state = 'stopping'
-    // Jobs in a response that arrives after the stream has closed would wait for their leases to expire.
+    // End the long polls explicitly. Otherwise they could lease jobs after the stream has closed, and those jobs would be stuck until their
+    // leases expire.
     for (const partition of this.#partitions) partition.mustLeave = partition.parked !== undefined
     for (const lease of [...this.#leases]) if (lease.state === 'waiting') this.release(lease)
     this.schedule()
   }
 
-  /** Resolves when no settlement is pending. With `isForLeases`, it also waits until no lease is left. */
+  /**
+   * Resolves when all job settlements have been confirmed or have failed. If `isForLeases` is true, also waits until the worker holds no
+   * leases.
+   */
   drained(isForLeases = false): Promise<void> {
     const { promise, resolve } = createDeferred<void>()
     this.#waiters.add({ isForLeases, resolve })
@@ -214,7 +223,10 @@ export class Worker {
     this.#checkDrained()
   }
 
-  /** Returns false if the leader has to be looked up first. */
+  /**
+   * Sends a request that carries the partition's pending settlements and leases up to `maxJobs` jobs. Returns false, and starts a lookup
+   * instead, if the leader is unknown.
+   */
   #send(partition: QueuePartition, maxJobs: number, isParked: boolean): boolean {
     const { group, topic, leaseMs, attemptsMax, order, fromEnd } = this.#settings
     const address = this.#client.knownTopic(topic)?.partitions[partition.partition]?.address
@@ -317,8 +329,8 @@ export class Worker {
     const { lease, outcome, afterMs, mayBeApplied } = settlement
     const isExtension = outcome === JobOutcome.EXTEND
     if (isExtension) lease.isExtending = false
-    // If an earlier request got no response and the lease has not expired, that request must have settled the job: no other worker can have
-    // leased it.
+    // The node may report a lease as lost because an earlier attempt, whose response never arrived, already settled the job. That must be
+    // the case if the lease has not expired, because no other worker can have leased the job.
     const wasSettled = mayBeApplied && !isExtension && lease.untilMs > this.#client.runtime.clock.monotonic()
     if (!isLost || wasSettled) {
       if (isExtension) lease.untilMs = sentMs + afterMs
@@ -329,7 +341,10 @@ export class Worker {
     settlement.reject(this.#leaseError(lease, 'is no longer leased to this worker'))
   }
 
-  /** `respondedMs` is a lower bound for the time at which the node responded. */
+  /**
+   * Starts tracking a job that the node has leased to this worker. The lease counts from `respondedMs`, the earliest time at which the node
+   * can have responded.
+   */
   #addLease({ partition }: QueuePartition, { offset, attempt, leaseMs, record, suspect }: LeasedJob, respondedMs: number): void {
     const arrivedMs = this.#client.runtime.clock.monotonic()
     const lease = new Lease({
@@ -350,7 +365,10 @@ export class Worker {
     this.#onRequestError(request, error)
   }
 
-  /** Requeues the settlements for the next request. The failed request may have been applied, even if the node returned an error. */
+  /**
+   * Handles a failed request: requeues its settlements, then backs off or fails the worker. The request may have been applied even if the
+   * node returned an error.
+   */
   #onRequestError({ partition, settlements }: InFlightRequest, error: TidemarkError): void {
     for (const settlement of settlements) {
       settlement.mayBeApplied = true
@@ -429,7 +447,8 @@ export class Worker {
   #checkLease(lease: Lease, nowMs: number): void {
     const { leaseMs, startTimeoutMs } = this.#settings
     const leftMs = lease.untilMs - nowMs
-    // If the application extends the lease itself, the node decides whether it has expired, so wait slightly past the expiry.
+    // An automatically extended lease is treated as lost slightly before it expires. A lease that the application extends itself is kept
+    // slightly longer, so that the node decides whether it has expired.
     if (leftMs <= (lease.isAutoExtended ? leaseMs / 10 : -leaseMs / 10)) this.#lose(lease, 'expired')
     else if (lease.state === 'waiting' && !lease.isSuspect && nowMs - lease.arrivedMs > startTimeoutMs) this.release(lease)
     else if (lease.isAutoExtended && !lease.isExtending && leftMs < (leaseMs * 2) / 3) {

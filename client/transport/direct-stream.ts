@@ -25,12 +25,12 @@ export interface DirectCodec<Out, In> {
 
 export interface DirectStreamOptions<Out, In> {
   readonly method: DirectMethod
-  /** `host:port`. */
+  /** The address of the node, as `host:port`. */
   readonly address: string
   readonly clientId: string
   /** The value of the `authorization` header, if any. */
   readonly authorization: string | undefined
-  /** Undefined for plaintext. */
+  /** The TLS configuration. Undefined for a plaintext connection. */
   readonly tls: TlsClient | undefined
   readonly codec: DirectCodec<Out, In>
   readonly watch: Omit<WatchRules, 'isAwaited' | 'ping'>
@@ -79,7 +79,8 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
     })
     const first = { method, clientId, address, authorization }
     const opening = messageFrame((message: OpenStream) => OpenStream.encode(message).finish(), first)
-    // Use a single write. If more data reached a node after it rejected the preface and closed, its response would be lost.
+    // Send the preface and the opening message in one write. A node without direct streams closes the connection after the preface, and
+    // data that arrived after that would cause its response to be lost.
     this.#write([Buffer.concat([Buffer.from(DIRECT_PREFACE), ...opening])])
   }
 
@@ -125,7 +126,7 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
       this.#failure = decodeErrorDetail(bytes)
       this.#socket.destroy()
     } else if (this.#unsent !== undefined && bytes.length > 0) {
-      this.#socket.destroy() // not a direct stream handshake
+      this.#socket.destroy() // a direct stream handshake is answered with an empty message, so this peer does not support it
     } else if (this.#unsent !== undefined) {
       const unsent = this.#unsent
       this.#unsent = undefined

@@ -31,20 +31,24 @@ import { zeroCopyWriter } from './zero-copy-requests.ts'
 const IDLE_MS = 5 * 60_000
 
 /**
- * A node allows `limits.streams_per_connection` (256) concurrent calls per connection and queues the rest. Streams are long-lived, so they
- * must leave capacity for unary calls.
+ * The maximum number of streams per gRPC channel. A node allows `limits.streams_per_connection` (256) concurrent calls per connection and
+ * queues the rest. Streams are long-lived, so they must leave capacity for unary calls.
  */
 const STREAMS_PER_CHANNEL_MAX = 100
 
 /** The maximum number of direct streams per node. Each uses its own connection, so further streams are multiplexed over gRPC. */
 const DIRECT_STREAMS_MAX = 8
 
-/** How long to use only gRPC for a node without direct streams. Afterwards they are tried again, in case it was upgraded. */
+/**
+ * How long to use only gRPC after a node turned out not to support direct streams. Direct streams are then tried again, in case the node
+ * was upgraded.
+ */
 const DIRECT_RETRY_AFTER_MS = 60_000
 
 const OPTIONS: grpc.ChannelOptions = {
   ...CHANNEL_OPTIONS,
-  // Callers apply their own backoff. A long channel backoff would fail calls after the node has recovered.
+  // Keep the reconnect backoff short, because callers apply their own. With a long one, calls would keep failing after the node has
+  // recovered.
   'grpc.max_reconnect_backoff_ms': 100,
   'grpc.client_idle_timeout_ms': IDLE_MS,
 }
@@ -67,11 +71,11 @@ async function loadRareCalls(): Promise<Readonly<Record<string, Definition>>> {
 export interface GrpcTransportOptions {
   /** Identifies the application in node logs. */
   readonly clientId?: string | undefined
-  /** Uses the proxy from the environment, except for the local machine. */
+  /** Connects through the HTTP proxy named in the environment, except to addresses on the local machine. */
   readonly proxy?: boolean
   /** The addresses configured by the user, as opposed to those advertised by nodes. */
   readonly bootstrap?: readonly string[]
-  /** Default: plaintext. */
+  /** Enables TLS. Default: plaintext. */
   readonly tls?: boolean | TlsOptions | undefined
   /** Replaces the grpc-js client, for simulations. */
   readonly dial?: Dial
@@ -150,8 +154,8 @@ function dropIdle(connections: Map<string, GrpcConnection>, nowMs: number): void
 }
 
 /**
- * Each kind of traffic has its own connections. Otherwise a heartbeat could be delayed behind a large record on a slow link, and Node does
- * not read from a socket while it has a large write backlog.
+ * The kinds of traffic, each of which has its own connections. On a shared connection, a heartbeat could be delayed behind a large record
+ * on a slow link. In addition, Node.js does not read from a socket that has a large write backlog.
  */
 type TrafficKind = 'calls' | 'produce' | 'fetch' | 'work'
 
@@ -182,7 +186,7 @@ class GrpcConnection implements Connection {
   readonly #direct = new Set<MessageStream<never>>()
   /** The monotonic time from which direct streams may be used. */
   #directFromMs: number
-  /** The first channel carries unary calls and stays open until `close`. */
+  /** The gRPC channels to this node. The first carries unary calls and stays open until `close`. */
   readonly #channels: [Channel, ...Channel[]]
   #openCalls = 0
   #usedMs: number
@@ -275,7 +279,7 @@ class GrpcConnection implements Connection {
     return this.#open(channel, call, events)
   }
 
-  /** Cancels the streams first, because closing a channel does not end its calls. */
+  /** Closes all streams and channels. The streams are cancelled first, because closing a channel does not end its calls. */
   close(): void {
     for (const stream of this.#direct) stream.close()
     for (const { client, streams } of this.#channels) {
@@ -361,7 +365,7 @@ class GrpcConnection implements Connection {
   ): MessageStream<Out> {
     let isClosed = false
     channel.streams.add(call)
-    // A cancelled stream does not always emit `close`, but always a status.
+    // Detect the end of the call by its `status` event, because a cancelled stream does not always emit `close`.
     call.on('status', () => this.#ended(channel, call))
     const closeWith = (error: TidemarkError): void => {
       if (isClosed) return

@@ -18,7 +18,7 @@ interface Numbered {
 
 /** The state that the owner keeps for a pending request. */
 export interface SentRequest extends Numbered {
-  /** Monotonic. */
+  /** Monotonic time at which the request was sent. */
   readonly sentMs: number
 }
 
@@ -37,7 +37,7 @@ export class RequestStream<Request extends SentRequest, Out extends Numbered, Re
   readonly #address: string
   readonly #open: (connection: Connection, events: StreamEvents<Response>) => MessageStream<Out>
   readonly #owner: RequestStreamOwner<Request, Response>
-  /** In send order. */
+  /** The requests that await a response, by correlation id, in the order in which they were sent. */
   readonly #pendingRequests = new Map<number, Request>()
   #stream: MessageStream<Out> | undefined
   #nextId = 1
@@ -65,7 +65,10 @@ export class RequestStream<Request extends SentRequest, Out extends Numbered, Re
     return this.#nextId++
   }
 
-  /** `request` and `message` have the same correlation id. */
+  /**
+   * Sends `message`, opening the stream if necessary, and tracks `request` until the response arrives. Both must have the same correlation
+   * id.
+   */
   send(request: Request, message: Out): void {
     this.#usedMs = request.sentMs
     this.#pendingRequests.set(request.correlationId, request)

@@ -96,9 +96,9 @@ export interface CallOptions {
 
 /** The sending side of a stream. Responses are delivered to `StreamEvents`. */
 export interface MessageStream<Out> {
-  /** Sends a message. Does nothing after `closed` was called. */
+  /** Sends a message. Does nothing once the stream has closed. */
   send(message: Out): void
-  /** Closes the stream without calling `closed`. */
+  /** Closes the stream without calling `StreamEvents.closed`. */
   close(): void
 }
 

@@ -15,8 +15,8 @@ const HOSTNAME_MISMATCH =
   /(?:is not in the cert's (?:altnames|list): |its certificate is only valid for )([\w*:-]+(?:(?: Address:|, |\.)[\w*:-]+)*)/
 
 /**
- * Maps TLS errors from OpenSSL and Node to readable reasons. Each pattern also matches its own replacement, because messages can be
- * processed twice.
+ * Maps TLS errors from OpenSSL and Node to readable reasons. Each pattern also matches the reason that replaces it, because an already
+ * translated message can be translated again.
  */
 const TLS_ERRORS: readonly (readonly [RegExp, string])[] = [
   [/self.signed certificate|unable to (get|verify)|its certificate is signed by an unknown CA/i, UNKNOWN_CA],
@@ -40,7 +40,10 @@ export function unreachableReason(text: string): string | undefined {
   return SYSTEM_CODE.exec(text)?.[0] ?? (DNS_FAILURE_PATTERN.test(text) ? DNS_FAILURE : undefined)
 }
 
-/** Set `isAdvertised` if a node advertised the address and it has never responded. The message then points to the `advertise` setting. */
+/**
+ * Builds the error message for an unreachable address. Pass `isAdvertised` if a node advertised the address and it has never responded; the
+ * message then suggests checking the node's `advertise` setting.
+ */
 export function unreachableText(address: string, details: string, isAdvertised = false): string {
   const reason = unreachableReason(details)
   const hint = `; this is the advertised address of a node: if the node is up, set its \`advertise\` to an address that this client can reach`

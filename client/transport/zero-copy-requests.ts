@@ -1,9 +1,10 @@
 /**
  * Writes produce requests to the socket without copying their record batches.
  *
- * grpc-js copies each message into a new buffer to add the frame header, which would be most of a producer's garbage. This module writes
- * directly to the underlying HTTP/2 stream once the stream has received a response (before that, grpc-js may restart it on another
- * connection) and grpc-js has no pending writes. grpc-js still handles everything else.
+ * grpc-js copies each message into a new buffer to add the frame header, and these copies would be most of a producer's garbage. This
+ * module instead writes directly to the underlying HTTP/2 stream when two conditions hold: grpc-js has no pending writes, and the stream
+ * has received a response. Before the first response, grpc-js may still restart the call on another connection. grpc-js handles everything
+ * else.
  *
  * If a new grpc-js version hides the stream, requests are copied again and test/integration/zero-copy.test.ts fails.
  */
