@@ -1,7 +1,7 @@
 /**
- * A run with `--auth`: the nodes enforce ACLs and authenticate to each other. The HTTP clients and the webhook act as a user with a token,
- * who is the only one besides the administrator with access to their topic, so a forwarded request fails unless it carries that principal.
- * All other clients are anonymous.
+ * Sets up authentication for a chaos run with `--auth`: the nodes enforce ACLs and authenticate to each other. The HTTP clients and the
+ * webhook authenticate as one user, with a token. Only that user and the administrator may access the HTTP topic, so a forwarded request
+ * fails unless it carries the caller's principal. All other clients are anonymous.
  */
 import { randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'

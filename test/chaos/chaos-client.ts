@@ -1,4 +1,4 @@
-/** A client process of a run. Each restart is a new incarnation ("life") with its own history. */
+/** Starts and restarts one client process of a chaos run. Each start is a new incarnation ("life") with its own history file. */
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { StartedProcess } from '../support/started-process.ts'

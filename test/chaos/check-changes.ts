@@ -1,9 +1,10 @@
 /**
- * Checks topic creations, configuration changes and deletions. Each topic is changed sequentially by one process. An indeterminate change
- * may take effect until a later change succeeds, and an indeterminate creation at any time. The checker tracks the set of possible states
- * of each topic; every response and the final state must match one of them.
+ * Checks topic creations, configuration changes and deletions. Each topic is changed sequentially by one process. A change with an unknown
+ * outcome may take effect until a later change succeeds. A creation with an unknown outcome may take effect at any time. The checker tracks
+ * the set of possible states of each topic; every response and the final state must match one of them.
  *
- * If a creation was retried, its first request could recreate the topic after a deletion. This check would report that.
+ * If a creation was retried, its delayed first request could recreate the topic after a deletion. This check would report that as an
+ * anomaly.
  */
 import type { Anomaly } from './anomalies.ts'
 import type { Entry } from './history.ts'
@@ -23,7 +24,7 @@ class Topic {
     this.#open.add(change)
   }
 
-  /** Returns false if the response matches no possible state. */
+  /** Updates the possible states with the response to a change. Returns false if no possible state explains the response. */
   end(change: Invoked, ended: Ended): boolean {
     this.#open.delete(change)
     const before = this.#reachable()
@@ -31,7 +32,7 @@ class Topic {
     const { verb, value } = change
     if (ended.type === 'ok') {
       this.#states = new Set([verb === 'delete' ? GONE : value])
-      // A delayed request now carries a stale version of the topic, so it cannot take effect.
+      // Earlier alterations and deletions that are still in flight now carry a stale version of the topic, so they cannot take effect.
       for (const open of this.#open) if (open.verb !== 'create') this.#open.delete(open)
       // A retried deletion succeeds even if the topic is already gone.
       return verb === 'delete' || (verb === 'create' ? wasGone : wasThere)
@@ -50,7 +51,7 @@ class Topic {
     return this.#reachable().has(state)
   }
 
-  /** The states that any subset of the open changes can produce, in any order. */
+  /** Returns every state that the topic can reach if any of the unresolved changes take effect, in any order. */
   #reachable(): ReadonlySet<string> {
     const reachable = new Set(this.#states)
     for (const state of reachable) for (const { verb, value } of this.#open) reachable.add(next(state, verb, value))

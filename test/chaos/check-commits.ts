@@ -5,7 +5,7 @@ import { type Entry, GOES_ON } from './history.ts'
 export function checkCommits(history: readonly Entry[]): Anomaly[] {
   const groupOf = new Map<string, string>()
   const asked = new Map<string, string>()
-  /** The group, partition and offset of each commit, by process and id. */
+  /** The group, partition and offset of each commit that has not definitely failed, keyed by process and operation id. */
   const commits = new Map<string, string>()
   const failed = new Map<string, string>()
   const seen = new Map<string, string>()
@@ -30,7 +30,7 @@ export function checkCommits(history: readonly Entry[]): Anomaly[] {
       commits.delete(id)
     }
   }
-  // Another member may have committed the same offset.
+  // The offset of a failed commit may be visible if another commit, which may have succeeded, had the same offset.
   const explained = new Set(commits.values())
   return [...failed].flatMap(([place, what]): Anomaly[] =>
     seen.has(place) && !explained.has(place)

@@ -1,21 +1,25 @@
 /**
- * Checks that processes exit only when stopped, and in the requested way. A node may exit by itself in two cases: its quorum state is
- * corrupt (it recovers from any other corrupt file), or its disk is full, so that it cannot start or record a clean shutdown. The fault
- * must have hit that node, and the node must log the cause and exit with status 1.
+ * Checks that a process exits only when the test stops it, and in the way that the test requested. A node may exit by itself in two cases:
+ * - Its quorum state is corrupt. (It must recover from any other corrupt file.)
+ * - Its disk is full, so that it cannot start or record a clean shutdown.
+ *
+ * In both cases the fault must have been injected on that node, and the node must log the cause and exit with status 1.
  */
 import type { Anomaly } from './anomalies.ts'
 import type { Entry } from './history.ts'
 
 type End = Extract<Entry, { readonly op: 'end' }>
 
-/** The node refuses to start on its data directory, or fails to read or write the metadata log while running. */
+/** Matches the output of a node that exits because of corrupt data, at start-up or when it later accesses the metadata log. */
 const BY_DAMAGE =
   /^error: .* \[(?:DATA_DIR_INVALID|CORRUPT_\w+)\]|"error":"(?:STORAGE_FAILED|DATA_DIR_INVALID|CORRUPT_\w+): .*"msg":"cluster\.lost"/m
 const BY_FULL_DISK = /^error: .* \[DISK_FULL\]/m
-/** Matches a fault target such as `node-2: controller/…, <kind of damage>`. */
+/** Extracts the node name from a fault that corrupted quorum state, described as `node-2: controller/…, <kind of damage>`. */
 const OF_QUORUM = /^([^:]+): controller\//
 const SHOWN_MAX = 800
-/** A failing node shuts down cleanly first, so it may exit after the cluster has recovered and its disk has free space again. */
+/**
+ * How long after the cluster's recovery a node may still exit because its disk was full. A failing node first shuts down, which takes time.
+ */
 const CLOSING_MS = 10_000
 
 export function checkEnds(history: readonly Entry[]): Anomaly[] {

@@ -6,11 +6,14 @@ import type { ErrorCode } from '../../protocol/errors.ts'
 import type { Anomaly } from './anomalies.ts'
 import type { Entry } from './history.ts'
 
-/** Errors of a producer, which retries every failure until its deadline. */
+/** Errors allowed for a send of the tidemark producer, which retries every failure until its deadline. */
 const OF_SENDS: readonly ErrorCode[] = ['DELIVERY_TIMED_OUT', 'REQUEST_TIMED_OUT', 'UNAVAILABLE', 'BUFFER_FULL', 'CLOSED', 'CANCELLED']
-/** A non-idempotent producer does not retry a batch that may have been written, because that could duplicate it. */
+/** Additional error allowed for a non-idempotent producer, which does not retry a batch that may already have been written. */
 const WITHOUT_SEQUENCES: ErrorCode = 'NOT_ENOUGH_REPLICAS_AFTER_APPEND'
-/** Kafka producers exhaust their retries and fail with the last error, which for idempotent ones may come from requesting a producer id. */
+/**
+ * Errors allowed for a send of a Kafka producer, which fails with its last error when it exhausts its retries. The coordinator errors come
+ * from an idempotent producer's request for a producer id.
+ */
 const OF_KAFKA_SENDS: readonly ErrorCode[] = [
   'UNAVAILABLE',
   'REQUEST_TIMED_OUT',
@@ -21,7 +24,7 @@ const OF_KAFKA_SENDS: readonly ErrorCode[] = [
   'COORDINATOR_NOT_AVAILABLE',
   'COORDINATOR_LOAD_IN_PROGRESS',
 ]
-/** Errors of Kafka consumers, from fetches and from the group protocol. */
+/** Errors allowed for Kafka consumers, from fetches and from the group protocol. */
 const OF_KAFKA_CONSUMERS: readonly ErrorCode[] = [
   'UNAVAILABLE',
   'REQUEST_TIMED_OUT',
@@ -34,9 +37,14 @@ const OF_KAFKA_CONSUMERS: readonly ErrorCode[] = [
   'ILLEGAL_GENERATION',
   'UNKNOWN_MEMBER_ID',
 ]
-/** Calls fail with their last error, when a node is unresponsive or shutting down. */
+/**
+ * Errors allowed for commits, jobs and topic changes alike: a call fails with its last error if a node is unresponsive or shutting down.
+ */
 const OF_CALLS: readonly ErrorCode[] = ['REQUEST_TIMED_OUT', 'UNAVAILABLE', 'SHUTTING_DOWN', 'CLOSED', 'CANCELLED']
-/** Commits also fail when the coordinator moves or has too few replicas, and when the member has lost its partition or membership. */
+/**
+ * Errors allowed for an offset commit. The coordinator may move or have too few replicas, and the member may lose its partition or its
+ * membership.
+ */
 const OF_COMMITS: readonly ErrorCode[] = [
   ...OF_CALLS,
   'NOT_COORDINATOR',
@@ -47,11 +55,14 @@ const OF_COMMITS: readonly ErrorCode[] = [
   'STALE_MEMBER_EPOCH',
   'UNKNOWN_MEMBER_ID',
 ]
-/** Workers also lose their leases when no node is reachable. */
+/** Errors allowed for acknowledging or retrying a job. The worker's lease may expire while no node is reachable. */
 const OF_JOBS: readonly ErrorCode[] = [...OF_CALLS, 'INVALID_RECORD_STATE']
-/** Additional errors of commits while a disk is full. */
+/** Additional errors allowed for commits and for Kafka clients while a disk is full. */
 const OF_FULL_DISKS: readonly ErrorCode[] = ['DISK_FULL', 'STORAGE_FAILED']
-/** Registrars do not check whether a topic exists. While a node is down, a topic with three replicas cannot be created. */
+/**
+ * Errors allowed for each kind of topic change. The test client changes topics without checking whether they exist, and a topic with three
+ * replicas cannot be created while a node is down.
+ */
 const OF_CHANGES = {
   create: [...OF_CALLS, 'NOT_CONTROLLER', 'TOPIC_ALREADY_EXISTS', 'INVALID_REPLICATION_FACTOR'],
   alter: [...OF_CALLS, 'NOT_CONTROLLER', 'UNKNOWN_TOPIC'],

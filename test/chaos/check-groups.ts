@@ -1,12 +1,12 @@
 /**
- * Checks consumer groups: each partition has one owner, no record is skipped, and committed offsets do not go back.
+ * Checks consumer groups: each partition has one owner, no record is skipped, and committed offsets do not decrease.
  *
- * Epochs define the order: once a partition is assigned in an epoch, operations of lower epochs are invalid. Where two processes are
- * compared by time, the old owner is blamed only for its second delivery after the takeover, because it must check its ownership between
- * deliveries.
+ * Assignment epochs define the order: once a partition is assigned in an epoch, operations of lower epochs are invalid. A member must check
+ * its ownership between deliveries, so one delivery may be in progress when another member takes over. Only the old owner's second delivery
+ * after the takeover is therefore an anomaly.
  *
- * Kafka consumers do not make that check. They process fetched records until the coordinator responds, and only their commits are rejected.
- * `check-kafka-commits.ts` checks their accepted commits.
+ * Kafka consumers do not check their ownership between deliveries. They process fetched records until the coordinator reports the
+ * rebalance, and only their commits are rejected. `check-kafka-commits.ts` checks their accepted commits.
  */
 import type { Anomaly } from './anomalies.ts'
 import { endOf } from './check-order.ts'
@@ -29,11 +29,11 @@ interface Commit {
 class PartitionState {
   readonly takes = new Map<number, Take>()
   newest: Take | undefined
-  /** By epoch: the highest offset that was acknowledged, or returned to an observer while that epoch was the latest. */
+  /** The highest committed offset of each assignment epoch, known from an acknowledged commit or from a query during that epoch. */
   readonly committed = new Map<number, number>()
   /** The offset after the last record delivered to any member. */
   delivered = 0
-  /** For each former owner, the number of deliveries since the takeover. */
+  /** For each former owner of the partition, the number of deliveries that it received after the current owner took over. */
   readonly late = new Map<string, number>()
 }
 
@@ -48,7 +48,7 @@ class GroupCheck {
   readonly #ofKafka = new Set<string>()
   readonly #shared = new Map<string, PartitionState>()
   readonly #commits = new Map<string, Commit>()
-  /** The group that an observer queries, by process and id. */
+  /** The group whose committed offsets each query reads, keyed by process and operation id. */
   readonly #asked = new Map<string, string>()
 
   check(history: readonly Entry[]): Anomaly[] {
@@ -92,7 +92,10 @@ class GroupCheck {
     }
   }
 
-  /** Auto-committing members do not record their commits, so an observed offset is attributed to the latest epoch. */
+  /**
+   * Records the committed offsets that a query returned. They are attributed to the latest assignment epoch, because automatic commits do
+   * not appear in the history.
+   */
   #told(group: string | undefined, found: readonly At[]): void {
     if (group === undefined) return
     for (const [partition, offset] of found) {

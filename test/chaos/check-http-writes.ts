@@ -14,7 +14,10 @@ export function checkHttpWrites(history: readonly Entry[], sends: Sends): Anomal
   ]
 }
 
-/** Whatever the response was, the log has either none of the records or all of them, consecutively from the expected offset. */
+/**
+ * Checks that a write with `if-match` is atomic. Regardless of the response, the log must have either none of its records, or all of them
+ * at consecutive offsets starting at the expected offset.
+ */
 function checkConditional(records: readonly Send[], positions: ReadonlyMap<string, At>): Anomaly[] {
   const [first] = records
   if (first?.ifMatch === undefined) return []
@@ -30,7 +33,7 @@ function checkConditional(records: readonly Send[], positions: ReadonlyMap<strin
 function checkUpload(records: readonly Send[], spans: readonly UploadedSpan[]): Anomaly[] {
   const written = records.filter(({ outcome }) => outcome === 'ok')
   const positions = written.flatMap(({ at }) => (at === undefined ? [] : [at]))
-  // `checkRecords` reports a missing record.
+  // Skip an upload with a record that is missing from the log, because `checkRecords` already reports that.
   if (positions.length < written.length) return []
   const actual = [...Map.groupBy(positions, ([partition]) => partition)].map(([partition, own]) => {
     const offsets = own.map(([, offset]) => offset)

@@ -10,7 +10,7 @@ import type { Entry } from './history.ts'
 import { type Send, sendsOf } from './sends.ts'
 import { HTTP_TOPIC } from './topics.ts'
 
-/** The conflicts that the clients provoke: a stale `if-match` and a late acknowledgement. */
+/** Errors that the HTTP clients cause on purpose, with a stale `if-match` header and with an acknowledgement after the lease expired. */
 const CONFLICTS = ['UNEXPECTED_OFFSET', 'INVALID_RECORD_STATE']
 
 export interface HttpCounts {
@@ -19,7 +19,7 @@ export interface HttpCounts {
   readonly indeterminate: number
   /** Acknowledged records of conditional writes. */
   readonly conditional: number
-  /** Partitions that have records in the end. */
+  /** Number of partitions that contain records at the end of the run. */
   readonly partitions: number
   /** Records that readers received. */
   readonly delivered: number
@@ -58,7 +58,10 @@ export function checkHttp(history: readonly Entry[]): { readonly anomalies: read
   }
 }
 
-/** Every request is valid, so an error is either retriable or an expected conflict, and its status is never 500. */
+/**
+ * Reports unexpected HTTP errors and client crashes. The clients send only valid requests, so an error response must be retriable or an
+ * expected conflict, and its status must not be 500.
+ */
 function checkError(entry: Entry): Anomaly[] {
   if (entry.op === 'die') return [{ kind: 'wrong-error', what: `${entry.process} ended with ${entry.error}` }]
   if (entry.op !== 'http-error') return []

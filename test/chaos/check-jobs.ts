@@ -12,7 +12,10 @@ interface Delivery {
   readonly attempt: number
   readonly receivedMs: number
   readonly lease: HttpLease | undefined
-  /** False if an HTTP worker retried the job, or its acknowledgement was rejected. */
+  /**
+   * Whether this delivery may have finished the job. False if an HTTP worker returned the job for a retry, or its acknowledgement was
+   * rejected.
+   */
   mayBeFinished: boolean
   /** When the acknowledgement succeeded. */
   doneMs: number | undefined
@@ -75,7 +78,10 @@ function conflictOf(other: Delivery, given: Delivery): Anomaly[] {
   ]
 }
 
-/** An HTTP response can be held up in the network until a later attempt has finished the job. The library drops such a job by itself. */
+/**
+ * Whether a delivery is an HTTP response that the network delayed until a later attempt had finished the job. This applies only to HTTP
+ * workers, because the client library discards such a job.
+ */
 function isDelayedResponse({ lease, attempt }: Delivery, finished: Delivery): boolean {
   return lease !== undefined && attempt < finished.attempt && lease.requestedMs < finished.receivedMs
 }

@@ -1,9 +1,9 @@
 /**
- * Checks the committed offsets of groups of Kafka consumers, where the last commit wins. A member may commit a lower offset, and an
- * indeterminate commit may take effect late, but an acknowledged commit must remain until a later one replaces it.
+ * Checks the committed offsets of groups of Kafka consumers, where the last commit wins. A member may commit a lower offset, and a commit
+ * with an unknown outcome may take effect late, but an acknowledged commit must remain until a later one replaces it.
  *
- * A read must return the offset of a commit that started before the read ended and was not superseded. A commit is superseded if it ended
- * before the start of another commit that was acknowledged before the read started.
+ * A read must return the offset of a commit that started before the read ended and was not superseded. Commit A is superseded if commit B
+ * started after A ended, and B was acknowledged before the read started.
  */
 import type { Anomaly } from './anomalies.ts'
 import { type Entry, GOES_ON } from './history.ts'
@@ -15,19 +15,19 @@ interface Commit {
   outcome: 'ok' | 'fail' | 'info'
 }
 
-/** A read of a group's committed offsets, by an observer or by a member that starts consuming. */
+/** A read of a group's committed offsets, by the client that polls offsets (the observer) or by a member that starts consuming. */
 interface Read {
   readonly process: string
   readonly askedMs: number
   readonly answeredMs: number
-  /** By partition. */
+  /** The committed offsets that the read returned, by partition. */
   readonly offsets: ReadonlyMap<number, number>
-  /** Whether a partition that is missing from `offsets` has no committed offset. */
+  /** Whether the read covered all partitions, so that a partition missing from `offsets` has no committed offset. */
   readonly isWhole: boolean
 }
 
 class Group {
-  /** By partition. */
+  /** The group's commits, by partition. */
   readonly commits = new Map<number, Commit[]>()
   readonly reads: Read[] = []
 
@@ -60,7 +60,7 @@ function checkPartition(name: string, partition: number, commits: readonly Commi
     ({ offset }) => offset,
   )
   let next = 0
-  /** The last-started commit among those acknowledged before the read. */
+  /** Of the commits that were acknowledged before the current read, the one that started last. */
   let newest: Commit | undefined
   for (const { process, askedMs, answeredMs, offsets, isWhole } of reads) {
     for (let one = acknowledged[next]; one !== undefined && one.endedMs < askedMs; one = acknowledged[++next])

@@ -65,14 +65,17 @@ function standingOf(history: readonly Entry[]): readonly Standing[] {
 }
 
 /**
- * No remaining record may be a phantom, a failed write or a duplicate. The latest record of each key must be no older than its last
- * acknowledged write.
+ * Checks the final contents of the compacted topic. Each record must have been sent, must not have definitely failed, and must not be a
+ * duplicate. The latest record of each key must be no older than the key's last acknowledged write.
  */
 function checkLatest(puts: ReadonlyMap<string, Put>, standing: readonly Standing[]): Anomaly[] {
   const anomalies: Anomaly[] = []
   const say = (kind: Anomaly['kind'], what: string): number => anomalies.push({ kind, what })
   const newest = new Map<string, Standing>()
-  /** Keepers are idempotent. A value's acknowledged position counts as its first one, even if compaction has removed it there. */
+  /**
+   * The first position of each value. The producer is idempotent, so any other position is a duplicate. An acknowledged position counts
+   * even if compaction has removed the record from it.
+   */
   const places = new Map<string, string>()
   for (const { value, at } of puts.values()) if (at !== undefined) places.set(value, at.join('@'))
   for (const one of standing) {
@@ -104,9 +107,11 @@ function newestAcknowledged(puts: ReadonlyMap<string, Put>): ReadonlyMap<string,
 }
 
 /**
- * Once the log start offset has advanced, the partition must retain at least the configured size. The log may have grown since the
- * deletion, so this check can miss a violation but reports no false ones. An observer must never see the end offset decrease. The start
- * offset may decrease after a failover, because each replica applies size-based retention independently.
+ * Checks size-based retention. Once the log start offset has advanced, the partition must retain at least the configured size. The log may
+ * have grown since the deletion, so this check can miss a violation but reports no false ones.
+ *
+ * A client must never see the end offset decrease. The start offset may decrease after a failover, because each replica applies size-based
+ * retention independently.
  */
 function checkRecent(history: readonly Entry[]): Anomaly[] {
   const anomalies: Anomaly[] = []

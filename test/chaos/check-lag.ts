@@ -6,13 +6,13 @@ import type { Anomaly } from './anomalies.ts'
 import { type Follower, Followers } from './followers.ts'
 import type { Entry } from './history.ts'
 
-/** `lagMs` is the maximum delay, counted from the acknowledgement or from the cluster's recovery, whichever is later. */
+/** Reports records that were delivered more than `lagMs` after their acknowledgement or the cluster's recovery, whichever is later. */
 export function checkLag(history: readonly Entry[], lagMs: number): Anomaly[] {
   const anomalies: Anomaly[] = []
   const followers = new Followers()
   const due = new Due()
   let wholeMs = Number.POSITIVE_INFINITY
-  /** Readers and partitions that were already reported since the last recovery. */
+  /** Pairs of consumer and partition whose lag has already been reported since the cluster last recovered. */
   const reported = new Set<string>()
   const judge = (t: number, { name, sinceMs, ends }: Follower): void => {
     if (t - sinceMs <= lagMs) return

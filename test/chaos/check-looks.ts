@@ -1,7 +1,8 @@
 /**
- * Checks the offsets that observers read. A committed offset must be at least as high as any that a client knew when the request was sent.
- * (Kafka consumers may commit lower offsets; see `check-kafka-commits.ts`.) Start and end offsets are compared only with earlier reads of
- * the same observer, because a stale, partitioned leader may return lower offsets than other nodes.
+ * Checks the offsets read by the observer, the client that polls offsets throughout a run. A committed offset must be at least as high as
+ * any that a client knew when the request was sent. (Kafka consumers may commit lower offsets; see `check-kafka-commits.ts`.) Start and end
+ * offsets are compared only with earlier reads of the same observer, because an isolated former leader may return lower offsets than other
+ * nodes.
  */
 import type { Anomaly } from './anomalies.ts'
 import { groupsOfKafka } from './check-kafka-commits.ts'
@@ -15,19 +16,19 @@ interface Known {
   readonly by: string
 }
 
-/** A response, with the time of its request. */
+/** The response to an offset query, with the time at which the query was sent. */
 interface Observation {
   readonly process: string
   readonly askedMs: number
   readonly mark: string
-  /** By partition. */
+  /** The offsets in the response, by partition. */
   readonly offsets: ReadonlyMap<number, number>
 }
 
 export function checkLooks(history: readonly Entry[]): Anomaly[] {
   const { told, known } = gather(history)
   const anomalies: Anomaly[] = []
-  /** By mark and partition. */
+  /** The highest offset known so far, by kind of offset (`mark`: start, end or committed) and by partition. */
   const largest = new Map<string, Map<number, Known>>()
   let next = 0
   known.sort((a, b) => a.t - b.t)

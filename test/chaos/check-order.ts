@@ -7,12 +7,12 @@ export function checkOrder(history: readonly Entry[], sends: Sends): Anomaly[] {
   return [...checkRealTime(sends), ...checkProducers(sends), ...checkPolls(history)]
 }
 
-/** A send that starts after another was acknowledged must get a higher offset, regardless of the producer. */
+/** Checks that a send that starts after another was acknowledged gets a higher offset in the same partition, regardless of the producer. */
 function checkRealTime(sends: Sends): Anomaly[] {
   const anomalies: Anomaly[] = []
   for (const list of acknowledgedByPartition(sends).values()) {
     const byOffset = [...list].sort((a, b) => offsetOf(a) - offsetOf(b))
-    /** The last-started send among those with lower offsets. */
+    /** Of the sends with lower offsets than the current one, the one that started last. */
     let latest: Send | undefined
     for (const send of byOffset) {
       if (latest !== undefined && send.endedMs < latest.invokedMs)
@@ -26,7 +26,10 @@ function checkRealTime(sends: Sends): Anomaly[] {
   return anomalies
 }
 
-/** The records of an idempotent producer must be in send order within a partition. Over HTTP, that holds within a request. */
+/**
+ * Checks that the records of an idempotent producer are in send order within a partition. For HTTP writes, only the records of one request
+ * are compared.
+ */
 function checkProducers(sends: Sends): Anomaly[] {
   const anomalies: Anomaly[] = []
   for (const list of acknowledgedByPartition(sends).values()) {
@@ -58,9 +61,11 @@ function offsetOf({ at }: Send): number {
 }
 
 /**
- * A consumer must receive consecutive offsets from its start position: offset 0 for a reader's first incarnation, and the committed offset
- * for a member. @platformatic/kafka fetches from a new leader while a fetch from the old one is pending, and delivers both responses, so it
- * may repeat records but not skip them.
+ * Checks that each consumer receives consecutive offsets from its start position. That position is offset 0 for a reader that has not been
+ * restarted, and the committed offset for a group member.
+ *
+ * A consumer that uses @platformatic/kafka may repeat records but not skip them. That library fetches from a new leader while a fetch from
+ * the old one is pending, and delivers both responses.
  */
 function checkPolls(history: readonly Entry[]): Anomaly[] {
   const anomalies: Anomaly[] = []

@@ -5,7 +5,7 @@ import { Followers } from './followers.ts'
 import type { Entry } from './history.ts'
 import type { Sends } from './sends.ts'
 
-/** `stallMs` is the maximum time from healing to the first write to each partition. */
+/** Runs all liveness checks. Each partition must accept a write within `stallMs` after the faults are healed. */
 export function checkProgress(history: readonly Entry[], sends: Sends, stallMs: number): Anomaly[] {
   return [...checkWhole(history), ...checkHealing(history, sends, stallMs), ...checkDrained(history)]
 }
@@ -16,7 +16,7 @@ function checkWhole(history: readonly Entry[]): Anomaly[] {
   )
 }
 
-/** Each partition must accept a write after each healing, if at least `stallMs` passes before the next fault. */
+/** Checks that each partition accepts a write within `stallMs` after faults are healed, unless the next fault starts sooner. */
 function checkHealing(history: readonly Entry[], sends: Sends, stallMs: number): Anomaly[] {
   const anomalies: Anomaly[] = []
   const acknowledged = Map.groupBy(
@@ -37,7 +37,7 @@ function checkHealing(history: readonly Entry[], sends: Sends, stallMs: number):
   return anomalies
 }
 
-/** Groups, and readers that were running at the end, must have reached the end of every partition. */
+/** Checks that every group, and every reader that was still running at the end of the run, read every partition to its end. */
 export function checkDrained(history: readonly Entry[]): Anomaly[] {
   const drainedMs = history.find(({ op }) => op === 'drained')?.t
   if (drainedMs === undefined) return []

@@ -8,9 +8,9 @@ type Log = Map<number, Map<number, string>>
 
 export interface RecordsChecked {
   readonly anomalies: readonly Anomaly[]
-  /** Duplicates written by non-idempotent producers. */
+  /** Number of duplicates written by non-idempotent producers. These are not anomalies. */
   readonly toleratedCopies: number
-  /** Number of records in the final read. */
+  /** Number of records in the read of the whole topic at the end of the run. */
   readonly finalCount: number
 }
 

@@ -22,9 +22,9 @@ export interface Checked {
   readonly acknowledged: number
   readonly failed: number
   readonly indeterminate: number
-  /** Records in the final read. */
+  /** Number of records in the read of the whole topic at the end of the run. */
   readonly checked: number
-  /** Records delivered to readers and members during the run. */
+  /** Number of records delivered to standalone consumers and group members during the run. */
   readonly delivered: number
   readonly commits: number
   /** Successful job acknowledgements. */
@@ -33,22 +33,22 @@ export interface Checked {
   /** Records acknowledged on the compacted topic, and the number remaining at the end. */
   readonly puts: number
   readonly putsLeft: number
-  /** Observations of a log start offset that retention had advanced. */
+  /** Number of offset queries which found that retention had advanced the log start offset. */
   readonly cuts: number
   /** Acknowledged topic changes. */
   readonly changes: number
-  /** The HTTP clients and the webhook. The counts above exclude them. */
+  /** Counts for the HTTP clients and the webhook. The other counts exclude their operations. */
   readonly http: HttpCounts
   readonly entries: number
 }
 
 /**
- * Longer than three session timeouts, and than the detection of a half-open connection (30 s ping interval plus 10 s timeout), with a
- * margin for a loaded machine.
+ * How long a healthy cluster may make no progress before the checker reports an anomaly. It exceeds three session timeouts, and the time to
+ * detect a half-open connection (30 s ping interval plus 10 s timeout), with a margin for a loaded machine.
  */
 export const STALL_MS = 60_000
 
-/** `entries` must be sorted by time. */
+/** Runs all checks on a history and counts its operations. `entries` must be sorted by time. */
 export function check(entries: readonly Entry[], stallMs = STALL_MS): Checked {
   const { main: history, http: httpHistory } = splitHistory(entries)
   const http = checkHttp(httpHistory)

@@ -8,28 +8,28 @@ export interface ClientSettings {
   /** Zero-based index among the clients of this role. It selects the client's options. */
   readonly index: number
   readonly name: string
-  /** The incarnation number, starting at 1. */
+  /** The incarnation number: 1 at the first start of the process, and incremented at each restart. */
   readonly life: number
   readonly addresses: readonly string[]
   readonly topic: string
-  /** For members. */
+  /** The consumer group to join, if the role is `member`. */
   readonly group: string
   readonly groups: readonly string[]
-  /** Directory of the histories. */
+  /** Directory in which the client writes its history file. */
   readonly history: string
-  /** For producers. */
+  /** The send rate, if the client produces records. */
   readonly recordsPerSecond: number
-  /** For clients that use the Kafka protocol. */
+  /** The Kafka client library to use. Omitted for tidemark and HTTP clients. */
   readonly library?: KafkaLibrary
   /** Host and port of the webhook receiver. */
   readonly webhookAddress?: string
-  /** Undefined: the client is anonymous. */
+  /** Authentication token. Without one, the client is anonymous. */
   readonly token?: string
 }
 
 export interface Life {
   readonly settings: ClientSettings
-  /** Name and incarnation, such as `producer-1.3`. */
+  /** The client's name and incarnation number, such as `producer-1.3` for the third start of `producer-1`. */
   readonly process: string
   readonly history: HistoryFile
   /** Aborts on SIGTERM. */
@@ -37,7 +37,7 @@ export interface Life {
   nextId(): number
 }
 
-/** One incarnation of a process that uses the tidemark client. */
+/** The context of one start of a client process, with a connected tidemark client. */
 export interface TidemarkLife extends Life {
   readonly tm: Tidemark
 }
@@ -73,7 +73,7 @@ export async function lead(settings: ClientSettings, start: Happened, work: (lif
   process.exit()
 }
 
-/** Retries until a node responds, because a client may start during any fault. */
+/** Connects to the cluster. Retries until a node responds, because a client may start during any fault. */
 async function reach({ addresses, name, token }: ClientSettings, signal: AbortSignal): Promise<Tidemark> {
   for (;;) {
     try {
@@ -94,7 +94,7 @@ export function describe(error: unknown): string {
   return `${code}: ${message}`
 }
 
-/** The history entry type for a failed operation. */
+/** Classifies an error for the history: `fail` if the operation definitely had no effect, and `info` if its outcome is unknown. */
 export function endingOf(error: TidemarkError): 'fail' | 'info' {
   return error.outcome === 'failed' ? 'fail' : 'info'
 }

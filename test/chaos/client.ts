@@ -89,7 +89,10 @@ async function read(life: TidemarkLife): Promise<void> {
   }
 }
 
-/** On SIGTERM, keeps reading up to the current end offsets. `next` tracks the next offset of each partition. */
+/**
+ * Consumes the topic and records each batch in the history. On SIGTERM, it first reads up to the current end offsets. `next` tracks the
+ * next offset of each partition.
+ */
 async function follow({ tm, history, stop }: TidemarkLife, next: Map<number, number>): Promise<void> {
   const start = settings.life === 1 ? 'earliest' : { last: 200 }
   const consumer = tm.consumer(settings.topic, { start })
@@ -107,7 +110,10 @@ async function follow({ tm, history, stop }: TidemarkLife, next: Map<number, num
   }
 }
 
-/** A member that commits explicitly after each batch. It does not wait for the response, which may be slow in a busy cluster. */
+/**
+ * Runs a group member that commits explicitly after each batch. It does not wait for the commit response, which may be slow in a busy
+ * cluster.
+ */
 async function joinByHand({ tm, history, stop, nextId }: TidemarkLife): Promise<void> {
   const member = tm.consumer(settings.topic, { group: settings.group, start: 'earliest', sessionTimeout: '3s', signal: stop })
   member.on('assigned', ({ partitions }) => {

@@ -1,7 +1,7 @@
 /** Names, creates and removes network namespaces and devices, including those left by earlier runs. */
 import { execFileSync } from 'node:child_process'
 
-/** A range that is reserved for network benchmarks, so no real host uses it. */
+/** Prefix of the IP addresses of the test network. The range is reserved for network benchmarks, so no real host uses it. */
 const NETWORK = '198.18'
 export const NETWORK_AS_CIDR = `${NETWORK}.0.0/16`
 const OURS = /\btmc(\d+)-(?:b|\d+)\b/g
@@ -51,7 +51,7 @@ export function removeLeftovers(): void {
   for (const pid of new Set(all.values())) if (!isAlive(pid)) removeOf(pid, all)
 }
 
-/** `name` may be a namespace, a device, or both. */
+/** Removes the namespace and the device with this name, if they exist, and kills the processes in the namespace. */
 function remove(name: string): void {
   const inside = attempt(() => execFileSync('ip', ['netns', 'pids', name], { encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'] }))
   for (const pid of inside?.split('\n').filter((line) => line !== '') ?? []) attempt(() => process.kill(Number(pid), 'SIGKILL'))

@@ -55,7 +55,10 @@ export async function replaceNode({ world, victim }: Scene): Promise<Begun | und
   return { target: nameOfNode(victim) }
 }
 
-/** Kills a node and waits until it has left every ISR, with all other replicas in sync. Returns false on timeout. */
+/**
+ * Kills a node and waits until it has left every ISR, with all other replicas in sync. Returns false if the cluster does not become healthy
+ * before the kill, or if the wait times out.
+ */
 async function killUnneeded(world: World, victim: number): Promise<boolean> {
   if (!(await until(async () => (await world.trouble()) === undefined, PATIENCE_MS))) return false
   await world.node(victim).stop('SIGKILL')
@@ -103,15 +106,15 @@ function corruptFile(path: string, chance: () => number): string {
 }
 
 /**
- * Acts as the operator: a voter that exits because its data is corrupt is removed from the quorum and rejoins with an empty disk. The node
- * may exit long after the fault, when LevelDB first reads the corrupt file.
+ * Replaces a voter that has exited because its data is corrupt, as an operator would: the node is removed from the quorum and rejoins with
+ * an empty disk. The node may exit long after the fault, when LevelDB first reads the corrupt file.
  */
 export async function replaceIfLost(world: World): Promise<void> {
   const lost = [...world.damaged].find((nodeId) => !world.node(nodeId).isRunning && LOST.test(world.node(nodeId).stderr))
   if (lost !== undefined) await replace(world, lost)
 }
 
-/** The node must be down. */
+/** Removes a node from the quorum, empties its data directory and starts it so that it rejoins. The node must be down. */
 async function replace(world: World, nodeId: number): Promise<void> {
   const node = world.node(nodeId)
   world.nemesis.write({ op: 'replace', target: nameOfNode(nodeId) })
@@ -139,12 +142,14 @@ export function mountSmallDisk(directory: string): string | undefined {
   }
 }
 
-/** Also works if the disk is already unmounted, or a killed node still has open files on it. */
+/**
+ * Unmounts the file system of the `disk-full` fault. Also works if it is already unmounted, or a killed node still has open files on it.
+ */
 export function unmountSmallDisk(directory: string): void {
   spawnSync('umount', ['--lazy', join(directory, 'nodes', `node-${SMALL_DISK_NODE}`)])
 }
 
-/** Shrinks the file system to about its current usage. */
+/** Simulates a full disk by shrinking the node's file system to about its current usage. */
 export function fillDisk({ world }: Scene): Begun | undefined {
   if (!world.node(SMALL_DISK_NODE).isRunning) return undefined
   const path = world.dataDir(SMALL_DISK_NODE)
@@ -157,7 +162,7 @@ export function fillDisk({ world }: Scene): Begun | undefined {
   try {
     resize(`${usedKib + FREE_KIB}k`)
   } catch {
-    // The node has outgrown that size in the meantime.
+    // The remount fails if the node's data has grown beyond the new size since it was measured.
     return undefined
   }
   return { target: nameOfNode(SMALL_DISK_NODE), end: () => void resize(SMALL_DISK) }

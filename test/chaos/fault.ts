@@ -1,4 +1,4 @@
-/** The interface of a fault. */
+/** The interface that each kind of fault in a chaos run implements. */
 import type { Chance } from '../support/random.ts'
 import type { World } from './world.ts'
 
@@ -9,7 +9,7 @@ export interface Scene {
   readonly victim: number
 }
 
-/** An injected fault: its target, and the cleanup to run after the other faults are healed. */
+/** An injected fault. `target` describes what it affected, and `end` undoes it after the network and the processes have been restored. */
 export interface Begun {
   readonly target: string
   readonly end?: () => Promise<void> | void
@@ -19,10 +19,10 @@ export interface Fault {
   readonly kind: string
   readonly weight: number
   readonly alone?: boolean
-  /** The fault heals the network as it runs, so other faults of the same wave are injected after it. */
+  /** Whether injecting this fault also heals the network. Such a fault is injected first, so that it does not undo simultaneous faults. */
   readonly healsNetwork?: boolean
-  /** The victim is the active controller. */
+  /** Whether the fault targets the active controller instead of a random node. */
   readonly hitsController?: boolean
-  /** Returns undefined if the fault had no target to affect. */
+  /** Injects the fault. Returns undefined if it had no effect, for example because the target node was down. */
   begin(scene: Scene): Promise<Begun | undefined> | Begun | undefined
 }

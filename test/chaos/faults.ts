@@ -114,7 +114,7 @@ export async function restoreReplicas(world: World): Promise<void> {
   }
 }
 
-/** Kills clients with uncommitted offsets and in-flight sends. They are restarted at the end of the period. */
+/** Kills random clients, which leaves uncommitted offsets and in-flight sends. They are restarted when the faults are healed. */
 async function killClients({ world, chance }: Scene): Promise<Begun | undefined> {
   const victims = someClients(world, chance).filter(({ isRunning }) => isRunning)
   await Promise.all(victims.map((client) => client.stop('SIGKILL')))
@@ -127,14 +127,17 @@ function pauseClients({ world, chance }: Scene): Begun | undefined {
   return hit(victims.map(({ name }) => name))
 }
 
-/** Not the HTTP readers, which have to keep their cursors for the whole run, or the webhook receiver, which has to keep its port. */
+/**
+ * Picks random clients to kill or pause. It excludes the observer, the HTTP readers, which must keep their cursors for the whole run, and
+ * the webhook receiver, which must keep its port.
+ */
 function someClients(world: World, chance: Chance): readonly ChaosClient[] {
   return world
     .clientsOf('producer', 'worker', 'reader', 'member', 'keeper', 'registrar', 'http-writer', 'http-worker')
     .filter(() => chance() < 0.3)
 }
 
-/** The duration of a wave of faults. More than half are longer than the session timeout. */
+/** Draws the time for which injected faults last. More than half of the draws exceed the session timeout. */
 export function holdMs(chance: Chance): number {
   return between(chance, SESSION_MS * 0.3, SESSION_MS * 1.8)
 }

@@ -1,4 +1,6 @@
-/** Tracks the progress of the topic's consumers. Each reader is tracked separately, and each group as a unit. */
+/**
+ * Tracks how far the consumers of the topic have read. A `Follower` here is a standalone reader or a whole consumer group, not a replica.
+ */
 import { closeSync, fstatSync, openSync, readdirSync, readSync } from 'node:fs'
 import { join } from 'node:path'
 import { endOf } from './check-order.ts'
@@ -7,7 +9,7 @@ import type { Entry } from './history.ts'
 export interface Follower {
   readonly name: string
   readonly isGroup: boolean
-  /** Monotonic start time; for a restarted reader, of its latest incarnation. */
+  /** Monotonic time at which the consumer started. For a restarted reader, the time of its latest start. */
   readonly sinceMs: number
   /** The offset after the last delivered record, by partition. */
   readonly ends: Map<number, number>
@@ -23,7 +25,7 @@ export class Followers {
     return this.#byName.values()
   }
 
-  /** The entries of each process must be passed in time order. */
+  /** Updates the consumers' progress from a history entry. The entries of each process must be passed in time order. */
   take(entry: Entry): void {
     const { process } = entry
     if (entry.op === 'start' && entry.role === 'reader') this.#begin(process, process.replace(/\.\d+$/, ''), false, entry.t)
@@ -46,7 +48,7 @@ export class Followers {
   }
 }
 
-/** Tracks the same progress during a run, by tailing the history files. */
+/** Tracks the progress of the consumers while a run is in progress, by tailing their history files. */
 export class LiveFollowers {
   readonly #directory: string
   readonly #names: RegExp
@@ -54,13 +56,13 @@ export class LiveFollowers {
   /** Bytes read so far from each history file. */
   readonly #taken = new Map<string, number>()
 
-  /** `names` selects the history files. */
+  /** `names` matches the names of the history files to read in `directory`. */
   constructor(directory: string, names = /^(reader|member)-/) {
     this.#directory = directory
     this.#names = names
   }
 
-  /** Returns the consumers that have not reached `ends`. */
+  /** Returns the consumers that have not yet read every partition up to its offset in `ends`. */
   behind(ends: ReadonlyMap<number, number>): readonly Follower[] {
     for (const name of readdirSync(this.#directory).sort(byLife)) if (this.#names.test(name)) this.#take(name)
     return [...this.#followers.all].filter((follower) => [...ends].some(([partition, end]) => (follower.ends.get(partition) ?? 0) < end))

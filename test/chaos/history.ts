@@ -1,10 +1,10 @@
 /**
- * The operations and observations of the clients and the nemesis. Each incarnation of a process writes one file of JSON lines, and the
- * files are merged by time.
+ * The history of a chaos run: the operations and observations of the clients and of the fault injector (the nemesis). Each start of a
+ * process writes one file of JSON lines, and the files are merged by time.
  *
  * Times are milliseconds of the machine's monotonic clock, which all processes share. An invocation is logged before the operation starts
- * and a result after it ends, each with a single write, so the history of a killed process contains every operation that it started. Values
- * are unique: `process:number`.
+ * and a result after it ends, each with a single write, so the history of a killed process contains every operation that it started. Record
+ * values are unique, in the form `process:number`.
  */
 import { closeSync, mkdirSync, openSync, readdirSync, readFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,13 +15,13 @@ export type Latest = readonly [offset: number, key: string, value: string]
 
 export type At = readonly [partition: number, offset: number]
 
-/** `info`: the outcome is indeterminate. */
+/** How an unsuccessful operation ended. `fail`: it definitely had no effect. `info`: its outcome is unknown. */
 type Ending = 'fail' | 'info'
 
 /** Kafka client libraries, which give weaker guarantees than the tidemark client. */
 export type KafkaLibrary = (typeof KAFKA_LIBRARIES)[number]
 export const KAFKA_LIBRARIES = ['kafkajs', 'platformatic'] as const
-/** A member that uses this library keeps its position when it rejoins, so its first offset is not necessarily the committed offset. */
+/** The Kafka library whose consumers keep their position when they rejoin a group, so they may not start at the committed offset. */
 export const GOES_ON: KafkaLibrary = 'kafkajs'
 
 /** What the response to an NDJSON upload reports for one partition. */
@@ -37,7 +37,7 @@ export interface HttpLease {
   /** When the request was sent. The lease lasts at least `leaseMs` from then. */
   readonly requestedMs: number
   readonly leaseMs: number
-  /** The worker ends the lease early with a retry instead of acknowledging the job. */
+  /** Whether the worker returns the job for a retry, which ends the lease early, instead of acknowledging it. */
   readonly isRetried: boolean
 }
 
@@ -49,7 +49,10 @@ export type Happened =
   | { readonly op: 'stop' }
   /** The process failed unexpectedly. */
   | { readonly op: 'die'; readonly error: string }
-  /** The records of one HTTP request share its `request` number, and its `ifMatch` if it is a conditional write. */
+  /**
+   * A client starts to send a record. The records of one HTTP request have the same `request` number and, in a conditional write, the same
+   * `ifMatch` position.
+   */
   | {
       readonly op: 'send'
       readonly type: 'invoke'
@@ -58,7 +61,7 @@ export type Happened =
       readonly request?: number
       readonly ifMatch?: At
     }
-  /** A line of an NDJSON upload has no `at`: the response only has the summary in `uploaded`. */
+  /** A record was acknowledged. `at` is omitted for an NDJSON upload, whose response has only a summary (the `uploaded` entry). */
   | { readonly op: 'send'; readonly type: 'ok'; readonly id: number; readonly at?: At }
   | { readonly op: 'send'; readonly type: Ending; readonly id: number; readonly error: string }
   | { readonly op: 'uploaded'; readonly request: number; readonly spans: readonly UploadedSpan[] }
@@ -81,11 +84,13 @@ export type Happened =
   | { readonly op: 'join'; readonly epoch: number }
   /** A Kafka consumer exhausted its retries during a long fault, and restarts. */
   | { readonly op: 'break'; readonly error: string }
-  /** `epoch` is omitted if the library chooses the generation only when it sends the commit. */
+  /**
+   * A group member starts an offset commit. `epoch` is omitted if the Kafka library chooses the generation only when it sends the commit.
+   */
   | { readonly op: 'commit'; readonly type: 'invoke'; readonly id: number; readonly at: At; readonly epoch?: number }
   | { readonly op: 'commit'; readonly type: 'ok'; readonly id: number }
   | { readonly op: 'commit'; readonly type: Ending; readonly id: number; readonly error: string }
-  /** A worker received a job. `ok`: its acknowledgement succeeded. */
+  /** A worker received a job. The `ok` entry with the same id records that the job was acknowledged successfully. */
   | {
       readonly op: 'job'
       readonly type: 'invoke'
@@ -99,13 +104,13 @@ export type Happened =
   /** An observer reads the start or end offsets of the partitions, or the committed offsets of a group. */
   | { readonly op: 'look'; readonly type: 'invoke'; readonly id: number; readonly what: Looked }
   | { readonly op: 'look'; readonly type: 'ok'; readonly id: number; readonly at: readonly At[] }
-  /** A keeper writes the next value of a key to the compacted topic. */
+  /** The `keeper` client writes the next value of a key to the compacted topic. */
   | { readonly op: 'put'; readonly type: 'invoke'; readonly id: number; readonly key: string; readonly value: string }
   | { readonly op: 'put'; readonly type: 'ok'; readonly id: number; readonly at: At }
   | { readonly op: 'put'; readonly type: Ending; readonly id: number; readonly error: string }
-  /** A keeper's write to the topic with size-based retention was not acknowledged. */
+  /** A write of the `keeper` client to the topic with size-based retention was not acknowledged. */
   | { readonly op: 'fill'; readonly type: Ending; readonly error: string }
-  /** A registrar changes one of its topics. `value` is the value that it gives the setting. */
+  /** The `registrar` client creates, alters or deletes a topic. `value` is the new value of the topic's `retention.ms` setting. */
   | {
       readonly op: 'change'
       readonly type: 'invoke'
@@ -118,7 +123,10 @@ export type Happened =
   | { readonly op: 'change'; readonly type: Ending; readonly id: number; readonly error: string; readonly why: string }
   /** The retained offset range of a partition with size-based retention. */
   | { readonly op: 'kept'; readonly partition: number; readonly start: number; readonly end: number }
-  /** Starts a period of faults, which lasts until `heal`. Recovery then ends with `whole`, or with `not whole` on timeout. */
+  /**
+   * Starts a period of faults, which lasts until the `heal` entry. A `whole` entry follows when the cluster has recovered, or `not whole`
+   * if the recovery times out.
+   */
   | { readonly op: 'period' }
   | { readonly op: 'fault'; readonly kind: string; readonly target: string }
   /** A fault that had no effect, because its target was down or there was nothing to cut. */
@@ -141,18 +149,21 @@ export type Happened =
   | { readonly op: 'final'; readonly partition: number; readonly records: readonly Seen[] }
   /** One chunk of the final read of the compacted topic. */
   | { readonly op: 'latest'; readonly partition: number; readonly records: readonly Latest[] }
-  /** The registrars' topics that exist at the end, with the value of their setting. */
+  /** The topics created by the `registrar` client that exist at the end of the run, each with its `retention.ms` value. */
   | { readonly op: 'topics'; readonly found: Readonly<Record<string, string>> }
-  /** Producers have stopped and groups had time to catch up. Readers are now stopped, and read to the end before they exit. */
+  /**
+   * Marks the end of the workload: the producers have stopped, and the groups have had time to catch up. The readers are stopped next, and
+   * read to the end of the topic before they exit.
+   */
   | { readonly op: 'drained' }
 
-/** The offsets that an observer reads: partition starts, partition ends, or a group's commits. */
+/** The subject of an offset query: the start offsets of the partitions, their end offsets, or the committed offsets of a group. */
 export type Looked = 'start' | 'end' | { readonly group: string }
 
 export type Entry = Happened & {
-  /** Name and incarnation, such as `producer-1.3`. */
+  /** The name and incarnation number of the process that wrote the entry, such as `producer-1.3` for the third start of `producer-1`. */
   readonly process: string
-  /** Milliseconds, monotonic. */
+  /** Time of the entry, in milliseconds of the monotonic clock. */
   readonly t: number
 }
 
@@ -197,7 +208,10 @@ export function isHttpProcess(name: string): boolean {
   return name.startsWith('http-')
 }
 
-/** Entries do not name their topic, so those of the HTTP topic are checked separately. Both parts have the `drained` mark. */
+/**
+ * Splits a history into the entries of the HTTP topic and all others. Entries do not name their topic, so the two parts must be checked
+ * separately. Both parts include the `drained` entry.
+ */
 export function splitHistory(history: readonly Entry[]): { readonly main: readonly Entry[]; readonly http: readonly Entry[] } {
   return {
     main: history.filter(({ process }) => !isHttpProcess(process)),

@@ -9,7 +9,7 @@ const settings = JSON.parse(process.argv[2] ?? '') as ClientSettings
 const { role } = settings
 switch (role) {
   case 'producer':
-    // A writer never sends a record twice, so every duplicate is the cluster's.
+    // An HTTP writer never sends a record twice, so it is checked as idempotent: any duplicate was caused by the cluster.
     await lead(settings, { op: 'start', role, idempotent: true }, writeOverHttp)
     break
   case 'reader':

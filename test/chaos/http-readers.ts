@@ -1,4 +1,7 @@
-/** HTTP readers. Both read the topic from its first record, and keep no position other than the cursor that a node has sent them. */
+/**
+ * Two HTTP readers: one requests pages, and one uses server-sent events (SSE). Both start at the first record of the topic, and keep no
+ * position other than the cursor that a node has sent them.
+ */
 import type http from 'node:http'
 import { between, pick } from '../support/random.ts'
 import { type Life, sleep } from './client-process.ts'
@@ -7,10 +10,10 @@ import { BACKOFF_MS, type ErrorBody, HttpRequests } from './http-requests.ts'
 import { HTTP_TOPIC } from './topics.ts'
 
 const START = `/topics/${HTTP_TOPIC}/records?from=earliest`
-/** Small enough that a reader that catches up gets pages that end within a batch. */
+/** Maximum number of records per page. It is small, so that some pages end in the middle of a batch while a reader catches up. */
 const PAGE_RECORDS = 50
 const PAGE_PAUSE_MS = 50
-/** How long the SSE reader keeps a connection: some span a failover. */
+/** Upper bounds for the random lifetime of an SSE connection. Some connections last long enough to span a failover. */
 const STREAM_MAX_MS = [1000, 3000, 10_000] as const
 
 interface ReadRecord {
@@ -19,7 +22,7 @@ interface ReadRecord {
   readonly value: string
 }
 
-/** Follows `next`, and sends each request to a random node. */
+/** Reads the topic page by page, following the `next` link of each response. Each request goes to a random node. */
 export async function readPages(life: Life): Promise<void> {
   const requests = new HttpRequests(life)
   let next = `${START}&limit=${PAGE_RECORDS}&wait=1s`
@@ -50,7 +53,7 @@ export async function readEvents(life: Life): Promise<void> {
         if (data === undefined) continue
         if (event === 'error') requests.recordError(START, 200, JSON.parse(data) as ErrorBody)
         else recordPolls(life, [JSON.parse(data) as ReadRecord])
-        // Drops the rest of what has arrived, so that the cursors in the middle of a chunk are used too.
+        // Occasionally disconnect and discard the remaining events, to test resuming from a cursor in the middle of a chunk.
         if (chance() < 0.01) break
       }
     } else if (response !== undefined) {
@@ -61,7 +64,7 @@ export async function readEvents(life: Life): Promise<void> {
   }
 }
 
-/** The fields of each complete event, until the stream ends or its connection fails. */
+/** Yields the fields of each complete server-sent event, until the stream ends or its connection fails. */
 async function* eventsOf(response: http.IncomingMessage): AsyncGenerator<Partial<Record<'id' | 'event' | 'data', string>>> {
   let rest = ''
   try {
@@ -71,7 +74,7 @@ async function* eventsOf(response: http.IncomingMessage): AsyncGenerator<Partial
       for (const event of events) yield Object.fromEntries([...event.matchAll(/^(\w+): (.*)$/gm)].map(([, name, value]) => [name, value]))
     }
   } catch {
-    // The caller reconnects.
+    // Ignore a failed connection, because the caller reconnects.
   }
 }
 

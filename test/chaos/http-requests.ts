@@ -5,13 +5,16 @@ import { text } from 'node:stream/consumers'
 import { type Chance, pick, streamOf } from '../support/random.ts'
 import type { Life } from './client-process.ts'
 
-/** Longer than a node waits for a failover, so that most requests get the node's own error. */
+/**
+ * Default request timeout. It is longer than a node waits for a failover, so most failing requests get an error response instead of timing
+ * out.
+ */
 const TIMEOUT_MS = 10_000
 
 /** Backoff after a failed request. */
 export const BACKOFF_MS = 100
 
-/** Stands in for an error code where the connection failed or the request timed out. */
+/** The error code recorded in the history when the connection failed or the request timed out. */
 export const NO_RESPONSE = 'NO_RESPONSE'
 
 export interface ErrorBody {
@@ -22,7 +25,7 @@ export interface ErrorBody {
 }
 
 export interface HttpRequest {
-  /** Undefined: a GET request. */
+  /** The body of a POST request. Without a body, the method is GET. */
   readonly body?: string | AsyncIterable<string>
   readonly headers?: Readonly<Record<string, string>>
   readonly timeoutMs?: number
@@ -44,13 +47,18 @@ export class HttpRequests {
     this.chance = streamOf(life.settings.life, life.settings.name)
   }
 
-  /** Rejects only if a complete response is not JSON. */
+  /**
+   * Sends a request and parses its JSON response. Errors and timeouts are returned as results. Rejects only if a complete response is not
+   * JSON.
+   */
   async json<Body, Details = unknown>(path: string, request: HttpRequest = {}): Promise<HttpResult<Body, Details>> {
     const response = await this.open(path, request)
     return response === undefined ? { type: 'no-response' } : this.read(path, response)
   }
 
-  /** Resolves with the response when its headers have arrived, or with undefined if they never do. */
+  /**
+   * Sends a request to a random node. Resolves when the response headers arrive, or with undefined if the request fails or times out first.
+   */
   open(path: string, { body, headers, timeoutMs = TIMEOUT_MS, signal }: HttpRequest): Promise<http.IncomingMessage | undefined> {
     const { addresses, token } = this.#life.settings
     const request = http.request(`http://${pick(this.chance, addresses)}${path}`, {
@@ -85,7 +93,7 @@ export class HttpRequests {
   }
 }
 
-/** An operation has certainly failed only if its error says so. */
+/** Classifies an error response for the history: `fail` if its `outcome` is `failed`, and otherwise `info` (unknown outcome). */
 export function endingOfResponse({ code, outcome }: ErrorBody): { readonly type: 'fail' | 'info'; readonly error: string } {
   return { type: outcome === 'failed' ? 'fail' : 'info', error: code }
 }

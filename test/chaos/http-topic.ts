@@ -1,4 +1,4 @@
-/** What the run itself does with the topic of the HTTP clients: it adds partitions, and waits for the clients to catch up. */
+/** Manages the topic of the HTTP clients during a chaos run: adds partitions, and waits for the clients to catch up at the end. */
 import { TidemarkError } from '../../client/index.ts'
 import { sleep } from './client-process.ts'
 import { LiveFollowers } from './followers.ts'
@@ -16,7 +16,7 @@ export async function growHttpTopic(world: World, faultCount: () => number, sign
         await world.admin.admin.growTopic(HTTP_TOPIC, partitions + 1)
         partitions++
       } catch (error) {
-        // An earlier attempt, whose response was lost, has added the partition. Any other error is due to a fault.
+        // INVALID_PARTITIONS means that an earlier attempt added the partition but its response was lost. Other errors are due to faults.
         if (TidemarkError.from(error).code === 'INVALID_PARTITIONS') partitions++
       }
     }
@@ -24,7 +24,10 @@ export async function growHttpTopic(world: World, faultCount: () => number, sign
   }
 }
 
-/** Waits until the readers, the workers and the webhook have reached `ends`. The checker reports a reader that has not. */
+/**
+ * Waits until the HTTP readers, the workers and the webhook have reached the offsets in `ends`. A timeout of the workers or the webhook is
+ * recorded in the history; the checker detects a lagging reader by itself.
+ */
 export async function drainHttpTopic(world: World, ends: ReadonlyMap<number, number>, patienceMs: number): Promise<void> {
   const readers = new LiveFollowers(world.histories, /^http-reader-/)
   const drainQueue = async (group: string): Promise<void> => {

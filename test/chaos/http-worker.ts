@@ -6,7 +6,7 @@ import { HTTP_TOPIC, HTTP_WORKERS } from './topics.ts'
 
 const PATH = `/queues/${HTTP_TOPIC}`
 const WORKERS_PER_PROCESS = 2
-/** The wait is short because the checker counts a lease from the start of the request. */
+/** Body of a receive request. `wait` is short because the checker measures a lease from the start of the request, including the wait. */
 const RECEIVE = JSON.stringify({ group: HTTP_WORKERS, max: 50, wait: '300ms', lease: '2s', attempts: 1_000_000 })
 /** The share of first attempts that are retried, and the share that are acknowledged late. */
 const RETRY_SHARE = 0.03
@@ -63,7 +63,8 @@ async function acknowledge({ history }: Life, requests: HttpRequests, jobs: read
     else if (result.type === 'no-response') history.write({ op: 'job', type: 'info', id, error: NO_RESPONSE })
     else {
       const { late, failed, code, outcome } = result.body
-      // The outcome of any other error describes the receipts in `failed`, not the late ones.
+      // Late receipts were definitely rejected only with this error code. With any other code, `outcome` describes the receipts in
+      // `failed`.
       const isRejected = code === 'INVALID_RECORD_STATE' && outcome !== 'indeterminate'
       if (late?.includes(receipt)) history.write({ op: 'job', type: isRejected ? 'fail' : 'info', id, error: code })
       else if (late === undefined || failed?.includes(receipt)) history.write({ op: 'job', id, ...endingOfResponse(result.body) })

@@ -9,11 +9,11 @@ const PATH = `/topics/${HTTP_TOPIC}/records`
 const KEYS = 40
 const IN_FLIGHT_MAX = 20
 const BATCH_RECORDS = 4
-/** An upload is sent in chunks with pauses between them, so that faults hit it midway. */
+/** Number of chunks in an NDJSON upload. The writer pauses between them, so that faults can interrupt an upload. */
 const UPLOAD_CHUNKS = 3
 const CHUNK_RECORDS = 3
 const CHUNK_PAUSE_MAX_MS = 400
-/** The mean over the four kinds of request. */
+/** Mean number of records per request, over single writes, batches, conditional writes and uploads. */
 const RECORDS_PER_REQUEST = (1 + 2 * BATCH_RECORDS + UPLOAD_CHUNKS * CHUNK_RECORDS) / 4
 
 interface PendingRecord {
@@ -93,7 +93,10 @@ class HttpWriter {
     }
   }
 
-  /** Expects the end offset that a node has just reported. Concurrent requests make some of these writes conflict. */
+  /**
+   * Reads the end offset of a partition and writes a batch with that offset in `if-match`. Concurrent requests make some of these writes
+   * conflict.
+   */
   async #writeConditionally(request: number): Promise<void> {
     const page = await this.#requests.json<{ readonly next: string }>(`${PATH}?from=latest`)
     if (page.type !== 'ok') return
@@ -136,7 +139,7 @@ class HttpWriter {
     })
   }
 
-  /** `result` is undefined if there was no response. */
+  /** Records the outcome of one record in the history. `result` is undefined if there was no response. */
   #end({ id }: PendingRecord, result: RecordResult | undefined): void {
     const { history } = this.#life
     if (result === undefined) history.write({ op: 'send', type: 'info', id, error: NO_RESPONSE })
@@ -145,7 +148,7 @@ class HttpWriter {
   }
 }
 
-/** What the error of an upload reports about one line. Undefined: the line was written. */
+/** Derives the outcome of one line of an upload from the error response. Returns undefined if the line was written. */
 function endingOfLine(error: ErrorBody & UploadError, line: number): ReturnType<typeof endingOfResponse> | undefined {
   if (error.line === undefined) return endingOfResponse(error)
   if (error.indeterminate?.includes(line)) return { type: 'info', error: error.code }

@@ -45,8 +45,9 @@ if (role === 'producer') {
 } else await lead(settings, { op: 'start', role: 'member', group, library }, follow)
 
 /**
- * An idempotent producer has only one send in flight, and is replaced after a failure. Both libraries reuse the sequence number of a failed
- * batch for the next one, although the node may have stored the failed batch under that number.
+ * Produces records until the process is stopped. A producer is replaced after a failure, and an idempotent one has only one send in flight.
+ * Otherwise both libraries would reuse the sequence number of a failed batch for the next batch, although the node may have stored the
+ * failed one.
  */
 async function produce({ history, stop, process: name, nextId }: Life, isIdempotent: boolean): Promise<void> {
   const clients = await LIBRARIES[library]()

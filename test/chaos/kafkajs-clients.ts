@@ -1,4 +1,4 @@
-/** Producers and members with kafkajs. */
+/** Producers and consumer group members for the chaos test, implemented with kafkajs. */
 import { createRequire } from 'node:module'
 import kafkajs from 'kafkajs'
 import type { ClientSettings, Life } from './client-process.ts'
@@ -27,7 +27,7 @@ interface Connection {
 const REACH = { connectionTimeout: 3000, requestTimeout: 5000, retry: { retries: 8, initialRetryTime: 100, maxRetryTime: 1000 } }
 const COMMIT_TRIES = 5
 const COMMIT_AGAIN_MS = 300
-/** The commit was rejected because of a rebalance. The library learns of the rebalance from its next heartbeat. */
+/** Errors which mean that a commit was definitely rejected because of a rebalance. kafkajs detects the rebalance at its next heartbeat. */
 const NOT_COMMITTED = ['REBALANCE_IN_PROGRESS', 'ILLEGAL_GENERATION', 'UNKNOWN_MEMBER_ID']
 
 export const KAFKAJS: KafkaClients = {
@@ -98,7 +98,7 @@ class Member {
     this.#life.history.write({ op: 'join', epoch: generation })
   }
 
-  /** kafkajs does not rejoin the group until this handler returns. */
+  /** Records a batch in the history and commits its offset. kafkajs does not rejoin the group until this handler returns. */
   async take({ batch: { partition, messages }, commitOffsetsIfNecessary }: kafkajs.EachBatchPayload): Promise<void> {
     const { history, nextId, settings, stop } = this.#life
     const epoch = this.#generation

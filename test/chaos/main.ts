@@ -191,7 +191,7 @@ async function finish(world: World, auth: Authentication | undefined): Promise<v
   world.nemesis.write({ op: 'not whole', what: `in the end not everything could be read: ${String(why)}` })
 }
 
-/** Resolves with the end offsets of the HTTP topic. */
+/** Stops the HTTP writers and waits for the HTTP consumers to catch up. Resolves with the end offsets of the HTTP topic. */
 async function finishHttp(world: World): Promise<Ends> {
   await Promise.all(world.clientsOf('http-writer').map((client) => client.stop('SIGTERM')))
   const ends = await withRetries(() => world.highWatermarks(HTTP_TOPIC))
@@ -250,5 +250,5 @@ async function readTopic(tm: Tidemark, topic: string, ends: Ends, history: Histo
 }
 
 await run()
-// Exit explicitly: Node has been seen to spin while closing its handles after connections were reset and left half open.
+// Exit explicitly, because Node.js can get stuck in a busy loop while closing its handles after connections were reset and left half open.
 process.exit()

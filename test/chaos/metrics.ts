@@ -5,17 +5,23 @@ import type { Sends } from './sends.ts'
 export interface KindMetrics {
   readonly kind: string
   readonly faults: number
-  /** Attempts that had no target. They do not count as faults. */
+  /** Number of injections that had no effect, for example because the target was down. They are not included in `faults`. */
   readonly misses: number
-  /** The longest write pause of any partition, for each period that had only this fault. */
+  /** For each period in which only this fault was injected, the longest gap between acknowledged writes of any partition. */
   readonly pausesMs: readonly number[]
-  /** For the same periods, the time from healing until all replicas were in sync and every partition had accepted a write. */
+  /**
+   * For each period in which only this fault was injected, the time from healing until all replicas were in sync and every partition had
+   * accepted a write.
+   */
   readonly recoveriesMs: readonly number[]
 }
 
 const SEVERAL = 'several at once'
 
-/** A period lasts from its first fault until recovery. Periods in which no fault had a target are ignored. */
+/**
+ * Computes the statistics of each kind of fault. Write gaps are measured per fault period, from its start until the cluster has recovered.
+ * Periods in which no fault had an effect are ignored.
+ */
 export function measure(history: readonly Entry[], sends: Sends): KindMetrics[] {
   const counts = new Map<string, number>()
   const misses = new Map<string, number>()

@@ -194,8 +194,8 @@ it('removes its devices on close, and cleans up after a killed run', async (cont
   await net.close()
   expect(names()).not.toContain(`tmc${process.pid}-`)
 
-  // Kill a run that has started a process in its network. That process inherits the standard output, which closes only when both have
-  // exited.
+  // Start a run that spawns a child in its network, then kill the run. The child inherits the run's standard output, so that stream closes
+  // only when both processes have exited.
   const code = `
     const { NamespaceNetwork } = await import(${JSON.stringify(new URL('./namespaces.ts', import.meta.url).href)})
     const { spawn } = await import('node:child_process')

@@ -13,12 +13,12 @@ import type { Hit, Network, Packets, Place } from './network.ts'
 import { freeSubnet, ip, ipIn, NETWORK_AS_CIDR, prefixOf, removeLeftovers, removeOf, tc } from './devices.ts'
 import { chanceProgram, dropProgram, PASS } from './packet-filter.ts'
 
-/** A process that has made a connection has sent more packets than this. */
+/** A process that has sent at most this many packets is considered to have made no connection. */
 const SILENT_PACKETS = 20
 
 interface Joined {
   readonly address: string
-  /** The name of its namespace, and of the host end of its veth pair. */
+  /** The name of the process's network namespace, which is also the name of the host end of its veth pair. */
   readonly device: string
 }
 
@@ -39,7 +39,7 @@ export class NamespaceNetwork implements Network, Packets {
 
   private constructor() {
     removeLeftovers()
-    // Bypass any proxy of this machine for the test subnet. Child processes inherit this.
+    // Make gRPC bypass any configured proxy for the test subnet. Child processes inherit the variable.
     process.env['no_grpc_proxy'] = NETWORK_AS_CIDR
     this.#subnet = freeSubnet()
     try {
@@ -176,7 +176,7 @@ export class NamespaceNetwork implements Network, Packets {
     return joined
   }
 
-  /** Raises the loss rate of these directions, and never lowers it. Returns the number of directions that changed. */
+  /** Raises the packet loss rate from each of `from` to each of `to` to at least `share`. Returns the number of directions that changed. */
   #drop(from: readonly string[], to: readonly string[], share: number): number {
     let count = 0
     for (const one of from) {
@@ -198,7 +198,7 @@ export class NamespaceNetwork implements Network, Packets {
     tc(...names.map((name) => filterOf(this.#of(name).device, program(name))))
   }
 
-  /** Shapes the traffic to these processes. */
+  /** Applies the `tc` queueing discipline `how`, such as a delay or a rate limit, to the traffic that these processes receive. */
   #shape(names: readonly string[], how: string): void {
     for (const name of names) this.#shaped.add(name)
     tc(...names.map((name) => `qdisc replace dev ${this.#of(name).device} root ${how}`))
@@ -211,7 +211,10 @@ export class NamespaceNetwork implements Network, Packets {
     return ended.split('\n').filter((line) => line !== '').length
   }
 
-  /** Closes the node's ends of the connections while the link is cut, so that the peers get no reset until they send again. */
+  /**
+   * Leaves connections half open: closes the node's ends while the link is cut, so that the peer gets no reset until it sends again.
+   * Returns the number of connections.
+   */
   #forget(node: string, peer: string): number {
     const before = this.#losses.get(node)?.get(peer)
     this.cut([node], [peer])
@@ -231,7 +234,7 @@ export class NamespaceNetwork implements Network, Packets {
     }
   }
 
-  /** A kernel may support namespaces but not packet filters. */
+  /** Throws if the kernel cannot install packet filters, which is possible even if it supports namespaces. */
   #tryRules(): void {
     try {
       tc(`qdisc add dev ${this.#bridge} clsact`, filterOf(this.#bridge, PASS), `qdisc del dev ${this.#bridge} clsact`)

@@ -1,7 +1,7 @@
 /**
- * Schedules faults from a seed. A period has one fault or a storm of faults, and a quarter of the periods are quiet. Faults are drawn from
- * a rotating subset of the kinds. After each period, all faults are healed and the cluster must recover. In a quiet period, all consumers
- * must catch up.
+ * Schedules faults from a seed. A run is a sequence of periods. A quarter of the periods are quiet: they have no faults, and all consumers
+ * must catch up. The others have a single fault or a storm (several rounds of simultaneous faults), drawn from a rotating subset of the
+ * fault kinds. After each period, all faults are healed and the cluster must recover.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { between, type Chance, pick, pickWeighted, streamOf } from '../support/random.ts'
@@ -20,22 +20,22 @@ export interface Plan {
   /** The run ends when both `minutes` and `faults` are reached. */
   readonly minutes: number
   readonly faults: number
-  /** Timeout for recovery. */
+  /** How long the cluster may take to recover after the faults are healed. */
   readonly patienceMs: number
 }
 
 const QUIET = 0.25
 /**
- * The number of kinds in a subset, and the number of periods that a subset lasts. A run that is limited by fault count changes its subset
- * every period; otherwise most kinds would never occur.
+ * Faults are drawn from a subset of `SUBSET` kinds, which changes every `SUBSET_PERIODS` periods. A run that is limited only by its fault
+ * count changes the subset every period; otherwise most kinds would never occur.
  */
 const SUBSET = 6
 const SUBSET_PERIODS = 8
-/** The share of fault periods with a single fault, which measure its effect in isolation. */
+/** The share of fault periods that inject a single fault, so that its effect can be measured in isolation. */
 const SINGLE = 0.25
 /**
- * The number of waves in a storm, and of simultaneous faults in a wave. Each wave hits while the cluster is recovering from the previous
- * one.
+ * A storm injects faults in several rounds (waves), each while the cluster is recovering from the previous one. These are the choices for
+ * the number of waves, and for the number of simultaneous faults in a wave.
  */
 const WAVES = [3, 4, 5] as const
 const AT_ONCE = [1, 2, 2, 3] as const
@@ -47,7 +47,7 @@ export class Nemesis {
   readonly #faults: readonly Fault[]
   readonly #followers: LiveFollowers
   #tried = 0
-  /** The number of faults that had a target. */
+  /** The number of injected faults so far, excluding those that had no effect. */
   count = 0
 
   constructor(world: World, plan: Plan) {
@@ -58,7 +58,7 @@ export class Nemesis {
     this.#followers = new LiveFollowers(world.histories)
   }
 
-  /** The cluster must be healthy at the start. */
+  /** Injects faults until both the planned duration and the planned fault count are reached. The cluster must be healthy at the start. */
   async run(say: (text: string) => void): Promise<void> {
     this.#world.nemesis.write({ op: 'whole' })
     const endMs = performance.now() + this.#plan.minutes * 60_000
@@ -71,7 +71,7 @@ export class Nemesis {
     }
   }
 
-  /** How often each kind was chosen. Each subset takes the least-used kinds. */
+  /** How many subsets have included each kind of fault. A new subset takes the least-used kinds. */
   readonly #uses = new Map<Fault, number>()
   #subset(): readonly Fault[] {
     const rank = (fault: Fault): number => (this.#uses.get(fault) ?? 0) + this.#chance() * 0.9
@@ -84,7 +84,7 @@ export class Nemesis {
     return subset
   }
 
-  /** Waits until all consumers have caught up, or long enough for the checker to report the lag. */
+  /** Runs a period without faults. Waits until all consumers have caught up, or long enough for the checker to report their lag. */
   async #quiet(): Promise<string> {
     const startedMs = performance.now()
     await sleep(between(this.#chance, 500, 2000))
@@ -130,18 +130,19 @@ export class Nemesis {
     return [...chosen].sort((a, b) => Number(b.healsNetwork ?? false) - Number(a.healsNetwork ?? false))
   }
 
-  /** Returns undefined if the fault had no target. */
+  /** Injects a fault and records it in the history. Returns undefined if the fault had no effect. */
   async #begin(fault: Fault): Promise<Begun | undefined> {
     const world = this.#world
     const anybody = pick(this.#chance, world.nodeIds)
     const victim = fault.hitsController ? ((await world.controller().catch(() => undefined)) ?? anybody) : anybody
-    // Each fault has its own random stream: how many numbers it draws depends on the cluster's state, which must not affect later faults.
+    // Give each fault its own random stream. The amount of randomness that a fault uses depends on the cluster's state, and must not affect
+    // later faults.
     const chance = streamOf(this.#plan.seed, `fault ${++this.#tried}`)
     let begun: Begun | undefined
     try {
       begun = await fault.begin({ world, chance, victim })
     } catch (error) {
-      // Some faults send requests to the cluster, which other faults may have made unavailable.
+      // Ignore request errors: some faults send requests to the cluster, which other faults may have made unavailable.
       if (!TidemarkError.is(error)) throw error
     }
     if (begun === undefined) world.nemesis.write({ op: 'miss', kind: fault.kind })
@@ -159,7 +160,7 @@ export class Nemesis {
     let trouble: string | undefined = 'nobody answers'
     const isWhole = async (): Promise<boolean> => {
       await replaceIfLost(world)
-      // A node may exit some time after its disk was full.
+      // Restart exited processes on every check, because a node may exit some time after its disk was full.
       restart(world)
       trouble = await world.trouble()
       if (trouble !== undefined) {

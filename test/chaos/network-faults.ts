@@ -78,7 +78,10 @@ function cutOneLink({ world, victim, chance }: Scene): Begun | undefined {
   return split(world, [nameOfNode(victim)], [other]) ? { target: `${nameOfNode(victim)} and ${other}` } : undefined
 }
 
-/** Each node can receive from one peer and send to the other, so each sees a majority but no pair has a two-way link. */
+/**
+ * Cuts one direction of each link, in a ring. Each of three nodes can then send to one peer and receive from the other, so no pair has a
+ * two-way link.
+ */
 function cutRing({ world }: Scene): Begun | undefined {
   const nodes = world.nodeIds.map(nameOfNode)
   const hits = nodes.filter((node, at) => cut(world, [node], [nodes[(at + 1) % nodes.length] as string]))

@@ -12,7 +12,7 @@ export interface Place {
   readonly through: readonly string[]
 }
 
-/** A fault for existing connections. */
+/** A fault to apply to an established connection: reset it, leave it half open, or reset it after a number of bytes. */
 export type Hit = 'reset' | 'half-open' | { readonly cutAfterBytes: number }
 
 /** Faults of individual packets and of network devices. Shares range from 0 to 1. */
@@ -30,13 +30,16 @@ export interface Packets {
 export interface Network {
   /** Unsupported kinds of faults, with the reason for each. */
   readonly skips: ReadonlyMap<string, string>
-  /** Undefined if the network works only at connection level. */
+  /** Packet-level faults. Undefined if the network can inject faults only at connection level. */
   readonly packets: Packets | undefined
   /** Adds a process to the network. */
   place(name: string): Promise<Place>
   /** Registers the port of a node. Must be called before any process connects to it. */
   listens(node: string, port: number): void
-  /** Cuts links in one direction only. Returns the number of links that were open. */
+  /**
+   * Cuts the links from each process in `from` to each in `to`, in that direction only. Returns the number of links that were not already
+   * cut.
+   */
   cut(from: readonly string[], to: readonly string[]): number
   /** Slows all links in both directions. */
   slow(delayMs: number, bytesPerSecond: number): void
@@ -46,6 +49,6 @@ export interface Network {
   heal(): void
   /** Returns those of the processes that have sent no traffic through this network. */
   silent(names: readonly string[]): readonly string[]
-  /** Removes operating system resources synchronously, so it can be called from an exit handler. */
+  /** Closes the network. Namespaces and devices are removed synchronously, so this can be called from an exit handler. */
   close(): Promise<void>
 }

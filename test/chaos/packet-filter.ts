@@ -11,18 +11,18 @@ const DESTINATION = 30
 /** A special offset that loads a random number instead of packet data. */
 const RANDOM = 0x1_0000_0000 - 0x1000 + 56
 
-/** Return values of a direct-action filter. */
+/** Return values of a BPF program that `tc` runs in direct-action mode, in which the result decides what happens to the packet. */
 const DROP = 2
 const NEXT_FILTER = 0xffff_ffff
 
-/** Return values of a classifier. */
+/** Return values of a BPF program that `tc` runs as a classifier, which only selects packets for a separate action. */
 const MATCHES = 0xffff_ffff
 const DOES_NOT = 0
 
-/** Passes every packet. */
+/** A program that passes every packet. */
 export const PASS = `1,${RETURN} 0 0 ${NEXT_FILTER}`
 
-/** Drops a share (0 to 1) of the packets to each address. */
+/** Builds a program that drops a share (0 to 1) of the packets to each address. */
 export function dropProgram(rules: readonly { readonly address: string; readonly share: number }[]): string {
   const lines = rules.flatMap(({ address, share }) => [
     `${LOAD} 0 0 ${DESTINATION}`,
@@ -34,7 +34,7 @@ export function dropProgram(rules: readonly { readonly address: string; readonly
   return programOf([...lines, `${RETURN} 0 0 ${NEXT_FILTER}`])
 }
 
-/** Matches a share of all packets. */
+/** Builds a classifier program that matches a random share (0 to 1) of all packets. */
 export function chanceProgram(share: number): string {
   return programOf([
     `${LOAD} 0 0 ${RANDOM}`,
@@ -48,7 +48,7 @@ function programOf(lines: readonly string[]): string {
   return [lines.length, ...lines].join(',')
 }
 
-/** The threshold that a random 32-bit number is at or below with probability `share`. */
+/** Converts a probability to a threshold: a random 32-bit number is at or below the result with probability `share`. */
 function limitOf(share: number): number {
   return Math.round(share * 0xffff_ffff)
 }

@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import type net from 'node:net'
 
-/** One direction between two processes, shared by all their connections. */
+/** The fault state (cut, delay, rate limit) of one direction between two processes. All their connections share it. */
 export class Link {
   delayMs = 0
   bytesPerSecond = Number.POSITIVE_INFINITY
@@ -48,7 +48,7 @@ export class Pipe {
 
   constructor(near: net.Socket, far: net.Socket, there: Link, back: Link) {
     this.#sockets = [near, far]
-    // Not `once`, which rejects when an error comes first.
+    // `once(socket, 'close')` is not used, because it rejects if the socket emits an error before it closes.
     this.ended = Promise.all([near, far].map((socket) => closed(socket)))
     this.#carry(near, far, there)
     this.#carry(far, near, back)

@@ -13,7 +13,10 @@ const LEASE_MS = 2000
 const A: Seen = [0, 'a']
 const B: Seen = [1, 'b']
 
-/** The offset at which a record was acknowledged, or another outcome. `ok`: a line of an upload, which has no offset. */
+/**
+ * The outcome of a written record. A number is its acknowledged offset. `ok` is an acknowledged line of an upload, which has no offset.
+ * `fail` is a definite failure, and `info` an unknown outcome.
+ */
 type Result = number | 'ok' | 'fail' | 'info'
 
 class HttpHistory extends Writing {
@@ -24,7 +27,7 @@ class HttpHistory extends Writing {
     this.say(WRITER, { op: 'start', role: 'producer', idempotent: true })
   }
 
-  /** One request, with the result of each value. */
+  /** Adds one write request to the history. `results` maps each record value to its outcome. */
   write(results: Readonly<Record<string, Result>>, ifMatch?: At): this {
     const request = ++this.#id
     const records = Object.entries(results).map(([value, result]) => ({ id: ++this.#id, value, result }))
@@ -46,7 +49,7 @@ class HttpHistory extends Writing {
     return this.say(process, { op: 'start', role })
   }
 
-  /** A worker receives the job at offset 0. By default it sent its request at the time of the last entry. */
+  /** Adds an entry in which a worker receives the job at offset 0. By default, the worker's request has the time of the previous entry. */
   leased(process: string, attempt: number, { isRetried = false, requestedMs = this.entries.at(-1)?.t ?? 0 } = {}): this {
     return this.say(process, {
       op: 'job',
@@ -74,7 +77,7 @@ class HttpHistory extends Writing {
     return this.say('http-final.1', { op: 'final', partition, records })
   }
 
-  /** A record is acknowledged in a new partition. */
+  /** Adds a record that is acknowledged in partition 1, which represents a newly added partition. */
   grown(value: string, offset = 0): this {
     return this.sent(WRITER, value, [1, offset])
   }
@@ -120,7 +123,7 @@ export const VALID_HTTP: Readonly<Record<string, () => Writing>> = {
 
 export const PLANTED_HTTP = {
   'inconsistent-offsets': [
-    // A record is not at its acknowledged offset; the summary of an upload is wrong; a webhook delivers another value.
+    // Three cases: a record is not at its acknowledged offset; the summary of an upload is wrong; a webhook delivers the wrong value.
     () => empty().write({ a: 'info', x: 0 }).log([A]),
     () => empty().upload({ a: 'ok', b: 'ok' }, { records: 2, firstOffset: 1, lastOffset: 2 }).log([A, B]),
     () => withReceiver().write({ x: 'info' }).delivered('k', A).delivered('k', [1, 'x']).log([A, B]),
@@ -143,7 +146,7 @@ export const PLANTED_HTTP = {
   ],
   'poll-skip': [
     () => withReader().polled(READER, [B]).log([A, B]),
-    // The reader joins a new partition after its first record.
+    // The reader starts a new partition at offset 1, and so skips its first record.
     () =>
       withReader()
         .grown('c')
@@ -171,7 +174,8 @@ export const PLANTED_HTTP = {
         .log([[0, 'c']], 1),
   ],
   'double-lease': [
-    // Within the reported lease, whichever response arrives first; and a late acknowledgement that succeeds.
+    // In the first two cases the job is redelivered within its lease, and the responses arrive in either order. In the third, an
+    // acknowledgement succeeds after the job was redelivered.
     () =>
       withWorkers()
         .leased(FIRST, 1)
@@ -183,7 +187,7 @@ export const PLANTED_HTTP = {
   ],
   'repeated-job': [
     () => withWorkers().leased(FIRST, 1).did(FIRST).wait(LEASE_MS).leased(SECOND, 2).log([A]),
-    // The attempt is earlier, but its request is not.
+    // The second delivery has a lower attempt number, but was requested after the first, so it cannot be a delayed response.
     () => withWorkers().leased(FIRST, 2).did(FIRST).leased(SECOND, 1).log([A]),
   ],
   'lost-job': [

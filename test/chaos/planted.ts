@@ -1,9 +1,9 @@
-/** Histories with one injected anomaly each, and one valid history. */
+/** Test data for the history checker: histories with one injected anomaly each, and one valid history. */
 import type { AnomalyKind } from './anomalies.ts'
 import type { Seen } from './history.ts'
 import { Writing } from './writing.ts'
 
-/** Two idempotent producers, one that is not, a reader, and two members of a group. */
+/** Starts a history with two idempotent producers, a non-idempotent producer, a reader, and two members of a group. */
 export function begun(): Writing {
   const writing = new Writing()
   for (const process of ['p.1', 'q.1']) writing.say(process, { op: 'start', role: 'producer', idempotent: true })
@@ -28,7 +28,10 @@ function full(): Writing {
   return begun().say('nemesis.1', { op: 'fault', kind: 'disk-full', target: 'node-3' })
 }
 
-/** `a` and `b` are acknowledged, and a Kafka consumer receives them in generation 1 of group `c`. A second consumer has started. */
+/**
+ * Starts a history in which records `a` and `b` are acknowledged, and one of two Kafka consumers receives them in generation 1 of group
+ * `c`.
+ */
 function ofKafka(): Writing {
   const writing = twoSent()
   writing.say('c.1', { op: 'start', role: 'member', group: 'c', library: 'kafkajs' })
@@ -36,14 +39,14 @@ function ofKafka(): Writing {
   return writing.joined('c.1', 1).took('c.1', 1, 0).polled('c.1', [A, B], 1)
 }
 
-/** `a` is acknowledged at offset 0, and two workers start. */
+/** Starts a history in which record `a` is acknowledged at offset 0, and two workers start. */
 function ofWorkers(): Writing {
   const writing = begun().sent('p.1', 'a', [0, 0])
   for (const process of ['w.1', 'x.1']) writing.say(process, { op: 'start', role: 'worker' })
   return writing
 }
 
-/** `a` and `b` are acknowledged at 0 and 1. */
+/** Starts a history in which records `a` and `b` are acknowledged at offsets 0 and 1. */
 function twoSent(): Writing {
   return begun().sent('p.1', 'a', [0, 0]).sent('p.1', 'b', [0, 1])
 }
@@ -60,7 +63,7 @@ export function clean(): Writing {
   // A member commits, processes more and is killed. The next member repeats the uncommitted records.
   writing.took('m.1', 1, 0).polled('m.1', [A], 1).committed('m.1', 1, 1).polled('m.1', [B], 1)
   writing.took('o.1', 2, 1)
-  // The old owner was paused in the middle of a delivery.
+  // The old owner was paused in the middle of a delivery, so it is allowed one delivery after the takeover.
   writing.polled('m.1', [[2, 'c']], 1)
   writing.polled('o.1', [B, [2, 'c'], [3, 'f'], [4, 'f']], 2).committed('o.1', 2, 5)
   // A late, rejected commit of an offset that another member also committed, and an indeterminate commit.
@@ -85,7 +88,7 @@ export function clean(): Writing {
   return writing.final(A, B, [2, 'c'], [3, 'f'], [4, 'f'], [5, 'z'])
 }
 
-/** Behavior that is allowed for Kafka consumers but not for tidemark's. */
+/** Adds behavior that the checker must allow for Kafka consumers, although it is an anomaly for tidemark's consumers. */
 function keptByKafka(writing: Writing): void {
   writing.say('c.1', { op: 'start', role: 'member', group: 'c', library: 'platformatic' })
   writing.say('d.1', { op: 'start', role: 'member', group: 'c', library: 'kafkajs' })
@@ -98,7 +101,7 @@ function keptByKafka(writing: Writing): void {
     .polled('c.1', [[2, 'c']], 1)
     .polled('c.1', [[3, 'f']], 1)
   writing.notCommitted('c.1', 1, 4, 'fail', 'ILLEGAL_GENERATION')
-  // The other commits a lower offset. Later, one of its indeterminate commits takes effect out of order.
+  // Consumer `d` commits a lower offset. Later, one of its commits with an unknown outcome takes effect after a newer commit.
   writing.committed('d.1', 2, 1).looked({ group: 'c' }, 1).notCommitted('d.1', 2, 3, 'info', 'UNAVAILABLE')
   writing.committed('d.1', 2, 5).looked({ group: 'c' }, 3).say('d.1', { op: 'break', error: 'UNAVAILABLE' })
   writing.polled(
@@ -175,7 +178,7 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
     () => begun().change('create', '1').change('delete', '-').topics({ T: '1' }),
     () => begun().change('create', '1').change('alter', '2', 'REQUEST_TIMED_OUT').change('alter', '3').topics({ T: '2' }),
     () => begun().change('create', '1').change('delete', '-', 'REQUEST_TIMED_OUT').change('alter', '3').topics({}),
-    // Created twice without a deletion; altered without being created.
+    // Two cases: a topic is created twice without a deletion; a topic is altered without having been created.
     () => begun().change('create', '1').change('create', '2').topics({ T: '2' }),
     () => begun().change('alter', '1').topics({ T: '1' }),
     () => begun().change('create', '1').change('alter', '2', 'UNKNOWN_TOPIC').topics({}),
@@ -187,13 +190,13 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
   unseen: [() => twoSent().final(A), () => twoSent().final(A, B).sent('q.1', 'c', [1, 0])],
   duplicate: [
     () => twoSent().final(A, B, [2, 'a']),
-    // An older value of a key is written again and hides the latest one; an unacknowledged value appears twice.
+    // Two cases: an older value of a key is written again and hides the latest one; an unacknowledged value appears twice.
     () => begun().put('k.1', 'x', 'k1', [0, 0]).put('k.1', 'x', 'k2', [0, 1]).latest([1, 'x', 'k2'], [2, 'x', 'k1']).final(),
     () => begun().notPut('k.1', 'x', 'k1', 'info').latest([0, 'x', 'k1'], [1, 'x', 'k1']).final(),
   ],
   'aborted-read': [
     () => twoSent().notSent('q.1', 'c', 'fail').final(A, B, [2, 'c']),
-    // A failed write is reported even if compaction would have removed it.
+    // A failed write is in the compacted log. This is an anomaly even though a newer value of its key follows it.
     () => begun().notPut('k.1', 'x', 'k1', 'fail').put('k.1', 'x', 'k2', [0, 1]).latest([0, 'x', 'k1'], [1, 'x', 'k2']).final(),
     () => twoSent().took('m.1', 1, 0).polled('m.1', [A, B], 1).notCommitted('m.1', 1, 2, 'fail').took('o.1', 2, 2).final(A, B),
     () => twoSent().notCommitted('m.1', 1, 2, 'fail').looked({ group: 'g' }, 2).final(A, B),
@@ -212,7 +215,7 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
         .final(A, B, [2, 'c']),
     // The reader does not start at the first record.
     () => twoSent().polled('r.1', [B]).final(A, B),
-    // In a group: the next member starts after an undelivered record; a member skips its first record.
+    // Two cases in a group: a new owner starts after a record that was never delivered; a member skips its first record.
     () => twoSent().took('m.1', 1, 0).polled('m.1', [A], 1).took('o.1', 2, 2).final(A, B),
     () => twoSent().took('m.1', 1, 0).polled('m.1', [B], 1).final(A, B),
   ],
@@ -240,8 +243,8 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
     },
   ],
   'offset-regress': [
-    // Kafka consumers: reads return a superseded offset, an offset that was never committed, or none; a member starts before the committed
-    // offset.
+    // Four cases with Kafka consumers. A query returns a superseded offset, an offset that was never committed, or no offset. In the
+    // fourth, a member starts before the committed offset.
     () => ofKafka().committed('c.1', 1, 1).committed('c.1', 1, 2).looked({ group: 'c' }, 1).final(A, B),
     () => ofKafka().committed('c.1', 1, 2).looked({ group: 'c' }, 1).final(A, B),
     () => ofKafka().committed('c.1', 1, 2).looked({ group: 'c' }).final(A, B),
@@ -249,7 +252,7 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
     () => twoSent().took('m.1', 1, 0).polled('m.1', [A], 1).committed('m.1', 1, 1).took('o.1', 2, 0).final(A, B),
     () => twoSent().looked({ group: 'g' }, 1).looked({ group: 'g' }, 0).final(A, B),
     () => twoSent().took('m.1', 1, 0).polled('m.1', [A], 1).committed('m.1', 1, 1).looked({ group: 'g' }, 0).final(A, B),
-    // A committed offset is missing from the response; a member starts before an offset that was auto-committed.
+    // Two cases: a committed offset is missing from a response; a member starts before an offset that was auto-committed.
     () => twoSent().looked({ group: 'g' }, 1).looked({ group: 'g' }).final(A, B),
     () => twoSent().took('m.1', 1, 0).polled('m.1', [A], 1).looked({ group: 'g' }, 1).took('o.1', 2, 0).final(A, B),
     () => twoSent().looked('end', 2).looked('end', 1).final(A, B),
@@ -257,7 +260,7 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
     () => begun().kept(1000, 9000).kept(1000, 8999),
   ],
   'double-ownership': [
-    // Kafka consumers: two owners in one generation; an accepted commit from an old generation.
+    // Two cases with Kafka consumers: a partition has two owners in one generation; a commit from an old generation is accepted.
     () => ofKafka().joined('d.1', 1).took('d.1', 1, 0).final(A, B),
     () => ofKafka().joined('d.1', 2).took('d.1', 2, 0).committed('c.1', 1, 2).final(A, B),
     () => twoSent().took('m.1', 1, 0).took('o.1', 1, 0).final(A, B),
@@ -267,7 +270,7 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
     () => twoSent().took('m.1', 1, 0).took('o.1', 2, 0).polled('m.1', [A], 1).polled('m.1', [B], 1).final(A, B),
   ],
   'double-lease': [
-    // The same attempt is delivered to two workers; an acknowledgement succeeds after the job was redelivered.
+    // Two cases: the same attempt is delivered to two workers; an acknowledgement succeeds after the job was redelivered.
     () => ofWorkers().given('w.1', 0, 1).given('x.1', 0, 1).final(A),
     () => ofWorkers().given('w.1', 0, 1).given('x.1', 0, 2).did('w.1').final(A),
   ],
@@ -298,17 +301,18 @@ export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writi
   'unexpected-end': [
     () => begun().ended('node-1', null, 'SIGABRT').final(),
     () => begun().ended('p.1', 1, null).final(),
-    // Killed for lack of memory; killed because it ignored SIGTERM; exited with an error on SIGTERM.
+    // Three cases: a node is killed unexpectedly, as by the OOM killer; it is killed because it ignored SIGTERM; it exits with an error on
+    // SIGTERM.
     () => begun().ended('node-1', null, 'SIGKILL').final(),
     () => begun().ended('node-1', null, 'SIGKILL', 'SIGTERM').final(),
     () => begun().ended('node-1', 1, null, 'SIGTERM').final(),
-    // The node's disk was not corrupted; another node's was; the corrupt disk was already replaced; the corruption does not explain the
-    // error.
+    // A node exits with a storage error that no fault explains. Four cases: no disk was corrupted; another node's disk was; the corrupt
+    // disk was already replaced; the node reports a full disk instead of the corruption.
     () => begun().ended('node-1', 1, null, undefined, NO_START).final(),
     () => damaged('node-2').ended('node-1', 1, null, undefined, NO_START).final(),
     () => damaged('node-1').say('nemesis.1', { op: 'replace', target: 'node-1' }).ended('node-1', 1, null, undefined, NO_START).final(),
     () => damaged('node-1').ended('node-1', 1, null, 'SIGTERM', DISK_FULL_OUTPUT).final(),
-    // The disk has had free space for a long time.
+    // The node exits with DISK_FULL long after its disk had free space again.
     () => late(full()).ended('node-3', 1, null, undefined, DISK_FULL_OUTPUT).final(),
     // A running node must survive a full disk.
     () => full().ended('node-3', 1, null, undefined, LOST_ITS_LOG).final(),

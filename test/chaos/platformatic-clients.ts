@@ -1,4 +1,4 @@
-/** Producers and members with @platformatic/kafka. */
+/** Producers and consumer group members for the chaos test, implemented with @platformatic/kafka. */
 import { Consumer, Producer, stringDeserializers, stringSerializers } from '@platformatic/kafka'
 import type { ClientSettings } from './client-process.ts'
 import type { KafkaClients } from './kafka-client.ts'
@@ -14,7 +14,7 @@ export const PLATFORMATIC: KafkaClients = {
     const { topic } = settings
     return Promise.resolve({
       async send(partition: number, records) {
-        // This client ignores `acks` in the options of the producer, and defaults to 1 without idempotence.
+        // Set `acks` on each send: the library ignores it in the producer's options, and defaults to 1 for a non-idempotent producer.
         const { offsets } = await producer.send({ acks: -1, messages: records.map((record) => ({ ...record, topic, partition })) })
         return Number(offsets?.[0]?.offset)
       },

@@ -1,4 +1,4 @@
-/** Tests of the unprivileged chaos network, with one client gate and an echo server as the node. */
+/** Tests of the chaos test's proxy network, with one client and an echo server in place of a node. */
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import net from 'node:net'
@@ -39,7 +39,7 @@ async function dial(): Promise<net.Socket> {
   return socket
 }
 
-/** Not `once`, which rejects when an error comes first. */
+/** Resolves when the socket closes. Unlike `once`, it does not reject if the socket emits an error first. */
 function closed(socket: net.Socket): Promise<void> {
   return new Promise((resolve) => socket.on('close', () => resolve()))
 }

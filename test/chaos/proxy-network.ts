@@ -12,7 +12,7 @@ import { GATE } from './gate.ts'
 import type { Hit, Network, Place } from './network.ts'
 import { Link, Pipe } from './pipe.ts'
 
-/** Maximum length of the first line: a port number and a newline. */
+/** Maximum length of the line that a process sends first on a proxied connection: the target port and a newline. */
 const TARGET_BYTES_MAX = 6
 
 const ONLY_PACKETS = 'only with --network namespaces'
@@ -32,7 +32,7 @@ export class ProxyNetwork implements Network {
     this.#nodeOfPort.set(port, node)
   }
 
-  /** Opens the gate of a process. */
+  /** Opens the proxy port through which one process makes all its connections. */
   async place(name: string): Promise<Place> {
     const server = net.createServer({ allowHalfOpen: true }, (socket) => {
       this.#connect(name, socket).catch(() => socket.destroy())

@@ -10,7 +10,7 @@ import { NamespaceNetwork } from './namespaces.ts'
 import { HTTP_PARTITIONS } from './topics.ts'
 import { root } from '../../scripts/tools.ts'
 
-/** Excludes the faults that need root or an extra library, and the slowest ones. */
+/** The fault kinds of the short run. It excludes the faults that need root or an extra library, and the slowest ones. */
 const KINDS = [
   'kill,kill-controller,kill-all,pause,pause-controller,stop,isolate,split,isolate-controller,one-way,not-transitive',
   'cut-clients,blips,slow-network,reset,half-open,cut-after-bytes,reassign,replace,damage,client-kill,client-pause',
@@ -26,7 +26,7 @@ interface Result {
   readonly kinds: readonly { readonly kind: string; readonly faults: number }[]
 }
 
-/** Performs a run and checks its result. Returns the kinds of faults that had a target, which must be more than half of `kinds`. */
+/** Performs a chaos run and checks its result. Returns the kinds of faults that had an effect, which must be more than half of `kinds`. */
 async function runChaos(faults: number, seed: number, kinds: string, ...more: readonly string[]): Promise<readonly string[]> {
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-chaos-ci-'))
   const options = [
@@ -61,7 +61,7 @@ async function runChaos(faults: number, seed: number, kinds: string, ...more: re
 
 it('three nodes survive twenty faults without a client-visible anomaly (J06, J09, J19, J21)', async () => {
   const played = await runChaos(20, 134, KINDS, '--kafka', '1', '--libraries', 'kafkajs', '--auth')
-  // The faults that the ids in the title require.
+  // The failure cases whose ids are in the test title are covered only if these faults were injected.
   expect(played).toEqual(expect.arrayContaining(['pause-controller', 'kill', 'replace', 'split', 'not-transitive']))
 }, 600_000)
 

@@ -9,21 +9,26 @@ export interface Send {
   readonly request: number | undefined
   readonly ifMatch: At | undefined
   readonly invokedMs: number
-  /** Also `info` if the process exited before the send completed. */
+  /**
+   * `ok`: acknowledged. `fail`: definitely not written. `info`: unknown, which includes a process that exited before the send completed.
+   */
   readonly outcome: 'ok' | 'fail' | 'info'
   readonly endedMs: number
-  /** The acknowledged position. For a line of an upload, its position in the final log, if it is there. */
+  /**
+   * The partition and offset at which the record was acknowledged. An upload reports no offset per line, so the record's position in the
+   * final log is used, if it is there.
+   */
   readonly at: At | undefined
   readonly error: string
 }
 
 export interface Sends {
-  /** In order of invocation. */
+  /** All sends, in the order in which they started. */
   readonly all: readonly Send[]
   readonly byValue: ReadonlyMap<string, Send>
 }
 
-/** `history` must be sorted by time. */
+/** Pairs the start of each send in a history with its outcome. `history` must be sorted by time. */
 export function sendsOf(history: readonly Entry[]): Sends {
   const isIdempotent = new Map<string, boolean>()
   const open = new Map<string, { -readonly [Field in keyof Send]: Send[Field] }>()

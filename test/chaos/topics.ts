@@ -20,18 +20,20 @@ export const RECENT_TOPIC = 'chaos-recent'
 export const RECENT_BYTES = 512 * 1024
 export const RECENT_CONFIGS = { 'retention.bytes': String(RECENT_BYTES), 'segment.bytes': '64KiB' }
 
-/** For both topics: the size of a record's value, and the maximum size on disk of a batch with one record. */
+/**
+ * For the compacted topic and the retention topic: the size of a record's value, and the maximum size on disk of a batch with one record.
+ */
 export const KEPT_VALUE_BYTES = 1024
 export const KEPT_RECORD_BYTES_MAX = KEPT_VALUE_BYTES + 200
 
-/** Prefix of the empty topics that registrars create, alter and delete. */
+/** Name prefix of the empty topics that the `registrar` client creates, alters and deletes. */
 export const PASSING_PREFIX = 'chaos-passing-'
-/** Each change sets this setting to a new value. */
+/** The topic setting that gets a unique value at each creation or alteration, so that the checker can identify which change took effect. */
 export const PASSING_SETTING = 'retention.ms'
 
-/** The topic of the HTTP clients and the webhook. It starts with this many partitions, and grows during a run. */
+/** The topic of the HTTP clients and the webhook, and its initial number of partitions. Partitions are added during a run. */
 export const HTTP_TOPIC = 'chaos-http'
 export const HTTP_PARTITIONS = 2
-/** The groups that consume it as a queue. */
+/** The groups that consume the HTTP topic as a queue. */
 export const HTTP_WORKERS = 'http-workers'
 export const WEBHOOK = 'webhook'

@@ -1,4 +1,7 @@
-/** The receiver of a webhook on the HTTP topic. It subscribes once it listens, and records every delivery that it accepts. */
+/**
+ * An HTTP server that receives the deliveries of a webhook on the HTTP topic. It creates the webhook once it is listening, and records
+ * every accepted delivery in the history.
+ */
 import { once } from 'node:events'
 import http from 'node:http'
 import { text } from 'node:stream/consumers'
@@ -7,9 +10,14 @@ import { sleep, type TidemarkLife } from './client-process.ts'
 import { BACKOFF_MS } from './http-requests.ts'
 import { HTTP_TOPIC, WEBHOOK } from './topics.ts'
 
-/** The first attempt of one record in this many gets a 503, so that later records of its key have to wait for the retry. */
+/**
+ * The receiver responds with 503 to the first attempt of every nth record, so that later records with the same key must wait for the retry.
+ */
 const REJECT_EVERY = 50
-/** The timeout sets the lease, and with it how long delivery stalls after a failover. No record may run out of attempts. */
+/**
+ * The webhook's settings. `timeout` is short because it determines the lease, and so how long delivery stalls after a failover. `attempts`
+ * is high so that no record exhausts its retries.
+ */
 const SUBSCRIPTION = { topic: HTTP_TOPIC, start: 'earliest', timeout: '1s', backoff: '100ms', attempts: 1000 } as const
 
 export async function receiveWebhooks({ tm, history, stop, settings }: TidemarkLife): Promise<void> {

@@ -1,4 +1,4 @@
-/** The participants of a run: the nodes, the clients, the network between them, and the admin client of the nemesis. */
+/** The participants of a chaos run: the nodes, the clients, the network between them, and the admin client used to inject faults. */
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { connect, type PartitionDescription, type Tidemark } from '../../client/index.ts'
@@ -53,9 +53,9 @@ export interface Crowd {
   /** The number of producers, and of group members, per Kafka library. */
   readonly kafka: number
   readonly libraries: readonly KafkaLibrary[]
-  /** HTTP writers, worker processes and readers of each kind. If there are any, there is also a webhook. */
+  /** The number of HTTP writers, of HTTP worker processes, and of each kind of HTTP reader. If it is not 0, the run also has a webhook. */
   readonly http: number
-  /** Per producer. */
+  /** The send rate of each producer. */
   readonly recordsPerSecond: number
   /** The number of dedicated controllers, numbered after the brokers. With 0, the brokers are also the controllers. */
   readonly controllers: number
@@ -148,7 +148,7 @@ export class World {
     return this.nodeIds.slice(0, REPLICAS)
   }
 
-  /** Returns those of the processes that are running and not paused. Only they can be affected by a cut. */
+  /** Returns the named processes that are running and not paused. A cut network link has no effect on the others. */
   awake(names: readonly string[]): readonly string[] {
     const processOf = (name: string): StartedProcess | undefined =>
       this.clients.find((client) => client.name === name) ?? this.cluster.nodes.find((_, at) => nameOfNode(at + 1) === name)
@@ -165,7 +165,9 @@ export class World {
     return controllerId > 0 ? controllerId : undefined
   }
 
-  /** All partitions, including those of the offsets topic, except for the registrars' topics. */
+  /**
+   * Returns the partitions of all topics, including the offsets topic, but not of the temporary topics that the `registrar` client creates.
+   */
   async partitions(): Promise<(PartitionDescription & { readonly topic: string })[]> {
     const topics = await this.admin.admin.listTopics()
     return topics
@@ -228,14 +230,14 @@ async function createTopics({ admin }: Tidemark, crowd: Crowd): Promise<void> {
   if (crowd.http > 0) await create(HTTP_TOPIC, HTTP_PARTITIONS, {})
 }
 
-/** The nodes reach the webhook receiver through the network, so its faults affect deliveries too. */
+/** Adds the webhook receiver to the test network, so that network faults also affect webhook deliveries. */
 async function placeReceiver(network: Network): Promise<{ readonly place: Place; readonly address: string }> {
   const [place, port] = await Promise.all([network.place(RECEIVER), freePort()])
   network.listens(RECEIVER, port)
   return { place, address: `${place.host}:${port}` }
 }
 
-/** Takes effect at the next start of the nodes. */
+/** Configures the first three nodes as brokers only, and the others as controllers only. Takes effect when the nodes next start. */
 function splitRoles({ nodes }: ClusterProcess): void {
   const voters = nodes.map(({ address }, at) => `${at + 1}@${address}`).slice(REPLICAS)
   for (const [at, node] of nodes.entries())

@@ -64,7 +64,7 @@ export class Writing {
     return this.say(process, { op: 'job', type: 'ok', id: 1 })
   }
 
-  /** Without `offset`, the response omits the partition. */
+  /** Adds an offset query and its response for partition 0. Without `offset`, the response omits the partition. */
   looked(what: Looked, offset?: number): this {
     const id = ++this.#id
     this.say('observer.1', { op: 'look', type: 'invoke', id, what })

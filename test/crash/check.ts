@@ -1,4 +1,7 @@
-/** Opens a crash image as a node would, and compares the recovered log with the acknowledged writes. */
+/**
+ * Opens a crash image (the disk state after a simulated power loss) as a node would, and compares the recovered log with the acknowledged
+ * writes.
+ */
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { verifyPartition } from '../../log/verify.ts'
 import { readBaseOffset, readLastOffset, readLeaderEpoch } from '../../protocol/batch-header.ts'
@@ -18,7 +21,10 @@ export interface Recovered {
   readonly endOffset: number
 }
 
-/** Throws `Broken` if an invariant is violated, and propagates errors of the log. Modifies the image. */
+/**
+ * Recovers the log in `files`, which modifies them, and checks it against `expected`. Throws `Broken` if an invariant is violated, and
+ * propagates errors of the log.
+ */
 export async function checkImage(files: MemoryFiles, expected: Expected): Promise<Recovered> {
   const world = createWorld(files, new ManualTime(expected.nowMs))
   const dir = await openDir(world, { openFilesMax: 4 })
@@ -52,7 +58,7 @@ function checkEnds({ startOffset, endOffset }: Recovered, { records, durable, st
 async function readAll(log: PartitionLog): Promise<WrittenRecord[]> {
   const found: WrittenRecord[] = []
   for (const batch of await batchesOf(log)) {
-    // Use the last offset, because the batch may begin before the log start offset.
+    // Look up the epoch at the batch's last offset, because the batch may begin before the log start offset.
     const { epoch } = log.leaderEpochs.at(readLastOffset(batch))
     must(epoch === readLeaderEpoch(batch), `offset ${readLastOffset(batch)} has epoch ${readLeaderEpoch(batch)}, the log says ${epoch}`)
     for (const { offset, key, value, timestampMs } of await readRecords(batch)) {

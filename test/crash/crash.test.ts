@@ -6,7 +6,7 @@ import { MemoryFiles } from '../../testing/memory-files.ts'
 import { imagesOf } from './images.ts'
 import { runCrashes } from './run.ts'
 
-/** A generous timeout for heavily loaded machines. No test depends on speed. */
+/** A generous test timeout, for heavily loaded machines. No assertion depends on speed. */
 const PATIENCE_MS = 3_600_000
 
 const IMAGES = Number(process.env['TIDEMARK_CRASH_IMAGES'] ?? 20_000)
@@ -15,7 +15,7 @@ describe('a log under load', () => {
   it(
     `recovers intact, with every acknowledged record and no unwritten record, from ${IMAGES.toLocaleString('en-US')} crash images`,
     () => {
-      // Applies the active mutant, if there is one, in the child process too.
+      // During a mutation test, preloading this module injects the same bug into the child process.
       const plant = join(import.meta.dirname, '../sim/mutants/inject.ts')
       const args = ['--import', plant, join(import.meta.dirname, 'main.ts'), '--images', String(IMAGES), '--first-failure']
       const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })

@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { canRun } from '../support/commands.ts'
 
-/** Both images are sparse files. */
+/** Sizes of the ext4 image and of the XFS image that contains it. Both are sparse files. */
 const DISK_SIZE = '2G'
 const BELOW_SIZE = '8G'
 
@@ -57,7 +57,7 @@ export class CuttableDisk {
     execFileSync('mount', ['-o', 'loop', this.#image, this.path])
   }
 
-  /** Also works while a process that was just killed still has open files on the disk. */
+  /** Unmounts and deletes the disk. Also works while a process that was just killed still has open files on it. */
   close(): void {
     for (const mounted of [this.path, join(this.#place, 'below')]) canRun('umount', '--lazy', mounted)
     rmSync(this.#place, { recursive: true })

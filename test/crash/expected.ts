@@ -17,7 +17,7 @@ export interface SentBatch {
   readonly records: readonly WrittenRecord[]
 }
 
-/** Expectations at one crash point. The arrays are never modified after they are stored here. */
+/** What recovery must find after a crash at one point of the workload. The arrays are never modified after they are stored here. */
 export interface Expected {
   readonly config: TopicConfig
   readonly nowMs: number
@@ -29,6 +29,6 @@ export interface Expected {
   /** Inclusive bounds of the log start offset. */
   readonly startMin: number
   readonly startMax: number
-  /** The data directory was closed, closing or opening, so recovery may report a clean shutdown. */
+  /** Whether recovery may report a clean shutdown. True if the data directory was closed, closing or opening at the crash. */
   readonly mayBeClean: boolean
 }

@@ -10,7 +10,7 @@
 import type { MemoryFiles } from '../../testing/memory-files.ts'
 import type { Chance } from '../support/random.ts'
 
-/** Identifies an image among those of its crash point. */
+/** The decisions about which unsynced changes survive a crash. They identify one of the disk states that the crash can leave. */
 export type Tape = readonly number[]
 
 export interface Image {
@@ -20,7 +20,7 @@ export interface Image {
 
 const noPause = (): Promise<void> => Promise.resolve()
 
-/** Builds one image. `ways` is the number of alternatives at each decision. */
+/** Builds one disk state after a crash. `decide` picks one of `ways` alternatives for each decision about what survives. */
 function imageOf(files: MemoryFiles, decide: (ways: number) => number, pause = noPause): Image & { readonly ways: readonly number[] } {
   const tape: number[] = []
   const ways: number[] = []
@@ -41,12 +41,12 @@ function imageOf(files: MemoryFiles, decide: (ways: number) => number, pause = n
   return { files: survivor, tape, ways }
 }
 
-/** Returns a random image. `pause` is called before each file system call on it. */
+/** Returns a random one of the disk states that a crash now could leave. `pause` is called before each file system call on the result. */
 export function chooseImage(files: MemoryFiles, chance: Chance, pause: () => Promise<void>): MemoryFiles {
   return imageOf(files, byChance(chance), pause).files
 }
 
-/** Yields at most `countMax` images of a crash at this point. */
+/** Yields at most `countMax` of the disk states that a crash now could leave, starting with the two extremes. */
 export function* imagesOf(files: MemoryFiles, countMax: number, chance: Chance): Generator<Image> {
   yield imageOf(files, (ways) => ways - 1)
   yield imageOf(files, () => 0)
@@ -59,13 +59,16 @@ export function* imagesOf(files: MemoryFiles, countMax: number, chance: Chance):
   for (let n = 2; n < countMax; n++) yield imageOf(files, byChance(chance))
 }
 
-/** Draws a survival probability per image, because disks write back at different speeds. */
+/**
+ * Returns a function that decides randomly what survives. Each image gets its own survival probability, because disks write back at
+ * different speeds.
+ */
 function byChance(chance: Chance): (ways: number) => number {
   const inclination = chance()
   return (ways) => (ways === 2 ? Number(chance() < inclination) : Math.floor(chance() * ways))
 }
 
-/** Enumerates the images in tape order, up to `countMax`. */
+/** Yields the disk state for every combination of survival decisions, in lexicographic order, and stops after `countMax`. */
 function* allTapes(files: MemoryFiles, countMax: number): Generator<Image> {
   let wanted: number[] = []
   for (let n = 0; n < countMax; n++) {

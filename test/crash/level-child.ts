@@ -1,6 +1,6 @@
 /**
- * Runs a workload on a quorum store in a child process, under strace. Each acknowledgement is written to a file so that it appears in the
- * trace, in order with the store's system calls.
+ * Runs a workload on a quorum store (a controller's Raft storage) in a child process, under strace. After each acknowledged save, the
+ * expected state is written to a file, so that it appears in the trace in order with the store's system calls.
  */
 import { openSync, writeSync } from 'node:fs'
 import { openLevelRaftStore } from '../../controller/level-raft-store.ts'

@@ -1,6 +1,7 @@
 /**
- * Crash images of a quorum store, including LevelDB's own files. The store's system calls are replayed on in-memory files, with a simulated
- * power loss after each call. Every image is copied to a real file system and opened as a node would open it.
+ * Checks the disk states (crash images) that a power loss can leave in a controller's Raft store, including LevelDB's own files. The
+ * store's system calls are replayed on in-memory files, with a simulated power loss after each call. Every image is copied to a real file
+ * system and opened as a node would open it.
  */
 import { existsSync } from 'node:fs'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
@@ -19,26 +20,26 @@ import type { Call } from './level-trace.ts'
 import { NOTHING_SAVED, textOf } from './quorum-at-work.ts'
 
 export interface LevelRun {
-  /** Number of crash points. */
+  /** Number of points in the trace at which a crash was simulated. */
   readonly moments: number
   /** Number of distinct disk states that were opened. */
   readonly images: number
-  /** Images that contained the whole in-flight save. The other recovered images contained none of it. */
+  /** Number of disk states from which the store recovered the save that was in progress at the crash. */
   readonly withNext: number
-  /** Images that the store refused to open; see `isOutOfOrder`. */
+  /** Number of disk states that the store refused to open for the one permitted reason, a missing table file (see `isOutOfOrder`). */
   readonly refused: number
 }
 
 export interface LevelOptions {
   readonly seed: number
-  /** Directory to write the images to. */
+  /** Directory to which each simulated disk state is copied, so that LevelDB can open it. */
   readonly directory: string
   readonly imagesPerMoment?: number
 }
 
-/** Number of images that are opened concurrently. */
+/** Number of simulated disk states that are opened concurrently. */
 const CONCURRENCY = 4
-/** Every nth image is also written to after recovery. */
+/** For every nth disk state, the test also checks that the recovered store accepts another save. */
 const GO_ON_EVERY = 8
 
 const STORE = '/store'
@@ -46,20 +47,22 @@ const DATABASES = ['', '/log', '/log.end']
 
 interface CapturedImage {
   readonly files: MemoryFiles
-  /** The valid states: the last acknowledged one, and the one that includes the in-flight save. */
+  /** The states that the store may recover, as text: the last acknowledged one, and the one after the save that was in progress. */
   readonly texts: readonly string[]
   readonly place: string
   readonly goesOn: boolean
-  /** Table files that existed at the crash point. Each of them was synced. */
+  /** The LevelDB table files that existed just before the crash. The contents of each had been synced. */
   readonly tables: readonly string[]
 }
 
-/** Creates a directory for images, in memory if possible, because opening a store takes a dozen fsyncs. */
+/** Creates a temporary directory for simulated disk states. It is in memory if possible, because opening a store takes a dozen fsyncs. */
 export function makePlace(): Promise<string> {
   return mkdtemp(join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'tidemark-level-'))
 }
 
-/** Throws if an image does not recover to the acknowledged state. */
+/**
+ * Replays the system calls of a store and simulates a crash after each one. Throws if a resulting disk state does not recover correctly.
+ */
 export async function runLevelCrashes(calls: readonly Call[], options: LevelOptions): Promise<LevelRun> {
   const counts = { moments: 0, images: 0, withNext: 0, refused: 0 }
   const images = imagesDuring(calls, options, () => counts.moments++)
@@ -170,9 +173,11 @@ async function tablesOf(files: MemoryFiles): Promise<string[]> {
 }
 
 /**
+ * Whether the store failed to open only because the simulated crash lost the directory entry of a table file.
+ *
  * LevelDB records a new table in its manifest before it syncs the table's directory. If the manifest update survives and the directory
  * entry does not, the database cannot be opened. Journaling file systems persist directory entries in order, and before later file growth,
- * so they do not produce such an image. The simulated disk has no such guarantee, so the store may refuse this kind of image, and no other.
+ * so they do not produce this state. The simulated disk has no such guarantee, so this failure is the only one permitted.
  */
 async function isOutOfOrder({ files, tables }: CapturedImage, error: unknown): Promise<boolean> {
   if (!TidemarkError.is(error) || error.code !== 'CORRUPT_LOG' || !error.message.includes('missing files')) return false
@@ -181,8 +186,8 @@ async function isOutOfOrder({ files, tables }: CapturedImage, error: unknown): P
 }
 
 /**
- * Returns the recovered state, which must contain every acknowledged save, and all or none of the in-flight save. Returns undefined for an
- * expected refusal.
+ * Copies a disk state to `path`, opens the store on it and returns the recovered state. That state must contain every acknowledged save,
+ * and all or none of the save in progress. Returns undefined if the store fails to open in the way that `isOutOfOrder` permits.
  */
 async function open(taken: CapturedImage, path: string): Promise<string | undefined> {
   const { files, texts, place, goesOn } = taken

@@ -10,14 +10,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { gunzipSync, gzipSync } from 'node:zlib'
 
-/** Paths are relative to the store's directory; '' is that directory. */
+/** A file operation from the trace. Paths are relative to the store's directory, and the empty path is that directory itself. */
 export type Call =
   | { readonly kind: 'mkdir' | 'create' | 'open' | 'sync' | 'unlink'; readonly path: string }
   | { readonly kind: 'rename'; readonly path: string; readonly to: string }
   | { readonly kind: 'truncate'; readonly path: string; readonly sizeBytes: number }
-  /** An undefined `position` means the end of the previous write. */
+  /** A write to a file. If `position` is undefined, it starts where the previous write ended. */
   | { readonly kind: 'write'; readonly path: string; readonly position: number | undefined; readonly bytes: Buffer }
-  /** The store acknowledged the state `text`. */
+  /** Marks the point at which the store acknowledged a save. `text` is the state that it must recover from then on. */
   | { readonly kind: 'acknowledged'; readonly text: string }
 
 export interface Work {
@@ -68,7 +68,7 @@ export function unpackCalls(packed: Buffer): Call[] {
     })
 }
 
-/** LevelDB's info log and lock file contain no state. */
+/** Files to ignore: LevelDB's info log and lock file, which contain no state. */
 const IGNORED = /(^|\/)(LOG|LOG\.old|LOCK)$/
 
 function* callsIn(trace: string, store: string, notes: string): Generator<Call> {
@@ -80,7 +80,7 @@ function* callsIn(trace: string, store: string, notes: string): Generator<Call> 
     if (beginning !== undefined) begun.set(pid, beginning)
     const isWrite = /^p?write/.test(beginning ?? begun.get(pid) ?? '')
     let text = rest
-    // A write takes effect at its start, every other call at its end.
+    // A call that strace split over two lines is placed at its start if it is a write, and at its end otherwise.
     if (beginning !== undefined) text = isWrite ? `${beginning}) = 0` : ''
     else if (resumed !== undefined) text = isWrite ? '' : `${begun.get(pid)}${resumed}`
     if (resumed !== undefined) begun.delete(pid)

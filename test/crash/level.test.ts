@@ -8,7 +8,7 @@ import { afterEach, beforeEach, expect, it } from 'vitest'
 import { makePlace, runLevelCrashes } from './level-images.ts'
 import { type Call, unpackCalls } from './level-trace.ts'
 
-/** A generous timeout for heavily loaded machines. No test depends on speed. */
+/** A generous test timeout, for heavily loaded machines. No assertion depends on speed. */
 const PATIENCE_MS = 3_600_000
 
 let directory: string

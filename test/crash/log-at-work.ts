@@ -1,6 +1,6 @@
 /**
  * A seeded workload on a log: appends, flushes, checkpoints, segment rolls, retention or compaction, truncation, restarts and crashes. At
- * every file system call, `onCall` receives the state that must be recovered after a power loss at that point.
+ * every file system call, the `onCall` callback receives the state that must be recovered after a power loss at that point.
  */
 import type { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
@@ -33,7 +33,7 @@ const ENDING: readonly Step[] = [
   { weight: 1, take: (log) => log.crash() },
 ]
 
-/** Steps for a log with retention. */
+/** The weighted random operations for a log with retention. */
 const DELETING: readonly Step[] = [
   ...WRITING,
   { weight: 1, take: (log) => log.retain() },
@@ -42,7 +42,7 @@ const DELETING: readonly Step[] = [
   ...ENDING,
 ]
 
-/** Steps for a compacted log. */
+/** The weighted random operations for a compacted log. */
 const COMPACTING: readonly Step[] = [
   ...WRITING,
   { weight: 2, take: (log) => log.compact() },
@@ -62,13 +62,13 @@ export class LogAtWork {
   /** Base offsets of the batches. */
   #starts: readonly number[] = []
   #durable = 0
-  /** Offset of the truncation in progress. Acknowledged records from there on will be removed. */
+  /** Offset of the truncation in progress, or infinity if there is none. It removes the records from there on, even acknowledged ones. */
   #cutAt = Number.POSITIVE_INFINITY
   #startMin = 0
   #startMax = 0
-  /** The data directory is open and not closing. */
+  /** Whether the data directory is open and not closing, so that a crash now must not look like a clean shutdown. */
   #isInUse = false
-  /** Compaction may have removed records below this offset, so the workload does not truncate there. */
+  /** Compaction may have removed records below this offset, so the workload does not truncate the log below it. */
   #compactedBelow = 0
   #epoch = 1
   #count = 0
@@ -209,7 +209,7 @@ export class LogAtWork {
     await this.#dir.close()
   }
 
-  /** Resets the expectations to the current contents of `log`. */
+  /** Continues the workload on a log that was just opened or truncated, and discards the expected records beyond its end. */
   #take(log: PartitionLog): void {
     this.#log = log
     const end = log.logEndOffset

@@ -7,9 +7,9 @@ import { runCrashes } from './run.ts'
 
 const { values } = flagsOf({
   options: {
-    /** Checks only the log of this seed. */
+    /** Runs only the workload of this seed. */
     seed: { type: 'string' },
-    /** First seed. */
+    /** The seed of the first workload. Each further workload uses the next seed. */
     from: { type: 'string', default: '1' },
     images: { type: 'string', default: '20000' },
     steps: { type: 'string', default: '40' },

@@ -1,7 +1,7 @@
 /**
  * Runs a workload against a real node until a power cut, and tracks the acknowledged writes: records, the latest value of each key of a
- * compacted topic, topic creations and deletions, and committed offsets. After the restart, `check` reports missing writes. Data that
- * `check` reads counts as acknowledged from then on.
+ * compacted topic, topic creations and deletions, and committed offsets. After the restart, `check` reports missing writes. Any data that
+ * `check` finds must also survive all later power cuts.
  */
 import { connect, type Durability, type Producer, type Tidemark } from '../../client/index.ts'
 
@@ -16,9 +16,9 @@ const VALUE_BYTES_MAX = 4000
 
 export class NodeAtWork {
   readonly #address: string
-  /** Records are numbered from 1. */
+  /** Number of records sent so far, which is also the number of the latest record. */
   #sent = 0
-  /** Record numbers of `orders`, by partition and offset. */
+  /** The number of the record expected at each position of the topic `orders`, by partition and offset. */
   readonly #orders: readonly number[][] = Array.from({ length: PARTITIONS }, () => [])
   readonly #latest = new Map<string, number>()
   /** Whether each topic exists. A topic is absent from the map while its creation or deletion is in flight. */
@@ -30,7 +30,7 @@ export class NodeAtWork {
     this.#address = address
   }
 
-  /** Records that were acknowledged or read. */
+  /** Number of records in the topic `orders` that were acknowledged or read. */
   get recordCount(): number {
     return this.#orders.reduce((sum, partition) => sum + partition.filter(Boolean).length, 0)
   }
@@ -44,7 +44,7 @@ export class NodeAtWork {
     await tm.close()
   }
 
-  /** Runs the workload until `until` settles, then calls `powerGoes`. Later acknowledgements are ignored. */
+  /** Runs the workload until the promise `until` settles, then calls `powerGoes` to cut the power. Later acknowledgements are ignored. */
   async work(until: Promise<unknown>, powerGoes: () => void): Promise<void> {
     const tm = await connect(this.#address)
     const producer = tm.producer()
@@ -56,7 +56,7 @@ export class NodeAtWork {
     ]
     try {
       await Promise.race([until, Promise.all(tasks)])
-      // Synchronous, so no acknowledgement is recorded during or after the cut.
+      // The power cut is synchronous, so no acknowledgement can be recorded during or after it.
       powerGoes()
     } finally {
       state.isOver = true
@@ -153,13 +153,13 @@ export class NodeAtWork {
   }
 }
 
-/** The record number, repeated to a length that is derived from the number. */
+/** Builds the value of a record: its number, repeated to a length that is derived from the number. */
 function valueOf(number: number): Buffer {
   const text = `${number}.`
   return Buffer.alloc(Math.max(text.length, (Math.imul(number, 0x9e3779b1) >>> 0) % VALUE_BYTES_MAX), text)
 }
 
-/** Returns undefined if the value is corrupt. */
+/** Extracts the record number from a record's value. Returns undefined if the value is corrupt. */
 function numberOf(value: Buffer | null): number | undefined {
   const number = Number.parseInt(value?.toString('latin1', 0, 20) ?? '')
   return value !== null && number > 0 && value.equals(valueOf(number)) ? number : undefined

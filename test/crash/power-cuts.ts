@@ -16,10 +16,13 @@ export interface PowerCuts {
 }
 
 const WORK_MS_MAX = 1500
-/** Frequent checks, so that compaction is likely to be running at the cut. */
+/** Makes the node check for compaction work frequently, so that compaction is likely to be running when the power is cut. */
 const ENVIRONMENT = { TIDEMARK_COMPACTION_CHECK: '200ms' }
 
-/** After each cut, the node restarts on the surviving data. Stops at the first cut that causes a problem. */
+/**
+ * Runs a workload on a node and cuts its power `cuts` times. After each cut, the node restarts and its data is checked. Stops at the first
+ * cut that causes a problem.
+ */
 export async function cutPower(
   disk: CuttableDisk,
   { seed, cuts, durability = 'fsync' }: { readonly seed: number; readonly cuts: number; readonly durability?: Durability },

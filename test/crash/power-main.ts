@@ -4,7 +4,7 @@ import { countOf, flagsOf, refuse } from '../../scripts/flags.ts'
 import { CuttableDisk } from './cuttable-disk.ts'
 import { cutPower } from './power-cuts.ts'
 
-/** The disk is replaced after this many cuts, because all of its data is read after each cut. */
+/** Number of power cuts after which a new disk is used. All data is read after each cut, so the checks get slower as a disk fills. */
 const CUTS_OF_A_DISK = 20
 
 const { values } = flagsOf({ options: { cuts: { type: 'string', default: '200' }, seed: { type: 'string', default: '1' } } })

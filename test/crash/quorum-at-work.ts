@@ -1,10 +1,10 @@
-/** A seeded workload on a quorum store, which tracks the state that the store must return. */
+/** A seeded workload on a controller's Raft store. It tracks the state that the store must return after a crash. */
 import type { Entry } from '../../controller/raft/messages.ts'
 import type { RaftState, RaftStore } from '../../controller/raft-store.ts'
 import { between, type Chance, pick } from '../support/random.ts'
 import { entryOf, snapshotOf, stateOf, textsOf } from '../conformance/raft-store.ts'
 
-/** Formats the result of `load` for comparison. */
+/** Formats a Raft state as text, so that a recovered state can be compared with the expected one. */
 export function textOf({ hardState, snapshot, entries, compacted }: RaftState): string {
   const { term, vote, commit } = hardState
   return [
@@ -28,12 +28,12 @@ export class QuorumAtWork {
     this.#chance = chance
   }
 
-  /** The acknowledged state. */
+  /** The state after the last acknowledged save, as text. */
   get text(): string {
     return textOf(this.#state)
   }
 
-  /** Makes one store call. Its change counts as acknowledged when the call resolves. */
+  /** Saves a random change or snapshot to the store, and updates the expected state once the store has acknowledged it. */
   async step(store: RaftStore): Promise<void> {
     const { hardState, entries, compacted } = this.#state
     if (entries.length > 6 && this.#chance() < 0.3) {

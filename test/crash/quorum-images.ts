@@ -1,7 +1,8 @@
 /**
- * Crash images of a quorum store, derived from its files before and after a call, because LevelDB's native I/O cannot be intercepted.
- * During a call, LevelDB only appends to a write-ahead log and syncs it, first in `log` and then in `log.end`. Each appended sector may
- * survive or not, and the file may end anywhere in the appended range.
+ * Derives the disk states that a crash during a save can leave in a controller's Raft store. LevelDB's native I/O cannot be intercepted, so
+ * they are derived from the files before and after the save. During a save, LevelDB only appends to a write-ahead log and syncs it, first
+ * in the database `log` and then in `log.end`. Each appended sector may survive or not, and the file may end anywhere in the appended
+ * range.
  */
 import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -13,7 +14,7 @@ const SECTOR_BYTES = 512
 /** File contents by path, relative to the store's directory. */
 export type Content = ReadonlyMap<string, Buffer>
 
-/** LevelDB's info log and lock file contain no state. */
+/** Files to ignore: LevelDB's info log and lock file, which contain no state. */
 const IGNORED = /(^|\/)(LOG|LOG\.old|LOCK)$/
 
 export async function readContent(path: string): Promise<Content> {
@@ -34,9 +35,13 @@ export async function writeContent(path: string, content: Content): Promise<void
   }
 }
 
-/** Yields at most `countMax` images for each of the two syncs. Some may be identical. */
+/**
+ * Yields disk states that a crash between `before` and `after` could leave: at most `countMax` for each of the store's two LevelDB
+ * databases. Some may be identical.
+ */
 export function* imagesBetween(before: Content, after: Content, countMax: number, chance: Chance): Generator<Content> {
-  // A new snapshot is synced before the databases refer to it, and the old one is removed after they are synced.
+  // Include both the old and the new snapshot file. The new one is synced before the databases refer to it, and the old one is removed only
+  // after they are synced.
   let settled: Content = new Map([...before, ...[...after].filter(([name]) => !name.includes('/'))])
   for (const database of ['log/', 'log.end/']) {
     const grown = [...after].filter(([name, bytes]) => name.startsWith(database) && !before.get(name)?.equals(bytes))
@@ -49,7 +54,10 @@ export function* imagesBetween(before: Content, after: Content, countMax: number
   }
 }
 
-/** Of the bytes after `from`, keeps none (n = 0), all (n = 1), a prefix (even n), or a prefix with random sectors zeroed (odd n). */
+/**
+ * Simulates a torn append. Of the bytes after `from`, it keeps none (n = 0), all (n = 1), a prefix (other even n), or a prefix with random
+ * sectors zeroed (other odd n).
+ */
 function torn(bytes: Buffer, from: number, n: number, chance: Chance): Buffer {
   if (n === 0) return bytes.subarray(0, from)
   if (n === 1) return bytes

@@ -10,7 +10,7 @@ import { streamOf } from '../support/random.ts'
 import { type Content, imagesBetween, readContent, writeContent } from './quorum-images.ts'
 import { QuorumAtWork, textOf } from './quorum-at-work.ts'
 
-/** A generous timeout for heavily loaded machines. No test depends on speed. */
+/** A generous test timeout, for heavily loaded machines. No assertion depends on speed. */
 const PATIENCE_MS = 600_000
 const SEEDS = [1, 2, 3]
 const STEPS = 12
@@ -41,7 +41,9 @@ async function open(content: Content): Promise<string> {
   }
 }
 
-/** Calls `inspect` after each store call, with the files and the acknowledged state before and after the call. */
+/**
+ * Runs a workload on a store. After each save, it calls `inspect` with the store's files and expected state from before and after the save.
+ */
 async function work(
   seed: number,
   inspect: (before: Content, after: Content, texts: readonly [string, string]) => Promise<void>,
@@ -89,7 +91,7 @@ it(
     await work(4, async (before, after, [, textAfter]) => {
       for (const [name, bytes] of after) {
         if (!/^log\/\d+\.log$/.test(name)) continue
-        // The last save is missing or torn.
+        // Truncate the write-ahead log so that the last acknowledged save is missing or incomplete.
         const least = before.get(name)?.length ?? 0
         const cut = least + Math.floor(chance() * (bytes.length - least))
         expect(await open(new Map([...after, [name, bytes.subarray(0, cut)]])), textAfter).toBe('refused')

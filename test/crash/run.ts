@@ -1,4 +1,4 @@
-/** Runs a workload on one log, and checks the crash images of every crash point. */
+/** Runs a workload on one log, simulates a power loss at every file system call, and checks the resulting disk states (images). */
 import type { MemoryFiles } from '../../testing/memory-files.ts'
 import { createWorld, ManualTime, openDir, openOrders } from '../log/support.ts'
 import { streamOf } from '../support/random.ts'
@@ -13,7 +13,7 @@ export interface CrashRun {
   readonly moments: number
   /** Number of distinct disk states that were opened. */
   readonly images: number
-  /** How many of the images come from a crash during recovery. */
+  /** How many of the opened disk states come from a second crash, during recovery. */
   readonly secondImages: number
   readonly failure: Error | undefined
 }
@@ -21,11 +21,11 @@ export interface CrashRun {
 export interface CrashOptions {
   readonly seed: number
   readonly steps?: number
-  /** Maximum number of images per crash point. */
+  /** Maximum number of disk states to check for each simulated crash. */
   readonly imagesPerMoment?: number
 }
 
-/** The recovery of every nth image is itself crashed. */
+/** For every nth disk state, the test also simulates crashes during its recovery. */
 const SECOND_EVERY = 40
 
 const SECOND_IMAGES_PER_MOMENT = 3
@@ -82,7 +82,7 @@ async function verify({ files, expected, place }: CapturedImage): Promise<void> 
   }
 }
 
-/** Collects images, skipping those with the same disk state and the same expectations. */
+/** Collects the disk states to check, skipping any whose contents and expected recovery equal those of an earlier one. */
 class ImageSet {
   moments = 0
   readonly taken: CapturedImage[] = []

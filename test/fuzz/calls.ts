@@ -24,9 +24,9 @@ export const ALL_CALLS = [...contract]
   .filter(({ parent }) => parent.typeName.startsWith('tidemark.v1.'))
 
 /**
- * The methods that applications call. Responses between nodes use the same generated decoders, and nodes trust each other. Password methods
- * are excluded because hashing takes real CPU time, which virtual time does not model; `test/client/auth/session.test.ts` tests invalid
- * responses to them.
+ * The methods whose responses are fuzzed against a client: those that applications call. Methods between nodes are excluded, because they
+ * use the same generated decoders and nodes trust each other. Password methods are excluded because hashing takes real CPU time, which
+ * virtual time does not model; `test/client/auth/session.test.ts` tests invalid responses to them.
  */
 export const CLIENT_CALLS = ALL_CALLS.filter(
   ({ name, parent }) =>
@@ -70,7 +70,7 @@ export function codecOf({ parent, name }: Call): Codec {
 
 const METHODS_MAX = 128
 
-/** The first byte selects the method, and the rest is the message. */
+/** Splits a fuzz input: the first byte selects the method, and the rest is the message. */
 export function callOf(input: Buffer, calls: readonly Call[]): { readonly method: Call; readonly message: Buffer } {
   return { method: calls[(input[0] ?? 0) % calls.length] as Call, message: input.subarray(1) }
 }
@@ -84,7 +84,7 @@ export function samples(calls: readonly Call[], side: Side, seed: number, each: 
   )
 }
 
-/** Returns a valid message of a random method. */
+/** Generates a fuzz input with a valid request or response of a random method. */
 export function sample(calls: readonly Call[], side: Side, chance: Chance, vocabulary?: Vocabulary): Buffer {
   const at = Math.floor(chance() * calls.length)
   return Buffer.concat([Buffer.from([at]), sampleMessage((calls[at] as Call)[side], chance, vocabulary)])
@@ -105,7 +105,7 @@ export class FieldCount {
     try {
       noteFields(method[this.#side], message, this.#seen)
     } catch {
-      // Count the fields that were readable before the error.
+      // Ignore a malformed message. The fields before the error have already been counted.
     }
   }
 

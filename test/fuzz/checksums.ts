@@ -3,7 +3,7 @@ import { BATCH_HEADER_BYTES, readBatchSize, updateChecksum } from '../../protoco
 import { crc32c } from '../../protocol/crc32c.ts'
 import { jsonFile } from '../../log/data-dir-files.ts'
 
-/** For a JSON object with any fields. Other input is returned unchanged. */
+/** Recomputes the checksum of a JSON file, whatever its fields. Input that is not valid JSON is returned unchanged. */
 export function mendJson(input: Buffer): Buffer {
   try {
     const { version: _version, crc: _crc, ...fields } = JSON.parse(input.toString('utf8')) as Record<string, unknown>
@@ -13,7 +13,7 @@ export function mendJson(input: Buffer): Buffer {
   }
 }
 
-/** For `leader-epoch-checkpoint`, whose last line is the checksum. */
+/** Recomputes the checksum of a `leader-epoch-checkpoint` file, which is its last line. */
 export function mendEpochs(input: Buffer): Buffer {
   const end = input.lastIndexOf('crc ')
   if (end < 0) return input
@@ -21,7 +21,7 @@ export function mendEpochs(input: Buffer): Buffer {
   return Buffer.concat([lines, Buffer.from(`crc ${crc32c(lines)}\n`)])
 }
 
-/** For a producer snapshot. */
+/** Resets the format version of a producer snapshot and recomputes its checksum. */
 export function mendSnapshot(input: Buffer): Buffer {
   if (input.length < 10) return input
   const out = Buffer.from(input)
@@ -30,7 +30,7 @@ export function mendSnapshot(input: Buffer): Buffer {
   return out
 }
 
-/** For each batch of a segment, up to the first invalid length. */
+/** Recomputes the checksum of each batch of a segment, and stops at the first batch with an invalid length. */
 export function mendSegment(input: Buffer): Buffer {
   const out = Buffer.from(input)
   for (let at = 0; at + BATCH_HEADER_BYTES <= out.length; ) {

@@ -9,19 +9,22 @@ import { streamOf } from '../support/random.ts'
 import { mutated } from './mutate.ts'
 import { isTypedError, type Target } from './target.ts'
 
-/** Buffer allowance in addition to twice the input and the target's output limit. */
+/** Buffer memory that an execution may allocate in addition to twice the sum of its input size and the target's output limit. */
 const BUFFER_SLACK_BYTES = 64 * 1024
-/** Heap allowance: decoded records, fields and errors are larger than their encoding. */
+/**
+ * Heap memory that an execution may allocate: a fixed amount, plus an amount per byte, because decoded objects are larger than their
+ * encoding.
+ */
 const HEAP_SLACK_BYTES = 512 * 1024
 const HEAP_PER_BYTE = 256
 /**
- * A first run may include compilation or module loading, and a busy machine is slow, so an input fails only if it exceeds a bound five
- * times in a row.
+ * Time limit of an execution: a fixed amount, plus an amount per KiB of input. An input that exceeds a limit is repeated `REPEATS` times
+ * and fails only if it always does, because a first run may include compilation or module loading, and the machine may be busy.
  */
 const SLOW_MS = 100
 const SLOW_MS_PER_KIB = 5
 const REPEATS = 4
-/** Timeout for concurrent executions, which are not measured individually. */
+/** Timeout of each execution of a concurrent target. Such executions overlap, so the usual time and memory limits do not apply. */
 const END_MS = 30_000
 
 export interface TargetResult {
@@ -44,7 +47,7 @@ export interface TargetResult {
 
 export interface Failure {
   readonly target: string
-  /** Undefined for an input that came from a file. */
+  /** The number of the execution that failed. Undefined for an input that came from a file. */
   readonly at: number | undefined
   readonly problem: string
   readonly input: Buffer
@@ -55,13 +58,13 @@ export interface RunOptions {
   readonly seed: number
   /** Runs only the execution with this number. */
   readonly at?: number | undefined
-  /** Additional seed inputs from the corpus. */
+  /** Inputs of earlier findings. They are used as additional starting points for mutation. */
   readonly corpus: readonly Buffer[]
   /** Called before each execution. */
   readonly begins?: (at: number) => void
 }
 
-/** Executions between two turns of the event loop. */
+/** Number of executions after which the fuzzer yields to the event loop. */
 const TURN_EVERY = 1024
 /** A run stops after this many distinct failures. */
 const FAILURES_MAX = 10
@@ -90,7 +93,10 @@ export async function fuzz(target: Target, { executions, seed, at, corpus, begin
   return result
 }
 
-/** Returns the input of execution `at`: first the unmodified seeds, then mutated and freshly generated inputs. */
+/**
+ * Returns the input of execution number `at`. The first executions use the seed inputs unchanged; later ones mutate them or generate new
+ * inputs.
+ */
 export function inputAt(target: Target, seeds: readonly Buffer[], seed: number, at: number): Buffer {
   const whole = seeds[at]
   if (whole !== undefined) return whole
@@ -134,13 +140,13 @@ async function endsInTime(work: Promise<unknown>): Promise<boolean> {
 /** The time and memory that one execution used. */
 interface Cost {
   readonly ms: number
-  /** Negative if a garbage collection ran during the execution, which invalidates the measurement. */
+  /** Growth of buffer memory, in bytes. Negative if a garbage collection ran during the execution, which invalidates the measurement. */
   readonly buffers: number
   readonly heap: number
 }
 
 function costNow(): Cost {
-  // Cheaper than `process.memoryUsage()`, which also makes a system call. External memory consists mostly of array buffers.
+  // `getHeapStatistics` is cheaper than `process.memoryUsage()`, which makes a system call. External memory consists mostly of buffers.
   const { external_memory: buffers, used_heap_size: heap } = v8.getHeapStatistics()
   return { ms: performance.now(), buffers, heap }
 }
@@ -165,7 +171,7 @@ function isWithin(cost: Cost, allowed: Cost): boolean {
   return cost.ms <= allowed.ms && cost.buffers <= allowed.buffers && cost.heap <= allowed.heap
 }
 
-/** Returns undefined if the execution completed synchronously. */
+/** Runs one input and checks its errors, time and memory. Returns a promise only if the execution is asynchronous or must be repeated. */
 function execute(target: Target, input: Buffer, at: number | undefined, result: TargetResult): Promise<void> | undefined {
   result.executions++
   const before = costNow()
@@ -175,8 +181,8 @@ function execute(target: Target, input: Buffer, at: number | undefined, result: 
 }
 
 /**
- * Checks the cost of an execution. An input that exceeds a limit is repeated and the minimum counts. Repeats measure the CPU time of all
- * threads.
+ * Checks the time and memory of an execution against the limits. An input that exceeds a limit is repeated, and its lowest cost is used.
+ * The repeats measure the CPU time of all threads instead of elapsed time.
  */
 function weigh(target: Target, input: Buffer, at: number | undefined, cost: Cost, result: TargetResult): Promise<void> | undefined {
   const allowed = allowedFor(target, input)
@@ -218,7 +224,9 @@ function noteCost({ ms, buffers, heap }: Cost, result: TargetResult): void {
   if (heap > result.heapMaxBytes) result.heapMaxBytes = heap
 }
 
-/** Runs an input and counts its outcome. Returns undefined if it completed synchronously, as most decoders do. */
+/**
+ * Runs an input and counts it as accepted, rejected or failed. Returns a promise only if the target is asynchronous, which most are not.
+ */
 function judge(target: Target, input: Buffer, at: number | undefined, result: TargetResult): Promise<void> | undefined {
   const failed = (error: unknown): void => note(target, input, at, error, result)
   try {

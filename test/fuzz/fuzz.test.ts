@@ -63,7 +63,7 @@ describe('the fuzzer', () => {
       while (process.cpuUsage(begun).user < 300_000) await promisify(pbkdf2)('', '', 100_000, 64, 'sha512')
     })
     const { failures } = await replay(aside, [Buffer.alloc(1)])
-    // The test runner may allocate in this process meanwhile, which is reported as a second problem.
+    // Allow other problems too: memory that the test runner allocates meanwhile may be reported as an excessive allocation.
     expect(failures.map(({ problem }) => problem)).toContainEqual(expect.stringContaining('takes too long'))
   })
 
@@ -112,7 +112,7 @@ describe('every decoder', () => {
 
   it('S20 every field of every call is given a value', async () => {
     for (const target of targets.filter(({ name }) => name.startsWith('rpc-'))) {
-      // 40 messages for each of at most 128 methods.
+      // Enough executions for the 40 seed messages of each method, of which there are at most 128.
       const { failures, figures } = await fuzz(target, { executions: 40 * 128, seed: 1, corpus: [] })
       expect(failures.map(({ at, problem }) => `execution ${at}: ${problem}`)).toEqual([])
       expect(figures).toMatchObject({ 'fields reached': '100.0 %' })

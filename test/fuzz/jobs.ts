@@ -11,7 +11,7 @@ export interface Share {
   readonly executions: number
 }
 
-/** A result in serializable form. */
+/** The result of fuzzing one target, without the failing inputs, so that it can be serialized as JSON. */
 export type Outcome = Omit<TargetResult, 'failures'> & { readonly failures: readonly Omit<Failure, 'input'>[] }
 
 /** The output of `--json`. */
@@ -22,14 +22,17 @@ export interface Counters {
   readonly targets: readonly Outcome[]
 }
 
-/** Runs the shares, longest first, and calls `ended` with each outcome. Returns false if a process died without a result. */
+/**
+ * Runs each target in a child process, `jobs` at a time and longest first, and calls `ended` with each result. Returns false if a process
+ * died without a result.
+ */
 export async function playInProcesses(
   shares: readonly Share[],
   jobs: number,
   seed: number,
   ended: (outcome: Outcome) => void,
 ): Promise<boolean> {
-  // A low weight means a slow target.
+  // Estimate the run time from the weight, which is lower for slower targets.
   const cost = ({ target, executions }: Share): number => executions / (target.weight ?? 1)
   const left = [...shares].sort((a, b) => cost(b) - cost(a))
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-fuzz-jobs-'))
@@ -49,11 +52,13 @@ export async function playInProcesses(
   return isWhole
 }
 
-/** Returns undefined, after printing the reason, if the process died without a result. */
+/**
+ * Fuzzes one target in a child process and returns its result. If the process dies without one, prints the reason and returns undefined.
+ */
 async function runInChild({ target, executions }: Share, seed: number, file: string): Promise<Outcome | undefined> {
   const main = join(import.meta.dirname, 'main.ts')
   const args = ['--target', target.name, '--each', String(executions), '--seed', String(seed), '--json', file, '--quiet']
-  // Only the parent process records the results of a run.
+  // Disable result recording in the child, because the parent process records the results of the whole run.
   const env = { ...process.env, TIDEMARK_FIGURES: '' }
   const child = spawn(process.execPath, [main, ...args], { stdio: ['ignore', 'inherit', 'inherit'], env })
   const [code, signal] = await new Promise<[number | null, NodeJS.Signals | null]>((resolve) => child.on('close', (...end) => resolve(end)))

@@ -39,9 +39,9 @@ export interface Lie {
   readonly call: Call
   /** Whether the first or the second request of this method gets the fuzzed response. */
   readonly at: 0 | 1
-  /** Repeats the fuzzed response for `LASTS_MS`, instead of sending it once. */
+  /** If true, retries get the same fuzzed response for one second (`LASTS_MS`). Otherwise it is sent only once. */
   readonly isLasting: boolean
-  /** With `error`, the call fails and `bytes` is its error detail. */
+  /** How `bytes` is delivered: as the response message (`answer`), or as the error detail of a failed call (`error`). */
   readonly as: 'answer' | 'error'
   readonly bytes: Buffer
   /** The metadata version in the response's trailer. */
@@ -56,7 +56,7 @@ export const PARTITION = { topicId: TOPIC_ID, partition: 0 }
 
 const LASTS_MS = 1000
 
-/** The committed metadata. */
+/** The cluster metadata that the fake controller serves: two nodes, and one topic with one partition. */
 export const BATCHES: readonly MetadataBatch[] = [
   { cluster: { clusterId: CLUSTER_ID, featureLevel: 1 } },
   { registerNode: nodeOf(2, { ...CONTROLLER, nodeEpoch: 2 }) },
@@ -158,7 +158,7 @@ export class LyingControllers {
     try {
       call.succeed(ControllerService[name].responseDeserialize(bytes) as object, version)
     } catch (error) {
-      // As grpc-js does.
+      // Fail the call with INTERNAL, as grpc-js does for an undecodable response.
       call.fail(grpc.status.INTERNAL, `Response message parsing error: ${String(error)}`)
     }
   }

@@ -22,7 +22,10 @@ import type { Target } from './target.ts'
 import { targets } from './targets.ts'
 import { Watchdog } from './watchdog.ts'
 
-/** Watchdog timeout. Longer than any execution, including calls that wait. */
+/**
+ * Time after which the watchdog treats an execution as hung and kills the process. It is longer than any valid execution, even one that
+ * waits for a deadline.
+ */
 const PATIENCE_MS = 60_000
 
 interface Flags {
@@ -59,10 +62,10 @@ const flags = new Command('fuzz')
 const seed = countOf('seed', flags.seed)
 const isOnce = flags.at !== undefined || flags.input !== undefined
 
-// Enlarge the young generation, because a collection during an execution hides its allocations.
+// Enlarge V8's young generation, because a garbage collection during an execution hides the memory that it allocated.
 v8.setFlagsFromString('--min-semi-space-size=64')
 v8.setFlagsFromString('--max-semi-space-size=128')
-// Most executions throw, and capturing a stack costs more than many decoders. Reproducing a finding captures the full stack.
+// Capture stack traces only when reproducing a finding. Most executions throw, and a stack trace often costs more than the decoding.
 Error.stackTraceLimit = isOnce ? 50 : 0
 
 function corpusOf(name: string): Buffer[] {
@@ -118,8 +121,8 @@ const startMs = performance.now()
 const shares = sharesOf(chosenTargets())
 const jobs = countOf('jobs', flags.jobs)
 /**
- * A run over all targets, as in CI, is recorded as one suite. Other runs record each target separately, so that their results can be added
- * up.
+ * Whether this is a default run over all targets, as in CI, whose results are recorded as one suite. Other runs record each target
+ * separately, so that the results of several runs can be added up.
  */
 const isSlice = [flags.each, flags.target, flags.skip, flags.decoders, flags.whole].every((flag) => flag === undefined)
 const secondsOf = (ms: number): number => Math.round(ms / 1000)

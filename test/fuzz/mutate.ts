@@ -59,7 +59,7 @@ type Mutator = (input: Buffer, chance: Chance, others: readonly Buffer[]) => Buf
 
 const at = (chance: Chance, length: number): number => Math.floor(chance() * length)
 
-/** `input` with `[from, to)` replaced. */
+/** Returns a copy of `input` in which the range `[from, to)` is replaced by `piece`. */
 function spliced(input: Buffer, from: number, to: number, piece: Buffer): Buffer {
   return Buffer.concat([input.subarray(0, from), piece, input.subarray(to)])
 }
@@ -120,7 +120,7 @@ const MUTATORS: readonly Mutator[] = [
   (input, chance) => Buffer.concat([input, Buffer.from(Array.from({ length: 1 + at(chance, 16) }, () => at(chance, 256)))]),
 ]
 
-/** Returns a random seed with one to eight mutations. */
+/** Picks a random seed input and applies one to eight mutations to it. */
 export function mutated(chance: Chance, seeds: readonly Buffer[]): Buffer {
   let input = pick(chance, seeds)
   const changes = 1 + Math.floor(8 * chance() ** 3)

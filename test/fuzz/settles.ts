@@ -1,4 +1,4 @@
-/** Waiting on virtual time. */
+/** Waits for an operation by advancing the virtual clock of a fuzz target. */
 import type { TestWorld } from '../log/support.ts'
 
 /**
@@ -10,7 +10,7 @@ const STEPS_MS = [
   ...Array.from({ length: 60 }, () => 1000),
 ]
 
-/** Advances virtual time until `work` settles. Returns false if it does not. */
+/** Advances virtual time until `work` settles. Returns false if it is still pending after the last step. */
 export async function settles(world: TestWorld, work: Promise<unknown>): Promise<boolean> {
   let isOver = false
   const over = (): void => void (isOver = true)

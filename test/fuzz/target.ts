@@ -6,13 +6,18 @@ export interface Target {
   readonly name: string
   /** Describes what is decoded, and by which code. */
   readonly what: string
-  /** The target runs a whole partition, client or node on the input. Such targets are slow, so long runs give them fewer executions. */
+  /**
+   * Whether the target runs a whole partition, client or node on the input. Such targets are slow, so long runs give them fewer executions.
+   */
   readonly isWhole?: boolean
-  /** Valid inputs, derived deterministically from the run's `seed`. The first executions use them unchanged, and later ones mutate them. */
+  /**
+   * Returns valid inputs, derived deterministically from the run's `seed`. The first executions use them unchanged, and later ones mutate
+   * them.
+   */
   seeds(seed: number): readonly Buffer[] | Promise<readonly Buffer[]>
   /**
-   * Decodes the input and, if there is an encoder, checks the round trip. Any error that `isTyped` rejects is a finding. Running an input
-   * twice must have the same effect.
+   * Decodes the input and, if there is an encoder, checks the round trip. A thrown error counts as a bug unless `isTyped` returns true for
+   * it. Running an input again must give the same result.
    */
   run(input: Buffer): unknown
   /** Repairs the checksum of a mutated input. Applied to every second input, or every fourth if the target has `fresh`. */
@@ -22,7 +27,10 @@ export interface Target {
    * if the target has `mend`.
    */
   fresh?(chance: Chance): Buffer
-  /** Output bytes that the decoder may allocate regardless of the input size. */
+  /**
+   * Output size that the decoder may produce regardless of the input size. It is added to the input size when the memory limits are
+   * computed.
+   */
   readonly outputBytesMax?: number
   /** Heap bytes allowed per input byte. Default: `HEAP_PER_BYTE`. */
   readonly heapPerByte?: number
@@ -38,12 +46,12 @@ export interface Target {
   close?(): Promise<void>
 }
 
-/** INTERNAL indicates a bug, so no input may cause it. */
+/** Whether an error is a valid rejection of bad input: any `TidemarkError` except INTERNAL, which indicates a bug. */
 export function isTypedError(error: unknown): boolean {
   return TidemarkError.is(error) && error.code !== 'INTERNAL'
 }
 
-/** A violated property. */
+/** The error thrown when an input violates a property that the fuzzer checks. */
 export class Finding extends Error {
   override readonly name = 'Finding'
 }
@@ -53,8 +61,8 @@ export function must(condition: unknown, what: string): asserts condition {
 }
 
 /**
- * Recognizes the errors that the generated protobuf code throws for malformed bytes. Production callers wrap them; targets that call it
- * directly need this.
+ * Whether an error is one that the generated protobuf decoders throw for malformed bytes. Production code wraps these errors, so only
+ * targets that call a generated decoder directly see them.
  */
 export function isProtobufError(error: unknown): boolean {
   return (

@@ -1,4 +1,4 @@
-/** Every target, in the order of the table. */
+/** All fuzz targets, in the order in which the result table lists them. */
 import type { Target } from './target.ts'
 import { batchTargets, compressionTargets } from './targets/batches.ts'
 import { connectionTargets } from './targets/connection.ts'

@@ -1,4 +1,4 @@
-/** The thread behind `Watchdog`. */
+/** The worker thread of `Watchdog`. It kills the process if no new fuzz execution starts within the timeout. */
 import { writeSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
 

@@ -18,10 +18,10 @@ import { VirtualTime } from './virtual-time.ts'
 export interface ClusterOptions {
   readonly seed: number
   readonly nodeCount?: number
-  /** Number of nodes, from the first, that have the role `controller`. Default: all. */
+  /** Number of nodes that are also controllers, starting with node 1. Default: all. */
   readonly controllerCount?: number
   readonly config?: Partial<Omit<NodeConfig, 'limits'>>
-  /** Uses the production defaults instead of `SIM_CONFIG`. */
+  /** If true, nodes use the production default settings instead of the short timeouts of `SIM_CONFIG`. */
   readonly isShipped?: boolean
   /** Size of each node's cache of recent batches. Other batches are read from disk. */
   readonly tailCacheBytes?: number
@@ -29,7 +29,7 @@ export interface ClusterOptions {
   readonly print?: (line: string) => void
 }
 
-/** Short timeouts, because every virtual second costs CPU time. */
+/** Node settings for the simulation. The timeouts are short, because simulating each virtual second costs CPU time. */
 export const SIM_CONFIG = {
   sessionTimeoutMs: 1500,
   heartbeatIntervalMs: 300,
@@ -58,7 +58,10 @@ const QUIET_EVENTS = new Set(['heartbeat.lost', 'registration.retried', 'connect
 
 export class SimCluster {
   readonly seed: number
-  /** Scale factor for durations that depend on the timeouts, such as a pause that must outlast a session. */
+  /**
+   * Scale factor for durations that depend on the timeouts, such as a pause that must outlast a session. It is 1 with the simulation's
+   * timeouts, and larger with the production ones.
+   */
   readonly pace: number
   readonly time = new VirtualTime()
   readonly network: SimNetwork
@@ -99,7 +102,10 @@ export class SimCluster {
     this.oracles = new Oracles(this)
   }
 
-  /** Creates a node with id `nodeId` on `host`. After construction, this is an additional process with that id, which is not in `nodes`. */
+  /**
+   * Creates a node with id `nodeId` on `host`. A test can call this to get a second node with an existing id; that node is not added to
+   * `nodes`.
+   */
   makeNode(nodeId: number, host = hostOf(nodeId)): SimNode {
     const node = new SimNode({
       nodeId,
@@ -123,7 +129,7 @@ export class SimCluster {
   /** Advances virtual time, and checks the invariants after every event. */
   async advance(ms: number): Promise<void> {
     const untilMs = this.time.nowMs + ms
-    // Let the operations that the caller just started begin.
+    // Run the events that are already due, so that operations which the caller just started can begin.
     await this.time.advance(0)
     this.oracles.touched()
     while (await this.time.step(untilMs)) this.oracles.check()
@@ -242,7 +248,7 @@ export class SimCluster {
     return new SimProcess(name, this.time, chanceOf(Math.floor(this.#chance() * 2 ** 32)))
   }
 
-  /** `first` is the id of the first bootstrap node. */
+  /** Creates a client in a simulated process of its own. `first` is the id of the node that it tries first when it connects. */
   openClient(name = `c${++this.#clientCount}`, first = 1): SimClient {
     const process = this.openProcess(name)
     const client = new ClusterClient({

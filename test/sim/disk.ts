@@ -34,9 +34,9 @@ export class SimDisk {
   #process: SimProcess | undefined
   /** In-flight writes to the quorum store. */
   readonly #saving = new Set<() => Promise<void>>()
-  /** Latency multiplier. */
+  /** Factor by which the latency of disk operations is multiplied. The slow disk fault raises it. */
   slowness = 1
-  /** Called for each operation that takes time, for the trace. */
+  /** Called when a disk operation with simulated latency completes, so that the simulation can add it to its trace. */
   onOperation: (operation: string) => void = () => {}
 
   constructor(chance: Chance) {
@@ -44,13 +44,13 @@ export class SimDisk {
     this.files = new MemoryFiles({ pause: (operation) => this.#take(operation) })
   }
 
-  /** Attaches the disk to a process. */
+  /** Attaches the disk to a process, and returns the Raft store for that process to use. */
   use(process: SimProcess): RaftStore {
     this.#process = process
     return this.#storeOf(process)
   }
 
-  /** The process was killed. */
+  /** Updates the disk after its process was killed. All writes survive, including unsynced ones. */
   killed(): void {
     this.#process = undefined
     this.files = this.files.kill()
@@ -58,7 +58,7 @@ export class SimDisk {
     this.#settleSaves(() => true)
   }
 
-  /** With `isAllLost`, no unsynced data survives. Default: random. */
+  /** Simulates a power loss. With `isAllLost`, all unsynced data is lost; otherwise a random part of it survives. */
   powerLost(isAllLost: boolean = this.#chance() < 0.3): void {
     this.#process = undefined
     this.files = this.files.crash(() => !isAllLost && this.#chance() < 0.5)
@@ -118,7 +118,7 @@ export class SimDisk {
     const write = async (change: () => Promise<void>): Promise<void> => {
       this.#saving.add(change)
       await this.#take('save')
-      // The process has died, and the kill or power loss has already decided whether this write survives.
+      // If the process died during the write, never resolve: the simulated kill or power loss has already applied or discarded the write.
       if (!process.isAlive || !this.#saving.delete(change)) return new Promise<never>(() => {})
       await change()
     }

@@ -107,7 +107,10 @@ export class Faults {
     this.#replaceFailedDisks()
   }
 
-  /** Runs periodically, because an injected disk error may trigger after the last fault. */
+  /**
+   * Restarts every node whose disk has failed. Repeats periodically, because an injected disk error may take effect only after the fault
+   * phase has ended.
+   */
   #replaceFailedDisks(): void {
     const { cluster } = this
     for (const node of cluster.nodes) {
@@ -194,8 +197,8 @@ export class Faults {
   }
 
   /**
-   * Happens at most once per run, only in runs where `min.insync.replicas` is never 1 (odd seeds), and only while every record is on two
-   * other disks.
+   * Erases a node's disk, if that cannot lose acknowledged records. This happens at most once per run, only in runs where
+   * `min.insync.replicas` is never 1 (odd seeds), and only while every record is on two other disks.
    */
   loseDisk(node: SimNode): void {
     const { cluster } = this
@@ -208,11 +211,12 @@ export class Faults {
     node.loseDisk()
     this.#withoutDisk = node
     cluster.trace.say(`n${node.nodeId}`, 'DISK LOST')
-    // Restart the node unchanged, as a careless operator would. The cluster must reject it every time.
+    // Sometimes restart the node on its empty disk without removing it from the quorum, as a careless operator would. The cluster must
+    // reject it.
     if (this.chance() < 0.6) node.start()
   }
 
-  /** Makes the node leader, lets it accept records briefly, and kills it before the followers have them. */
+  /** Makes the node the leader of a partition and crashes it within 25 ms, so that it may have records that its followers lack. */
   leadAndDie(node: SimNode): void {
     const { cluster } = this
     const [topic] = [...cluster.image.topics.values()].filter(({ partitions }) => partitions[0]?.isr.includes(node.nodeId))

@@ -8,13 +8,13 @@
 import type { PartitionKey } from '../../broker/groups/partition-keys.ts'
 import type { SimMember } from './group-member.ts'
 
-/** Maximum time for a reset to take full effect. */
+/** Maximum time for an offset reset to take effect. Committed offsets may decrease during this time. */
 const RESET_MS = 20_000
 
 export class GroupChecks {
   readonly #nowMs: () => number
   readonly #broke: (what: string) => void
-  /** Largest offset acknowledged since the last reset. */
+  /** For each partition, the highest offset whose commit was acknowledged since the last offset reset. */
   readonly #acknowledged = new Map<PartitionKey, number>()
   readonly #resetUntilMs = new Map<PartitionKey, number>()
   /** Member id by partition and assignment epoch. */
@@ -35,13 +35,13 @@ export class GroupChecks {
     if (assigned > (this.#newest.get(key)?.assigned ?? 0)) this.#newest.set(key, { memberId, assigned })
   }
 
-  /** Whether the partition has since been assigned to another member. */
+  /** Whether the partition has been assigned to another member in an epoch later than `assigned`. */
   isLate({ memberId }: SimMember, key: PartitionKey, assigned: number): boolean {
     const newest = this.#newest.get(key)
     return newest !== undefined && newest.assigned > assigned && newest.memberId !== memberId
   }
 
-  /** Lower bound for the result of an offset fetch that starts now. */
+  /** Returns the highest acknowledged commit of the partition. An offset fetch that starts now must not return a lower offset. */
   leastOffset(key: PartitionKey): number {
     return this.#acknowledged.get(key) ?? 0
   }
@@ -50,10 +50,14 @@ export class GroupChecks {
     if (offset < least && !this.#isResetting(key)) this.#broke(`${key} was committed up to ${least}, and is told to be at ${offset}`)
   }
 
-  /** `isLate` is the result of `isLate()` at the time the commit was sent. */
+  /**
+   * Checks and records an acknowledged commit. `isLate` is true if the partition already belonged to another member when the commit was
+   * sent.
+   */
   acknowledged(key: PartitionKey, offset: number, isLate: boolean): void {
     this.acknowledgedCount++
-    // Repeating an earlier commit changes nothing, so even a former coordinator may acknowledge it.
+    // A late commit is a violation only if it advances the offset. Repeating an earlier commit changes nothing, so even a former
+    // coordinator may acknowledge it.
     if (isLate && offset > this.leastOffset(key))
       this.#broke(`a commit to ${key} was taken that was sent when somebody else had the partition`)
     if (!this.#isResetting(key)) this.#acknowledged.set(key, Math.max(offset, this.leastOffset(key)))

@@ -18,7 +18,7 @@ export interface HeartbeatResult {
   readonly assigned: ReadonlyMap<PartitionKey, number>
 }
 
-/** The group coordinator, as called by a member. */
+/** The group coordinator's operations that a member calls. */
 export interface MemberTarget {
   beat(beat: Heartbeat): Promise<HeartbeatResult>
   commit(commit: Commit): Promise<readonly Pick<CommitResult, 'error'>[]>
@@ -29,9 +29,12 @@ export interface MemberTimes {
   readonly sessionMs: number
   readonly rebalanceMs: number
   readonly beatMs: number
-  /** Response timeout. */
+  /** How long the member waits for a response before it sends the request again. */
   readonly answerMs: number
-  /** Most handlers finish within `handlerMs`; a few take up to `longHandlerMs`. */
+  /**
+   * Time that the application's handler needs before a revoked partition is released: usually up to `handlerMs`, and sometimes up to
+   * `longHandlerMs`.
+   */
   readonly handlerMs: number
   readonly longHandlerMs: number
 }
@@ -51,10 +54,10 @@ export interface MemberWorld {
   request<T>(call: (target: MemberTarget) => Promise<T>, done: (value: T) => void, failed: (error: TidemarkError) => void): void
   /** Called when the member is assigned a partition. */
   took(member: SimMember, key: PartitionKey, assigned: number): void
-  /** Lower bound for the result of an offset fetch that starts now. */
+  /** Returns the highest acknowledged commit of the partition. An offset fetch that starts now must not return a lower offset. */
   leastOffset(key: PartitionKey): number
   fetched(key: PartitionKey, offset: number, least: number): void
-  /** Whether the partition has since been assigned to another member. */
+  /** Whether the partition has been assigned to another member in an epoch later than `assigned`. */
   isLate(member: SimMember, key: PartitionKey, assigned: number): boolean
   acknowledged(key: PartitionKey, offset: number, isLate: boolean): void
 }
@@ -94,7 +97,7 @@ export class SimMember {
     return !this.isGone && !this.isPaused && !this.#isOverdue && this.held.has(key)
   }
 
-  /** SIGSTOP. */
+  /** Suspends the member for `ms`, like SIGSTOP. Its timers and responses are queued until it resumes. */
   pause(ms: number): void {
     if (this.#backlog !== undefined) return
     this.#backlog = []
@@ -105,7 +108,7 @@ export class SimMember {
     })
   }
 
-  /** The process dies. */
+  /** Stops the member without leaving the group, as if its process had died. */
   kill(): void {
     this.isGone = true
     this.held.clear()
@@ -202,7 +205,8 @@ export class SimMember {
   }
 
   #askPosition(key: PartitionKey, holding: Holding): void {
-    // Once the member has a position, that position is more recent than a former coordinator's response may be.
+    // Stop once the partition is lost or has a position. A further response could come from a former coordinator and be older than that
+    // position.
     if (this.held.get(key) !== holding || holding.position !== undefined) return
     const least = this.#world.leastOffset(key)
     this.#world.request(
@@ -219,7 +223,7 @@ export class SimMember {
     this.#after(this.#world.times.answerMs, () => this.#askPosition(key, holding))
   }
 
-  /** Releases the partition when the handler finishes, without waiting for the final commit. */
+  /** Releases a revoked partition once the simulated handler finishes. It sends a final commit but does not wait for the response. */
   #letGo(key: PartitionKey, holding: Holding): void {
     const { handlerMs, longHandlerMs } = this.#world.times
     holding.letGoByMs = this.#world.time.monotonic() + this.#world.times.rebalanceMs
@@ -237,7 +241,7 @@ export class SimMember {
   /** Processes records and commits their offsets. */
   #work(): void {
     this.#after(between(this.#chance, 100, 1000), () => this.#work())
-    // Sometimes skip the check, like a member that resumes from a pause just after checking its session.
+    // Sometimes skip the session check, to simulate a member that was paused just after the check.
     if (this.#chance() < 0.9) this.#checkSession()
     for (const [key, holding] of this.held) {
       if (holding.position === undefined || this.#chance() < 0.5) continue

@@ -1,6 +1,6 @@
 /**
- * Group members that use raw gRPC calls in the simulated cluster. They hold partitions, rebalance and commit while nodes fail, and are
- * killed and paused themselves.
+ * A simulation workload of consumer group members that make gRPC calls directly, without the client library's consumer. They hold
+ * partitions, rebalance and commit while nodes fail, and are killed and paused themselves.
  */
 import type { Heartbeat } from '../../broker/groups/member-changes.ts'
 import type { Commit } from '../../broker/groups/offsets.ts'
@@ -26,7 +26,7 @@ import type { VirtualTime } from './virtual-time.ts'
 const GROUP = 'billing'
 const MEMBERS_MAX = 5
 
-/** Timeouts at pace 1. */
+/** The members' timeouts and intervals. A run with production timeouts multiplies them by `SimCluster.pace`. */
 const TIMES: MemberTimes = { sessionMs: 2000, rebalanceMs: 2000, beatMs: 300, answerMs: 800, handlerMs: 200, longHandlerMs: 3000 }
 
 function timesAt(pace: number): MemberTimes {
@@ -112,7 +112,7 @@ class GroupTarget implements MemberTarget {
   }
 }
 
-/** The environment of one member. */
+/** Connects one simulated member to the virtual clock, the coordinator and the group's invariant checks. */
 class MemberPlace implements MemberWorld {
   readonly time: VirtualTime
   readonly times: MemberTimes

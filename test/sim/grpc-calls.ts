@@ -70,7 +70,7 @@ export class ServerCall extends EventEmitter {
     this.#finish({ ...OK, metadata: trailers ?? OK.metadata })
   }
 
-  /** Whether the request is a stream. */
+  /** Whether the client sends a stream of requests instead of a single one. */
   get isStreaming(): boolean {
     return this.#definition.requestStream
   }
@@ -83,7 +83,7 @@ export class ServerCall extends EventEmitter {
     return this.#authority
   }
 
-  /** The deadline is not sent to the server; the client enforces it. */
+  /** Returns no deadline. The simulation does not send deadlines to the server; the client enforces them. */
   getDeadline(): number {
     return Number.POSITIVE_INFINITY
   }
@@ -125,7 +125,7 @@ export class ServerCall extends EventEmitter {
     return this
   }
 
-  // Called by the client end.
+  // The client end of the call invokes the following methods.
 
   received(bytes: Buffer): void {
     this.#read(() => this.emit('data', this.#definition.requestDeserialize(bytes)))
@@ -135,7 +135,7 @@ export class ServerCall extends EventEmitter {
     this.#read(() => this.emit('end'))
   }
 
-  /** The client has cancelled the call or disconnected. */
+  /** Ends the call because the client has cancelled it or disconnected. */
   abandon(): void {
     if (this.#isOver) return
     this.cancelled = true
@@ -163,7 +163,7 @@ export class ServerCall extends EventEmitter {
     this.emit('close')
   }
 
-  /** Response headers are not simulated. */
+  /** Does nothing, because response headers are not simulated. */
   sendMetadata(): void {}
 }
 
@@ -191,7 +191,7 @@ export class ClientCall extends EventEmitter {
     return this.#isOver
   }
 
-  /** Called when the connection is established. Every request message goes through `pass`. */
+  /** Called when the connection is established. `pass` sends each request message, and may delay it if a test is holding such messages. */
   connected(connection: Connection, pass: (go: () => void) => void): void {
     this.#connection = connection
     this.#pass = pass
@@ -199,7 +199,7 @@ export class ClientCall extends EventEmitter {
     this.#flush()
   }
 
-  /** The call has reached the server. */
+  /** Links this end to the server end, once the call has reached the server. */
   reached(server: ServerCall): void {
     this.#server = server
   }

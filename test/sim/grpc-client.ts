@@ -6,12 +6,12 @@ import type { SimGrpcServer } from './grpc-server.ts'
 import { Connection, type SimNetwork } from './network.ts'
 import type { SimProcess } from './process.ts'
 
-/** SYN retransmission interval on a cut link. */
+/** Interval between connection attempts while the link is cut, like TCP's SYN retransmission. */
 const CONNECT_RETRY_MS = 1000
 /** After a refused connection, calls fail immediately for this long. */
 const BACKOFF_MS = 50
 
-/** Returns the `Dial` function of `process`. */
+/** Returns the function with which `process` opens gRPC channels over the simulated network. */
 export function simDial(network: SimNetwork, process: SimProcess): Dial {
   return (address, options) => new SimGrpcClient(network, process, address, options) as unknown as GrpcClient
 }
@@ -88,14 +88,14 @@ class SimGrpcClient {
     })
   }
 
-  /** In-flight calls continue, as in grpc-js. */
+  /** Closes the channel. As in grpc-js, in-flight calls continue, and the connection closes when they have ended. */
   close(): void {
     this.#isClosed = true
     if (this.#calls.size === 0) this.#connection?.close()
   }
 
   #open(path: string, serialize: (request: unknown) => Buffer, metadata: grpc.Metadata, events: CallEvents): ClientCall {
-    // grpc-js also throws here instead of calling the callback.
+    // Like grpc-js, throw synchronously instead of passing the error to the callback.
     if (this.#isClosed) throw new Error('Channel has been shut down')
     const call: ClientCall = new ClientCall(this.#process, serialize, {
       received: events.received,

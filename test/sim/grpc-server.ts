@@ -15,7 +15,7 @@ interface Served {
   readonly handler: Handler
 }
 
-/** The services of a process at an address. */
+/** A simulated gRPC server that dispatches calls to the services of one process. */
 export class SimGrpcServer implements ServiceHost, Listener {
   readonly process: SimProcess
   readonly keepaliveMs: number
@@ -44,7 +44,7 @@ export class SimGrpcServer implements ServiceHost, Listener {
       this.#served.set(definition.path, { definition: definition as Definition, handler: implementation[name] as unknown as Handler })
   }
 
-  /** The connection number serves as the source port. */
+  /** Returns the peer address of a new connection from `host`. A connection counter serves as the source port. */
   accept(host: string): string {
     return `${host}:${++this.#connectionCount}`
   }
@@ -57,7 +57,7 @@ export class SimGrpcServer implements ServiceHost, Listener {
     return server
   }
 
-  /** The handler of a unary call runs when the request message arrives. */
+  /** Runs the handler of a call: immediately if its requests are streamed, and otherwise when the request message arrives. */
   handle(path: string, call: ServerCall): void {
     const handle = (): void => this.#served.get(path)?.handler(call, call.callback)
     if (call.isStreaming) handle()
@@ -78,7 +78,7 @@ export class SimGrpcServer implements ServiceHost, Listener {
     this.#gone(connection.peer)
   }
 
-  /** Resolves when no call is open, after `graceMs` at the latest. */
+  /** Rejects new calls and waits for the open ones to end. Calls that are still open after `graceMs` are cancelled. */
   async drain(graceMs: number): Promise<void> {
     this.isDraining = true
     if (this.#calls.size === 0) return

@@ -15,9 +15,9 @@ export interface Sent {
   readonly topic: string
   readonly key: string
   readonly value: string
-  /** Never returns to 'open'. */
+  /** `open` while the send is in flight. Once the send has another outcome, it never becomes `open` again. */
   outcome: 'open' | 'ok' | 'failed' | 'indeterminate'
-  /** Where the producer or a reader observed the record; -1 until then. */
+  /** The partition and offset at which the producer or a reader observed the record, or -1 if none has yet. */
   partition: number
   offset: number
 }
@@ -60,7 +60,10 @@ export class History {
     return this.#firstOpen === this.sends.length
   }
 
-  /** `final` contains the topic's records at the end of the run, by partition, in offset order. */
+  /**
+   * Checks a topic for lost, duplicated, reordered and phantom records. `final` contains its records at the end of the run, by partition
+   * and in offset order.
+   */
   checkFinal(topic: string, final: ReadonlyMap<number, readonly { readonly offset: number; readonly value: string }[]>): void {
     const places = new Map<string, string>()
     for (const [partition, records] of final) {

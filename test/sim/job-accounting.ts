@@ -1,12 +1,13 @@
 /**
- * A queue whose log changes under it: retention, compaction or a purge removes jobs, the topic grows, one key is blocked, and some jobs
- * crash their workers, all while nodes fail.
+ * A simulation workload that checks a queue's job counters while nodes fail. Retention, compaction or a purge removes jobs, the topic gains
+ * a partition, one key builds up a backlog, and some jobs crash their workers.
  *
- * What must hold in the end:
+ * Invariants at the end of the run:
  * - Every job is counted exactly once, as completed, dead-lettered, purged, expired or compacted.
- * - A job that was neither processed nor dead-lettered was purged, or its record is gone; with `retention.hold.unfinished` there is none.
- * - Only jobs that fail or crash by themselves are dead letters.
- * - With ordering, the jobs of a key succeed in order.
+ * - If a job was neither processed nor dead-lettered, it was purged or its record was deleted. With `retention.hold.unfinished`, there is
+ *   no such job.
+ * - A job is dead-lettered only if it failed or crashed its worker itself.
+ * - With key ordering, the jobs of a key succeed in offset order.
  */
 import type { NodeConfig } from '../../broker/config/node-config.ts'
 import type { Partition } from '../../broker/partitions/partition.ts'
@@ -20,7 +21,10 @@ import { SIM_CONFIG, type SimClient, type SimCluster } from './cluster.ts'
 const QUEUE = { topic: 'jobs', group: 'accountants' }
 const POISON_MAX = 2
 
-/** Frequent checks, and so few tracked jobs that the blocked key needs a backlog. */
+/**
+ * Node settings for this workload. Retention and compaction run frequently. The limit on tracked jobs is so low that the jobs of the most
+ * frequent key overflow into a backlog.
+ */
 export const ACCOUNTING_CONFIG: Partial<NodeConfig> = {
   retentionCheckMs: 300,
   compactionCheckMs: 300,
@@ -44,7 +48,7 @@ export class JobAccounting {
   readonly #client: SimClient
   /** `partition@offset` of jobs whose handler has returned. */
   readonly #processed = new Set<string>()
-  /** By partition and key: the highest offset that has succeeded. */
+  /** The highest offset of a successful job, by partition and key. */
   readonly #newest = new Map<string, number>()
   #sendingCount = 0
   #poisonCount = 0
@@ -79,7 +83,7 @@ export class JobAccounting {
     this.#isStopped = true
   }
 
-  /** Describes the unfinished jobs. If there are none, runs the final checks and returns undefined. */
+  /** Returns a description of the unfinished work, if there is any. Otherwise runs the final checks and returns undefined. */
   async unfinished(): Promise<string | undefined> {
     if (this.#sendingCount > 0) return `${this.#sendingCount} requests are under way`
     const queues = await this.#client.tm.admin.queues.describe(QUEUE)
@@ -126,7 +130,8 @@ export class JobAccounting {
     must(purged === 0 || this.#variant === 'purge', 'has purged jobs')
     for (const offset of lettered) must(letters.get(`${partition}@${offset}`) !== 'sound', `has a dead letter for the sound job ${offset}`)
     if (this.#variant === 'purge') return
-    // Replicas compact at different times, so the present leader may still have a record that an earlier one had removed.
+    // A skipped job may still be in the log only if a later record has the same key. Replicas compact at different times, so the current
+    // leader may still have a record that an earlier leader had removed.
     const records = await this.#read(QUEUE.topic, partition)
     for (const { offset, key } of records.filter((record) => missing.includes(record.offset))) {
       const isSuperseded = records.some((later) => later.offset > offset && String(later.key) === String(key))
@@ -148,7 +153,7 @@ export class JobAccounting {
     send()
   }
 
-  /** Faults may make the request fail. */
+  /** Sends a request after `afterMs`, and counts it as pending until it ends. Errors are ignored, because faults may cause them. */
   #attempt(afterMs: number, request: () => Promise<unknown>): void {
     this.#sendingCount++
     const over = (): void => void this.#sendingCount--

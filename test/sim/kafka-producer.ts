@@ -40,21 +40,21 @@ interface Batch {
 /** Send state of one partition. */
 interface PartitionState {
   readonly topic: string
-  /** Cached, because it is also needed while all nodes are down. */
+  /** The topic id. It is cached because it is also needed while all nodes are down. */
   readonly topicId: string
   readonly partition: number
   nextSequence: number
   /** Unacknowledged batches in sequence order. */
   batches: Batch[]
-  /** Number of leading `batches` that have been sent. */
+  /** Number of entries at the start of `batches` that have been sent. */
   sentCount: number
   openCount: number
   /**
-   * Whether a batch has been acknowledged. Until then only one batch is in flight, because a node accepts any sequence number from an
-   * unknown producer, even from a batch that overtook one sent to the previous leader.
+   * Whether any batch of this partition has been acknowledged. Until then only one batch is in flight, because a node accepts any first
+   * sequence number from an unknown producer. A later batch could otherwise overtake one that was sent to the previous leader.
    */
   isKnown: boolean
-  /** A request failed. Nothing more is sent until all in-flight requests have ended. */
+  /** Whether a request has failed. If so, nothing more is sent to the partition until all its in-flight requests have ended. */
   isBroken: boolean
 }
 
@@ -80,7 +80,7 @@ export class SimKafkaProducer {
     this.#chance = chance
   }
 
-  /** Sends a few records at random intervals until `stop`. */
+  /** Starts sending a few records at a time, at random intervals of `pauseMs` on average, until `stop` is called. */
   start(topics: readonly string[], pauseMs: number): void {
     for (const topic of topics) {
       const { topicId = '', partitions: { length } = [] } = this.#cluster.image.topics.get(topic) ?? {}

@@ -1,7 +1,7 @@
 /**
- * Runs the simulation. `npm run sim -- --seed 7 --trace` runs one seed and prints its trace. `--seeds 300` runs many seeds twice each and
- * compares the runs. `--again 10` repeats only every tenth seed, which is usually enough because nondeterminism rarely affects just one
- * seed.
+ * Runs the simulation. `npm run sim -- --seed 7 --trace` runs one seed and prints its trace. `--seeds 300` runs 300 seeds twice each, and
+ * compares the two runs to check determinism. `--again 10` repeats only every tenth seed, which is usually enough because nondeterminism
+ * rarely affects just one seed.
  */
 import { spawn } from 'node:child_process'
 import { noteFigures } from '../support/figures.ts'
@@ -21,13 +21,13 @@ const { values } = flagsOf({
     trace: { type: 'boolean', default: false },
     /** Skips the second run that checks determinism. */
     once: { type: 'boolean', default: false },
-    /** Repeats only the seeds that are divisible by this number. */
+    /** Runs only the seeds that are divisible by this number a second time, to check determinism. */
     again: { type: 'string', default: '1' },
     /** Duration of the fault phase, in virtual milliseconds. */
     'fault-ms': { type: 'string' },
-    /** See `RunOptions`. */
+    /** Multiplies the intervals between faults and between sends, which gives the cluster time to recover. */
     calm: { type: 'string' },
-    /** See `RunOptions.isShipped`. */
+    /** Runs the nodes with the production default settings instead of the simulation's short timeouts. */
     shipped: { type: 'boolean', default: false },
     /** Stops at the first seed that fails. */
     'first-failure': { type: 'boolean', default: false },

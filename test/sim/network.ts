@@ -13,7 +13,10 @@ import { between, type Chance } from '../support/random.ts'
 import type { SimProcess } from './process.ts'
 import type { VirtualTime } from './virtual-time.ts'
 
-/** One-way latency: the usual maximum, the maximum of an outlier, and the probability of an outlier. */
+/**
+ * One-way latency in milliseconds: `usual` is the normal maximum, and `most` the maximum of an outlier. `rare` is the probability of an
+ * outlier.
+ */
 const DELAY_MS = { usual: 0.6, most: 8, rare: 0.03 }
 
 /** Retransmission delay after a link heals. */
@@ -37,12 +40,12 @@ export interface Listener {
 export interface CallMessage {
   readonly from: string
   readonly to: string
-  /** For example `/tidemark.v1.Controller/AlterPartitions`. */
+  /** The gRPC method path, such as `/tidemark.v1.Controller/AlterPartitions`. */
   readonly path: string
   readonly isAnswer: boolean
 }
 
-/** Messages that a scenario delays. */
+/** A handle for the messages that a test holds back with `SimNetwork.hold`. */
 export interface Hold {
   /** Number of messages currently held. */
   readonly count: number
@@ -65,7 +68,7 @@ export class SimNetwork {
   readonly #holds = new Set<{ readonly picks: (message: CallMessage) => boolean; readonly held: (() => void)[] }>()
   /** Called for every delivered frame, for the trace. */
   onFrame: (from: string, to: string, bytes: number) => void = () => {}
-  /** Latency multiplier. */
+  /** Factor by which network latency is multiplied. The slow network fault raises it. */
   slowness = 1
 
   constructor(time: VirtualTime, chance: Chance) {
@@ -119,7 +122,7 @@ export class SimNetwork {
     }
   }
 
-  /** Releases all holds. */
+  /** Sends all messages that tests are holding back, and stops holding new ones. */
   releaseAll(): void {
     for (const hold of this.#holds) {
       this.#holds.delete(hold)
@@ -127,7 +130,7 @@ export class SimNetwork {
     }
   }
 
-  /** Calls `go` to send the message, immediately or when its hold is released. */
+  /** Sends a message by calling `go`. If a test is holding back such messages, the call is delayed until the test releases them. */
   pass(message: CallMessage, go: () => void): void {
     for (const { picks, held } of this.#holds) {
       if (!picks(message)) continue
@@ -173,7 +176,7 @@ export class Connection {
   #isClientEndOpen = true
   #isServerEndOpen = true
   #isWatched = false
-  /** Keepalive runs only while this is positive. */
+  /** Number of open calls on the connection. Keepalive checks run only while it is positive. */
   openCalls = 0
 
   constructor(network: SimNetwork, client: SimProcess, listener: Listener, keepaliveMs: number, events: ConnectionEvents) {
@@ -266,7 +269,10 @@ export class Connection {
     return direction === 'toServer' ? [this.client, server] : [server, this.client]
   }
 
-  /** While calls are open, each end pings the other, and closes when no response arrives within its keepalive time. */
+  /**
+   * Simulates keepalive pings while calls are open. Each end closes the connection when the other has been unreachable for its keepalive
+   * time.
+   */
   #watch(): void {
     if (this.#isWatched) return
     this.#isWatched = true
@@ -313,7 +319,7 @@ export class Connection {
   #tell(from: string, to: SimProcess, lose: () => void): void {
     const { time } = this.#network
     time.after(this.#network.delay(), () => {
-      // If the link is cut, the peer detects the loss by keepalive.
+      // A cut link drops the reset. The peer then detects the closed connection only by keepalive.
       if (!this.#network.isCut(from, to.host)) to.run(lose)
     })
   }

@@ -24,7 +24,7 @@ import type { VirtualTime } from './virtual-time.ts'
 
 const PORT = 9092
 
-/** Metadata batches between snapshots. Small, because runs are short. */
+/** Number of metadata batches between snapshots. It is small, so that even short runs take snapshots. */
 const SNAPSHOT_EVERY = 12
 
 export function hostOf(nodeId: number): string {
@@ -35,7 +35,10 @@ export function addressOf(nodeId: number): string {
   return `${hostOf(nodeId)}:${PORT}`
 }
 
-/** In production, one port serves gRPC and Kafka and detects the protocol from the first bytes. The simulation uses two listeners. */
+/**
+ * Returns the address of a node's simulated Kafka listener. The simulation has separate listeners for gRPC and Kafka, whereas in production
+ * one port serves both.
+ */
 export function kafkaAddressOf(address: string): string {
   return `kafka ${address}`
 }
@@ -74,7 +77,7 @@ export interface NodeInside {
 
 export interface SimNodeParts {
   readonly nodeId: number
-  /** Default: `hostOf(nodeId)`. */
+  /** Host name on the simulated network. Default: `hostOf(nodeId)`, such as `n1`. */
   readonly host?: string
   readonly time: VirtualTime
   readonly network: SimNetwork
@@ -103,7 +106,7 @@ export class SimNode {
   disk: SimDisk
   readonly #parts: SimNodeParts
   life: Life | undefined
-  /** Nodes to join through at later starts. If empty, the node starts as an initial member of the cluster. */
+  /** Ids of the nodes for the `join` setting at the next start. If empty, the node starts as an initial member of the cluster. */
   join: readonly number[] = []
 
   constructor(parts: SimNodeParts) {
@@ -117,7 +120,7 @@ export class SimNode {
     return this.life?.isStarted === true && this.life.process.isAlive
   }
 
-  /** Starts a new incarnation. Startup completes asynchronously, or sets `failure`. */
+  /** Starts a new process for the node. Startup is asynchronous: it sets `isStarted` or `failure` on the returned object. */
   start(overrides: Partial<Omit<NodeConfig, 'limits'>> = {}): Life {
     const { nodeId, time, chance, config, log } = this.#parts
     const process = new SimProcess(this.host, time, chanceOf(Math.floor(chance() * 2 ** 32)))
@@ -152,7 +155,7 @@ export class SimNode {
     return life
   }
 
-  /** SIGTERM: hands over leadership and shuts down cleanly. */
+  /** Stops the node as SIGTERM would: it hands over leadership and shuts down cleanly. */
   async stop(): Promise<void> {
     const { life } = this
     await life?.running?.close()
@@ -162,7 +165,7 @@ export class SimNode {
     this.life = undefined
   }
 
-  /** `kill -9`: all written data survives. */
+  /** Kills the node as `kill -9` would. All written data survives, even if it was not synced. */
   kill(): void {
     if (this.life === undefined) return
     this.life.process.kill()
@@ -170,14 +173,14 @@ export class SimNode {
     this.disk.killed()
   }
 
-  /** Power loss: unsynced data may be lost. */
+  /** Simulates a power loss, which may lose unsynced data. With `isAllLost`, all unsynced data is lost. */
   losePower(isAllLost?: boolean): void {
     if (this.life !== undefined) this.life.process.kill()
     this.life = undefined
     this.disk.powerLost(isAllLost)
   }
 
-  /** The disk is replaced by an empty one. */
+  /** Kills the node and replaces its disk with an empty one. */
   loseDisk(): void {
     this.kill()
     this.disk.wiped()
@@ -188,7 +191,7 @@ export class SimNode {
     return this.life?.process.isAlive === true && this.life.inside?.broker()?.status.storageError()?.code === 'STORAGE_FAILED'
   }
 
-  /** The process exits after a fatal error. Its written data survives. */
+  /** Ends the process after a failed startup or a fatal error. Its written data survives. */
   #ended(life: Life, failure: unknown): void {
     life.failure = failure
     life.isStarted = false

@@ -57,8 +57,8 @@ export class Operator {
       })
     const name = `other-${this.#count++ % 3}`
     if (kind >= 0.9) return admin.deleteTopic(name)
-    // Runs that may lose a disk need min.insync.replicas=2 here too. Until the node with the lost disk is fenced, it may be assigned a
-    // replica and become the last ISR member.
+    // Runs with an odd seed may lose a disk, so these topics also need min.insync.replicas=2. Until the node with the lost disk is fenced,
+    // it may be assigned a replica and become the last ISR member.
     const configs = this.#cluster.seed % 2 === 0 ? {} : { 'min.insync.replicas': '2' }
     return admin.createTopic(name, { partitions: 2, replicas: this.#chance() < 0.5 ? 2 : REPLICAS, configs })
   }

@@ -1,12 +1,12 @@
 /**
- * Invariants that must hold at all times. They are checked after every event, so nodes that have not changed are skipped.
+ * Invariants that must hold at all times. They are checked after every simulated event; for speed, nodes that have not changed are skipped.
  *
  * - There is at most one active controller per term, and one partition leader per leader epoch.
  * - Nodes with the same metadata version have the same metadata, and a running node's version never decreases.
- * - In the metadata, the leader is in the ISR, a fenced node is neither in an ISR nor a leader, the ELR is empty if the ISR is large
- *   enough, and epochs never decrease.
- * - The high watermark never decreases within a leader epoch. The records below it are on disk on the leader and on every member of the ISR
- *   and ELR.
+ * - In the metadata, the leader is in the ISR, a fenced node is neither in an ISR nor a leader, and epochs never decrease. The set of
+ *   eligible leader replicas (ELR) is empty if the ISR has at least `min.insync.replicas` members.
+ * - The high watermark never decreases within a leader epoch. With durability `fsync`, the records below it are on disk on the leader and
+ *   on every member of the ISR and ELR.
  */
 import { hash } from 'node:crypto'
 import type { Partition } from '../../broker/partitions/partition.ts'
@@ -29,14 +29,14 @@ export interface Watched {
   imageOf(node: SimNode): MetadataImage | undefined
 }
 
-/** Change counters at the last check of a node. */
+/** The values of the change counters when a node's invariants were last checked. The node is skipped until one of them changes. */
 interface LastCheck {
   readonly life: Life
   readonly happenings: number
   readonly knowledge: number
 }
 
-/** An open replica, with its last epoch and high watermark as leader. */
+/** The leader epoch and high watermark that an open replica had when it was last checked as a leader. */
 interface Replica {
   /** Topic id and partition number. Cached, because every check uses it. */
   readonly name: string
@@ -57,7 +57,10 @@ export class Oracles {
   readonly #committed = new Map<string, number>()
   readonly #replicas = new WeakMap<Partition, Replica>()
   #newest: MetadataImage | undefined
-  /** Incremented when the newest metadata or a committed offset changes, because nodes are checked against both. */
+  /**
+   * A counter that is incremented when the newest metadata or a partition's highest high watermark changes. Every node is then checked
+   * again, because its invariants depend on both.
+   */
   #knowledge = 0
   readonly #looks = new Map<SimNode, LastCheck>()
   #failure: Broken | undefined
@@ -75,7 +78,7 @@ export class Oracles {
     return this.#committed.get(`${topicId}-${partition}`) ?? 0
   }
 
-  /** Records a violation where throwing is not possible. The next `check` throws it. */
+  /** Records an invariant violation from a callback that cannot throw. The next call to `check` throws it. */
   broke(what: string): void {
     this.#failure ??= new Broken(what)
   }
@@ -187,7 +190,10 @@ export class Oracles {
     this.#knowledge++
   }
 
-  /** A member of the ISR or ELR that is in the current leader epoch must have all committed records on disk. */
+  /**
+   * Checks that a replica in the ISR or ELR has all committed records on disk, if it is in the current leader epoch and durability is
+   * `fsync`.
+   */
   #checkCounted(node: SimNode, partition: Partition, name: string): void {
     const committed = this.#committed.get(name)
     if (
@@ -243,7 +249,7 @@ function checkGrowth(before: MetadataImage, now: MetadataImage): void {
     for (const [number, state] of topic.partitions.entries()) {
       const was: PartitionMetadata | undefined = earlier.partitions[number]
       if (was === undefined || was === state) continue
-      // Loading a snapshot creates new objects for the same state.
+      // The partition epoch may be unchanged if the state is equal, because loading a snapshot creates new objects for the same state.
       must(
         state.partitionEpoch > was.partitionEpoch || isSameState(state, was),
         () => `${topic.name}-${number} changed in partition epoch ${was.partitionEpoch}`,
@@ -261,12 +267,15 @@ function isSameState(one: PartitionMetadata, other: PartitionMetadata): boolean 
   return one.partitionEpoch === other.partitionEpoch && JSON.stringify(one) === JSON.stringify(other)
 }
 
-/** Equal metadata has the same digest, whether it came from the log or from a snapshot. */
+/** Hashes a metadata image. Equal metadata has the same digest, whether it came from the log or from a snapshot. */
 function digestOf(image: MetadataImage): string {
   return hash('sha1', MetadataSnapshot.encode(imageToSnapshot(image)).finish(), 'base64')
 }
 
-/** Pass `otherwise` as a function on hot paths, where building the message costs more than the check. */
+/**
+ * Throws `Broken` with the message `otherwise` unless `holds` is true. On hot paths, pass a function, so that the message is built only on
+ * failure.
+ */
 export function must(holds: boolean, otherwise: string | (() => string)): void {
   if (!holds) throw new Broken(typeof otherwise === 'string' ? otherwise : otherwise())
 }

@@ -33,7 +33,7 @@ for (const kind of values.kinds.split(',') as Kind[]) {
   console.log(`${kind}: median ${at(0.5)}, 90 % ${at(0.9)}, worst ${at(1)}`)
 }
 
-/** Returns the longest interval without an acknowledgement on any one partition. */
+/** Injects one fault under load, and returns the longest time for which any partition acknowledged no write. */
 async function pauseAfter(kind: Kind, seed: number): Promise<number> {
   const print = (line: string): void => console.log(line)
   const cluster = new SimCluster({

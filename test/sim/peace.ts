@@ -32,7 +32,7 @@ export async function checkPeace(cluster: SimCluster, history: History, topics: 
     const final = await cluster.run(reader.readAll(topic), HEAL_MS)
     cluster.oracles.check()
     history.checkFinal(topic, final)
-    // A restarted node may have been assigned replicas in the meantime.
+    // Wait for the replicas to converge again, because a restarted node may have been assigned replicas during the read.
     await untilConverged(cluster, [topic])
     await checkSameBytes(cluster, topic)
   }

@@ -11,9 +11,9 @@ export class SimProcess {
   readonly host: string
   readonly time: VirtualTime
   readonly chance: Chance
-  /** Wall clock skew. */
+  /** Skew of this process's wall clock. It does not affect the monotonic clock. */
   wallOffsetMs = 0
-  /** Number of events delivered so far. The state of the process changes only when this does. */
+  /** Number of events delivered so far. The state of the process can change only when an event is delivered. */
   happenings = 0
   #isAlive = true
   #backlog: (() => void)[] | undefined

@@ -1,13 +1,13 @@
 /**
- * Queue workers that use the real client in the simulated cluster. Some use `work`; others settle their jobs explicitly. While nodes fail,
- * the workers are slow at times, and are paused, killed and stopped.
+ * Queue workers that use the real client in the simulated cluster. Some run a handler with `queue.work`; others use `queue.receive` and
+ * settle their jobs explicitly. While nodes fail, the workers are slow at times, and are paused, killed and stopped.
  *
  * Invariants:
  * - A job is not delivered while another worker is processing it and has no reason to consider its lease lost.
  * - A job is not delivered after its acknowledgement succeeded.
  * - An acknowledgement does not succeed after the job was redelivered to another worker.
  * - With key ordering (every second queue run), a job is not delivered while an earlier job of its key is unfinished.
- * - A rejected or exhausted job is finished only after it is in the dead-letter topic, unchanged.
+ * - A job that is rejected or exhausts its attempts is finished only after it is in the dead-letter topic, unchanged.
  * - In the end, every job was processed or dead-lettered, and the queue reports all jobs as finished.
  */
 import { Reject } from '../../client/queue/reject.ts'
@@ -21,12 +21,12 @@ import type { SimClient, SimCluster } from './cluster.ts'
 
 const GROUP = 'crew'
 const WORKERS_MAX = 5
-/** At pace 1. The minimum lease is 1 s. */
+/** Lease duration, just above the minimum of 1 s. A run with production timeouts multiplies it by `SimCluster.pace`. */
 const LEASE_MS = 1500
 /** Handler concurrency, and the number of jobs received at once. */
 const AT_ONCE = 3
 const ATTEMPTS = 4
-/** A resumed worker detects its lost leases within this time. */
+/** Time that a worker is given after a pause to detect that its leases have expired. */
 const AWAKE_MS = 500
 
 /** Errors that are expected when the lease was lost or no node was reachable. */
@@ -35,7 +35,7 @@ const EXPECTED: ReadonlySet<string> = new Set(['INVALID_RECORD_STATE', 'REQUEST_
 type AnyJob = Pick<Job<Buffer, Buffer>, 'topic' | 'partition' | 'offset' | 'attempt' | 'key' | 'value'>
 type Place = Pick<AnyJob, 'topic' | 'partition'> & { readonly offset: bigint | number }
 
-/** The first dead letter of a job. */
+/** A record in the dead-letter topic. If a job has several, only the first is used. */
 interface Letter {
   readonly offset: number
   readonly value: string
@@ -48,13 +48,16 @@ class JobChecks {
   readonly #lettersEnd: ((partition: number) => number) | undefined
   readonly #holders = new Map<string, { readonly worker: string; readonly attempt: number; readonly believes: () => boolean }[]>()
   readonly #acknowledged = new Set<string>()
-  /** Retries that the cluster has confirmed. An expired lease may not count as an attempt, so the attempt number cannot be used. */
+  /**
+   * For each job, the number of retries that the cluster has confirmed. The job's attempt number cannot be used for this, because an
+   * expired lease may not count as an attempt.
+   */
   readonly #failures = new Map<string, number>()
   readonly #worked = new Set<string>()
   readonly #values = new Map<string, string>()
   /** Delivered offsets, by partition and key. */
   readonly #ofKey = new Map<string, Set<number>>()
-  /** Jobs that must have been dead-lettered, each with an offset that its dead letter must precede. */
+  /** Jobs that must have been dead-lettered. The job's record in the dead-letter topic must have an offset below the mapped value. */
   readonly #givenUp = new Map<string, number>()
 
   constructor(broke: (what: string) => void, lettersEnd: ((partition: number) => number) | undefined) {
@@ -62,7 +65,10 @@ class JobChecks {
     this.#lettersEnd = lettersEnd
   }
 
-  /** `believes` returns whether the worker is still processing the job and considers its lease valid. */
+  /**
+   * Checks and records the delivery of a job to a worker. `believes` returns whether the worker is still processing the job and considers
+   * its lease valid.
+   */
   given(worker: string, job: AnyJob, believes: () => boolean): void {
     const name = nameOf(job)
     if (this.#acknowledged.has(name)) this.#broke(`${name} was acknowledged, and ${worker} gets it`)
@@ -108,7 +114,7 @@ class JobChecks {
     if (count === ATTEMPTS) this.gaveUp(job)
   }
 
-  /** The cluster confirmed that the job will not be redelivered. */
+  /** Records that the cluster has confirmed a job's rejection or last retry, so the job must be dead-lettered. */
   gaveUp(job: AnyJob): void {
     this.#givenUp.set(nameOf(job), Number.POSITIVE_INFINITY)
   }
@@ -160,7 +166,7 @@ class SimWorker {
     )
   }
 
-  /** SIGSTOP. */
+  /** Suspends the worker's process for `ms`, like SIGSTOP. */
   pause(ms: number): void {
     const { process } = this.#client
     if (process.isPaused) return
@@ -176,7 +182,7 @@ class SimWorker {
     this.#client.process.kill()
   }
 
-  /** SIGTERM. */
+  /** Shuts the worker down gracefully, as on SIGTERM. */
   stop(): void {
     this.#stop.abort()
   }
@@ -235,7 +241,10 @@ class SimWorker {
     return LEASE_MS * this.#cluster.pace
   }
 
-  /** Usually short, but sometimes longer than the lease. Long jobs are rarer with key ordering, where they block other jobs. */
+  /**
+   * Draws the processing time of a job, which is usually short but sometimes exceeds the lease. Long jobs are rarer with key ordering,
+   * where they block other jobs.
+   */
   #workMs(): number {
     const isLong = this.#chance() < (this.#ordering === 'key' ? 0.01 : 0.05)
     return between(this.#chance, 0, isLong ? 2 * this.#leaseMs : 50)
@@ -284,13 +293,13 @@ export class QueueWorkload {
     this.#cluster.time.after(1000, again)
   }
 
-  /** Stops injecting faults into the workers, and adds one because all others may be stopping. */
+  /** Stops injecting faults into the workers. Also starts a new worker, because all existing ones may be shutting down. */
   stop(): void {
     this.#isStopped = true
     this.#hire()
   }
 
-  /** Describes the unfinished jobs. If there are none, runs the final checks and returns undefined. */
+  /** Returns a description of the unfinished jobs, if there are any. Otherwise runs the final checks and returns undefined. */
   async unfinished(): Promise<string | undefined> {
     const { topic } = this
     const ends: number[] = []
@@ -308,7 +317,7 @@ export class QueueWorkload {
     return undefined
   }
 
-  /** Dead letters by `nameOf` their job. */
+  /** Reads the dead-letter topic. Returns the first record for each job, keyed by the job's `topic-partition@offset`. */
   async #letters(): Promise<ReadonlyMap<string, Letter>> {
     const letters = new Map<string, Letter>()
     const dead = deadLetterTopic(this.topic, GROUP)

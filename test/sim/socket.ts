@@ -10,10 +10,10 @@ import type { SimProcess } from './process.ts'
 /** Number of unread bytes at which `write` starts to return false. */
 const WINDOW_BYTES = 16 * 1024
 
-/** Longer than half-open connections live elsewhere in the simulation. */
+/** Time for which the peer may be unreachable before either end closes a byte stream connection. */
 const KEEPALIVE_MS = 5000
 
-/** `arrive` runs at the other end on delivery. */
+/** Sends `bytes` bytes over the simulated network. `arrive` runs at the other end on delivery. */
 type Send = (bytes: number, arrive: () => void) => void
 
 export class SimSocket extends EventEmitter {
@@ -73,7 +73,7 @@ export class SimSocket extends EventEmitter {
     return this
   }
 
-  /** The other end closes the connection after all data has arrived. */
+  /** Stops writing. The other end closes the connection after all written data has arrived. */
   end(): this {
     if (!this.writable) return this
     this.writable = false
@@ -148,7 +148,7 @@ export class SocketListener implements Listener {
     })
   }
 
-  /** The connection number serves as the source port. */
+  /** Returns the peer address of a new connection from `host`. A connection counter serves as the source port. */
   accept(host: string): string {
     return `${host}:${++this.#count}`
   }
@@ -181,7 +181,7 @@ export function dialSocket(network: SimNetwork, process: SimProcess, address: st
   const connection: Connection = new Connection(network, process, listener, KEEPALIVE_MS, { lost: () => ours.lost() })
   const send = (bytes: number, arrive: () => void): void => connection.send('toServer' satisfies Direction, bytes, arrive)
   const ours = new SimSocket(process, [connection.peer, address], send, () => connection.close())
-  // Keeps keepalive running for the lifetime of the connection.
+  // Count the socket as one open call, because the simulated network runs keepalive checks only while a call is open.
   connection.openCalls = 1
   SimSocket.join(ours, listener.open(connection))
   return ours

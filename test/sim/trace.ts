@@ -1,4 +1,6 @@
-/** Hashes all events of a run; two runs of a seed must have the same hash. Also keeps the notable events as text. */
+/**
+ * The trace of a simulation run. It hashes all events, so that two runs of a seed can be compared, and keeps the notable events as text.
+ */
 import type { VirtualTime } from './virtual-time.ts'
 
 export class Trace {
@@ -21,7 +23,7 @@ export class Trace {
     return this.#recent
   }
 
-  /** Adds a frequent event to the hash only. */
+  /** Adds an event to the hash but not to the readable trace. Used for frequent events such as network frames. */
   mix(text: string): void {
     let hash = this.#hash
     for (let at = 0; at < text.length; at++) hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193)

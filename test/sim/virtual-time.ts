@@ -1,8 +1,8 @@
 /**
- * The clock that all processes of a simulation share. It advances only on request.
+ * The virtual clock that all processes of a simulation share. It advances only when a test calls `step` or `advance`.
  *
- * Events run in order of due time, then of scheduling. All promise callbacks that an event triggers run before the next event, so a run is
- * deterministic.
+ * Events run in order of their due time, and events with the same due time in the order in which they were scheduled. All promise callbacks
+ * that an event triggers run before the next event, so a run is deterministic.
  */
 import type { Clock, Timer, Timers } from '../../runtime/runtime.ts'
 
@@ -12,12 +12,12 @@ interface Entry {
   run: (() => void) | undefined
 }
 
-/** 2027: an ordinary timestamp. */
+/** The initial time of the clock: a realistic Unix timestamp, in January 2027. */
 const BEGIN_MS = 1_800_000_000_000
 
 export class VirtualTime implements Clock, Timers {
   nowMs = BEGIN_MS
-  /** A binary min-heap. Cancelled entries remain in it, with `run` cleared. */
+  /** The scheduled events, as a binary min-heap by due time. Cancelled events remain in it, with `run` cleared. */
   readonly #heap: Entry[] = []
   #order = 0
   #eventCount = 0
@@ -27,7 +27,7 @@ export class VirtualTime implements Clock, Timers {
     return this.#eventCount
   }
 
-  /** Milliseconds since the beginning. */
+  /** Virtual milliseconds since the simulation started. */
   get elapsedMs(): number {
     return this.nowMs - BEGIN_MS
   }
@@ -121,7 +121,10 @@ function isBefore(a: Entry, b: Entry): boolean {
   return a.atMs < b.atMs || (a.atMs === b.atMs && a.order < b.order)
 }
 
-/** Waits for the microtask queue to drain. A full event loop turn per event would cost more than most events do. */
+/**
+ * Waits until all pending promise callbacks have run. It uses `nextTick`, because a full event loop turn would cost more than most
+ * simulated events do.
+ */
 function settle(): Promise<void> {
   return new Promise<void>((resolve) => process.nextTick(resolve))
 }

@@ -31,7 +31,7 @@ export class SimProducer {
     this.#producer = this.#client.tm.producer({ deliveryTimeout: '60s', ...options })
   }
 
-  /** Sends a few records at random intervals until `stop`. */
+  /** Starts sending a few records at a time, at random intervals of `pauseMs` on average, until `stop` is called. */
   start(topics: readonly string[], pauseMs: number): void {
     const { timers } = this.#client.process
     const again = (): void => {
@@ -47,7 +47,7 @@ export class SimProducer {
     this.#isStopped = true
   }
 
-  /** Never rejects; the outcome is recorded in the history. */
+  /** Sends one record and records its outcome in the history. Never rejects. */
   async send(topic: string, key: string = pick(this.#chance, KEYS)): Promise<Sent> {
     const sent = this.#history.sending(this.name, topic, key, `${this.name}.${this.#count++}`)
     try {
@@ -89,7 +89,7 @@ export class SimReader {
     this.#client = cluster.openClient(name)
   }
 
-  /** Keeps reading until the reader is killed. */
+  /** Consumes the topics in the background until the reader is killed. */
   follow(topics: readonly string[]): void {
     void this.#read(topics, 'never')
   }

@@ -1,4 +1,4 @@
-/** Record batches, as produced, consumed and rewritten by compaction. */
+/** Fuzz targets for record batches, as they are produced, consumed and rewritten by compaction. */
 import fc from 'fast-check'
 import { BatchBuilder } from '../../../protocol/batch-builder.ts'
 import {

@@ -1,4 +1,7 @@
-/** Raw bytes sent to the port of a real node: HTTP/2 frames, header blocks and gRPC framing, the layers below tidemark's own decoders. */
+/**
+ * Fuzz target that sends raw bytes to the port of a real node. It covers HTTP/2 frames, header blocks and gRPC framing, the layers below
+ * tidemark's own decoders.
+ */
 import net from 'node:net'
 import v8 from 'node:v8'
 import vm from 'node:vm'
@@ -14,7 +17,7 @@ const TYPE = { data: 0, headers: 1, priority: 2, reset: 3, settings: 4, push: 5,
 const END_STREAM = 0x1
 const END_HEADERS = 0x4
 
-/** `length` is the declared length, by default the real one. */
+/** Builds an HTTP/2 frame. `length` is written to the frame header, and may differ from the length of the payload. */
 function frame(type: number, flags: number, stream: number, payload: Buffer, length = payload.length): Buffer {
   const head = Buffer.alloc(9)
   head.writeUIntBE(length & 0xffffff, 0, 3)
@@ -52,7 +55,7 @@ const MESSAGES = [
   Buffer.alloc(300, 0xff),
 ]
 
-/** `isOdd` adds unusual or invalid headers. */
+/** Builds the HPACK header block of a gRPC request. With `isOdd`, it includes unusual or invalid headers. */
 function headerBlock(chance: Chance, isOdd: boolean): Buffer {
   const odd = [
     () => header('x'.repeat(20), 'y'.repeat(Math.floor(chance() * 6000))),
@@ -63,7 +66,7 @@ function headerBlock(chance: Chance, isOdd: boolean): Buffer {
     () => header('UPPER', 'case'),
     () => header(':late', 'pseudo'),
     () => header('grpc-trace-bin', '!!!'),
-    // An index of a missing table entry, and a table size above the advertised limit.
+    // Invalid HPACK: a reference to a table entry that does not exist, and a table size above the advertised limit.
     () => Buffer.from('ff8080808008', 'hex'),
     () => Buffer.from('3fffffff0f', 'hex'),
   ]
@@ -91,7 +94,10 @@ function pieces(chance: Chance, bytes: Buffer): Buffer[] {
   return cut === bytes.length ? [bytes] : [bytes.subarray(0, cut), bytes.subarray(cut)]
 }
 
-/** Most calls are invalid only at the gRPC level, because HTTP/2 closes the connection at the first protocol error. */
+/**
+ * Generates the HTTP/2 frames of one gRPC call. Most calls are valid HTTP/2 and can be invalid only at the gRPC level, because the first
+ * HTTP/2 protocol error closes the connection.
+ */
 function call(chance: Chance, stream: number): Buffer[] {
   const isOdd = chance() < 0.2
   const [block = Buffer.alloc(0), ...others] = isOdd ? pieces(chance, headerBlock(chance, true)) : [headerBlock(chance, false)]
@@ -144,9 +150,9 @@ const HTTP1 = [
   'HELO\r\n',
 ].map((text) => Buffer.from(text))
 
-/** Number of connections between checks of the node. */
+/** Number of connections after which the target checks that the node still responds and has not leaked memory. */
 const CHECK_EVERY = 512
-/** Delay before the client ends its connection. Most requests have a response by then. */
+/** Delay between sending the input and closing the client's side of the connection. Most requests have a response by then. */
 const END_AFTER_MS = 30
 /** Maximum memory growth over all connections. */
 const KEPT_BYTES_MAX = 64 * 1024 * 1024
@@ -166,7 +172,7 @@ class PortUnderFire {
   }
 
   async open(): Promise<void> {
-    // Use a short keepalive, because the node closes some desynchronized connections only on a keepalive timeout.
+    // Use a short keepalive: after some malformed frames, the node closes the connection only when the keepalive times out.
     const limits = { fetchMaxWaitMs: 20, requestBytesMax: 1024 * 1024, keepaliveIntervalMs: 2000, keepaliveTimeoutMs: 1000 }
     this.#node = await startTidemark({ config: { limits } })
     this.#crash = undefined
@@ -191,14 +197,15 @@ class PortUnderFire {
   }
 
   /**
-   * Sends the input and returns all bytes received until the connection closes. The node must close it after end-of-stream at the latest.
+   * Sends the input on a new connection, and returns all bytes received until it closes. The node must close the connection, at the latest
+   * when the client has closed its side.
    */
   #send(input: Buffer): Promise<Buffer> {
     const { promise, resolve } = Promise.withResolvers<Buffer>()
     const chunks: Buffer[] = []
     const socket = net.connect(this.#node?.port ?? 0, '127.0.0.1')
     socket.on('data', (chunk: Buffer) => chunks.push(chunk))
-    // A reset also emits 'close'.
+    // Ignore errors such as a connection reset, because a 'close' event follows them.
     socket.on('error', () => {})
     socket.on('close', () => resolve(Buffer.concat(chunks)))
     socket.write(input)
@@ -206,7 +213,7 @@ class PortUnderFire {
     return promise
   }
 
-  /** Counts each frame type in the response once. */
+  /** Updates the statistics of how many connections received each HTTP/2 frame type. */
   #note(answer: Buffer): void {
     const names = Object.keys(TYPE)
     const seen = new Set<string>()

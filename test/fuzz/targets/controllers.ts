@@ -1,11 +1,12 @@
 /**
- * Fuzzed controller responses to a broker-only node, from decoding to the node's cluster membership.
+ * Fuzz target that sends fuzzed controller responses to a broker-only node. It covers their decoding and their effect on the node's cluster
+ * membership.
  *
  * The expected behavior depends on the response:
  * - Malformed or impossible (an epoch of 0, a partition that was not requested): the decoder or the caller rejects it. The node retries,
  *   and succeeds once it gets a valid response.
  * - Committed metadata (the records of FetchMetadata): a majority has agreed on it, so it is trusted. If it contradicts the node's state,
- *   the node shuts down cleanly with DATA_DIR_INVALID and the violated invariant.
+ *   the node shuts down cleanly with DATA_DIR_INVALID and reports the violated invariant.
  * - A decision about the node (wrong cluster, replaced by another process): the node exits with that error code.
  */
 import { NodeLifecycle } from '../../../broker/node/node-lifecycle.ts'
@@ -39,12 +40,12 @@ const IDENTITY = { clusterId: '', nodeId: 1, directoryId: idOf(2001), starts: 1,
 const NODE = { clusterId: CLUSTER_ID, nodeId: 1, nodeEpoch: NODE_EPOCH }
 
 /**
- * Maximum number of requests during the second of repeated fuzzed responses. Heartbeats are exempt, because a fenced node sends them more
- * often.
+ * Maximum number of requests that the node may send while the controller repeats a fuzzed response for one second. This checks that the
+ * node backs off. Heartbeats are exempt, because a fenced node sends them more often.
  */
 const ASKED_MAX = 30
 
-/** A node operation that makes a call. Resolves when the operation has succeeded. */
+/** A node operation that calls the controller. Resolves when the operation has succeeded. */
 type Use = (link: NodeLifecycle, world: TestWorld) => Promise<unknown>
 
 const live: Use = async (link) => {
@@ -58,7 +59,7 @@ const live: Use = async (link) => {
   await link.enter()
 }
 
-/** Runs `use` on a node that already has the cluster's metadata. */
+/** Wraps an operation so that the node has the cluster's metadata before the operation starts. */
 function knowing(use: Use): Use {
   return (link, world) => {
     for (const [offset, batch] of BATCHES.entries()) link.view.apply(offset, batch)
@@ -174,8 +175,8 @@ class NodeAmongLiars {
 }
 
 /**
- * Whether an error indicates a bug: it is neither a typed error nor received from another node. An unknown code from a newer node and an
- * undecodable response are also INTERNAL, but are not bugs.
+ * Whether an error indicates a bug in the node under test: it is neither an expected `TidemarkError` nor received from another node. Two
+ * kinds of INTERNAL error are not bugs: an unknown error code from a newer node, and an undecodable response.
  */
 function isOurFault(error: unknown): boolean {
   if (error === undefined || isTypedError(error)) return false
@@ -190,7 +191,10 @@ function describe(error: unknown): string {
 
 const VERSIONS = [undefined, undefined, undefined, '1', '5', '0', '-1', 'x', '9007199254740993'] as const
 
-/** The first byte selects the method, and the second how and when the fuzzed response is sent. The rest is the response. */
+/**
+ * Parses a fuzz input. The first byte selects the method, the second selects how and when the fuzzed response is sent, and the rest is the
+ * response.
+ */
 function lieOf(input: Buffer): Lie {
   const [call = 0, how = 0] = input
   return {

@@ -1,4 +1,4 @@
-/** One target for each small file of a data directory. */
+/** One fuzz target for each small file of a data directory, such as checkpoints and indexes. */
 import { isDeepStrictEqual } from 'node:util'
 import { type Checkpoint, parseCheckpoint, serializeCheckpoint } from '../../../log/checkpoint.ts'
 import { readIdentity, takeCleanShutdown, writeIdentity } from '../../../log/directory-owner.ts'
@@ -47,7 +47,7 @@ const CHECKPOINT: Checkpoint = {
   compaction: { cleanOffset: 900, sparseBelow: 900, tombstonesUntilMs: 1 },
 }
 
-/** Converts a parser's `undefined` result into a typed rejection. */
+/** Returns a parser's result. Throws CORRUPT_LOG if it is undefined, so that the fuzzer counts the input as rejected. */
 function accepted<T>(parsed: T | undefined): T {
   if (parsed === undefined) throw new TidemarkError('CORRUPT_LOG')
   return parsed
@@ -60,7 +60,7 @@ export const fileTargets: readonly Target[] = [
     seeds: () => [
       serializeCheckpoint(CHECKPOINT),
       text('{"version":1,"logStartOffset":0,"recoveryOffset":0,"activeSinceMs":0,"segments":[]}'),
-      // Version 1 had no checksum.
+      // A checkpoint in format version 1, which has no checksum.
       text('{"version":1,"logStartOffset":3,"recoveryOffset":900,"activeSinceMs":7,"segments":[[0,4096,2],[700,300],[900,0]]}'),
       ...OTHER_JSON,
     ],

@@ -1,4 +1,4 @@
-/** Kafka protocol requests, in every supported version. */
+/** Fuzz target for the decoding of Kafka protocol requests, in every supported version. */
 import { isDeepStrictEqual } from 'node:util'
 import { APIS, APIS_BY_KEY, type Api, supportsVersion } from '../../../broker/transport/kafka/apis.ts'
 import { readRequestHeader } from '../../../broker/transport/kafka/frames.ts'
@@ -39,7 +39,7 @@ function run(input: Buffer): void {
   must(isDeepStrictEqual(again, message), `${api.name} ${version} is another message when it is written and read`)
 }
 
-/** Records are written from a list of buffers. */
+/** Converts a decoded message to the form that the encoder accepts, in which a `records` field is a list of buffers. */
 function writable(value: unknown, name = ''): unknown {
   if (Buffer.isBuffer(value)) return name === 'records' ? [value] : value
   if (Array.isArray(value)) return value.map((one) => writable(one))

@@ -1,5 +1,6 @@
 /**
- * Decodes the messages of every gRPC method without acting on them. `requests.ts`, `responses.ts` and other targets cover their handling.
+ * Fuzz targets that only decode the messages of every gRPC method. `requests.ts`, `responses.ts` and other targets cover how the messages
+ * are handled.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { decodeRequest } from '../../../broker/transport/grpc/requests.ts'
@@ -9,7 +10,7 @@ import { Finding, isProtobufError, isTypedError, must, type Target } from '../ta
 /** Checks that a decoded message survives a round trip. */
 function readTwice(message: Buffer, read: (message: Buffer) => unknown, write: (value: unknown) => Buffer): void {
   const value = read(message)
-  // Copy the output as gRPC does into its frame, because the encoder may return a scattered message.
+  // Copy the output into one buffer, as gRPC does, because the encoder may return a message that consists of several buffers.
   const written = write(value)
   const frame = Buffer.alloc(written.length)
   written.copy(frame)
@@ -23,8 +24,8 @@ function readTwice(message: Buffer, read: (message: Buffer) => unknown, write: (
 }
 
 /**
- * Fetched batches are lists of buffers. An empty field decodes to one empty buffer, but an empty list encodes to no field, so normalize
- * before comparing.
+ * Removes empty buffers from the `batches` lists of a fetch response, so that it can be compared after a round trip. An empty field decodes
+ * to a list with one empty buffer, whereas an absent field decodes to an empty list.
  */
 function withoutEmptyPieces(response: unknown): unknown {
   const { partitions = [] } = response as { partitions?: { batches?: Buffer | Buffer[] }[] }
@@ -49,7 +50,8 @@ export const messageTargets: readonly Target[] = [
     what: 'the responses of every method, as clients and nodes decode them, with a round trip',
     seeds: (seed) => samples(ALL_CALLS, 'output', seed, 40),
     fresh: (chance) => sample(ALL_CALLS, 'output', chance),
-    // gRPC fails the call with any error of a response decoder. An impossible length or number is a RangeError.
+    // These errors are all valid rejections, because gRPC turns any error of a response decoder into a failed call. The decoder throws a
+    // RangeError for an impossible length or number.
     isTyped: (error) => isTypedError(error) || isProtobufError(error) || error instanceof RangeError,
     run(input) {
       const { method, message } = callOf(input, ALL_CALLS)

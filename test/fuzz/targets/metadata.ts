@@ -1,4 +1,4 @@
-/** The stored state and messages of controllers, and the records of consumer groups. */
+/** Fuzz targets for the stored state and messages of controllers, and for the records of consumer groups. */
 import { isDeepStrictEqual } from 'node:util'
 import { decodeRecord, encodeRecord } from '../../../broker/groups/group-records.ts'
 import { TopicPatterns } from '../../../broker/groups/topic-patterns.ts'
@@ -24,7 +24,8 @@ import { isProtobufError, isTypedError, must, type Target } from '../target.ts'
 import { messageFrom } from './quorum.ts'
 
 /**
- * Records that contradict the metadata image violate an invariant and stop the node, because continuing would diverge from the other nodes.
+ * Whether an error is a valid reaction to fuzzed metadata. This includes an invariant violation: a node stops on records that contradict
+ * its metadata image, because it would otherwise diverge from the other nodes.
  */
 const stopsOrRefuses = (error: unknown): boolean => isTypedError(error) || error instanceof InvariantViolation || isProtobufError(error)
 
@@ -51,7 +52,7 @@ const raftTargets: readonly Target[] = [
     name: 'raft-message',
     what: 'a message of another controller (decodeRequest, messageFromWire, isWellFormed)',
     seeds: (seed) => sampleMessages('tidemark.v1.QuorumMessage', seed, 150),
-    // Messages with random fields are rarely well-formed.
+    // Mostly use the dedicated generator, because Raft messages with random fields are rarely well-formed.
     fresh: (chance) => (chance() < 0.8 ? messageFrom(chance) : sampleOf('tidemark.v1.QuorumMessage', chance)),
     run(input) {
       const wire = decodeRequest(QuorumService.send, input)
@@ -105,7 +106,10 @@ const raftTargets: readonly Target[] = [
   },
 ]
 
-/** Converts an image to plain maps, because its own map class has private contents that a deep comparison cannot see. */
+/**
+ * Converts the maps of a metadata image to plain `Map`s, because a deep comparison cannot see the private contents of the image's own map
+ * class.
+ */
 function contentOf({ topics, topicNamesById, ...image }: MetadataImage): object {
   return { ...image, topics: new Map(topics), topicNamesById: new Map(topicNamesById) }
 }
@@ -177,7 +181,7 @@ const groupTargets: readonly Target[] = [
       ['^orders-.*$', 'a|b', '(?i)x{3,5}', '[[:alpha:]]+', '(a+)+$', '\\p{Greek}', '^(?:orders|events)\\..+$'].map((one) =>
         Buffer.from(one),
       ),
-    // Even a short expression can compile to a thousand instructions.
+    // Allow extra memory, because even a short regular expression can compile to a thousand instructions.
     outputBytesMax: 16 * 1024,
     weight: 0.05,
     run(input) {

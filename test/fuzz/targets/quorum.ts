@@ -1,11 +1,12 @@
 /**
- * Fuzzed Raft messages to a voter, from the bytes on a stream to its log, which must keep working.
+ * Fuzz target that sends fuzzed Raft messages to a voter. It covers their decoding and their effect on the voter's log, which must keep
+ * working.
  *
  * The voter rejects or drops messages that are malformed, have impossible numbers, come from another cluster or data directory, or are late
  * or duplicated. None of them may violate an invariant.
  *
- * It trusts committed entries, snapshots, and claims about what it has acknowledged. If those contradict its state (inconsistent metadata,
- * or acknowledged entries that are not on its disk), it must stop with a typed error.
+ * The voter trusts committed entries, snapshots, and a peer's record of which entries the voter has acknowledged. If those contradict its
+ * state (inconsistent metadata, or acknowledged entries that are not on its disk), it must stop with a `TidemarkError`.
  */
 import { EventEmitter } from 'node:events'
 import type * as grpc from '@grpc/grpc-js'
@@ -32,7 +33,7 @@ const SELF = 1
 const OTHERS = [2, 3] as const
 const VOTERS = [SELF, ...OTHERS].map((nodeId) => voter(nodeId, idOf(2000 + nodeId)))
 const TERM = 3
-/** The terms of entries 2 to 6. Entry 1 is the initial snapshot of every cluster. */
+/** The terms of entries 2 to 6 in the voter's initial log. Index 1 is the snapshot with which every cluster starts. */
 const TERMS = [1, 1, 2, 2, 3]
 const COMMITTED = 5
 const HEARTBEAT_MS = 20
@@ -195,8 +196,8 @@ class VoterUnderFire {
 }
 
 /**
- * A peer's message must not be able to violate an invariant, because that would stop the controller. An undecodable committed batch does
- * stop it.
+ * Whether an error is a valid reaction to a peer's message. A message must not be able to violate an invariant, because that would stop the
+ * controller. STORAGE_FAILED is valid only if it was caused by a committed batch that cannot be decoded.
  */
 function endsInOrder(error: unknown): boolean {
   if (!TidemarkError.is(error) || error.code === 'INTERNAL') return false

@@ -1,4 +1,7 @@
-/** Recovery of a partition after a kill, with one file either corrupt or wrong despite a valid checksum. */
+/**
+ * Fuzz target for the recovery of a partition after its node was killed. One file is either corrupt, or has wrong contents and a valid
+ * checksum.
+ */
 import fc from 'fast-check'
 import { type Checkpoint, parseCheckpoint, serializeCheckpoint } from '../../../log/checkpoint.ts'
 import { CHECKPOINT_FILE, LEADER_EPOCHS_FILE, LOG_SUFFIX, PARTITION_FILE, SNAPSHOT_SUFFIX } from '../../../log/file-names.ts'
@@ -15,8 +18,8 @@ const CONFIG = configOf({ segmentBytes: 640, indexIntervalBytes: 200 })
 const LOG_END = 9
 
 /**
- * The data directory of a killed node, with a partition of three segments. It has few records, because each execution reads them several
- * times.
+ * Builds the data directory of a killed node, with a partition of three segments. It has few records, because each execution reads them
+ * several times.
  */
 async function killedNode(): Promise<MemoryFiles> {
   const world = createWorld()
@@ -36,8 +39,8 @@ const MENDS: readonly (readonly [string, (content: Buffer) => Buffer])[] = [
 ]
 
 /**
- * Replaces some numbers of `truth` with nearby, boundary or other values from it, and may drop a segment. Byte mutations rarely produce
- * such plausible checkpoints.
+ * Returns a plausible but wrong variant of the checkpoint `truth`, which byte mutations rarely produce. Some numbers are replaced by an
+ * adjacent value, a boundary value or another number of the checkpoint, and segments may be omitted.
  */
 export function lieAbout(truth: Checkpoint, chance: Chance): Checkpoint {
   const numbers = [
@@ -63,7 +66,10 @@ export function lieAbout(truth: Checkpoint, chance: Chance): Checkpoint {
   }
 }
 
-/** The first input byte selects the file to replace, and the rest is its new content. */
+/**
+ * Recovers a partition in which one file has been replaced. The first byte of the fuzz input selects the file, and the rest is its new
+ * content.
+ */
 class KilledPartition {
   #files = new MemoryFiles()
   #names: readonly string[] = []
@@ -106,7 +112,7 @@ class KilledPartition {
     const log = await openOrders(await openDir(world), CONFIG)
     must(log.logStartOffset <= log.logEndOffset, 'a log does not end before it begins')
     must(changed.endsWith(LOG_SUFFIX) || log.logEndOffset === LOG_END, `whole records are not cut off, whatever ${changed} says`)
-    // Offsets below `sparseBelow` may be missing, and only the checkpoint records that bound.
+    // Read the whole log. Offsets must be consecutive unless the checkpoint's `sparseBelow` says that compaction may have left gaps.
     await (log.compactor.sparseBelow > log.logStartOffset ? recordsOf(log) : contentOf(log))
     must((await put(log, 'more')) >= 0, 'what was opened takes records')
   }
@@ -127,7 +133,7 @@ export const recoveryTargets: readonly Target[] = [
     mend: (input) => killed.mend(input),
     fresh: (chance) => killed.fresh(chance),
     run: (input) => killed.run(input),
-    // Every record and every file system call allocates, regardless of the input size.
+    // Allow extra memory, because every record and every file system call allocates, regardless of the input size.
     outputBytesMax: 64 * 1024,
     weight: 0.004,
   },

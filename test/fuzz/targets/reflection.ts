@@ -1,4 +1,4 @@
-/** gRPC server reflection requests, as sent by tools such as grpcurl. */
+/** Fuzz target for gRPC server reflection requests, as sent by tools such as grpcurl. */
 import { Reflection } from '../../../broker/transport/grpc/reflection.ts'
 import { DESCRIPTORS } from '../../../protocol/gen/descriptors.ts'
 import { messageOf, sampleMessage, sampleMessages, type Vocabulary } from '../messages.ts'
@@ -28,7 +28,7 @@ export const reflectionTargets: readonly Target[] = [
     what: 'a server reflection request (Reflection.respond)',
     seeds: (seed) => sampleMessages(REQUEST, seed, 60, WORDS),
     fresh: (chance) => sampleMessage(messageOf(REQUEST), chance, WORDS),
-    // A response may contain all descriptors.
+    // Allow extra memory, because a response may contain all protobuf descriptors.
     outputBytesMax: DESCRIPTORS.length,
     weight: 0.3,
     isTyped: (error) => isTypedError(error) || isProtobufError(error),

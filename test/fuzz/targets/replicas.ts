@@ -1,4 +1,7 @@
-/** Fuzzed leader responses to a follower, from decoding to the follower's log, which must keep working. */
+/**
+ * Fuzz target that sends fuzzed fetch responses to a follower. It covers their decoding and their effect on the follower's log, which must
+ * keep working.
+ */
 import type { Partition } from '../../../broker/partitions/partition.ts'
 import { PartitionRegistry } from '../../../broker/partitions/partition-registry.ts'
 import { ReplicaFetcher, type ReplicaStreamEvents } from '../../../broker/partitions/replication/replica-fetcher.ts'
@@ -36,7 +39,10 @@ const METADATA = {
   changedVersion: 1,
 }
 
-/** In total, longer than any backoff of a follower. Time advances in steps, so that disk operations can complete. */
+/**
+ * Number and length of the steps in which virtual time advances, so that disk operations can complete in between. Their total exceeds any
+ * backoff of a follower.
+ */
 const STEPS = 40
 const STEP_MS = 100
 
@@ -126,7 +132,7 @@ class Follower {
     return this.#partition
   }
 
-  /** The error from opening or reopening its log. */
+  /** The error with which the follower's log failed to open or reopen, if any. */
   get failure(): TidemarkError | undefined {
     return this.#registry.failures()[0]?.error
   }
@@ -142,8 +148,8 @@ class Follower {
   }
 
   /**
-   * `isMeant` gives the response the request's correlation id. Otherwise the follower ignores the response, and the stream is broken to end
-   * its wait.
+   * Delivers a fetch response to the follower. With `isMeant`, the response gets the request's correlation id. Otherwise the follower would
+   * ignore it and keep waiting, so the stream is then failed.
    */
   answer(response: ReplicaFetchResponseMessage, isMeant: boolean): void {
     this.#events?.received(isMeant ? { ...response, correlationId: this.requests[0]?.correlationId ?? 0 } : response)
@@ -184,7 +190,7 @@ class FollowerUnderFire {
     await log.flush()
     await batchesOf(log)
     this.#note(world, log)
-    // An unknown error code from the leader also maps to INTERNAL.
+    // An INTERNAL error indicates a bug, unless the response contained an error: an unknown error code also maps to INTERNAL.
     const blamed = world.lines.find(
       ({ event, fields }) => event === 'replica.postponed' && (fields as { code: string }).code === 'INTERNAL',
     )
@@ -207,7 +213,7 @@ class FollowerUnderFire {
   }
 }
 
-/** Decodes a response like the real stream, which breaks on undecodable data. */
+/** Decodes a fetch response. Undecodable data yields UNAVAILABLE, because a real replication stream fails on such data. */
 function decoded(input: Buffer): ReplicaFetchResponseMessage | TidemarkError {
   try {
     return decodeReplicaFetchResponse(input)
@@ -266,7 +272,7 @@ export const replicaTargets: readonly Target[] = [
     fresh: answerOf,
     run: (input) => follower.run(input),
     figures: () => follower.figures(),
-    // Each execution opens a data directory.
+    // Allow extra memory, because each execution opens a data directory.
     outputBytesMax: 64 * 1024,
     weight: 0.01,
   },

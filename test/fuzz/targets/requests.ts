@@ -10,18 +10,21 @@ import { ALL_CALLS, callOf, type Codec, codecOf, FieldCount, sample, samples } f
 import type { Vocabulary } from '../messages.ts'
 import { must, type Target } from '../target.ts'
 
-/** The deadline of each call. Fetches and heartbeats are otherwise parked for as long as they request. */
+/** The deadline of each call. Without one, the node would park fetches and heartbeats for the wait time in the fuzzed request. */
 const DEADLINE_S = 5
-/** A call without a status by this time has been lost by the node. */
+/** A call that has no status after this time is reported as a bug, because the node has lost it. */
 const CALL_TIMEOUT_MS = 20_000
 const DEADLINE_EXCEEDED = '4'
-/** A starved process misses every deadline. A timeout counts only if the event loop ran for four of the five seconds, measured in ticks. */
+/**
+ * A timer counts ticks of this length, to detect a process that is starved of CPU time and so misses every deadline. A missed deadline is a
+ * bug only if `TICKS_ENOUGH` ticks (four of the five seconds) ran during the call.
+ */
 const TICK_MS = 100
 const TICKS_ENOUGH = 40
-/** Responds when an added controller has caught up, which a nonexistent one never does. */
+/** This method may run until its deadline: it waits for an added controller to catch up, and a fuzzed controller does not exist. */
 const ALTER_QUORUM = '/tidemark.v1.Cluster/AlterQuorum'
 
-/** Every nth undecodable message is still sent to the node. */
+/** Only every nth undecodable message is sent to the node. The others are rejected locally. */
 const SENT_ANYWAY_EVERY = 16
 
 type Request = { readonly maxWaitMs?: number }

@@ -1,4 +1,4 @@
-/** Fuzzed responses to every call that the client makes. */
+/** Fuzz target that gives the client library fuzzed responses to every call that it makes. */
 import { ClusterClient } from '../../../client/cluster-client.ts'
 import { Tidemark } from '../../../client/connect.ts'
 import type { Connection, StreamEvents, Transport } from '../../../client/transport/transport.ts'
@@ -59,9 +59,12 @@ class ClientUnderFire {
 
 /** The client's timeout, in virtual time. */
 const PATIENCE_MS = 2000
-/** Maximum number of requests per method and operation in half a second. */
+/**
+ * Maximum number of requests that one client operation may send to the fuzzed method in half a second. This checks that the client backs
+ * off.
+ */
 const ASKED_MAX = 12
-/** Long polls, which are sent again as soon as a response arrives. */
+/** The long-polling methods. They are exempt from the backoff check, because the client sends them again as soon as a response arrives. */
 const FETCHES: ReadonlySet<string> = new Set(['fetch', 'fetchStream', 'workStream'])
 
 type Use = (tm: Tidemark, world: TestWorld) => Promise<unknown>
@@ -187,10 +190,10 @@ const VALID_RESPONSES: Readonly<Record<string, unknown>> = {
   commitOffsets: CommitOffsetsResponse.fromPartial({ partitions: PARTITIONS.map(({ partition }) => ({ partition })) }),
 }
 
-/** `asked` is called for every fuzzed response. */
+/** Creates a transport that responds to `method` with the fuzzed `message`, and calls `asked` each time that it does. */
 function hostileTransport(method: Call, message: Buffer, asked: () => void): Transport {
   const name = method.localName
-  /** As in grpc-js, an undecodable response fails the call with a plain INTERNAL. */
+  /** Decodes the fuzzed response. As in grpc-js, an undecodable response fails the call with an INTERNAL error that has no cause. */
   const answer = (): unknown => {
     asked()
     try {
@@ -252,7 +255,7 @@ export const responseTargets: readonly Target[] = [
     run: (input) => client.run(input),
     isTyped: isClientError,
     figures: () => client.figures(),
-    // The client's retries allocate, regardless of the response size.
+    // Allow extra memory, because the client's retries allocate regardless of the response size.
     outputBytesMax: 16 * 1024,
     concurrency: 128,
     weight: 0.04,
@@ -260,8 +263,8 @@ export const responseTargets: readonly Target[] = [
 ]
 
 /**
- * An unknown code from a newer node and an undecodable response are also INTERNAL. An INTERNAL error from a client bug differs in having an
- * untyped cause.
+ * Whether an error is a valid reaction of the client to a fuzzed response. INTERNAL is valid for an unknown error code or an undecodable
+ * response. It indicates a client bug if its cause is not a `TidemarkError`.
  */
 function isClientError(error: unknown): boolean {
   if (!TidemarkError.is(error)) return false

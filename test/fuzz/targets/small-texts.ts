@@ -1,4 +1,7 @@
-/** Short strings that users type. Each parser has its own target, because one parser's valid inputs are invalid for the others. */
+/**
+ * Fuzz targets for the parsers of short strings that users type, such as durations and addresses. Each parser has its own target, because
+ * one parser's valid inputs are invalid for the others.
+ */
 import { pairOf, wholeNumber } from '../../../cli/terminal/arguments.ts'
 import { parseConsumeFormat } from '../../../cli/records/consume-format.ts'
 import { parseOffsetRange } from '../../../cli/records/consume-offset.ts'

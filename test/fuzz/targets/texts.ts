@@ -1,4 +1,4 @@
-/** User-written text: node and topic settings, configuration files and command-line arguments. */
+/** Fuzz targets for text that users write: node and topic settings, configuration files and command-line arguments. */
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -50,7 +50,7 @@ class Commands {
 const commands = new Commands()
 let directory = ''
 
-/** Uses a directory in memory if possible, because writing the input file otherwise dominates the run time. */
+/** Creates a temporary directory, in memory if possible, because writing the input file would otherwise dominate the run time. */
 function temporaryDirectory(): Promise<string> {
   return mkdtemp(join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'tidemark-fuzz-'))
 }
@@ -63,7 +63,7 @@ export const textTargets: readonly Target[] = [
       ...Object.entries(NODE_SETTINGS).map(([key, { defaultText }]) => Buffer.from(`${key}=${defaultText}`)),
       ...texts('voters=1@10.0.0.1:9092,2@[::1]:9092\nnode_id=1\nadvertise=h:1', 'roles=broker, controller\njoin=a:1,b:2'),
     ],
-    // Each execution parses every setting, and compares an unknown name with all known ones.
+    // Allow extra memory, because each execution parses every setting and compares an unknown name with all known ones.
     outputBytesMax: 8 * 1024,
     weight: 0.1,
     run: (input) => nodeConfigOf(input.toString('utf8')),
@@ -73,7 +73,7 @@ export const textTargets: readonly Target[] = [
     what: "a node's configuration file (loadFromFlags)",
     async open() {
       directory = await temporaryDirectory()
-      // The YAML parser emits warnings for unknown tags.
+      // Silence the warnings that the YAML parser emits for unknown tags.
       process.removeAllListeners('warning')
     },
     close: () => rm(directory, { recursive: true }),
@@ -87,7 +87,7 @@ export const textTargets: readonly Target[] = [
         '- - - -',
         'a: &x\n  b: *x\n',
       ),
-    // The parser builds a syntax tree with the position of every token.
+    // Allow more heap, because the YAML parser builds a syntax tree with the position of every token.
     heapPerByte: 8192,
     weight: 0.01,
     async run(input) {
@@ -144,7 +144,7 @@ export const textTargets: readonly Target[] = [
         'log verify /x',
       ),
     isTyped: (error) => isTypedError(error) || error instanceof CommanderError,
-    // Building a help text allocates, regardless of the input size.
+    // Allow extra memory, because building a help text allocates regardless of the input size.
     outputBytesMax: 64 * 1024,
     weight: 0.02,
     run: (input) => commands.run(input.toString('utf8').split(' ')),

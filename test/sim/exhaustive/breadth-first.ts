@@ -8,7 +8,7 @@
 
 export interface Model {
   readonly roots: readonly (readonly number[])[]
-  /** Returns the representative of the states that are equivalent to `state`. */
+  /** Maps all equivalent states to one of them, so that the search visits only that one. */
   canonical(state: readonly number[]): readonly number[]
   /** Calls `reach` with each possible event and the resulting state. `wrong` is the invariant that the event itself violated, if any. */
   expand(state: readonly number[], reach: (event: number, next: readonly number[], wrong?: string) => void): void
@@ -21,7 +21,7 @@ export interface Model {
 export interface Outcome {
   readonly states: number
   readonly transitions: number
-  /** Number of events from a root to the farthest state. */
+  /** Number of events on the shortest path from an initial state to the farthest visited state. */
   readonly depth: number
   /** True if all reachable states were explored. */
   readonly isComplete: boolean
@@ -59,12 +59,15 @@ export function search(model: Model, statesMax: number): Outcome {
 
 interface Violation {
   readonly rule: string
-  /** The violating state, or the state in which the violating event occurs. */
+  /** The number of the state that violates the invariant or, if `isEvent` is true, of the state in which the violating event occurs. */
   readonly at: number
   readonly isEvent: boolean
 }
 
-/** Replays the path without canonicalizing its states, so that node ids are consistent across the trace and the violation message. */
+/**
+ * Builds the trace to a violation by replaying its events. The states are not mapped through `canonical`, which may rename nodes, so node
+ * ids are consistent across the trace and the violation message.
+ */
 function replay(model: Model, visited: Visited, { at, isEvent, rule }: Violation): NonNullable<Outcome['violation']> {
   const path = visited.path(at).map((number) => visited.state(number).join())
   let state = model.roots.find((root) => model.canonical(root).join() === path[0]) as readonly number[]
@@ -97,7 +100,7 @@ class Visited {
   #table = new Int32Array(1 << 18)
   count = 0
 
-  /** Returns false if the state was already visited. */
+  /** Adds a state that was reached from state number `parent`. Returns false if it was already visited. */
   add(state: readonly number[], parent: number): boolean {
     if (this.count * 2 >= this.#table.length) this.#growTable()
     let slot = hashOf(state) & (this.#table.length - 1)
@@ -160,7 +163,7 @@ function grown<Cells extends Int32Array | Float64Array>(from: Cells, to: Cells):
   return to
 }
 
-/** Murmur3. */
+/** Hashes a list of integers with Murmur3. */
 function hashOf(numbers: ArrayLike<number>): number {
   let hash = numbers.length
   for (let at = 0; at < numbers.length; at++) {

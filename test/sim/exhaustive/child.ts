@@ -2,13 +2,16 @@
 import { spawn } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 
-/** A search allocates many short-lived states. A large young generation without helper threads saves a quarter of its CPU time. */
+/**
+ * V8 flags for the child process. A search allocates many short-lived states, so a large young generation and single-threaded garbage
+ * collection save a quarter of its CPU time.
+ */
 const V8_FLAGS = ['--min-semi-space-size=64', '--max-semi-space-size=64', '--single-threaded-gc']
 
 export interface ChildResult {
-  /** The parsed last line. */
+  /** The result of the script, parsed from the last line of its output. */
   readonly outcome: Readonly<Record<string, unknown>>
-  /** The preceding output: the trace to a violation, if any. */
+  /** The output before the last line: the sequence of events that leads to a violation, if there is one. */
   readonly path: string
 }
 

@@ -1,4 +1,4 @@
-/** Assigns a number to each value. Values with the same text share a number. */
+/** Assigns a number to each distinct value. The caller identifies a value by a text key, and values with the same key share a number. */
 export class Interned<Value> {
   readonly #numbers = new Map<string, number>()
   readonly #values: Value[] = []
@@ -7,7 +7,7 @@ export class Interned<Value> {
     return this.#values.length
   }
 
-  /** Calls `make` only if the text is new. */
+  /** Returns the number of the value with the key `text`. Calls `make` to create the value only if the key is new. */
   add(text: string, make: () => Value): number {
     const known = this.#numbers.get(text)
     if (known !== undefined) return known

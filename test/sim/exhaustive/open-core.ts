@@ -1,12 +1,12 @@
 /**
- * Loads project modules with their private fields exposed, and optionally with a mutant injected.
+ * Loads project modules with their private fields exposed, and optionally with a deliberate bug (a mutant) injected.
  *
  * A search must copy and compare the complete state of an object, but only the class itself can read its private fields. Files under
  * `folders` are therefore loaded with `#name` rewritten to `private_name`. Copies and comparisons then cover every field, including any
  * that are added later, and the code is otherwise the production code.
  *
- * Spreading a class instance would now include its private fields, but the loaded code does not do that. The hook works only where Node
- * itself loads modules, and only for later imports.
+ * The rewrite would change the result of spreading a class instance, but the loaded code spreads none. The module hook affects only modules
+ * that Node.js itself loads, and only those imported after it is installed.
  */
 import { registerHooks } from 'node:module'
 import type { Mutant } from '../mutants/mutant.ts'

@@ -1,6 +1,6 @@
 /**
  * The bounds of a search over three Raft nodes. Within them, every order of events is explored: messages arrive in any order or are lost,
- * and a node can crash between any two steps of its driver.
+ * and a node can crash between any two steps of its driver (the loop that persists, sends and applies the Raft core's output).
  */
 export interface RaftBounds {
   readonly preVote: boolean
@@ -14,11 +14,11 @@ export interface RaftBounds {
   readonly termMax: number
   readonly proposals: number
   readonly crashes: number
-  /** Number of times that a driver may be paused between two steps, for any length of time. */
+  /** Number of times that a node may pause, for any length of time, between the steps of persisting and applying its Raft output. */
   readonly pauses: number
-  /** Number of messages that may be delivered and also remain in flight. */
+  /** Number of times that a message may be duplicated: it is delivered, and a copy remains in flight. */
   readonly duplicates: number
-  /** Maximum number of messages in flight. Above it, every choice of messages to drop is explored. */
+  /** Maximum number of messages in flight. Excess messages are dropped, and the search explores every choice of which to drop. */
   readonly messagesMax: number
   readonly compactions: number
   readonly transfers: number
@@ -30,7 +30,7 @@ export interface RaftBounds {
 }
 
 export interface Disk {
-  /** The entries in the format of `contentOf`: a term, optionally followed by a member removal. */
+  /** The log entries. Each is its term, optionally followed by a member removal, such as `1` or `1 remove 2`. */
   readonly log: readonly string[]
   readonly term: number
   readonly vote: number

@@ -13,9 +13,9 @@ import type { Step, View } from './raft-member.ts'
 import { renamedText } from './structure.ts'
 
 interface History {
-  /** Indexed by term. */
+  /** The id of the leader of each term, indexed by term. 0 means that the term has had no leader. */
   readonly leaders: readonly number[]
-  /** In log order, starting at index 1. */
+  /** The committed entries in log order, starting at index 1, each with the term in which it was committed. */
   readonly committed: readonly { readonly content: string; readonly inTerm: number }[]
   /** The highest committed index at the time a read was requested. */
   readonly readFloor: number
@@ -33,14 +33,17 @@ export class Histories {
     this.#areVotersFixed = areVotersFixed
   }
 
-  /** Returns the initial history of the given nodes. */
+  /** Creates the initial history, with the entries that the given nodes have already committed, and returns its number. */
   begin(views: readonly View[]): number {
     const [first] = [...views].sort((a, b) => b.commit - a.commit)
     const committed = (first?.log.slice(0, first.commit) ?? []).map((content) => ({ content, inTerm: Number.parseInt(content, 10) }))
     return this.#add({ leaders: [], committed, readFloor: 0 })
   }
 
-  /** Returns the history after a node's step. `view` is the node's state after that step. */
+  /**
+   * Updates history number `before` with a node's step. Returns the new history's number, and the invariant that the step violated, if any.
+   * `view` is the node's state after the step.
+   */
   after(before: number, view: View, isRead: boolean, { reads }: Step): { readonly next: number; readonly wrong: string | undefined } {
     const history = this.#histories.get(before)
     const { leaders, committed, readFloor } = history

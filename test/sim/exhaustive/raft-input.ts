@@ -9,7 +9,10 @@ export type Input =
   /** `tick` advances time by one tick. `campaign` expires the election timeout. */
   | { readonly kind: 'tick' | 'campaign' }
   | { readonly kind: 'propose'; readonly text: string }
-  /** Driver steps: take a `Ready`; persist it and send the messages that depend on that; apply committed entries and advance. */
+  /**
+   * The steps in which a node processes the Raft core's output (a `Ready`). `ready` takes the output. `write` persists it and sends the
+   * messages that must wait for that. `advance` applies the committed entries.
+   */
   | { readonly kind: 'ready' | 'write' | 'advance' }
   /** The process loses all unpersisted state and restarts on the same disk. */
   | { readonly kind: 'crash' }
@@ -38,7 +41,7 @@ const FIXED: readonly Input[] = [
 ]
 const FIRST_MESSAGE = FIXED.length
 
-/** Returns the number of the fixed input that equals `target`. */
+/** Returns the numeric encoding of an input other than a message delivery. */
 export function numberOfInput(target: Input): number {
   const text = JSON.stringify(target)
   const number = FIXED.findIndex((input) => JSON.stringify(input) === text)
@@ -90,7 +93,7 @@ export function contentOf(entry: Entry): string {
   return `${entry.term}${entry.type === 'normal' ? Buffer.from(entry.data).toString() : ` ${entry.change.type} ${entry.change.nodeId}`}`
 }
 
-/** The inverse of `contentOf`, for entries without data. */
+/** Builds a log entry from its text form, such as `1` or `1 remove 2`. This is the inverse of `contentOf` for entries without data. */
 export function entryOf(index: number, content: string): Entry {
   const [term, , removed] = content.split(' ')
   const entry = { index, term: Number(term) }
@@ -102,7 +105,7 @@ export function entryOf(index: number, content: string): Entry {
 export function messageText({ type, from, to, ...fields }: Message): string {
   const { term, logTerm, index, commit, entries, reject, rejectHint, snapshot, context } = fields
   const contents = entries.map(contentOf)
-  // Include the data, because the same index and term can have different contents in different histories.
+  // Include the snapshot's data, because snapshots with the same index and term can differ on different paths of the search.
   const snapshotText = snapshot === undefined ? '' : `${snapshot.meta.index}/${snapshot.meta.term} ${Buffer.from(snapshot.data).toString()}`
   return `${type} ${from}>${to} ${term} ${logTerm} ${index} ${commit} ${contents.join()} ${reject} ${rejectHint} ${snapshotText} ${context}`
 }

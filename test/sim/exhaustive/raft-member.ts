@@ -20,7 +20,7 @@ export interface Member {
   readonly storage: MemoryStorage
   /** Contents of the applied entries. */
   applied: string[]
-  /** The `Ready` that the driver is processing. */
+  /** The output of the Raft core that the node has taken but not yet finished persisting and applying. */
   ready: Ready | undefined
   isWritten: boolean
 }
@@ -31,19 +31,19 @@ export interface View {
   readonly role: string
   readonly term: number
   readonly commit: number
-  /** The driver's next step. */
+  /** The node's next step in processing the Raft core's output, or undefined if it is idle. */
   readonly next: 'ready' | 'write' | 'advance' | undefined
   readonly durable: { readonly term: number; readonly vote: number }
   readonly log: readonly string[]
   readonly durableLog: readonly string[]
   readonly applied: readonly string[]
   readonly snapshotIndex: number
-  /** Nodes with a snapshot in flight to them. */
+  /** Ids of the followers to which this node is sending a snapshot. */
   readonly snapshotsTo: readonly number[]
 }
 
 export interface Step {
-  /** The node's state after the step. */
+  /** The number of the node's state after the step. */
   readonly next: number
   readonly sent: readonly Message[]
   /** The read indexes that the step confirmed. */
@@ -54,12 +54,12 @@ export interface Step {
 
 const EMPTY_BYTES = new Uint8Array(0)
 /**
- * Fields that are excluded from state comparison. `config` is the same in every state except for the initial applied index, which only the
- * constructor reads. `ready` duplicates the core's outstanding `Ready`.
+ * Fields that are excluded from state comparison. `config` differs between states only in the initial applied index, which only the
+ * constructor reads. `ready` is a second reference to output that the Raft core also stores.
  */
 const IGNORED_FIELDS = new Set(['config', 'ready'])
 
-/** A node state, built lazily so that a state needed only for comparison retains no copy. */
+/** A node state that is built on first use, to save memory for states that the search only compares. */
 class MemberState {
   readonly #make: () => Member
   #member: Member | undefined
@@ -91,7 +91,7 @@ export class Members {
     return this.#states.count
   }
 
-  /** Returns the state of a node that starts from the given disk. */
+  /** Returns the number of the initial state of a node that starts from the given disk contents. */
   begin(id: number, { log, term, vote, commit }: Disk): number {
     const storage = MemoryStorage.withMembers({ voters: [...NODES], learners: [] })
     storage.append(log.map((content, at) => entryOf(at + 1, content)))
@@ -103,7 +103,7 @@ export class Members {
     return this.#states.get(state).view
   }
 
-  /** Returns the same node state with all node ids mapped through `rename`. */
+  /** Maps all node ids in a node state through `rename`, and returns the number of the resulting state. */
   renamed(state: number, rename: (id: number) => number): number {
     const source = this.#states.get(state)
     const make = (): Member => sorted(copyOf(source.member, rename))
@@ -197,7 +197,7 @@ export class Members {
   }
 
   #add(member: Member, make = (): Member => member): number {
-    // The 160-bit digest replaces the text. A collision among millions of states is negligibly unlikely.
+    // Identify the state by a 160-bit digest instead of its full text. A collision among millions of states is negligibly unlikely.
     const digest = hash('sha1', textOf(sorted(member), IGNORED_FIELDS), 'base64')
     return this.#states.add(digest, () => new MemberState(make))
   }
@@ -217,13 +217,13 @@ function byReceiver(a: Message, b: Message): number {
 function take(member: Member, sent: Message[]): number[] {
   const ready = member.raw.ready()
   sent.push(...ready.messages)
-  // Drop the parts that were already handled, so that they do not distinguish states.
+  // Clear the fields of the `Ready` that were already handled, so that otherwise equal states compare as equal.
   const rest = { ...ready, softState: undefined, messages: [], readStates: [] }
   member.ready = rest
   ;(member.raw as unknown as OpenNode).private_outstanding = rest
   const isEmpty =
     !ready.mustSync && ready.hardState === undefined && ready.committedEntries.length === 0 && ready.messagesAfterPersist.length === 0
-  // With nothing to persist or apply, there is no intermediate state to explore.
+  // If there is nothing to persist or apply, finish at once, because there is no intermediate state to explore.
   if (isEmpty) advance(member)
   return ready.readStates.map(({ index }) => index)
 }
@@ -257,7 +257,7 @@ function durabilityViolation(before: View['durable'], { storage }: Member, sent:
   const { hardState } = storage.initialState()
   if (hardState.term < before.term) return 'the persisted term decreased'
   if (hardState.term === before.term && before.vote !== 0 && hardState.vote !== before.vote) return 'a node voted twice in one term'
-  // A durable later term supersedes the votes and acknowledgements of earlier terms.
+  // Skip rejections, and messages of a term below the persisted one: a durable later term supersedes their votes and acknowledgements.
   for (const { type, term, to, reject, index } of sent) {
     if (reject || term < hardState.term) continue
     if (type === 'voteResponse' && (term > hardState.term || to !== hardState.vote)) return 'a vote was sent before it was durable'

@@ -1,12 +1,12 @@
 /**
  * The model of a cluster of three production Raft cores.
  *
- * A state consists of the three nodes (`raft-member.ts`), the history (`raft-history.ts`), the usage of each bound, and the sorted
- * in-flight messages. A message may be delivered next, later or never, so message loss needs no event of its own. Messages are dropped when
- * their number exceeds the bound, and every choice is explored.
+ * A state consists of the three nodes (`raft-member.ts`), the history of leaders and committed entries (`raft-history.ts`), a count of each
+ * bounded event such as crashes, and the sorted in-flight messages. A message may be delivered next, later or never, so message loss needs
+ * no event of its own. Messages are dropped when their number exceeds the bound, and every choice of which to drop is explored.
  *
- * After an input, the driver processes each `Ready` (take, persist, `advance`) until it is idle, unless it is paused. During a pause, any
- * other event can occur, including a crash. A response, or a message from a term that is stale for its receiver, is dropped once its
+ * After an input, a node takes, persists and applies its core's output (each `Ready`) until it is idle, unless it pauses between these
+ * steps. During a pause, any other event can occur, including a crash. Responses, and messages with a stale term, are discarded once their
  * delivery would have no effect.
  */
 import type { Message } from '../../../controller/raft/messages.ts'
@@ -37,7 +37,7 @@ const REPORTS = NODES.map((to) => [true, false].map((isDelivered) => numberOfInp
 
 type Reach = (event: number, next: readonly number[], wrong?: string) => void
 
-/** The result of an input. */
+/** The result of applying an input to a node: its step, and the numbers of the messages that it sent. */
 interface Outcome {
   readonly step: Step
   readonly sent: readonly number[]
@@ -45,7 +45,7 @@ interface Outcome {
 
 /** A state transition under construction. */
 interface Change {
-  /** The state without its messages. */
+  /** The model state without its in-flight messages. */
   readonly head: number[]
   readonly messages: number[]
   /** Index of the node that receives the input. */
@@ -61,7 +61,7 @@ export class RaftModel implements Model {
   readonly #histories: Histories
   readonly #messages = new Interned<Message>()
   readonly #renaming: Renaming
-  /** Cache, by node state and input. */
+  /** Cached results of applying an input to a node, by node state number and input number. */
   readonly #outcomes: Map<number, Outcome>[] = []
 
   constructor(bounds: RaftBounds) {
@@ -74,7 +74,7 @@ export class RaftModel implements Model {
     this.roots = [[...nodes, history, ...BUDGETS.map(() => 0)]]
   }
 
-  /** Number of discovered node states, including renamed ones. */
+  /** Number of distinct node states discovered, including those created by permuting node ids. */
   get nodeStates(): number {
     return this.#members.count
   }
@@ -134,7 +134,10 @@ export class RaftModel implements Model {
     for (const [other, transfer] of TRANSFERS.entries()) if (other !== node) attempt(transfer, 'transfers')
   }
 
-  /** `from` is the position in `state` of the message to deliver and remove, or -1. */
+  /**
+   * Applies an input to a node and passes each resulting state to `reach`. `budget` is the bound that the input counts against. `from` is
+   * the position in `state` of an in-flight message to remove, or -1.
+   */
   #try(state: readonly number[], node: number, input: number, budget: Budget | undefined, reach: Reach, from = -1): void {
     const member = state[node] as number
     const { step, sent } = this.#outcomeOf(member, input)
@@ -143,7 +146,7 @@ export class RaftModel implements Model {
     if (budget !== undefined) head[BUDGET_POSITIONS[budget]] = this.#used(budget, state) + 1
     const messages = state.slice(MESSAGES)
     if (from >= 0) messages.splice(from - MESSAGES, 1)
-    // A paused driver resumes only on a driver input.
+    // A node that is paused while processing a `Ready` stays paused until it takes its next processing step or crashes.
     const isPaused = this.#viewOf(state, node).next !== undefined && input !== CRASH && !DRIVER_INPUTS.has(input)
     this.#perform({ head, messages, node, input, event: input * NODES.length + node }, isPaused, reach)
   }
@@ -210,7 +213,7 @@ export class RaftModel implements Model {
   }
 }
 
-/** Calls `use` for each way to append `count` of the items, starting at index `from`, to `kept`. */
+/** Calls `use` with `kept` extended by each combination of `count` items, chosen from `items` at index `from` and later. */
 function eachChoice(
   kept: readonly number[],
   items: readonly number[],

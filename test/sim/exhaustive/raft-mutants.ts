@@ -1,4 +1,4 @@
-/** Mutants of the Raft core, each with the search that must detect it. */
+/** Deliberate bugs (mutants) in the Raft core, each with the exhaustive search that must detect it. */
 import { type SearchMutant, mutantOf } from './search-mutant.ts'
 import type { RaftSearchName } from './raft-searches.ts'
 

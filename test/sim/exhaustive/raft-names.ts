@@ -1,6 +1,6 @@
 /**
- * Checks that the symmetry reduction of the Raft search loses no states. Runs a small search without the reduction and counts the
- * equivalence classes ("families") of its states.
+ * Checks that the Raft search loses no states by merging those that differ only in their node ids (symmetry reduction). It runs a small
+ * search without the reduction and counts the equivalence classes ("families") of its states, for comparison with the reduced search.
  *     node scripts/run.mjs test/sim/exhaustive/raft-names.ts
  */
 import { type Model, search } from './breadth-first.ts'

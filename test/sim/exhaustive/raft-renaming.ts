@@ -20,7 +20,9 @@ const RENAMINGS: readonly (readonly number[])[] = [
   [0, 3, 2, 1],
 ]
 
-/** `CHAINED[first][second]` is the renaming that equals `first` followed by `second`. */
+/**
+ * Composition of node id permutations: `CHAINED[first][second]` is the index of the permutation that equals `first` followed by `second`.
+ */
 const CHAINED: readonly (readonly number[])[] = RENAMINGS.map((first) =>
   RENAMINGS.map((second) => RENAMINGS.findIndex((both) => both.every((name, id) => name === second[first[id] as number]))),
 )
@@ -29,11 +31,11 @@ export class Renaming {
   readonly #members: Members
   readonly #histories: Histories
   readonly #messages: Interned<Message>
-  /** Caches of the renamed number, by renaming and then by original number. */
+  /** Caches of the node state, message or history that results from permuting node ids, by permutation and then by original number. */
   readonly #memberNames: number[][] = RENAMINGS.map(() => [])
   readonly #messageNames: number[][] = RENAMINGS.map(() => [])
   readonly #historyNames: number[][] = RENAMINGS.map(() => [])
-  /** For each node state, the smallest state number among its renamings. */
+  /** For each node state, the id of its family: the smallest number among the states that differ from it only in node ids. */
   readonly #families: number[] = []
 
   constructor(members: Members, histories: Histories, messages: Interned<Message>) {
@@ -43,7 +45,8 @@ export class Renaming {
   }
 
   /**
-   * Returns the representative of the state's family: the lexicographically smallest renaming that orders the nodes by their own family.
+   * Returns one representative for all cluster states that differ only in node ids. It considers the permutations of the ids that sort the
+   * three nodes by their family id, and picks the lexicographically smallest resulting state.
    */
   canonical(state: readonly number[]): readonly number[] {
     const a = this.#familyOf(state[0] as number)
@@ -73,7 +76,10 @@ export class Renaming {
     return this.#families[member] ?? this.#learnFamily(member)
   }
 
-  /** Renaming a node state is expensive, so the results are cached for its whole family. */
+  /**
+   * Applies every permutation of the node ids to a node state, and returns the smallest resulting state number. This is expensive, so the
+   * results are cached for all of the permuted states.
+   */
   #learnFamily(member: number): number {
     const relatives = RENAMINGS.map((_, renaming) => (renaming === 0 ? member : this.#members.renamed(member, nameIn(renaming))))
     const smallest = Math.min(...relatives)
@@ -85,7 +91,7 @@ export class Renaming {
     return smallest
   }
 
-  /** Requires that `#familyOf` was called for the member. */
+  /** Returns the cached result of permuting the node ids in a node state. `#familyOf` must have been called for that state. */
   #memberOf(member: number, renaming: number): number {
     return (this.#memberNames[renaming] as number[])[member] as number
   }
@@ -106,7 +112,10 @@ export class Renaming {
   }
 }
 
-/** The renamings that order the nodes by family, indexed by the comparisons of the families of nodes 1 and 2, 1 and 3, and 2 and 3. */
+/**
+ * Lookup table of the node id permutations that sort three nodes by family id. The index encodes the three pairwise comparisons of those
+ * ids: nodes 1 and 2, 1 and 3, and 2 and 3.
+ */
 const SORTING = Array.from({ length: 27 }, (_, at) => {
   const [ab, ac, bc] = [Math.floor(at / 9) - 1, (Math.floor(at / 3) % 3) - 1, (at % 3) - 1] as const
   const isKept = (comparison: number, first: number, second: number): boolean => comparison === 0 || comparison < 0 === first < second

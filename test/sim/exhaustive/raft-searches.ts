@@ -1,6 +1,6 @@
 /**
- * The Raft searches, with their default bounds and the larger bounds of `TIDEMARK_EXHAUSTIVE=full`, which takes several minutes and a few
- * GiB.
+ * The Raft searches. Each has default bounds, and larger bounds for `TIDEMARK_EXHAUSTIVE=full`. A full run takes several minutes and a few
+ * GiB of memory.
  */
 import type { Disk, RaftBounds } from './raft-bounds.ts'
 
@@ -29,7 +29,7 @@ const PRODUCTION = { ...BASE, preVote: true, checkQuorum: true }
 export interface RaftSearch {
   readonly about: string
   readonly bounds: RaftBounds
-  /** Overrides for `TIDEMARK_EXHAUSTIVE=full`. */
+  /** Larger bounds that override `bounds` if `TIDEMARK_EXHAUSTIVE=full` is set. */
   readonly full?: Partial<RaftBounds>
 }
 

@@ -1,11 +1,14 @@
-/** The layout of a Raft model state: the nodes, the history, the usage of each bound, and the in-flight messages. */
+/**
+ * The layout of a Raft model state, which is a list of integers: the three node states, the history of leaders and committed entries, a
+ * count of each bounded event, and the in-flight messages.
+ */
 import { NODES } from './raft-input.ts'
 
-/** The bounds whose usage a state tracks. */
+/** The kinds of events that a search limits. A state counts how many of each have occurred. */
 export const BUDGETS = ['proposals', 'crashes', 'pauses', 'duplicates', 'compactions', 'transfers', 'removals', 'reads'] as const
 export type Budget = (typeof BUDGETS)[number]
 
-/** Positions in a state. The nodes come first. */
+/** Indexes into the list of integers that represents a state. The three node states come first. */
 export const HISTORY = NODES.length
 export const BUDGET_POSITIONS = Object.fromEntries(BUDGETS.map((budget, at) => [budget, HISTORY + 1 + at])) as Readonly<
   Record<Budget, number>

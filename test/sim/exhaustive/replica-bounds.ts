@@ -4,9 +4,9 @@
  */
 export interface ReplicaBounds {
   readonly minIsr: 1 | 2
-  /** With `replicated`, a record counts once it is written, and a crash can lose it. */
+  /** The topic's durability. With `replicated`, a record counts toward the high watermark before it is flushed, so a crash can lose it. */
   readonly durability: 'fsync' | 'replicated'
-  /** Nodes that start up and unfenced, but outside the ISR. Must not include node 1. */
+  /** Nodes that are initially running and unfenced, but not in the ISR. Must not include node 1, the leader. */
   readonly outOfSync: readonly number[]
   /** Number of records to produce. */
   readonly records: number
@@ -24,7 +24,8 @@ export interface ReplicaBounds {
   /** If true, logs are flushed after an arbitrary delay. Otherwise immediately. */
   readonly delaysFlushes: boolean
   /**
-   * If true, other events can occur while a fetch request or response is in flight. Otherwise the response arrives immediately or is lost.
+   * If true, other events can occur while a fetch request or response is in flight. Otherwise a fetch is one event, whose response either
+   * arrives immediately or is lost.
    */
   readonly areFetchesSlow: boolean
 }

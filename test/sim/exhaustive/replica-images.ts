@@ -1,4 +1,7 @@
-/** The metadata of the replication model: numbered images, and the controller decisions that lead from one image to the next. */
+/**
+ * The cluster metadata of the replication model. Each distinct metadata image has a number, and each controller decision maps one image
+ * number to the next.
+ */
 import { alterPartitions } from '../../../controller/metadata/alter-partitions.ts'
 import { applyBatch } from '../../../controller/metadata/apply.ts'
 import { preferLeaders } from '../../../controller/metadata/balancing.ts'
@@ -18,7 +21,7 @@ export const NODES = [1, 2, 3] as const
 
 export class Images {
   readonly #images = new Interned<MetadataImage>()
-  /** Cache of the resulting image, by image and decision. */
+  /** Cache of the metadata image that results from a controller decision, by the number of the previous image and the decision's name. */
   readonly #decided: Map<string, number>[] = []
   readonly first: number
 
@@ -107,7 +110,10 @@ export class Images {
     return after
   }
 
-  /** A rejected request leaves the image unchanged. */
+  /**
+   * Applies a controller decision to a metadata image, and returns the number of the resulting image. If the controller rejects the
+   * request, the image is unchanged.
+   */
   #decide(number: number, decide: (image: MetadataImage) => readonly MetadataRecord[]): number {
     const image = this.get(number)
     try {
@@ -120,8 +126,8 @@ export class Images {
   }
 
   /**
-   * Normalizes the metadata version to the highest node epoch. Only its order relative to the node epochs affects behaviour, so images that
-   * differ only in the number of intervening decisions are merged.
+   * Stores a metadata image and returns its number. The image's version is first set to the highest node epoch. Behaviour depends only on
+   * how the version compares with the node epochs, so this merges images that differ only in their version.
    */
   #add(applied: MetadataImage): number {
     const nodes = NODES.map((id) => applied.nodes.get(id) as NodeMetadata)

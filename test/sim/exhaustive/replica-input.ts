@@ -2,12 +2,12 @@
 import { CHARS } from './replica-log.ts'
 
 /**
- * The argument of each kind:
- * - `metadata`: the image to apply.
- * - `append`: the record.
- * - `fetch`, `fetchResponse`, `isrResponse`: the request or response.
+ * The kinds of input, and the meaning of their numeric argument:
+ * - `metadata`: the number of the metadata image to apply.
+ * - `append`: the index of the record.
+ * - `fetch`, `fetchResponse`, `isrResponse`: the number of the request or response.
  * - `crash`: the log end offset after the crash.
- * - `start`, `startEmpty`: the image that registers the node.
+ * - `start`, `startEmpty`: the number of the metadata image in which the restarted node is registered.
  */
 export const KINDS = [
   'metadata',
@@ -24,7 +24,7 @@ export const KINDS = [
 ] as const
 export type Kind = (typeof KINDS)[number]
 
-/** Exclusive upper bound of an argument. */
+/** Exclusive upper bound of an input's argument. An input is encoded as `kind * RANGE + argument`. */
 const RANGE = 1 << 24
 
 export function inputOf(kind: Kind, argument = 0): number {

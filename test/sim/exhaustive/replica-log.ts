@@ -1,7 +1,7 @@
 /**
  * An in-memory replica log: records with their leader epochs, of which a prefix is flushed. An append counts as written immediately, and a
- * crash can lose any unflushed records. It implements the part of `PartitionLog` that `Partition` and the replication logic use, with the
- * production leader epochs and offset check.
+ * crash can lose any unflushed records. The class implements the part of `PartitionLog` that `Partition` and the replication logic use. It
+ * reuses the production code for tracking leader epochs and validating offsets.
  */
 import type { LeaderEpochs } from '../../../log/leader-epochs.ts'
 import { PartitionLog } from '../../../log/partition-log.ts'
@@ -22,7 +22,7 @@ export class MemoryLog {
   readonly logStartOffset = 0
   readonly leaderEpochs: LeaderEpochs
   readonly config: unknown
-  /** The model has no compaction. */
+  /** A stub, because the model has no compaction. */
   readonly compactor = { setReplicatedOffset: (): void => {} }
   // Public, so that the search can copy these fields.
   records: readonly StoredRecord[]
@@ -100,7 +100,7 @@ export class MemoryLog {
   }
 }
 
-/** Record contents, in production order. */
+/** The values of the produced records: the nth record has the nth character. */
 export const CHARS = 'abcdefgh'
 
 const RECORD_BYTES = 2

@@ -2,10 +2,10 @@
  * The model of three replicas and their controller.
  *
  * A state consists of the three nodes (`replica-node.ts`), the metadata (`replica-images.ts`), the committed records (`replica-rules.ts`),
- * the in-flight ISR change and fetches, and the usage of each bound.
+ * the in-flight ISR change and fetches, and a count of each bounded event such as crashes.
  *
- * A long delay is explored only where it changes a leader's ISR proposal or high watermark. Skipping it elsewhere is safe, because it can
- * still occur later.
+ * Time passes only in a `wait` event, which simulates a delay longer than any timeout. The event is explored only where it changes a
+ * leader's ISR proposal or high watermark. Skipping it elsewhere is safe, because it can still occur later.
  */
 import type { AlterPartitionsRequest } from '../../../controller/requests.ts'
 import type { Model } from './breadth-first.ts'
@@ -19,18 +19,21 @@ import { Commits, violationOf } from './replica-rules.ts'
 const BUDGETS = ['records', 'proposals', 'crashes', 'fences', 'wipes'] as const
 type Budget = (typeof BUDGETS)[number]
 
-/** Positions in a state. The nodes come first. */
+/** Indexes into the list of integers that represents a state. The three node states come first. */
 const IMAGE = NODES.length
 const COMMITS = IMAGE + 1
-/** The in-flight ISR change request or its response, or 0 for none. */
+/** Index of the slot that holds the in-flight ISR change request or its response, or 0 for none. */
 const CHANGE = COMMITS + 1
-/** One position per node: the number of a fetch request, the negated number of a response, or 0 for none. */
+/**
+ * Index of the first of three slots, one for each node's in-flight fetch. A slot holds the number of a request, the negated number of a
+ * response, or 0 for none.
+ */
 const FETCHES = CHANGE + 1
 const BUDGET_POSITIONS = Object.fromEntries(BUDGETS.map((budget, at) => [budget, FETCHES + NODES.length + at])) as Readonly<
   Record<Budget, number>
 >
 
-/** Events that are not node inputs. */
+/** Descriptions of the controller's events, which are not inputs of a node. */
 const CONTROLLER = [
   'the controller elects the preferred leader',
   'the controller handles the ISR proposal',
@@ -68,7 +71,7 @@ export class ReplicaModel implements Model {
   readonly #replicas: Replicas
   readonly #commits = new Commits()
   readonly #changes = new Interned<Change | undefined>()
-  /** Cache, by node state and input. */
+  /** Cached results of applying an input to a node, by node state number and input number. */
   readonly #steps: Map<number, Step>[] = []
 
   constructor(bounds: ReplicaBounds) {
@@ -184,7 +187,7 @@ export class ReplicaModel implements Model {
     this.#serveFetch(state, node, fetch, (_event, next, wrong) => {
       const response = -(next[FETCHES + node] as number)
       const served = withFetch(next, node, 0)
-      // A lost response is an event only if the request changed the leader's state.
+      // Explore the loss of the response only if the request changed the leader's state or violated an invariant.
       if (wrong !== undefined || served.some((number, at) => number !== state[at]))
         reach(nodeEvent('fetches, and the response is lost', node), served, wrong)
       if (wrong === undefined)
@@ -240,7 +243,10 @@ export class ReplicaModel implements Model {
     reach(event, after)
   }
 
-  /** Applies the metadata updates and flushes that the bounds make immediate. */
+  /**
+   * Completes an event: delivers pending metadata and flushes the logs, unless the search is configured to delay these. Passes the
+   * resulting state to `reach`.
+   */
   #settle(event: number, next: readonly number[], wrong: string | undefined, reach: Reach): void {
     let state = next
     let broken = wrong
@@ -258,7 +264,10 @@ export class ReplicaModel implements Model {
     reach(event, state, broken)
   }
 
-  /** `hasChanged` means that the caller has already changed the state, so the event counts even if the node ignores the input. */
+  /**
+   * Applies an input to a node and passes the resulting state to `reach`. An input without effect is skipped, unless the caller has already
+   * changed the state (`hasChanged`).
+   */
   #do(state: readonly number[], node: number, input: number, reach: Reach, hasChanged = false): void {
     const member = state[node] as number
     const step = this.#step(member, input)

@@ -1,4 +1,4 @@
-/** Mutants of the replication and controller code, each with the search that must detect it. */
+/** Deliberate bugs (mutants) in the replication and controller code, each with the exhaustive search that must detect it. */
 import { type SearchMutant, mutantOf } from './search-mutant.ts'
 import type { ReplicaSearchName } from './replica-searches.ts'
 

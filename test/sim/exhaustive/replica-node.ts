@@ -33,7 +33,7 @@ export interface FetchRequest {
 export interface FetchResponse {
   readonly to: number
   readonly nodeEpoch: number
-  /** Copied from the request. */
+  /** The leader epoch and fetch offset of the request that this responds to. */
   readonly leaderEpoch: number
   readonly fetchOffset: number
   readonly result: ReplicaFetchResult
@@ -41,7 +41,7 @@ export interface FetchResponse {
 
 export interface IsrResponse {
   readonly proposal: IsrProposal
-  /** Undefined if the whole request was rejected. */
+  /** The controller's result for the partition. Undefined if it rejected the whole request. */
   readonly result: AlterPartitionResult | undefined
 }
 
@@ -60,18 +60,18 @@ export interface View {
   readonly maximalIsr: readonly number[]
   /** The ISR proposal to send to the controller, if any. */
   readonly pendingProposal: IsrProposal | undefined
-  /** Number of the fetch request that the node would send next, or 0 for none. */
+  /** Id of the fetch request that the node would send next, or 0 for none. */
   readonly fetch: number
 }
 
 export interface Step {
   readonly next: number
-  /** Number of the fetch response, or 0 for none. */
+  /** Id of the fetch response that the step produced, or 0 for none. */
   readonly response: number
   readonly wrong: string | undefined
 }
 
-/** Longer than any timeout. */
+/** A simulated delay that is longer than any timeout. */
 const LONG_MS = 1e9
 
 /** The model's `PartitionHost`, which also holds the node's identity and metadata. */
@@ -116,7 +116,7 @@ class Host {
 interface Replica {
   readonly nodeId: number
   log: MemoryLog
-  /** Undefined while the node is down. */
+  /** The node's in-memory state. Undefined while the node is down. */
   running: Running | undefined
 }
 
@@ -134,7 +134,7 @@ const IGNORED_FIELDS = new Set([
 export class Replicas {
   readonly #images: Images
   readonly #states = new Interned<{ readonly replica: Replica; readonly view: View }>()
-  /** In-flight messages. Number 0 means none. */
+  /** The distinct fetch requests, fetch responses and ISR responses, each with a numeric id. For fetches, id 0 means none. */
   readonly requests = new Interned<FetchRequest | undefined>()
   readonly responses = new Interned<FetchResponse | undefined>()
   readonly decisions = new Interned<IsrResponse>()
@@ -150,7 +150,7 @@ export class Replicas {
     return this.#states.count
   }
 
-  /** Returns the state of a running node with an empty log. */
+  /** Returns the number of the initial state of a node, which is running and has an empty log. */
   begin(nodeId: number): number {
     return this.#add(this.#open(nodeId, this.#images.first, []))
   }
@@ -211,7 +211,7 @@ export class Replicas {
     }
   }
 
-  /** Mirrors `broker/partitions/operations/replica-fetch.ts`. */
+  /** Serves a follower's fetch on the leader, as `broker/partitions/operations/replica-fetch.ts` does. */
   #serveFetch(log: MemoryLog, { host, partition }: Running, { from, nodeEpoch, entry }: FetchRequest): FetchResponse {
     const respond = (result: Partial<ReplicaFetchResult>): FetchResponse => ({
       to: from,
@@ -234,9 +234,9 @@ export class Replicas {
     }
   }
 
-  /** Mirrors `broker/partitions/replication/replica-fetcher.ts`. */
+  /** Applies a fetch response on the follower, as `broker/partitions/replication/replica-fetcher.ts` does. */
   #handleFetchResponse(log: MemoryLog, partition: Partition, { leaderEpoch, fetchOffset, result }: FetchResponse): void {
-    // Leadership has changed since the request was sent.
+    // Ignore the response if leadership has changed since the request was sent.
     if (leaderEpoch !== partition.leaderEpoch || partition.isLeader) return
     const step = stepFor(log, fetchOffset, { ...result, batches: result.batches.length > 0 ? [result.batches] : [] })
     switch (step.kind) {
@@ -257,7 +257,7 @@ export class Replicas {
     partition.applyLeaderOffsets(result.highWatermark, result.replicatedBelow)
   }
 
-  /** Mirrors `broker/partitions/replication/isr-changer.ts`. */
+  /** Applies the controller's response to an ISR proposal, as `broker/partitions/replication/isr-changer.ts` does. */
   #handleIsrResponse({ host, partition }: Running, { proposal, result }: IsrResponse): void {
     const { pendingProposal } = host
     const isPending = pendingProposal !== undefined && JSON.stringify(pendingProposal) === JSON.stringify(proposal)

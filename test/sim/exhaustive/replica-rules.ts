@@ -2,11 +2,11 @@
  * The safety invariants of replication, and the history needed to check them: the committed records, which are those that have been below a
  * leader's high watermark.
  *
- * - The leader and all ISR and ELR members have every committed record, flushed if the topic's durability requires it.
+ * - The leader, the ISR and the eligible leader replicas (ELR) have every committed record, flushed if the topic's durability requires it.
  * - A committed record never changes. No high watermark covers a different record, and no high watermark decreases.
  * - If two logs have a record of the same epoch at the same offset, they are identical up to that offset.
- * - The ISR contains the leader and no fenced node. The ELR is empty while the ISR has at least min ISR members.
- * - The leader's high watermark waits for every member of the controller's ISR.
+ * - The ISR contains the leader and no fenced node. The ELR is empty while the ISR has at least `min.insync.replicas` members.
+ * - The leader's high watermark waits for every member of the ISR in the controller's metadata.
  */
 import type { PartitionMetadata } from '../../../controller/metadata/image.ts'
 import { Interned } from './interned.ts'
@@ -15,7 +15,7 @@ import type { View } from './replica-node.ts'
 
 type Committed = readonly StoredRecord[]
 
-/** The committed records of each explored history, by number. */
+/** Assigns a number to each distinct sequence of committed records that the search encounters. */
 export class Commits {
   readonly #commits = new Interned<Committed>()
   readonly none = this.#add([])
@@ -24,7 +24,10 @@ export class Commits {
     return this.#commits.get(number)
   }
 
-  /** Returns the committed records after a node's step, given the node's state after that step. */
+  /**
+   * Extends the committed records up to a leader's high watermark after its step. Returns the number of the new sequence, and a violation
+   * if the leader committed a different record at an already committed offset.
+   */
   after(number: number, { nodeId, isLeader, highWatermark, records }: View): { readonly next: number; readonly wrong: string | undefined } {
     const committed = this.get(number)
     if (!isLeader) return { next: number, wrong: undefined }
@@ -64,7 +67,8 @@ function controllerViolation({ partition, fenced, minIsr }: ClusterState): strin
 function memberViolation({ views, partition, committed, durability }: ClusterState): string | undefined {
   for (const id of [...partition.isr, ...partition.elr]) {
     const { isUp, records, flushedOffset } = views[id - 1] as View
-    // The controller cannot account for a crashed node's lost records until that node registers again.
+    // Skip a crashed node that may have lost unflushed records, because the controller cannot detect that loss until the node registers
+    // again.
     if (durability !== 'fsync' && !isUp) continue
     const offset = durability === 'fsync' ? flushedOffset : records.length
     const lacks = committed.findIndex((record, at) => at >= offset || !isSame(records[at], record))

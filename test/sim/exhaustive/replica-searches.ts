@@ -1,6 +1,6 @@
 /**
- * The replication searches, with their default bounds and the larger bounds of `TIDEMARK_EXHAUSTIVE=full`, which takes several minutes and
- * a few GiB.
+ * The replication searches. Each has default bounds, and larger bounds for `TIDEMARK_EXHAUSTIVE=full`. A full run takes several minutes and
+ * a few GiB of memory.
  */
 import type { ReplicaBounds } from './replica-bounds.ts'
 
@@ -22,7 +22,7 @@ const BASE: ReplicaBounds = {
 export interface ReplicaSearch {
   readonly about: string
   readonly bounds: ReplicaBounds
-  /** Overrides for `TIDEMARK_EXHAUSTIVE=full`. */
+  /** Larger bounds that override `bounds` if `TIDEMARK_EXHAUSTIVE=full` is set. */
   readonly full?: Partial<ReplicaBounds>
 }
 

@@ -1,4 +1,4 @@
-/** A mutant that a search must detect. Mutants with a numbered id come from `../mutants/table.ts`. */
+/** A deliberate bug (mutant) that an exhaustive search must detect. Those with an id such as M15 come from `../mutants/table.ts`. */
 import type { Mutant } from '../mutants/mutant.ts'
 import { MUTANTS } from '../mutants/table.ts'
 

@@ -1,10 +1,10 @@
-/** The tests of a model: no reachable state violates an invariant, and the searches detect each mutant. */
+/** Defines the tests of a model: no reachable state violates an invariant, and the searches detect each injected bug (mutant). */
 import { expect, it } from 'vitest'
 import { noteFigures } from '../../support/figures.ts'
 import { runChild } from './child.ts'
 import type { SearchMutant } from './search-mutant.ts'
 
-/** Generous, so that the tests also pass on a busy machine. */
+/** A generous test timeout, so that the searches also finish on a busy machine. */
 export const TIMEOUT_MS = 3_600_000
 
 export interface SearchTests {

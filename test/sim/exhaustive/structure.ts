@@ -1,5 +1,6 @@
 /**
- * Structural copying and comparison: deep copies that share no mutable state, and texts that are equal when the objects are.
+ * Copies and compares object graphs for the exhaustive searches. A deep copy shares no mutable state with its original. Objects are
+ * compared by serializing them to text.
  *
  * Messages, entries and snapshots are immutable values. Copies share them and freeze them, so that an accidental mutation throws.
  */
@@ -34,7 +35,7 @@ class Copier {
     this.#rename = rename
   }
 
-  /** `name` is the field that holds the value. */
+  /** Deep-copies a value. `name` is the name of the field that holds it, which determines whether it contains node ids. */
   copy(value: unknown, name: string): unknown {
     if (typeof value === 'number' && this.#rename !== undefined && ID_FIELDS.has(name)) return value === 0 ? 0 : this.#rename(value)
     if (typeof value === 'string' && this.#rename !== undefined) return renamedText(value, this.#rename)
@@ -56,7 +57,7 @@ class Copier {
     const items: unknown[] = []
     this.#known.set(list, items)
     for (const item of list) items.push(rename === undefined ? this.copy(item, '') : rename(item as number))
-    // Member lists are kept sorted.
+    // Sort a renamed member list again, because the Raft core keeps these lists sorted.
     return rename === undefined ? items : (items as number[]).sort((a, b) => a - b)
   }
 

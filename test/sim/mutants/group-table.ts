@@ -1,4 +1,4 @@
-/** Mutants of the consumer group code. */
+/** Deliberate bugs (mutants) in the consumer group code, for mutation testing. */
 import type { Mutant } from './mutant.ts'
 
 export const GROUP_MUTANTS: readonly Mutant[] = [

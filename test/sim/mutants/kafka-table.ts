@@ -1,4 +1,4 @@
-/** Mutants of the code that serves Kafka clients. */
+/** Deliberate bugs (mutants) in the code that serves Kafka clients, for mutation testing. */
 import type { Mutant } from './mutant.ts'
 
 export const KAFKA_MUTANTS: readonly Mutant[] = [

@@ -3,17 +3,17 @@ export interface Mutant {
   readonly id: string
   readonly what: string
   readonly file: string
-  /** Must occur exactly once in the file. */
+  /** The source text to replace. It must occur exactly once in the file. */
   readonly find: string
   readonly replace: string
   /** Test files that must detect the mutant, relative to the project root. If omitted, the simulation must detect it. */
   readonly tests?: readonly string[]
 }
 
-/** A known bug that has no mutant. */
+/** A bug from the list of known bugs (M01 to M42) that mutation testing does not inject. */
 export interface OmittedBug {
   readonly id: string
   readonly what: string
-  /** The reason, as a full sentence. */
+  /** Why the bug has no mutant, as a full sentence. */
   readonly why: string
 }

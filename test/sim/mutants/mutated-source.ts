@@ -8,7 +8,10 @@ export interface MutatedSource {
   readonly source: string
 }
 
-/** Returns undefined if `id` is undefined. Throws if the mutant is unknown or its `find` text does not occur exactly once. */
+/**
+ * Returns the path and the modified source of the file that mutant `id` changes, or undefined if `id` is undefined. Throws if the mutant is
+ * unknown or its `find` text does not occur exactly once.
+ */
 export function mutatedSource(id: string | undefined): MutatedSource | undefined {
   if (id === undefined) return undefined
   const mutant = MUTANTS.find((one) => one.id === id)

@@ -1,4 +1,4 @@
-/** Mutants of the queue code. */
+/** Deliberate bugs (mutants) in the queue code, for mutation testing. */
 import type { Mutant } from './mutant.ts'
 
 export const QUEUE_MUTANTS: readonly Mutant[] = [

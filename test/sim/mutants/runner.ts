@@ -22,7 +22,7 @@ export interface ProcessResult {
 
 const root = join(import.meta.dirname, '../../..')
 const SIMULATION = join(import.meta.dirname, '../main.ts')
-/** Long enough to run all seeds for a surviving mutant on a busy machine. */
+/** Timeout of a child process. It allows a busy machine to run all seeds, which is necessary when no seed detects the mutant. */
 const TIMEOUT_MS = 20 * 60_000
 
 const PASSED: Outcome = { kind: 'passed', where: '', what: '' }
@@ -81,7 +81,10 @@ export function outcomeOfSimulation(result: ProcessResult): Outcome {
   return hasEnded && seed !== undefined && !isInvalidMutant(what) ? { kind: 'failed', where: `seed ${seed}`, what } : inconclusive(result)
 }
 
-/** A syntax or reference error means that the mutant itself is invalid, so the failure does not count as detection. */
+/**
+ * Whether a failure is a syntax or reference error. Such an error means that the mutant itself is invalid, so it does not count as
+ * detection.
+ */
 function isInvalidMutant(failure: string): boolean {
   return /^(Syntax|Reference)Error\b/.test(failure)
 }
@@ -111,7 +114,7 @@ function stop(child: ChildProcess): void {
 function run(args: readonly string[], mutant: string | undefined): Promise<ProcessResult> {
   const child = spawn(process.execPath, args, {
     cwd: root,
-    // Mutant runs must not be recorded in the suites' results.
+    // An empty TIDEMARK_FIGURES keeps runs with injected bugs out of the recorded test results.
     env: { ...process.env, TIDEMARK_MUTANT: mutant, TIDEMARK_FIGURES: '' },
     stdio: ['ignore', 'pipe', 'pipe'],
     // Starts a new process group, which `stop` kills.

@@ -1,6 +1,6 @@
 /**
- * All mutants. Each replaces one piece of source text with a plausible bug, and a mutant that survives shows a gap in the tests.
- * The ids M01 to M42 number a list of known bugs in replicated logs.
+ * All mutants. Each replaces one piece of source text with a plausible bug. If no test detects a mutant, the tests have a gap. The ids M01
+ * to M42 refer to a list of known bugs in replicated logs.
  */
 
 import { GROUP_MUTANTS } from './group-table.ts'

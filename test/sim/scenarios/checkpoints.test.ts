@@ -1,5 +1,6 @@
 /**
- * A follower whose checkpoint has a valid checksum but does not match its log, as after a manual edit or a restore that mixes two backups.
+ * Tests a follower whose checkpoint has a valid checksum but does not match its log, as after a manual edit or a restore that mixes two
+ * backups.
  */
 import { describe, expect, it } from 'vitest'
 import { type Checkpoint, parseCheckpoint, serializeCheckpoint } from '../../../log/checkpoint.ts'
@@ -10,10 +11,10 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 const DIRECTORY = `/data/topics/${TOPIC}-0`
 const SEGMENT = `${DIRECTORY}/${'0'.repeat(20)}.log`
 const RECORDS = 8
-/** Byte position within a batch. */
+/** Position within a batch of the last byte of its leader epoch field. */
 const LEADER_EPOCH = 15
 
-/** Disables the tail cache and the scrubber. */
+/** Cluster options that disable the cache of recent batches, so that reads go to the disk, and the background scrubber. */
 const COLD = { nodeCount: 4, tailCacheBytes: 0, config: { scrubPeriodMs: 0 } } as const
 
 type Change = (checkpoint: Checkpoint) => Partial<Checkpoint>
@@ -31,7 +32,7 @@ async function cut({ disk }: SimNode, sizeBytes: number): Promise<void> {
   await handle.close()
 }
 
-/** Sets the size of the last segment. */
+/** Returns the checkpoint's segment list with the size of the last segment replaced. */
 const sized = ({ segments }: Checkpoint, sizeBytes: number): Pick<Checkpoint, 'segments'> => ({
   segments: segments.map((mark, at) => (at === segments.length - 1 ? { ...mark, sizeBytes } : mark)),
 })
@@ -113,7 +114,7 @@ it("K23 K33 a replica that ends before its leader's log start offset catches up"
     await s.until('it has caught up', () => s.state.isr.length === 3 && s.replicaOn(victim).log.flushedOffset === RECORDS + 4)
     expect(s.replicaOn(victim).log.logStartOffset).toBe(6)
     expect(s.countOf('replica.begun-anew', victim.nodeId)).toBe(1)
-    // The deletion was intentional, but the history would report it as data loss.
+    // Skip the final durability checks, which would report the intentional deletion as data loss.
     s.acceptLoss()
   }))
 

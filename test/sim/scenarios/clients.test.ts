@@ -7,7 +7,9 @@ import { splitBatches } from '../../../protocol/batch-reader.ts'
 import type { CallMessage } from '../network.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
-/** One acknowledged record, a full in-flight window, and three more. */
+/**
+ * Total number of records in a test: one that is acknowledged first, a full window of in-flight batches, and three that wait to be sent.
+ */
 const ALL = 1 + DUPLICATE_WINDOW + 3
 
 describe('a producer whose leader dies', () => {
@@ -98,7 +100,7 @@ describe('a topic that is deleted and recreated with the same name', () => {
       for (const { value, offset } of acknowledged) expect(now[offset]).toBe(value)
       expect(new Set(now).size).toBe(now.length)
       expect(now.filter((value) => read.includes(value))).toEqual([])
-      // The followers had old records at the same offsets, but must now all hold the new topic.
+      // The followers had records of the old topic at the same offsets. Every replica must now belong to the new topic.
       for (const node of s.cluster.nodes) expect(s.replicaOn(node).topicId).toBe(newId)
       s.writtenElsewhere(now)
     }))
@@ -113,7 +115,7 @@ describe('a topic that is deleted and recreated with the same name', () => {
       const read: string[] = []
       let readFailure: TidemarkError | undefined
       const reading = tm.consumer(TOPIC, { start: 'earliest' }).run(({ value }) => void read.push(String(value)))
-      // Hold everything after the start of the call and the first request.
+      // Let the opening of the fetch stream and its first request through, and hold back all later requests.
       let askedCount = 0
       const fetches = network.hold((message) => isAsked(message, 'Log/Fetch') && askedCount++ > 1)
       reading.catch((error: unknown) => (readFailure = TidemarkError.from(error)))
@@ -292,7 +294,7 @@ describe('a delayed admin request that arrives after later changes', () => {
       expect(cluster.partitionOf(s.node(leader as number), 'log')?.log.logStartOffset).toBe(3)
     }))
 
-  /** Like `heldUp`, but the client cancels the request. */
+  /** Starts `change`, delays its request until the network heals, and cancels the call on the client in the meantime. */
   async function abandoned(s: Scenario, call: string, change: (admin: Admin, signal: AbortSignal) => Promise<unknown>): Promise<void> {
     const givenUp = new AbortController()
     const { end } = await heldUp(s, call, (admin) => change(admin, givenUp.signal))

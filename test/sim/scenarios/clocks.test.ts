@@ -32,7 +32,7 @@ describe('a wall clock', () => {
         const { process } = node.life ?? {}
         if (process !== undefined) process.wallOffsetMs = jumpMs
         await s.send(5)
-        // Longer than the session timeout, the election timeout and the maximum replica lag.
+        // Wait longer than the session timeout, the election timeout and the maximum replica lag.
         await s.advance(5000)
         await s.send(5)
       }
@@ -47,7 +47,7 @@ describe('a wall clock', () => {
 
 describe('a wall clock that is days off', () => {
   it.each([
-    // Long enough for the expiry of groups that have been empty for a week to run.
+    // Wait 65 s, so that the periodic check that expires groups after a week without members runs.
     ['ahead of', 8, 65_000],
     ['behind', -8, 5000],
   ])('%s the others, on each node in turn as leader, deletes nothing, rejects nothing and causes a health warning', (how, days, forMs) =>

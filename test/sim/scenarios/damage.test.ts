@@ -10,10 +10,10 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 const DIRECTORY = `/data/topics/${TOPIC}-0`
 const SEGMENT = `${DIRECTORY}/${'0'.repeat(20)}.log`
 
-/** Disables the tail cache, and the scrubber unless a scenario enables it. */
+/** Cluster options that disable the cache of recent batches, so that reads go to the disk, and the background scrubber. */
 const COLD = { tailCacheBytes: 0, config: { scrubPeriodMs: 0 } } as const
 
-/** Byte positions within a batch. Corruption at each one is detected in a different way. */
+/** Byte positions of fields within a batch. Corruption of each field is detected in a different way. */
 const VALUE = 70
 const LENGTH = 9
 const BASE_OFFSET = 7
@@ -150,7 +150,7 @@ describe("a bit flip in a follower's log", () => {
       const flippedAtMs = s.cluster.time.nowMs
       await flip(s, follower, 2)
       await s.until('it has been found', () => s.countOf('replica.damaged', follower.nodeId) === 1)
-      // If a pass has just read the batch, the next pass detects the flip, after the interval between passes.
+      // Allow two scrub periods: if the scrubber read the batch just before the flip, only its next pass detects it.
       expect(s.cluster.time.nowMs - flippedAtMs).toBeLessThan(2 * 5000)
       await untilRebuilt(s, follower, 6)
       expect(s.state.leader).toBe(leader.nodeId)

@@ -4,7 +4,10 @@ import type { DiskImage } from '../disk.ts'
 import type { SimNode } from '../node.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
-/** Nodes 4 and 5 hold the only replicas and are not controllers, so the quorum is unaffected. */
+/**
+ * Cluster options for a partition with two replicas. Tests place them on nodes 4 and 5, which are not controllers, so that faults on those
+ * nodes do not affect the quorum.
+ */
 const TWO_COPIES = { nodeCount: 5, controllerCount: 3, replicas: 2, configs: { 'min.insync.replicas': '2' } } as const
 
 /** Allows nodes to log these events at level error. */
@@ -19,7 +22,7 @@ async function restart(s: Scenario, node: SimNode): Promise<void> {
   await s.untilInSync(4, 5)
 }
 
-/** Kills the node and restores its disk from an image. */
+/** Kills the node and restores its disk from a backup. */
 function putBack(node: SimNode, image: DiskImage): void {
   node.kill()
   node.disk.restored(image)
@@ -63,7 +66,8 @@ describe('a node that restarts from an older image of its disk', () => {
       await s.until('it is out', () => s.state.isr.join() === '4')
       expect(s.state.elr).toEqual([5])
       expectErrors(s, 'replica.incomplete')
-      // Until the leader detects the loss, the ELR contains an incomplete replica.
+      // Suspend the durability checks: until the leader detects the loss, an incomplete replica is among the eligible leader replicas
+      // (ELR).
       s.cluster.oracles.acceptsLoss = true
       node.start()
       await s.until('nobody counts on it', () => s.state.elr.length === 0)
@@ -136,8 +140,8 @@ describe('a node that restarts from an older image of its disk', () => {
 })
 
 /**
- * Checks that `node`, which has lost Raft state, cannot elect a leader with the other running controller, and that an election succeeds
- * when `active` returns.
+ * Starts `node`, which has lost Raft state, and checks that it and the one other running controller cannot elect a leader. Then restarts
+ * the former active controller `active`, and checks that an election succeeds and `node` exits.
  */
 async function electsNobody(s: Scenario, node: SimNode, active: SimNode): Promise<void> {
   s.cluster.network.heal()
@@ -156,7 +160,7 @@ function nodeEpochOn(s: Scenario, observer: SimNode, node: SimNode): number {
   return s.cluster.imageOf(observer)?.nodes.get(node.nodeId)?.nodeEpoch ?? 0
 }
 
-/** Rejoins a controller whose data directory was rejected, as a new member. */
+/** Removes a controller whose data directory was rejected from the quorum, and restarts it so that it joins as a new member. */
 async function joinAnew(s: Scenario, node: SimNode): Promise<void> {
   await s.cluster.run(s.admin.cluster.removeController(node.nodeId))
   node.join = s.cluster.nodes.filter((one) => one !== node).map(({ nodeId }) => nodeId)

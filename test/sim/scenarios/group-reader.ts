@@ -1,4 +1,4 @@
-/** A group consumer that runs consecutive sessions. Each session must resume at the offset where the previous one ended. */
+/** A consumer group member that a test starts and closes repeatedly. Each run must resume at the offset where the previous one ended. */
 import type { GroupConsumer } from '../../../client/group/group-consumer.ts'
 import type { SimClient } from '../cluster.ts'
 import { type Scenario, TOPIC } from './scenario.ts'
@@ -16,7 +16,7 @@ export class GroupReader {
     this.#client = scenario.cluster.openClient(name)
   }
 
-  /** Starts a session, whose first record must have offset `next`. */
+  /** Starts a consumer, whose first record must have the offset `next`. */
   begin(): void {
     const { cluster, history } = this.#scenario
     const consumer = this.#client.tm.consumer(TOPIC, {

@@ -9,14 +9,20 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 const ALTER = 'Controller/AlterPartitions'
 const BLIPS = Number(process.env.TIDEMARK_TEST_RUNS ?? 300)
 
-/** Three replicas, none of them on the active controller. */
+/**
+ * Places the three replicas on nodes other than the active controller. Returns their ids, leader first, and the id of a fourth node, which
+ * in a cluster of four is the active controller.
+ */
 async function apart(s: Scenario): Promise<[number, number, number, number]> {
   const [a, b, c, controller] = s.nodesByController as [number, number, number, number]
   await s.place(a, b, c)
   return [a, b, c, controller]
 }
 
-/** Restarts the third replica, lets it catch up, and holds the leader's request to add it to the ISR. */
+/**
+ * Restarts the third replica and lets it catch up, but holds back the leader's request to add it to the ISR. Returns the handle that
+ * releases the request.
+ */
 async function rejoining(s: Scenario, [a, b, c]: readonly number[]): Promise<Hold> {
   s.node(c as number).kill()
   await s.untilInSync(a as number, b as number)
@@ -241,7 +247,7 @@ describe('health', () => {
         s.cluster.network.heal()
         await s.advance(pick(100))
         const { leader, isr, replicas } = s.state
-        // A leader with current metadata must report the missing replica.
+        // If the ISR is incomplete and the leader has the current metadata, its health check must report under-replication.
         const knows = s.cluster.partitionOf(s.node(leader), TOPIC)?.metadata
         if (isr.length < replicas.length && knows?.partitionEpoch === s.state.partitionEpoch)
           expect(reasonsOf(s, leader), `after blip ${blip}`).toContain('UNDER_REPLICATED')

@@ -1,11 +1,14 @@
-/** A node that enters the cluster and is taken out of it again, whatever it had come to by then. */
+/** Tests of nodes that join a running cluster and are removed again, at any stage of joining. */
 import { describe, expect, it } from 'vitest'
 import type { SimNode } from '../node.ts'
 import { GroupReader } from './group-reader.ts'
 import { takeOut } from './membership.ts'
 import { play, type Scenario } from './scenario.ts'
 
-/** Milliseconds after its start, from before it is heard of to after it votes and has replicas. */
+/**
+ * Times at which a joining node is killed, in milliseconds after its start. They range from before it has registered to after it has become
+ * a voter and has replicas.
+ */
 const MOMENTS = [0, 20, 60, 150, 300, 500, 600, 700, 800, 900, 1000, 1200, 1500, 2000, 3000, 5000]
 
 const NEWCOMER = 4
@@ -107,7 +110,7 @@ it('a cluster all of whose nodes have joined it comes back when all of them were
     await s.until('all are up', () => nodes.every(({ isUp }) => isUp))
   }))
 
-/** Stopped in order first, as an operator would. */
+/** Shuts a running node down cleanly, as an operator would, then removes it from the cluster and checks that the original voters remain. */
 async function takeOutAlive(s: Scenario, node: SimNode): Promise<void> {
   s.cluster.isSupervised = (one) => one !== node
   await s.cluster.run(node.stop())
@@ -115,7 +118,7 @@ async function takeOutAlive(s: Scenario, node: SimNode): Promise<void> {
   expect(await votersOf(s)).toEqual([1, 2, 3])
 }
 
-/** Takes a node out, and lets it in again with an empty disk. */
+/** Removes a node from the cluster, and restarts it with an empty disk so that it rejoins. */
 async function replaceDisk(s: Scenario, node: SimNode): Promise<void> {
   node.kill()
   await takeOut(s, node.nodeId)

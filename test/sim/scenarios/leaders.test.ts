@@ -1,11 +1,11 @@
-/** Leaders that are replaced without noticing, and leaders that shut down cleanly. */
+/** Tests of leaders that have been replaced but still act as leader, and of leaders that shut down cleanly. */
 import { describe, expect, it } from 'vitest'
 import { SIM_CONFIG } from '../cluster.ts'
 import type { SimNode } from '../node.ts'
 import { watchEnds } from '../workload.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
-/** Three replicas, none of them on the active controller. */
+/** Places the three replicas on nodes other than the active controller, and returns their ids, leader first. */
 async function apart(s: Scenario): Promise<[number, number, number]> {
   const [a, b, c] = s.nodesByController as [number, number, number]
   await s.place(a, b, c)

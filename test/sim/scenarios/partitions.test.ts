@@ -7,10 +7,10 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 
 const NODES = 5
 
-/** Host names of the group members, producers and readers, which are partitioned along with the nodes. */
+/** Host names of the group members, producers and readers. A network partition assigns each of them to one of its two sides. */
 const CLIENTS = [...Array.from({ length: 30 }, (_, at) => `g${at}`), 'p1', 'p2', 'r1']
 
-/** Partitions two nodes and about half of the clients from the rest. */
+/** Splits the network in two, with two nodes and about half of the clients on one side. */
 function halve(s: Scenario, chance: () => number): void {
   const nodes = s.cluster.nodes.map(({ host }) => host).sort(() => chance() - 0.5)
   const clients = CLIENTS.map((name) => ({ name, isLeft: chance() < 0.5 }))
@@ -18,7 +18,9 @@ function halve(s: Scenario, chance: () => number): void {
   s.cluster.split([...nodes.slice(0, 2), ...clientsOf(true)], [...nodes.slice(2), ...clientsOf(false)])
 }
 
-/** Every node reaches a majority, but no two nodes reach the same one. */
+/**
+ * Cuts links so that each node reaches only its two neighbors in a ring. Every node then reaches a majority, but no two reach the same one.
+ */
 function ring(s: Scenario, chance: () => number): void {
   const nodes = s.cluster.nodes.map(({ host }) => host).sort(() => chance() - 0.5)
   for (const [at, host] of nodes.entries())
@@ -53,12 +55,15 @@ describe('a network that is partitioned', () => {
   )
 })
 
-/** The node keeps accepting connections and messages, but sends nothing. */
+/** Makes a node unresponsive: it keeps accepting connections and messages, but sends nothing. */
 function hang(s: Scenario, nodeId: number): void {
   s.cluster.network.hold(({ from }) => from === `n${nodeId}`)
 }
 
-/** Longer than the session timeout, an election and the maximum replica lag combined. */
+/**
+ * Deadline for the cluster to react to an unresponsive node. It exceeds the session timeout, an election and the maximum replica lag
+ * combined.
+ */
 const SOON_MS = 5000
 
 it('a node receives new metadata even if a controller that it can reach is partitioned from the quorum', () =>

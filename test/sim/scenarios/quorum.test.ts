@@ -93,7 +93,8 @@ describe('a quorum', () => {
         let votes: { readonly candidate: SimNode; readonly voter: SimNode } | undefined
         const isVote = (voter: SimNode, candidate: SimNode): boolean =>
           raftOf(voter).term > term && raftOf(voter).vote === candidate.nodeId && raftOf(candidate).vote === candidate.nodeId
-        // Hide the election from the old leader. The first message that a voter sends after voting carries the vote.
+        // Hold back Raft messages to the old leader, to hide the election from it. Also detect when a vote is sent: it is in the first
+        // message from the voter to the candidate after the voter has voted.
         const unheard = s.cluster.network.hold(({ from, to, path }) => {
           if (path !== QUORUM) return false
           if (to === old.host) return from !== votes?.voter.host

@@ -1,4 +1,7 @@
-/** The fixture of the scripted scenarios: a running cluster with one topic, a history, and the recovery checks at the end. */
+/**
+ * The fixture of the scripted simulation tests (scenarios). It provides a running cluster with one topic, records the clients' operations,
+ * and checks at the end that the cluster recovers and has lost no records.
+ */
 import type { NodeConfig } from '../../../broker/config/node-config.ts'
 import type { Partition } from '../../../broker/partitions/partition.ts'
 import type { Admin } from '../../../client/admin/admin.ts'
@@ -114,7 +117,7 @@ export class Scenario {
     return this.cluster.node(nodeId)
   }
 
-  /** The replica on a node, which must be open. */
+  /** Returns a node's replica of the test partition. Throws if the replica is not open. */
   replicaOn(node: SimNode): Partition {
     const replica = this.cluster.partitionOf(node, TOPIC)
     if (replica === undefined) throw new Error(`node ${node.nodeId} has no open replica`)
@@ -149,7 +152,9 @@ export class Scenario {
     producer.kill()
   }
 
-  /** Registers values sent by other producers, so that the final check accepts them. */
+  /**
+   * Registers record values that a test sent without the fixture's producers, so that the final check does not report them as never sent.
+   */
   writtenElsewhere(values: readonly string[]): void {
     for (const value of values) this.history.sending('elsewhere', TOPIC, value, value).outcome = 'indeterminate'
   }
@@ -207,12 +212,12 @@ export class Scenario {
     )
   }
 
-  /** Holds the Raft messages to a controller, so that its metadata becomes stale. */
+  /** Holds back the Raft messages to a controller until they are released, so that its metadata becomes stale. */
   holdMetadata(nodeId: number): Hold {
     return this.cluster.network.hold(({ to, path }) => to === `n${nodeId}` && path === '/tidemark.v1.Quorum/Send')
   }
 
-  /** Holds the requests that a node sends for one method, or the responses that it would receive. */
+  /** Holds back messages of the gRPC method `call`: the requests that a node sends (`asked by`), or the responses to it (`answered to`). */
   holdCalls(nodeId: number, call: string, kind: 'asked by' | 'answered to'): Hold {
     const isIt = ({ from, to, isAnswer }: CallMessage): boolean =>
       kind === 'asked by' ? from === `n${nodeId}` && !isAnswer : to === `n${nodeId}` && isAnswer

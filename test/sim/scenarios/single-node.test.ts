@@ -6,7 +6,10 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 /** Enough topics to trigger a metadata snapshot. */
 const TOPICS = Array.from({ length: 6 }, (_, at) => `topic-${at}`)
 
-/** Cuts the power during disk operation number `crashAt`, or right after it. Returns the number of operations. */
+/**
+ * Creates topics and sends records, and cuts the power during disk operation number `crashAt`, or right after it if `isBehind` is true.
+ * Returns the number of disk operations.
+ */
 async function write(seed: number, crashAt: number, isBehind: boolean): Promise<number> {
   let steps = 0
   await play({ seed, nodeCount: 1, replicas: 1 }, async (s: Scenario) => {

@@ -21,7 +21,7 @@ class Storm {
     const again = (): void => {
       if (this.#isOver) return
       this.#faults.step()
-      // Repair often enough that a majority forms from time to time.
+      // Repair faults often enough that a majority of the nodes can communicate from time to time.
       if (this.chance() < 0.7) this.#faults.relieve(pick(this.chance, s.cluster.nodes))
       s.cluster.time.after(this.chance() * 800, again)
     }

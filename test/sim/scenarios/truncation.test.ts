@@ -14,7 +14,7 @@ describe('a follower that restarts', () => {
       expect(s.replicaOn(follower).highWatermark).toBe(0)
       follower.kill()
       follower.start()
-      // The follower leaves the ISR, but is the only candidate once the leader dies.
+      // The follower leaves the ISR but remains an eligible leader replica (ELR), so it is the only candidate once the leader dies.
       await s.until('it has left the ISR', () => s.state.isr.join() === `${first}`)
       expect(s.state.elr).toEqual([second])
       leader.kill()
@@ -102,7 +102,7 @@ describe("a follower whose log starts after its leader's log ends", () => {
       await s.until('it is let in', () => s.node(4).isUp)
       await s.cluster.run(s.admin.cluster.electLeaders([{ topic: TOPIC }], { unclean: true }))
       await s.until('it leads', () => s.cluster.partitionOf(s.node(4), TOPIC)?.isLeader === true)
-      // Bypass the history, because the offsets are reused.
+      // Use a producer that the fixture does not track, because its history would report the reused offsets as an anomaly.
       const producer = s.cluster.openClient('p2').tm.producer()
       for (const value of ['one', 'other']) await s.cluster.run(producer.send(TOPIC, { value }))
       s.cluster.network.heal()

@@ -1,4 +1,4 @@
-/** Responses to clients from a stale leader, and from a log that has lost records they had read. */
+/** Tests of what clients receive from a stale leader, and from a partition that has lost records which they had already read. */
 import { describe, expect, it } from 'vitest'
 import { listOffsets, LATEST } from '../../../client/consumer/positions.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -58,7 +58,8 @@ describe('a stale leader that is partitioned from the cluster', () => {
       const client = s.cluster.openClient()
       expect(await probe(s, client, a, old, 3)).toEqual({ produce: 'nothing', fetch: 'ok', fetchedBytes: 0 })
       expect(zombie.log.logEndOffset).toBe(logEndOffset + 1)
-      // The new leader may have committed records beyond this log's end, so the offset must not be reported as out of range.
+      // A fetch beyond the stale leader's log end must not get OFFSET_OUT_OF_RANGE, because the new leader may have committed records
+      // there.
       expect(await probe(s, client, a, old, logEndOffset + 9)).toEqual({
         produce: 'nothing',
         fetch: 'OFFSET_NOT_AVAILABLE',
