@@ -130,7 +130,7 @@ function Page({ route }: { readonly route: Route }) {
   }
 }
 
-/** Moves the focus without following the link, because the router would treat `#main` as a page. */
+/** Handles the "Skip to content" link. It moves the focus without following the link, because the router would treat `#main` as a page. */
 function skip(event: Event): void {
   event.preventDefault()
   document.getElementById('main')?.focus()

@@ -6,13 +6,16 @@ const CHUNK_BYTES = 64 * 1024
 
 export type ContentEncoding = 'gzip' | 'deflate'
 
-/** The output may have `bytes`, plus `ratio` bytes for each byte of input. */
+/** The limit on the decompressed size: `bytes`, plus `ratio` bytes for each byte of compressed input. */
 export interface OutputLimit {
   readonly bytes: number
   readonly ratio: number
 }
 
-/** Throws `INVALID_REQUEST` for corrupt or truncated input, and `LIMIT_EXCEEDED` for too much output. */
+/**
+ * Yields the decompressed chunks of `input`. Throws `INVALID_REQUEST` for corrupt or truncated input, and `LIMIT_EXCEEDED` if the output
+ * exceeds `limit`.
+ */
 export async function* decompress(
   input: AsyncIterable<Buffer> | Iterable<Buffer>,
   encoding: ContentEncoding,
@@ -25,7 +28,10 @@ export async function* decompress(
   let wake = (): void => {}
   stream.on('readable', () => wake()).on('error', () => wake())
 
-  /** Yields the output until `step` calls back. No input is requested meanwhile, so an early response can discard the rest. */
+  /**
+   * Runs `step`, which writes to the zlib stream or ends it, and yields the output until `step` calls back. No read of `input` is pending
+   * meanwhile, so a handler that responds early can discard the rest of the request body.
+   */
   async function* outputOf(step: (done: () => void) => void): AsyncGenerator<Buffer, void, undefined> {
     let isDone = false
     step(() => {

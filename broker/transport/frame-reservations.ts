@@ -1,23 +1,23 @@
 /**
- * The memory that the large frames of one connection hold in a `ReceiveBudget`.
+ * Tracks the memory that one connection has reserved for large request frames, in the budget that all connections share (`ReceiveBudget`).
  *
- * A frame is read into a buffer of its final size, so all of it is reserved before it is read. A sender that then stalls is evicted when
- * other connections need the memory.
+ * A frame is read into a buffer of its final size, so its full size is reserved before it is read. If the sender then stalls while other
+ * connections need the memory, it is evicted: it loses the reservation and is disconnected.
  */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import { type ReceiveBudget, ReceiveShare } from './receive-budget.ts'
 
 export interface ReservationEvents {
-  /** The memory that `tryReserve` could not reserve is now reserved. */
+  /** Called when the memory that `tryReserve` could not reserve at once has been reserved. */
   admitted(): void
-  /** The sender has stalled. The connection must be closed. */
+  /** Called when the sender has stalled and lost its reservation. The connection must be closed. */
   evicted(error: TidemarkError): void
 }
 
 export class FrameReservations {
   readonly #budget: ReceiveBudget
   readonly #events: ReservationEvents
-  /** Frames that have arrived and are not released yet. */
+  /** The reservations of frames that have arrived completely and are not released yet. */
   readonly #held = new Set<ReceiveShare>()
   #arriving: ReceiveShare | undefined
   #stopWaiting: (() => void) | undefined
@@ -31,7 +31,9 @@ export class FrameReservations {
     return this.#stopWaiting !== undefined
   }
 
-  /** Reserves memory for the next frame. If it returns false, call it again after `admitted`. */
+  /**
+   * Reserves memory for the next frame. Returns false if the frame must wait for memory; call this method again after the `admitted` event.
+   */
   tryReserve(bytes: number): boolean {
     if (this.#arriving !== undefined) return !this.isWaiting
     const share = new ReceiveShare((error) => this.#events.evicted(error))
@@ -45,18 +47,21 @@ export class FrameReservations {
     return false
   }
 
-  /** Credits the sender with `bytes` that the socket has delivered. */
+  /** Records that `bytes` of the current frame have arrived, which postpones the sender's eviction for stalling. */
   received(bytes: number): void {
     if (this.#arriving !== undefined && !this.isWaiting) this.#budget.credit(this.#arriving, bytes)
   }
 
-  /** The sender does not count as stalled while the node is not reading the connection. */
+  /** Records whether the node is reading the connection. While it is not, the sender does not count as stalled. */
   setReading(isReading: boolean): void {
     if (isReading) this.received(0)
     else if (this.#arriving !== undefined) this.#budget.exempt(this.#arriving)
   }
 
-  /** A frame is complete. Returns its reservation for `release`; undefined for a small frame, which has none. */
+  /**
+   * Marks the current frame as complete. Returns its reservation, to be passed to `release`, or undefined for a small frame, which has
+   * none.
+   */
   arrived(): ReceiveShare | undefined {
     const share = this.#arriving
     if (share === undefined) return undefined
@@ -70,7 +75,7 @@ export class FrameReservations {
     if (share !== undefined && this.#held.delete(share)) this.#budget.release(share)
   }
 
-  /** Releases everything, because the connection has ended. */
+  /** Releases all reservations. Call it when the connection has closed. */
   close(): void {
     this.#stopWaiting?.()
     this.arrived()

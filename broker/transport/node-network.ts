@@ -18,9 +18,9 @@ export type ConsoleFiles = ReadonlyMap<string, { readonly brotli: Buffer; readon
 
 export interface ServedConsole {
   open(): Promise<ConsoleFiles>
-  /** Undefined until the broker has started. */
+  /** Returns the node's throughput history, or undefined until the broker has started. */
   traffic(): Traffic | undefined
-  /** Undefined if the node coordinates no groups or queues. */
+  /** Returns the lag history of groups and queues, or undefined if the node coordinates none. */
   lags(): LagHistory | undefined
 }
 
@@ -30,7 +30,7 @@ export interface ServedConsole {
 export interface ServedNode {
   readonly broker: () => Broker | undefined
   readonly controllerNode: () => ControllerNode | undefined
-  /** Available from the start. Undefined if authentication is disabled. */
+  /** Authenticates and authorizes callers. It is available before the broker has started, and undefined if authentication is disabled. */
   readonly guard: Guard | undefined
   /** Undefined if the node serves no console. */
   readonly console: ServedConsole | undefined
@@ -50,8 +50,8 @@ export interface Listening {
 }
 
 export interface NodeNetwork {
-  /** Defaults to the standard gRPC dialling. */
+  /** Opens connections to other nodes. Defaults to the standard gRPC dialling. */
   readonly dial?: Dial
-  /** Opens all listeners or none. Rejects with an error such as `ADDRESS_IN_USE`. */
+  /** Opens all listeners. If one fails, none stays open, and the promise rejects with an error such as `ADDRESS_IN_USE`. */
   listen(node: ServedNode, config: NodeConfig, runtime: Runtime, tls: NodeTls | undefined): Promise<Listening>
 }

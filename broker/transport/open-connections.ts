@@ -19,7 +19,10 @@ export class OpenConnections {
     })
   }
 
-  /** Resolves when all connections have closed, which they do after their last response, or after `graceMs`. */
+  /**
+   * Resolves when all connections have closed, or after `graceMs` at the latest. On a stopping node, each connection closes itself after
+   * its last response.
+   */
   async drain(graceMs: number): Promise<void> {
     if (this.#sockets.size === 0) return
     const drained = Promise.withResolvers<void>()

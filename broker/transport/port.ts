@@ -18,7 +18,7 @@ import type { Protocol } from '../monitoring/node-status.ts'
 
 export interface PortOptions {
   readonly listen: readonly ListenAddress[]
-  /** The limit for all listeners together. */
+  /** The maximum number of open connections, on all listeners together. */
   readonly connectionsMax: number
   readonly handshakeTimeoutMs: number
 }
@@ -44,7 +44,7 @@ export interface PortHandlers {
 export interface PortTls {
   /** Whether plaintext connections are rejected. */
   readonly isRequired: boolean
-  /** Performs the handshake. If `refusal` is set, the client must be sent that error instead of being served. */
+  /** Performs the TLS handshake and calls `secured`. If `refusal` is set, the client must be sent that error instead of being served. */
   accept(socket: net.Socket, secured: (tlsSocket: TLSSocket, refusal: TidemarkError | undefined) => void): void
 }
 
@@ -54,7 +54,7 @@ export type DetectedProtocol = Protocol | 'direct'
 /** The number of bytes needed to detect the protocol. */
 const SNIFF_BYTES = 4
 
-/** A Kafka request starts with its 4-byte length, which is at most 100 MiB. */
+/** The highest first byte of a Kafka connection. A request starts with its 4-byte big-endian length, which is at most 100 MiB. */
 const KAFKA_FIRST_BYTE_MAX = 0x06
 
 /** The content type of a TLS handshake record. */
@@ -138,7 +138,8 @@ export class Ports {
       server.once('error', failed)
       server.listen({ host, port, backlog: 1024 }, () => {
         server.removeListener('error', failed)
-        // For example, no file descriptors are left. The new connection is lost, but existing ones are not affected.
+        // Accepting a connection can fail, for example if no file descriptors are left. The new connection is lost, but existing ones are
+        // not affected.
         server.on('error', (error) => this.#log.warn('connection.accept-failed', { error }))
         resolve((server.address() as net.AddressInfo).port)
       })
@@ -248,7 +249,10 @@ function protocolOf(start: string): DetectedProtocol | undefined {
   return start.charCodeAt(0) <= KAFKA_FIRST_BYTE_MAX ? 'kafka' : undefined
 }
 
-/** The other end of a connection, named as grpc-js names it: the budget of a connection is found by this name. */
+/**
+ * Returns the remote address of a connection as `host:port`. The format must match that of grpc-js, because a connection's memory budget is
+ * looked up by this string.
+ */
 export function peerOf(socket: net.Socket): string {
   const { remoteAddress, remotePort } = socket
   if (remoteAddress === undefined) return 'unknown'

@@ -1,10 +1,12 @@
 /**
  * Bounds the memory of requests that are still arriving, on all connections together.
  *
- * A request is charged for the bytes that have arrived, not for those that it announces, so a slow sender holds little. It may receive more
- * only while its whole remainder would fit. The request that was admitted last can therefore always finish, and partly received requests
- * cannot deadlock (the banker's algorithm). While memory is short, senders that stall are evicted. Very large requests leave part of the
- * budget free, so that slow uploads do not hold up ordinary batches.
+ * A request is charged for the bytes that have arrived, not for its declared size, so a slow sender holds little memory. It may receive
+ * more only while all its remaining bytes would fit in the budget. The request that was admitted last can therefore always finish, and
+ * partly received requests cannot deadlock (the banker's algorithm).
+ *
+ * While memory is short, a request whose sender stalls is evicted: it fails and loses its memory. Very large requests must leave part of
+ * the budget free, so that slow uploads do not hold up ordinary batches.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { SMALL_FRAME_BYTES } from '../../protocol/frame-reader.ts'
@@ -12,12 +14,15 @@ import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import { ByteBudget } from '../limits/backpressure.ts'
 import { BYTES_PER_SECOND_MIN } from './receive-timeouts.ts'
 
-/** How far a sender may fall behind `BYTES_PER_SECOND_MIN` while other requests need its memory. */
+/**
+ * How many milliseconds a sender may fall behind the minimum rate (`BYTES_PER_SECOND_MIN`). Beyond that, its request fails if other
+ * requests need its memory.
+ */
 export const LAG_MAX_MS = 5000
 
 const EVICTION_INTERVAL_MS = 1000
 
-/** The fraction of a budget that is kept for requests of at most `ORDINARY_FRACTION` of it. */
+/** The fraction of a budget that large requests must leave free. A request is large if it exceeds `ORDINARY_FRACTION` of the budget. */
 const HEADROOM_FRACTION = 1 / 8
 const ORDINARY_FRACTION = 1 / 32
 
@@ -35,7 +40,10 @@ export class ReceiveShare {
    * sender.
    */
   stalledAtMs: number = Number.POSITIVE_INFINITY
-  /** Called after the budget has released the share. It must fail the request and drop its bytes. */
+  /**
+   * Called when the sender has stalled and the budget has taken back its memory. The callback must fail the request and drop its buffered
+   * bytes.
+   */
   readonly evicted: (error: TidemarkError) => void
 
   constructor(evicted: (error: TidemarkError) => void) {
@@ -53,7 +61,10 @@ export class ReceiveBudget {
   readonly #bytes: ByteBudget
   readonly #runtime: BudgetRuntime
   readonly #holders = new Set<ReceiveShare>()
-  /** Not a FIFO queue: the request that can finish may be behind one that cannot. */
+  /**
+   * The requests that wait for memory. They are not admitted in strict FIFO order, because the only request that can finish may be behind
+   * one that cannot.
+   */
   readonly #waiters = new Map<ReceiveShare, Waiter>()
   #evictionTimer: Timer | undefined
 
@@ -83,18 +94,24 @@ export class ReceiveBudget {
     return () => this.#endWait(share)
   }
 
-  /** Postpones the eviction of `share`, because `bytes` of its request have arrived. */
+  /** Records that `bytes` of a request have arrived, which postpones its eviction for stalling. */
   credit(share: ReceiveShare, bytes: number): void {
     const earnedMs = (1000 * bytes) / BYTES_PER_SECOND_MIN
     share.stalledAtMs = Math.min(share.stalledAtMs + earnedMs, this.#runtime.clock.monotonic() + LAG_MAX_MS)
   }
 
-  /** The node is not waiting for the sender, so `share` is not evicted until it grows or is credited again. */
+  /**
+   * Protects a request from eviction for stalling, while the node is not waiting for its sender. The protection ends when `share` grows or
+   * `credit` is called.
+   */
   exempt(share: ReceiveShare): void {
     share.stalledAtMs = Number.POSITIVE_INFINITY
   }
 
-  /** Afterwards the share is empty and can be used again. */
+  /**
+   * Returns the memory of `share` to the budget, and admits the waiting requests that now fit. Afterwards the share is empty and can be
+   * used again.
+   */
   release(share: ReceiveShare): void {
     const charged = chargeOf(share.size)
     share.size = 0
@@ -149,7 +166,10 @@ export class ReceiveBudget {
   }
 }
 
-/** Small requests are not charged, so that large ones never delay them. Each connection may use that much memory outside the budget. */
+/**
+ * Returns the bytes that a request of `size` counts against the budget. Small requests count as 0, so that large ones never delay them.
+ * Each connection may therefore hold up to `SMALL_FRAME_BYTES` outside the budget.
+ */
 function chargeOf(size: number): number {
   return size > SMALL_FRAME_BYTES ? size : 0
 }

@@ -23,7 +23,7 @@ let found: { readonly fields: ReadFields | undefined } | undefined
 
 /** Calls `received` for each chunk. The chunk is only valid until the callback returns. */
 export function readReused(socket: net.Socket, received: (chunk: Buffer) => void): void {
-  // Delivers bytes that are already buffered, and is the fallback.
+  // The `data` event delivers the bytes that are already buffered. It is also the fallback if the reused buffer cannot be installed.
   socket.on('data', received)
   const { fields } = (found ??= { fields: findFields() })
   const internals = socket as SocketInternals

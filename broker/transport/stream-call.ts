@@ -17,7 +17,7 @@ export interface StreamCall<Request, Response> {
   /** Stops reading until `resume`. Requests that were already read may still be delivered. */
   pause(): void
   resume(): void
-  /** `sent` is called once the response has been written, and not at all if the connection is lost before that. */
+  /** Sends a response. `sent` is called once the response has been written, and not at all if the connection is lost before that. */
   send(response: Response, sent?: () => void): void
   /** Ends the stream once everything is sent. */
   end(): void

@@ -14,14 +14,14 @@ import { Ports } from './port.ts'
 import type { BudgetRuntime } from './receive-budget.ts'
 
 /**
- * gRPC is loaded this long after startup even if no client has used it. By the time one does, an upgrade may have replaced the program's
- * files.
+ * The delay after startup at which the gRPC code is loaded, even if no client has used it. Waiting for the first gRPC client is unsafe,
+ * because an upgrade may have replaced the program's files by then.
  */
 const GRPC_AFTER_MS = 1000
 
 /** Serves the connections of one protocol. */
 interface ProtocolServer {
-  /** `listenerIndex` identifies the listener that accepted the socket. */
+  /** Serves a new connection. `listenerIndex` identifies the listener that accepted the socket. */
   inject(socket: net.Socket, listenerIndex: number): void
   /** Gives requests in flight `graceMs` to finish. */
   drain(graceMs: number): Promise<void>
@@ -44,7 +44,10 @@ class LazyServer {
     })
   }
 
-  /** The socket buffers its input while the server loads. A client that is disconnected because the node is starting will reconnect. */
+  /**
+   * Loads the protocol's server and passes the connection to it. The socket buffers its input meanwhile. If loading fails, for example
+   * because the node is still starting, the connection is closed and the client reconnects.
+   */
   async inject(socket: net.Socket, listenerIndex: number): Promise<void> {
     try {
       const server = await this.#server.load()
@@ -56,7 +59,7 @@ class LazyServer {
   }
 
   load(): void {
-    // The next connection retries the load, and logs the error.
+    // A failure is ignored here. The next connection retries the load, and logs the error.
     this.#server.load().catch(() => {})
   }
 
@@ -67,7 +70,10 @@ class LazyServer {
   }
 }
 
-/** By default, one IP address may use 90% of the connections, which leaves some for others. */
+/**
+ * Returns the connection limits per IP address. By default, one address may use 90% of the node's connections, which leaves some for other
+ * addresses.
+ */
 function perAddress({ connectionsMax, connectionsPerAddressMax, newConnectionsPerAddressMax }: Limits): AddressLimitsOptions {
   return { openMax: connectionsPerAddressMax || Math.ceil(connectionsMax * 0.9), perSecondMax: newConnectionsPerAddressMax }
 }

@@ -64,7 +64,7 @@ export interface CallOptions {
 /** An error response from a node, or a network failure. */
 export class CallError extends Error {
   readonly code: string
-  /** Whether a change may have taken effect. Undefined if the node did not report it. */
+  /** `failed` if the request had no effect, and `indeterminate` if it may have taken effect. Undefined if the node reported neither. */
   readonly outcome: 'failed' | 'indeterminate' | undefined
 
   constructor(code: string, message: string, outcome?: CallError['outcome']) {
@@ -101,7 +101,10 @@ export function setOwnNode(nodeId: number | undefined): void {
   ownNodeSettled.resolve()
 }
 
-/** Requests for another node are proxied through the node that served the page, because the page may only connect to its own origin. */
+/**
+ * Returns the URL path that reaches `path` on the given node. Requests for another node are proxied through the node that served the page,
+ * because the page may only connect to its own origin.
+ */
 export function pathAt(node: number | undefined, path: string): string {
   return node === undefined || node === ownNode ? path : `/nodes/${node}${path}`
 }
@@ -136,7 +139,7 @@ export async function httpRequest(path: string, init: RequestInit = {}, expected
   headers.set('x-requested-with', 'tidemark-console')
   let response: Response
   try {
-    // The Fetch standard counts client certificates as credentials, so `omit` may withhold them.
+    // Use `same-origin`, not `omit`: the Fetch standard counts client certificates as credentials, so `omit` may withhold them.
     response = await fetch(path, { ...init, headers, credentials: 'same-origin' })
   } catch (error) {
     if (init.signal?.aborted) throw error

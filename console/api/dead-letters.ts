@@ -1,4 +1,4 @@
-/** Lists, redrives and drops the dead letters of a queue, through the pages of the `DeadLetters` service. */
+/** Lists, redrives and drops the dead letters of a queue, with the paginated calls of the `DeadLetters` service. */
 import type { DeadLetter as LetterMessage } from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { numberOf } from '../parts/format.ts'
 import { call, CallError, type Json } from './call.ts'
@@ -13,12 +13,12 @@ interface QueueName {
 }
 
 export interface DeadLetterListing {
-  /** The first letters, without their values. */
+  /** The first dead letters of the queue, without their record values. */
   readonly letters: readonly DeadLetter[]
   readonly count: number
-  /** False: counting took too long, and there are more letters than `count`. */
+  /** False if counting timed out or a request failed. There may then be more dead letters than `count`. */
   readonly isComplete: boolean
-  /** Letters per failure reason, the most frequent first. */
+  /** The number of dead letters for each failure reason, the most frequent first. */
   readonly reasons: readonly (readonly [reason: string, count: number])[]
 }
 
@@ -51,17 +51,20 @@ export async function listDeadLetters(queue: QueueName, shownMax: number, signal
 
 export interface DeadLetterChange extends QueueName {
   readonly action: 'redrive' | 'drop'
-  /** Only letters with exactly this failure reason. Undefined: all. */
+  /** Selects only the dead letters with exactly this failure reason. Undefined selects all. */
   readonly reason: string | undefined
 }
 
 export interface ChangeProgress {
   readonly count: number
-  /** Skipped letters per reason. */
+  /** The number of dead letters that were skipped, by the reason for skipping them. */
   readonly skipped: ReadonlyMap<string, number>
 }
 
-/** Calls `onProgress` after each page. When the signal aborts, it stops after the page in flight. */
+/**
+ * Redrives or drops the selected dead letters page by page, and calls `onProgress` after each page. When the signal aborts, it stops after
+ * the page in flight.
+ */
 export async function changeDeadLetters(
   { action, reason, ...queue }: DeadLetterChange,
   signal: AbortSignal,
@@ -81,7 +84,10 @@ export async function changeDeadLetters(
   return { count, skipped }
 }
 
-/** Each page request has an idempotency key, so it is safe to retry even if the outcome of an attempt is unknown. */
+/**
+ * Runs the request for one page, and retries transient errors with backoff. The request has an idempotency key, so a retry is safe even if
+ * the outcome of an attempt is unknown.
+ */
 async function retried<Result>(attempt: () => Promise<Result>, signal: AbortSignal): Promise<Result> {
   for (let attempts = 1; ; attempts++) {
     try {

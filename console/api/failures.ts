@@ -1,7 +1,7 @@
 /** Classifies failed requests, and retries reads. */
 import { CallError } from './call.ts'
 
-/** Errors that can occur after a change was applied. A number is the status of a proxy. */
+/** The error codes that can occur after a change was applied. A 5xx number is the HTTP status from a proxy. */
 const INDETERMINATE = /^(UNAVAILABLE|REQUEST_TIMED_OUT|SHUTTING_DOWN|INTERNAL|CANCELLED|NOT_ENOUGH_REPLICAS_AFTER_APPEND|5\d\d)$/
 
 /** Whether a change that failed with this error may still have been applied. */
@@ -23,11 +23,14 @@ export function isPermanent(error: unknown): boolean {
   return isDenied(error) || isOutOfRange(error) || (error instanceof CallError && /^(INVALID_|UNKNOWN_|UNSUPPORTED)/.test(error.code))
 }
 
-/** Runs `read` with a signal that also aborts after `timeoutMs`. A stalled node keeps its connections open. */
+/**
+ * Runs `read` with a signal that also aborts after `timeoutMs`. The timeout is needed because a stalled node keeps its connections open
+ * without responding.
+ */
 export async function withTimeout<T>(timeoutMs: number, signal: AbortSignal, read: (signal: AbortSignal) => Promise<T>): Promise<T> {
   const timeout = new AbortController()
   const error = new CallError('REQUEST_TIMED_OUT', `The cluster did not respond within ${timeoutMs / 1000} s.`)
-  // A request that several loads share does not take the signal, so the abort alone would not end the wait for it.
+  // The timeout also rejects this promise, because a request that several callers share ignores the abort signal.
   const expired = Promise.withResolvers<never>()
   const timer = setTimeout(() => {
     expired.reject(error)
@@ -49,12 +52,12 @@ export function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms))
 }
 
-/** Longer than a long poll, and longer than the time a node spends on retries during a failover. */
+/** The timeout of a read request. It is longer than a long poll, and longer than the time a node spends on retries during a failover. */
 export const READ_TIMEOUT_MS = 45_000
 
 export interface Retries {
   readonly signal: AbortSignal
-  /** Called with each error that is retried, and with undefined when a retry has succeeded. */
+  /** Called with each error that is retried, and with undefined when the retries end in success or in a permanent error. */
   readonly onRetry: (error: Error | undefined) => void
 }
 

@@ -2,7 +2,7 @@
 import { httpRequest, pathAt } from './call.ts'
 import { queryAllNodes } from './nodes.ts'
 
-/** One value per entry of `times`; null if the value is unknown. */
+/** The lag over time, in records and in milliseconds. Each series has one value per entry of `times`, or null if the value is unknown. */
 export interface LagCurve {
   /** Unix time in seconds, on the browser's clock. */
   readonly times: readonly number[]
@@ -23,8 +23,8 @@ interface LagResponse {
 }
 
 /**
- * Returns one curve per reader. Queries every node, because a queue's partitions are spread over several nodes and a group changes its
- * coordinator on failover.
+ * Returns the lag history of each consumer group or queue in `readers`. It queries every node, because a queue's partitions are spread over
+ * several nodes and a group changes its coordinator on failover.
  */
 export async function lagsOf(readers: readonly Reader[], signal: AbortSignal): Promise<readonly LagCurve[]> {
   if (readers.length === 0) return []

@@ -1,11 +1,17 @@
-/** The live view: long polls from a cursor that outlasts failed requests, so that no record is lost or repeated. */
+/**
+ * The live view of a topic, which long-polls for new records. It keeps its offsets across failed requests, so that a retry neither loses
+ * nor repeats a record.
+ */
 import { numberOf, plural } from '../parts/format.ts'
 import { backoffMs, isOutOfRange, type Retries, sleep, withRetries } from './failures.ts'
 import { type Message, readPage } from './records.ts'
 import { type Topic, topicNamed } from './topics.ts'
 
 const PAGE_RECORDS = 200
-/** After this many consecutive full pages, the view skips to the end. Together with `PAUSE_MS`, this bounds the load on the node. */
+/**
+ * After this many consecutive full pages of records, the live view skips to the end of the topic. Together with `PAUSE_MS`, this bounds the
+ * load on the node.
+ */
 const FULL_PAGES_MAX = 5
 const PAUSE_MS = 500
 
@@ -13,20 +19,20 @@ export interface LiveSource {
   readonly topic: string
   /** The next offset of each partition. It is advanced in place, so a view that is switched off and on continues where it stopped. */
   readonly cursor: Map<number, number>
-  /** Partitions that the cursor lacks, such as those added later, are read from their first record. */
+  /** Whether to also read the partitions that are not in `cursor`, such as those added later. They are read from their first record. */
   readonly followsGrowth: boolean
   /** Maximum number of bytes read from each value. */
   readonly valueBytes: number
 }
 
 export interface LiveListener extends Retries {
-  /** The oldest first. */
+  /** Called with each batch of new messages, the oldest first. */
   readonly onMessages: (messages: readonly Message[]) => void
   /** Called with the reason when records were skipped. */
   readonly onSkip: (reason: string) => void
 }
 
-/** Runs until the signal aborts. Rejects with an error that a retry cannot fix. */
+/** Polls for new records and passes them to `listener`, until the signal aborts. Rejects if an error occurs that a retry cannot fix. */
 export async function followRecords(source: LiveSource, listener: LiveListener): Promise<void> {
   const { signal, onMessages, onSkip } = listener
   for (let fullPages = 0; !signal.aborted; await sleep(PAUSE_MS)) {
@@ -59,7 +65,10 @@ function queryOf({ cursor, followsGrowth, valueBytes }: LiveSource, fromEnd: boo
   }
 }
 
-/** Moves the cursor to the nearest offsets that exist. Returns false if it has not moved: the leader in question has not responded. */
+/**
+ * Moves each out-of-range offset of the cursor to the nearest offset that exists. Returns false if no offset has moved, which happens if
+ * the leader of the affected partition has not responded.
+ */
 function moveIntoRange({ cursor, followsGrowth }: LiveSource, { partitions }: Topic, onSkip: LiveListener['onSkip']): boolean {
   let hasMoved = false
   for (const { about, log } of partitions) {

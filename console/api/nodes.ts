@@ -1,4 +1,4 @@
-/** Queries every node for data that only its leader or coordinator has, and merges the responses. */
+/** Queries every node for data that only a partition's leader or a group's coordinator has, and merges the responses. */
 import type { NodeDescription } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type { GroupDescription } from '../../protocol/gen/tidemark/v1/groups.ts'
 import type { DiskUsage as DiskUsageMessage, PartitionLogDescription } from '../../protocol/gen/tidemark/v1/log.ts'
@@ -20,7 +20,10 @@ export function nodesOf(): Promise<readonly Node[]> {
 /** Timeout per node, so that a stalled node does not hold back the responses of the others. */
 const NODE_TIMEOUT_MS = 10_000
 
-/** One response from each broker. A node that is down or fails is reported as a gap. Rejects if all fail. */
+/**
+ * Sends `request` to each live broker and returns the responses. A broker that is down or fails is reported on the page as missing data.
+ * Rejects if no broker responds.
+ */
 export async function queryAllNodes<T>(
   signal: AbortSignal,
   request: (node: number, signal: AbortSignal) => Promise<T>,
@@ -50,7 +53,7 @@ export async function logsOf(topic: string | undefined, signal: AbortSignal): Pr
   return responses.flatMap(({ partitions }) => partitions).filter(({ error }) => !error)
 }
 
-/** By node id. A node of an older version reports none. */
+/** Returns the disk usage of each broker, by node id. It is undefined for a node of an older version. */
 export async function diskUsageOfAll(signal: AbortSignal): Promise<ReadonlyMap<number, DiskUsage | undefined>> {
   return new Map(
     await queryAllNodes(signal, async (node, own) => {
@@ -66,10 +69,12 @@ export async function coordinatorOf(group: string, signal?: AbortSignal): Promis
   return Number(checked(coordinators[0]).nodeId)
 }
 
-/** The limit of one `DescribeGroups` request. */
+/** The maximum number of groups in one `DescribeGroups` request. */
 const DESCRIBED_MAX = 1000
 
-/** Groups with their lag: up to `DESCRIBED_MAX` per coordinator, those with members first. */
+/**
+ * Describes the consumer groups, including their lag. Returns at most `DESCRIBED_MAX` per coordinator, preferring groups that have members.
+ */
 export async function describedGroups(signal: AbortSignal): Promise<readonly Group[]> {
   const responses = await queryAllNodes(signal, async (node, own) => {
     const { groups, loadingPartitions } = await call('Groups', 'listGroups', {}, { node, signal: own })
@@ -101,7 +106,7 @@ export interface Reason {
 export interface Health {
   readonly nodeId: number
   readonly status: 'healthy' | 'unhealthy'
-  /** Reasons and warnings require `describe` on the cluster. */
+  /** Why the node is unhealthy. `reasons` and `warnings` are present only if the user has `describe` on the cluster. */
   readonly reasons?: readonly Reason[]
   readonly warnings?: readonly Reason[]
 }
@@ -109,7 +114,7 @@ export interface Health {
 export function healthOfAll(signal: AbortSignal): Promise<readonly Health[]> {
   return queryAllNodes(signal, async (node, own) => {
     const body = await (await httpRequest(pathAt(node, '/healthz'), { signal: own }, [503])).json()
-    // An unreachable node has the same status as an unhealthy one.
+    // HTTP status 503 can also mean that the node is unreachable. The body is then an error, without a `status` field.
     if (body.status === undefined) throw new CallError(body.code, body.message)
     return { ...body, nodeId: node }
   })

@@ -9,7 +9,10 @@ const MECHANISMS = [
   { mechanism: 'SCRAM-SHA-512', hash: 'SHA-512', bits: 512 },
 ] as const
 
-/** Equal to the iteration count that nodes report for unknown users. A different count would reveal which users exist. */
+/**
+ * The SCRAM iteration count. It equals the count that nodes report for unknown users, because a different count would reveal which users
+ * exist.
+ */
 const ITERATIONS = 4096
 const SALT_BYTES = 16
 

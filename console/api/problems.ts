@@ -1,4 +1,4 @@
-/** Derives the problems that the overview lists from the state of the cluster. Pure. */
+/** Pure functions that derive the problems listed on the overview page from the state of the cluster. */
 import type { PushDescription } from '../../protocol/gen/tidemark/v1/push.ts'
 import type { Schedule } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { count, numberOf, plural, span } from '../parts/format.ts'
@@ -11,9 +11,9 @@ import { isDeadLetterTopic, RECENT_MS, sourceFinder } from './recent-dead-letter
 type Webhook = Json<PushDescription>
 
 export interface Finding {
-  /** `idle`: intended by an operator, so not a fault. */
+  /** The severity. `idle` is a state that an operator intended, such as a pause, and is not a fault. */
   readonly tone: 'bad' | 'warn' | 'idle'
-  /** One or two words, such as `stalled`. */
+  /** A status label of one or two words, such as `stalled`. */
   readonly state: string
   readonly subject?: { readonly name: string; readonly href: string }
   readonly text: string
@@ -22,33 +22,33 @@ export interface Finding {
 
 export interface Section {
   readonly title: string
-  /** The page that lists everything of this kind. */
+  /** The link to the page that lists all resources of this section, such as all queues. */
   readonly href: string
-  /** The most severe first. */
+  /** The problems in this section, the most severe first. */
   readonly findings: readonly Finding[]
 }
 
-/** Data that has not loaded yet is represented by an empty collection. */
+/** The data that is checked for problems. Data that has not loaded yet is an empty collection. */
 export interface ClusterState {
   readonly nowMs: number
   readonly nodes: readonly Node[]
   readonly health: readonly Health[]
-  /** The result of `replicaProblemOf` for all partitions. */
+  /** A description of the leaderless or under-replicated partitions, or undefined if there are none. */
   readonly partitionTrouble: string | undefined
   readonly groups: readonly Group[]
   readonly queues: readonly Queue[]
   readonly webhooks: readonly Webhook[]
   readonly schedules: readonly Json<Schedule>[]
-  /** The result of `recentDeadLetters`. */
+  /** The number of dead letters written in the last hour, by dead-letter topic. */
   readonly deadLetters: ReadonlyMap<string, number>
 }
 
-/** A backlog without progress for this long is stalled. */
+/** A queue or a group counts as stalled if it has a backlog and has made no progress for this long. */
 export const STALLED_MS = 5 * 60_000
 
 const SEVERITY = { bad: 0, warn: 1, idle: 2 }
 
-/** Only sections with findings. */
+/** Returns the problems of the cluster, grouped into sections. Sections without problems are omitted. */
 export function problemsOf(state: ClusterState): readonly Section[] {
   const { nowMs, groups, queues, webhooks, schedules } = state
   // A webhook is also a queue, whose group is the name of the webhook.
@@ -71,7 +71,7 @@ export function problemsOf(state: ClusterState): readonly Section[] {
   const sections: Section[] = [
     { title: 'Cluster', href: hrefOf(['cluster']), findings: clusterFindings(state) },
     { title: 'Webhooks', href: hrefOf(['webhooks']), findings: webhooks.flatMap(ofWebhook) },
-    // Separate, so that many stalled queues cannot push a warning about data loss out of the list.
+    // Queue warnings have their own section, so that many stalled queues cannot push a warning about data loss out of the list.
     { title: 'Queue warnings', href: hrefOf(['queues']), findings: warnings },
     { title: 'Queues', href: hrefOf(['queues']), findings: queues.toSorted((a, b) => b.ready - a.ready).flatMap(ofQueue) },
     { title: 'Consumer groups', href: hrefOf(['groups']), findings: groups.flatMap(groupFindings) },
@@ -95,13 +95,13 @@ function clusterFindings({ nodes, health, partitionTrouble, queues }: ClusterSta
     .filter(({ alive }) => !alive)
     .map(({ nodeId }) => ({ tone: 'bad', state: 'down', subject: subjectOf(nodeId), text: 'it sends no heartbeats', code: 'SILENT' }))
   const warnings: Finding[] = []
-  // The queue's own warning is preferred, because it links to the queue.
+  // Omit a node's warning if a queue reports the same code. The queue's warning is more useful, because it links to the queue.
   const queueCodes = new Set(queues.flatMap((queue) => queue.warnings.map(({ code }) => code)))
   const seen = new Set<string>()
   const isNew = ({ code, message }: Reason): boolean => {
     const key = `${code} ${message}`
     if (queueCodes.has(code) || seen.has(key)) return false
-    // Other warnings are about the node that reports them, even if their texts are equal.
+    // Only queue warnings are deduplicated across nodes. Any other warning is about the node that reports it, even if the texts are equal.
     if (code.startsWith('QUEUE_')) seen.add(key)
     return true
   }
@@ -119,14 +119,18 @@ function clusterFindings({ nodes, health, partitionTrouble, queues }: ClusterSta
   return [...errors, ...warnings]
 }
 
-/** The most important finding about a webhook. `queue` is undefined before its first lease, or while queues are not loaded. */
+/**
+ * Returns the most important problem of a webhook, if it has one. `queue` is the queue that the webhook delivers from. It is undefined
+ * until the webhook first leases records, and while the queues are not loaded.
+ */
 function webhookFinding({ paused, trouble, nodes }: Webhook, queue: Queue | undefined, nowMs: number): Finding | undefined {
   const backlog = queue && backlogFinding(queue, nowMs)
   if (paused) return backlog?.tone === 'idle' ? backlog : undefined
   const blocked = trouble || nodes.find((node) => node.trouble !== '')?.trouble
   if (blocked) return { tone: 'bad', state: 'blocked', text: blocked }
   const isRetrying = queue !== undefined && queue.delayed > 0
-  // The last request of an idle webhook stays in its history indefinitely.
+  // A failed last request counts only if it is recent or records are waiting for a retry, because an idle webhook keeps its last request in
+  // its history indefinitely.
   const failure = nodes
     .flatMap(({ attempts }) => attempts.slice(0, 1))
     .find(({ problem, timeMs }) => problem !== '' && (isRetrying || nowMs - numberOf(timeMs) < RECENT_MS))
@@ -143,7 +147,7 @@ function webhookFinding({ paused, trouble, nodes }: Webhook, queue: Queue | unde
 /** Reports a queue that has waiting jobs and is paused or stalled. */
 export function backlogFinding(queue: Queue, nowMs: number): Finding | undefined {
   const { topic, ready, delayed, leased, oldestAgeMs, lastCompletedMs, lastDeadLetterMs, isPaused } = queue
-  // Dead letters wait for an operator, not for a worker.
+  // A dead-letter topic never counts as stalled, because its records wait for an operator, not for a worker.
   if (ready + delayed === 0 || isDeadLetterTopic(topic)) return undefined
   const backlog = `${count(ready)} ready, ${count(delayed)} delayed, ${count(leased)} in flight`
   if (isPaused) return { tone: 'idle', state: 'paused', text: backlog }
@@ -170,7 +174,10 @@ function groupFindings({ group, paused, members, partitions }: Group): Finding[]
   return [{ tone: 'warn', state: 'stalled', subject, text }]
 }
 
-/** Counts come from the dead-letter topics. A user who may not describe those still gets the time of a queue's last dead letter. */
+/**
+ * Reports the dead letters of the last hour. The counts come from the dead-letter topics. A user who may not describe those topics gets the
+ * time of each queue's last dead letter instead.
+ */
 function deadLetterFindings({ nowMs, queues, groups, deadLetters }: ClusterState, subjectOf: (queue: Queue) => Subject): Finding[] {
   const findQueue = sourceFinder(queues)
   const findGroup = sourceFinder(

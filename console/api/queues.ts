@@ -6,7 +6,10 @@ import { reportGap } from './gaps.ts'
 
 export type QueuePartition = Json<QueueDescription>
 
-/** One group on one topic. `QueueDescription` in queues.proto defines the counts. */
+/**
+ * A queue is one group of workers on one topic. Its counts are summed over the partitions, and are defined by `QueueDescription` in
+ * queues.proto.
+ */
 export interface Queue {
   readonly topic: string
   readonly group: string
@@ -20,16 +23,16 @@ export interface Queue {
   readonly compacted: number
   readonly purged: number
   readonly oldestAgeMs: number
-  /** 0: never. */
+  /** When a job was last completed, in milliseconds since 1970. 0 if none has been. */
   readonly lastCompletedMs: number
-  /** 0: never. */
+  /** When a job was last dead-lettered, in milliseconds since 1970. 0 if none has been. */
   readonly lastDeadLetterMs: number
   readonly isPaused: boolean
-  /** One for each code: the first partition's, with the number of further partitions that have it. */
+  /** One warning per code, taken from the first partition that has it. `others` is the number of further partitions with that code. */
   readonly warnings: readonly (QueueWarning & { readonly others: number })[]
 }
 
-/** The partitions of one queue, or of all. */
+/** Describes the partitions of the queue with the given topic and group, or of all queues if `name` is empty. */
 export async function queuePartitionsOf(
   name: { readonly topic?: string; readonly group?: string },
   signal: AbortSignal,
@@ -43,7 +46,7 @@ export async function queuesOf(signal: AbortSignal): Promise<readonly Queue[]> {
   return [...Map.groupBy(await queuePartitionsOf({}, signal), queueKey).values()].map(sumOf)
 }
 
-/** Unique, because a topic name contains no space. */
+/** Returns a key that identifies a queue. It is unique, because a topic name contains no space. */
 export function queueKey({ topic, group }: { readonly topic: string; readonly group: string }): string {
   return `${topic} ${group}`
 }

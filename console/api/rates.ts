@@ -5,13 +5,16 @@ import { queryAllNodes } from './nodes.ts'
 export interface Rates {
   /** Unix time in seconds. */
   readonly times: readonly number[]
-  /** This and the following series are rates per second. */
+  /** Records written per second, for each entry of `times`. The two byte series are also per second. */
   readonly recordsIn: readonly number[]
   readonly bytesIn: readonly number[]
   readonly bytesOut: readonly number[]
 }
 
-/** Sums the rates of all nodes. Samples are aligned from the newest one, because sampling times differ by less than one interval. */
+/**
+ * Sums the rates of all nodes. Samples are matched by position, counting back from the newest, because the nodes' sampling times differ by
+ * less than one interval.
+ */
 export async function ratesOf(signal: AbortSignal): Promise<Rates> {
   const responses = await queryAllNodes(
     signal,

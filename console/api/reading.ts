@@ -69,7 +69,7 @@ export class Reading {
     return message as Message
   }
 
-  /** Reads until a message is buffered or the range ends. In a compacted topic, a whole chunk may be empty. */
+  /** Reads chunks of a partition until a message is buffered or its offset range ends. In a compacted topic, a whole chunk may be empty. */
   async #fill(source: Source): Promise<void> {
     while (source.buffered.length === 0 && source.from < source.to) {
       const from = this.#isBackwards ? Math.max(source.from, source.to - CHUNK_OFFSETS) : source.from
@@ -82,7 +82,10 @@ export class Reading {
     }
   }
 
-  /** Moves the start of `source` past the records that were deleted since the list began. Throws any other error. */
+  /**
+   * Handles `OFFSET_OUT_OF_RANGE` by moving the start of `source` past the records that were deleted after reading began. Rethrows any
+   * other error.
+   */
   async #skipDeleted(source: Source, from: number, error: unknown): Promise<undefined> {
     if (!isOutOfRange(error)) throw error
     const [start = 0] = await withRetries(this.#retries, (signal) => offsetsAt(this.#topic, [source.partition], 'earliest', signal))

@@ -9,15 +9,18 @@ import { queryAllNodes } from './nodes.ts'
 /** How long a dead letter counts as new. */
 export const RECENT_MS = 3_600_000
 
-/** Each partition takes two of the 10,000 entries that a `ListOffsets` request may have. */
+/** The maximum number of partitions per `ListOffsets` request. Each partition takes two of the 10,000 entries that a request may have. */
 const PARTITIONS_PER_REQUEST = 5000
 
-/** `protocol/dead-letters.ts` defines the names: `<topic>.<group>.dead`, or a prefix of that with a hash. */
+/**
+ * Whether a topic has the name of a dead-letter topic: `<topic>.<group>.dead`, or a shortened form with a hash. `protocol/dead-letters.ts`
+ * defines these names.
+ */
 export function isDeadLetterTopic(name: string): boolean {
   return /.(\..+|-[0-9a-f]{8})\.dead$/.test(name)
 }
 
-/** The length to which a name is cut before the hash is appended. */
+/** The length to which a long dead-letter topic name is cut before the hash is appended. */
 const STEM_MAX = 235
 
 interface Source {
@@ -25,7 +28,10 @@ interface Source {
   readonly group: string
 }
 
-/** Returns a function that finds the source of a dead-letter topic. It returns undefined if none or several of the `sources` fit. */
+/**
+ * Returns a function that maps the name of a dead-letter topic to the topic and group that it belongs to. That function returns undefined
+ * if none or several of the `sources` match.
+ */
 export function sourceFinder<T extends Source>(sources: readonly T[]): (deadLetterTopic: string) => T | undefined {
   const byStem = Map.groupBy(sources, ({ topic, group }) => `${topic}.${group}`.replaceAll(/[^\w.-]/g, '-').slice(0, STEM_MAX))
   return (name) => {
@@ -35,7 +41,7 @@ export function sourceFinder<T extends Source>(sources: readonly T[]): (deadLett
   }
 }
 
-/** The number of new dead letters by dead-letter topic. Topics without any are omitted. */
+/** Counts the dead letters of the last hour, by dead-letter topic. Topics without any are omitted. */
 export async function recentDeadLetters(
   topics: readonly Json<TopicDescription>[],
   signal: AbortSignal,

@@ -4,7 +4,7 @@ import { httpRequest, call, checked } from './call.ts'
 /** A key, a value or a header. */
 export interface Content {
   readonly kind: 'none' | 'text' | 'binary'
-  /** Base64 if `kind` is `binary`. */
+  /** The content as text, or as base64 if `kind` is `binary`. */
   readonly text: string
 }
 
@@ -13,7 +13,7 @@ export interface Message {
   readonly offset: number
   readonly timestampMs: number
   readonly key: Content
-  /** May be truncated; see `valueBytes`. */
+  /** The record's value, which may be truncated. `valueBytes` is its full size. */
   readonly value: Content
   /** The size of the complete value. */
   readonly valueBytes: number
@@ -55,14 +55,14 @@ function contentOf(text: unknown, base64: string | undefined): Content {
   return typeof text === 'string' ? { kind: 'text', text } : { kind: 'none', text: '' }
 }
 
-/** A header that occurs more than once has a list of values. */
+/** Converts JSON headers to name-value pairs. In the JSON, a header that occurs more than once has a list of values. */
 function headersOf(headers: Headers = {}, read: (value: unknown) => Content): (readonly [string, Content])[] {
   return Object.entries(headers).flatMap(([name, values]) => [values].flat().map((value) => [name, read(value)] as const))
 }
 
 export interface ReadRange {
   readonly partition: number
-  /** An offset, `earliest`, `latest` or a time. */
+  /** Where to start reading: an offset, `earliest`, `latest` or a time. */
   readonly from: number | string
   readonly limit: number
   /** Maximum number of bytes read from each value. */
@@ -90,7 +90,7 @@ export async function valueOf(topic: string, { partition, offset }: Pick<Message
 }
 
 export interface Page {
-  /** The oldest first. */
+  /** The messages of the page, the oldest first. */
   readonly messages: readonly Message[]
   /** The next offset of each partition. */
   readonly cursor: ReadonlyMap<number, number>
@@ -104,7 +104,7 @@ export async function readPage(topic: string, query: Record<string, string>, sig
   return { messages: records.map(messageOf), cursor: new Map(positions.map((one) => one.split(':').map(Number) as [number, number])) }
 }
 
-/** The first offset of each partition at or after a time. Undefined: it has no such record. */
+/** Returns, for each partition, the offset of the first record at or after `time`, or undefined if the partition has no such record. */
 export async function offsetsAt(
   topic: string,
   partitions: readonly number[],

@@ -16,7 +16,7 @@ export interface Session {
   readonly enforcesRights: boolean
   /** Whether the audit log (the topic `__audit`) is enabled. */
   readonly hasAudit: boolean
-  /** The setting `console`. */
+  /** The node's `console` setting. A read-only console hides the controls that make changes. */
   readonly mode: 'on' | 'read-only'
   readonly allowed: Readonly<Record<ResourceType, readonly string[]>>
 }

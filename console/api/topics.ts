@@ -15,7 +15,7 @@ export interface Topic {
 
 export interface Partition {
   readonly about: Json<PartitionDescription>
-  /** Undefined if no leader has responded. */
+  /** The offsets and size of the partition's log, as reported by its leader. Undefined if no leader has responded. */
   readonly log: PartitionLog | undefined
 }
 
@@ -52,7 +52,7 @@ function topicWith(about: Json<TopicDescription>, logs: readonly PartitionLog[])
   }
 }
 
-/** The size of the offset range. A compacted topic may hold fewer records. */
+/** Returns the number of records in a partition, computed from its offset range. A compacted topic may hold fewer. */
 export function recordsOf(log: PartitionLog | undefined): number {
   return log === undefined ? 0 : numberOf(log.highWatermark) - numberOf(log.logStartOffset)
 }

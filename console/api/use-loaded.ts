@@ -7,7 +7,7 @@ export interface Loaded<T> {
   /** The last successful result, which is kept while later loads fail. Undefined before the first result, and after access was denied. */
   readonly value: T | undefined
   readonly error: Error | undefined
-  /** Part of `value` is missing. The notice at the top of the page has the details. */
+  /** Whether part of `value` is missing, for example because a node is down. The notice at the top of the page has the details. */
   readonly hasGaps: boolean
   /** Loads again immediately. */
   readonly reload: () => void
@@ -19,7 +19,7 @@ const INTERVAL_MAX_MS = 30_000
 
 /**
  * Calls `load` on mount, when an element of `keys` changes, and every `everyMs` while the page is visible. An `everyMs` of 0 disables
- * polling. A load that fails or has gaps is retried with backoff.
+ * polling. After a transient failure or a partial result, `load` is retried with backoff.
  */
 export function useLoaded<T>(load: (signal: AbortSignal) => Promise<T>, keys: readonly unknown[], everyMs = 5000): Loaded<T> {
   const [state, setState] = useState<Result<T>>({})
@@ -86,10 +86,11 @@ class PollInterval {
     this.#everyMs = everyMs
   }
 
-  /** Returns the delay until the next load, or undefined if there is none. */
+  /** Returns the delay in milliseconds until the next load, or undefined if no further load is needed. */
   next(tookMs: number, needsRetry: boolean): number | undefined {
     if (needsRetry) return backoffMs(++this.#failures)
-    // A single slow response, as during a failover, does not indicate the cost of the request.
+    // Estimate the cost of the request from the faster of the last two loads. A single slow response, as during a failover, is not
+    // representative.
     const costMs = Math.min(tookMs, this.#lastTookMs)
     this.#lastTookMs = tookMs
     this.#failures = 0

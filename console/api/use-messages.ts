@@ -1,4 +1,7 @@
-/** The state of a list of messages: read in pieces from a snapshot of the topic's offsets, and extended by the live view. */
+/**
+ * The state of a topic's message list. Existing messages are read page by page, up to the end offsets at the time the list was opened. The
+ * live view adds later messages.
+ */
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { numberOf } from '../parts/format.ts'
 import { isDenied, type Retries, withRetries } from './failures.ts'
@@ -17,7 +20,7 @@ const SCANNED_MAX = 20_000
 const SEARCHED_BYTES = 64 * 1024
 /** The maximum number of partitions read together. To see another partition, the user selects it. */
 export const PARTITIONS_MAX = 50
-/** Only the latest reasons for skipped messages are shown. */
+/** The maximum number of notices about skipped messages. Only the latest ones are shown. */
 const SKIPS_MAX = 3
 
 export interface MessageQuery {
@@ -35,7 +38,7 @@ interface ListState {
   readonly scannedCount: number
   readonly isReading: boolean
   readonly isDone: boolean
-  /** The error that ended the reading or the live view. */
+  /** The error that stopped the loading of existing messages, or the live view. */
   readonly error?: Error | undefined
   readonly retriedRead?: Error | undefined
   readonly retriedLive?: Error | undefined
@@ -44,7 +47,10 @@ interface ListState {
   readonly snapshot?: Snapshot
 }
 
-/** The partitions when the list began. What is written later belongs to the live view. */
+/**
+ * The state of the partitions at the time the list was opened. `reading` returns the messages that existed then, and the live view adds
+ * later ones from `cursor`.
+ */
 interface Snapshot {
   readonly reading: Reading
   readonly cursor: Map<number, number>
@@ -94,7 +100,7 @@ export function useMessages(topic: Topic, query: MessageQuery): List {
     isFirst.current = false
     return () => abort.abort()
   }, [topicId, partition, from, searchText, topic.partitions.length > PARTITIONS_MAX, restarts])
-  // The messages of a partition that has become available belong between the others, so the list begins again.
+  // Reload the list when a partition that was unavailable has become available, because its messages belong between those already listed.
   useEffect(() => {
     if (snapshot?.unavailable.some((number) => topic.partitions[number]?.log !== undefined)) setRestarts((last) => last + 1)
   }, [topic])
@@ -134,7 +140,10 @@ async function snapshotOf(topic: Topic, { partition, from, searchText, lineBytes
   }
 }
 
-/** The offset ranges of the partitions to show, the largest first. */
+/**
+ * Returns the offset ranges of the `PARTITIONS_MAX` partitions with the most records, the largest first. Partitions whose leader has not
+ * responded are omitted.
+ */
 function rangesIn(partitions: readonly Partition[]): readonly Range[] {
   return partitions
     .flatMap(({ about, log }) =>
@@ -146,7 +155,7 @@ function rangesIn(partitions: readonly Partition[]): readonly Range[] {
     .slice(0, PARTITIONS_MAX)
 }
 
-/** Narrows the ranges to the records from an offset or a time on. */
+/** Narrows the offset ranges so that they start at `from`, which is an offset or a time. */
 async function startingAt(topic: string, ranges: readonly Range[], from: string, retries: Retries): Promise<readonly Range[]> {
   if (from === '' || from === 'earliest') return ranges
   if (/^\d+$/.test(from)) return ranges.map((range) => ({ ...range, from: Math.max(range.from, Number(from)) }))

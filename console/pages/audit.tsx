@@ -20,12 +20,12 @@ interface AuditEvent {
   readonly details?: string
 }
 
-/** `bytes` covers a whole audit record, because each of its fields has a length limit. */
+/** How audit records are displayed. `bytes` is enough for a whole record, because each of its fields has a length limit. */
 const AUDIT_FORMAT: RecordFormat = { lineOf, bytes: 32 * 1024, keyTitle: 'Principal', valueTitle: 'Event' }
 
 interface State {
   readonly hasAudit: boolean
-  /** Undefined if no audit event has been written yet. */
+  /** The audit topic. Undefined if it does not exist, because no audit event has been written yet. */
   readonly topic: Topic | undefined
 }
 

@@ -12,7 +12,7 @@ import { type Column, Table } from '../parts/table.tsx'
 /** Number of rows shown initially, and added by each "Show more". */
 const SHOWN_STEP = 500
 
-/** Maximum number of failure reasons that get their own buttons. */
+/** Maximum number of failure reasons that get their own Redrive and Drop buttons. */
 const REASONS_MAX = 20
 
 const SKIPPED: Readonly<Record<SkipReason, string>> = {
@@ -39,7 +39,7 @@ const LETTERS: readonly Column<DeadLetter>[] = [
 
 interface Selection extends DeadLetterChange {
   readonly count: number
-  /** There may be more letters than `count`. */
+  /** True if counting was incomplete, so that there may be more dead letters than `count`. */
   readonly isLowerBound: boolean
 }
 

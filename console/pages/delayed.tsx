@@ -78,7 +78,10 @@ export function Delayed({ topic, route }: { readonly topic: string; readonly rou
   )
 }
 
-/** The URL holds the time in the input's format. An invalid value is ignored, which leaves the input empty. */
+/**
+ * Returns the time in the URL parameter `name`, which has the format of a `datetime-local` input. Returns an empty string if the value is
+ * missing or invalid.
+ */
 function timeIn(query: URLSearchParams, name: string): string {
   const text = query.get(name) ?? ''
   return /^\d{4}-\d\d-\d\dT\d\d:\d\d$/.test(text) && !Number.isNaN(Date.parse(text)) ? text : ''
@@ -93,7 +96,10 @@ function filterOf(query: URLSearchParams): Filter {
   }
 }
 
-/** Updates the URL on blur and Enter only: rendering the input again while a date is half typed would clear it. */
+/**
+ * A date and time input whose value is stored in the URL. It updates the URL only on blur and Enter, because rendering the input again
+ * while a date is half typed would clear it.
+ */
 function TimeField({ label, name, route }: { readonly label: string; readonly name: string; readonly route: Route }) {
   const value = timeIn(route.query, name)
   return (
@@ -127,7 +133,7 @@ function contentOf(base64: string | undefined): Content {
 interface RecordsProps {
   readonly topic: string
   readonly filter: Filter
-  /** Undefined: the user may not cancel records. */
+  /** Opens the dialog that cancels the selected records. Undefined if the user may not cancel records. */
   readonly onCancel: ((selection: Selection) => void) | undefined
 }
 
@@ -179,7 +185,10 @@ interface Cancellation {
   lowerBound: boolean
 }
 
-/** Repeats the request until the node returns no cursor. */
+/**
+ * Cancels the selected delayed records, or only counts them if `dryRun` is set. Repeats the request until the node returns no cursor for a
+ * further page.
+ */
 async function cancelAll(topic: string, selection: Selection, dryRun: boolean, signal?: AbortSignal): Promise<Cancellation> {
   const total = { cancelled: 0, delivering: 0, lowerBound: false }
   let cursor = ''

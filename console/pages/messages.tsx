@@ -27,7 +27,10 @@ interface MessagesProps {
   readonly topic: Topic
   readonly route: Route
   readonly recordFormat?: RecordFormat
-  /** Reading was denied, so the permission for the rest of the page may be gone too. */
+  /**
+   * Called when access to the messages is denied. The caller should reload, because the user may also have lost the permission for the rest
+   * of the page.
+   */
   readonly onDenied: () => void
 }
 
@@ -100,7 +103,7 @@ export function Messages({ topic, route: { query }, recordFormat, onDenied }: Me
   )
 }
 
-/** Says why the list may be incomplete. */
+/** Shows the errors and notices that explain why the message list may be incomplete. */
 function ListNotices({ list: { error, retriedRead, retriedLive, snapshot, skips } }: { readonly list: List }) {
   const retried = retriedRead ?? retriedLive
   const unavailable = snapshot?.unavailable ?? []

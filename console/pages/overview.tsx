@@ -29,7 +29,10 @@ function allTopics() {
   return shared('topics', async () => (await call('Cluster', 'describeTopics', { all: true })).topics)
 }
 
-/** Only a wildcard ACL grants access to the name `*`. The response also sets the clock of `clusterNow`. */
+/**
+ * Loads the user's permissions on all topics and groups, by querying the name `*`, which only a wildcard ACL grants access to. As a side
+ * effect, the response sets the clock that `clusterNow` reads.
+ */
 function wildcardSession(): Promise<Session> {
   return loadSession({ topic: '*', group: '*' })
 }
@@ -81,7 +84,10 @@ const HIDDEN = [
   ['group', 'other groups, queues and webhooks'],
 ] as const
 
-/** Each check loads on its own, so that one that fails or is slow does not hide the findings of the others. */
+/**
+ * The health summary of the overview. Each check loads its data independently, so that a slow or failed check does not hide the problems
+ * that the others find.
+ */
 function Health({ cluster, groups, queues }: HealthProps) {
   const webhooks = useLoaded((signal) => call('Push', 'listSubscriptions', {}, { signal }), [], 10_000)
   const deadLetters = useLoaded(loadDeadLetters, [], 10_000)
@@ -155,7 +161,7 @@ function Truncation({ total, page }: { readonly total: number; readonly page: 'g
   )
 }
 
-/** Returns a table column with a sparkline of each reader's lag over the last hour. */
+/** Returns a table column with a sparkline of the last hour's lag, for each consumer group or queue in `readers`. */
 function useHistory(readers: readonly Reader[]): Column<Reader> {
   const { value } = useLoaded((signal) => lagsOf(readers, signal), [readers], 30_000)
   const placeOf = ({ group, topic }: Reader): number => readers.findIndex((one) => one.group === group && one.topic === topic)

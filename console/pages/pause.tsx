@@ -10,7 +10,7 @@ interface PauseProps {
   readonly onDone: () => void
 }
 
-/** Renders nothing if the user lacks the permission. */
+/** The Pause or Resume button of a group. Renders nothing if the user lacks `alter-configs` on the group, or the console is read-only. */
 export function Pause({ group, isPaused, onDone }: PauseProps) {
   const { canChange } = usePermissions({ group })
   const [isOpen, setOpen] = useState(false)

@@ -138,7 +138,7 @@ const JOBS: readonly Column<Job>[] = [
   { title: 'Worker', value: ({ about }) => about.worker, cell: ({ about }) => <code class="cut">{about.worker || '–'}</code> },
 ]
 
-/** Decodes only the start of the value, which is enough for a table cell. */
+/** Decodes the start of a base64 key or value, which is enough for a table cell. */
 function textOf(base64 = ''): string {
   const text = new TextDecoder().decode(bytesFrom(base64.slice(0, 400)))
   return base64.length > 400 ? `${text}…` : text

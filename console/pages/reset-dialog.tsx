@@ -110,7 +110,7 @@ export function ResetDialog({ group, topics, onClose, onDone }: ResetProps) {
   )
 }
 
-/** Returns undefined while the input is incomplete. */
+/** Converts the form input to the target of an offset reset. Returns undefined while the input is incomplete. */
 function targetOf(kind: Kind, text: string): ResetTarget | undefined {
   switch (kind) {
     case 'earliest':

@@ -10,7 +10,7 @@ import { WebhookDialog } from './webhook-dialog.tsx'
 interface ChangesProps {
   readonly subscription: Json<PushSubscription>
   readonly isPaused: boolean
-  /** The latest request has failed. */
+  /** Whether the webhook's latest HTTP request has failed. */
   readonly isFailing: boolean
   readonly onDone: () => void
   readonly onSecret: (secret: string) => void

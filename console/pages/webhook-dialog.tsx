@@ -9,7 +9,7 @@ interface WebhookDialogProps {
   /** The webhook to edit. Omitted when creating one. */
   readonly existing?: Json<PushSubscription>
   readonly onClose: () => void
-  /** `secret` is the signing secret of a new webhook, and empty after an edit. */
+  /** Called after the webhook is saved. `secret` is the signing secret of a new webhook, and empty after an edit. */
   readonly onDone: (secret: string) => void
 }
 

@@ -19,7 +19,7 @@ export function sumOf({ nodes }: Webhook, read: (node: Webhook['nodes'][number])
   return nodes.reduce((sum, node) => sum + numberOf(read(node)), 0)
 }
 
-/** The latest requests of all nodes, the newest first. */
+/** Returns the latest HTTP requests that the nodes have sent for a webhook, the newest first. */
 export function attemptsOf({ nodes }: Webhook): Webhook['nodes'][number]['attempts'] {
   return nodes.flatMap(({ attempts }) => attempts).sort((a, b) => numberOf(b.timeMs) - numberOf(a.timeMs))
 }

@@ -30,9 +30,12 @@ function hexOf(base64: string): string {
 
 export type ValueFormat = 'JSON' | 'Text' | 'Hex'
 
-/** `isTruncated`: the content is only the beginning of the value. */
+/**
+ * Renders a key or a value as indented JSON, plain text or a hex dump. `isTruncated` means that `content` is only the beginning of the
+ * value.
+ */
 export function textOf(content: Content, format: ValueFormat, isTruncated = false): string {
-  // A hex dump is about five times as long as its input.
+  // Dump only a quarter of the display limit, because a hex dump is about five times as long as its input.
   if (format === 'Hex') return dump(bytesOf(content).subarray(0, SHOWN_MAX / 4))
   const text = textual(content)
   return format === 'JSON' && isJson(text, isTruncated) ? indentJson(text, SHOWN_MAX) : text

@@ -11,7 +11,7 @@ interface DialogProps {
   /** Performs the change. The dialog closes if it resolves, and shows the error if it rejects. */
   readonly onAction: () => Promise<void>
   readonly onClose: () => void
-  /** The change cannot be undone. */
+  /** Styles the submit button as dangerous, for a change that cannot be undone. */
   readonly isDangerous?: boolean
   /** The user must type this name to enable the submit button. */
   readonly confirmName?: string

@@ -17,7 +17,7 @@ export function plural(value: number, noun: string): string {
 
 const LISTED_MAX = 10
 
-/** `partition 2`, `partitions 0, 2`, or only their number if there are many. */
+/** Formats a list of partitions as `partition 2` or `partitions 0, 2`, or as a count such as `12 partitions` if there are many. */
 export function partitionList(partitions: readonly (number | string)[]): string {
   if (partitions.length > LISTED_MAX) return plural(partitions.length, 'partition')
   return `${partitions.length === 1 ? 'partition' : 'partitions'} ${partitions.join(', ')}`
@@ -50,7 +50,7 @@ export function span(ms: number | string | undefined): string {
 
 const two = (value: number): string => String(value).padStart(2, '0')
 
-/** In the browser's time zone: `12-22 01:35:07.123 UTC+1`. The year is shown unless it is the current one. */
+/** Formats a timestamp in the browser's time zone, as in `12-22 01:35:07.123 UTC+1`. The year is shown unless it is the current one. */
 export function time(ms: number | string): string {
   const at = new Date(numberOf(ms))
   return `${dateAndTime(at)}.${String(at.getMilliseconds()).padStart(3, '0')} ${utcOffset(at)}`
@@ -67,13 +67,16 @@ function dateAndTime(at: Date): string {
   return at.getFullYear() === new Date().getFullYear() ? text.slice('0000-'.length) : text
 }
 
-/** The value of a `datetime-local` input: `2026-12-22T01:35:07`. */
+/** Formats a date as the value of a `datetime-local` input, such as `2026-12-22T01:35:07`. */
 export function localDateTime(at: Date): string {
   const day = `${String(at.getFullYear()).padStart(4, '0')}-${two(at.getMonth() + 1)}-${two(at.getDate())}`
   return `${day}T${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}`
 }
 
-/** The offset of the browser's time zone at that instant: `UTC`, `UTC-8`, `UTC+5:30`. Abbreviations such as `IST` are ambiguous. */
+/**
+ * Formats the UTC offset of the browser's time zone at the time `at`: `UTC`, `UTC-8`, `UTC+5:30`. Zone abbreviations such as `IST` are not
+ * used, because they are ambiguous.
+ */
 export function utcOffset(at: Date): string {
   const offset = -Math.round(at.getTimezoneOffset())
   if (offset === 0) return 'UTC'

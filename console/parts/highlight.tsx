@@ -19,7 +19,10 @@ export function JsonLine({ text }: { readonly text: string }) {
   return <>{spans}</>
 }
 
-/** Whole lines of a value. A large value has tens of thousands of tokens, so later blocks are plain text until they scroll into view. */
+/**
+ * Renders a block of whole lines of a JSON value. A large value has tens of thousands of tokens, so each block after the first is
+ * highlighted only when it scrolls into view.
+ */
 export function JsonBlock({ text, isFirst }: { readonly text: string; readonly isFirst: boolean }) {
   const element = useRef<HTMLDivElement>(null)
   const [isHighlighted, setHighlighted] = useState(isFirst)

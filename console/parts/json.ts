@@ -1,9 +1,15 @@
 /** Validates, indents and tokenizes JSON as text. Values are never parsed, so numbers keep every digit. */
 
-/** A string (possibly unterminated), a punctuation mark, or a run of other characters. Matches everything except JSON whitespace. */
+/**
+ * Matches one JSON token: a string (possibly unterminated), a punctuation mark, or a run of other characters. Only JSON whitespace between
+ * tokens stays unmatched.
+ */
 const TOKEN = /"[^"\\]*(?:\\[^]?[^"\\]*)*"?|[{}[\],:]|[^ \t\r\n{}[\],:"]+/g
 
-/** Suffixes of which one completes any valid token that was cut off: in a number, a literal, a string or an escape sequence. */
+/**
+ * Candidate endings for the last token of truncated JSON. Whether the text was cut off in a number, a literal, a string or an escape
+ * sequence, one of them makes the token valid.
+ */
 const COMPLETIONS = ['', '0', '"', 'n"', '0000"', 'rue', 'ue', 'e', 'alse', 'lse', 'se', 'ull', 'll', 'l']
 
 /** Whether the text is one JSON value or, if it `isTruncated`, the beginning of one. */
@@ -20,7 +26,10 @@ function isValid(text: string): boolean {
   }
 }
 
-/** Completes the last token, closes the open brackets, and lets `JSON.parse` judge the result. */
+/**
+ * Whether the text is the beginning of a JSON value. It completes the last token, closes the open brackets, and checks the result with
+ * `JSON.parse`.
+ */
 function isJsonPrefix(text: string): boolean {
   const tokens = text.match(TOKEN) ?? []
   const last = tokens.at(-1)
@@ -31,11 +40,11 @@ function isJsonPrefix(text: string): boolean {
     else if (token === '}' || token === ']') closers.pop()
   const completion = COMPLETIONS.find((suffix) => isValid(last + suffix)) ?? ''
   const closing = closers.reverse().join('')
-  // The cut may be after a value, or before a value, a colon or a key.
+  // Try a filler for each place where the text may have been cut off: after a value, or before a value, a colon or a key.
   return ['', ' 0', ':0', '"":0'].some((filler) => isValid(text + completion + filler + closing))
 }
 
-/** Deeper levels are not indented further, because a value may consist of nothing but brackets. */
+/** The maximum indentation depth. It bounds the size of the output for a value that consists of nothing but nested brackets. */
 const DEPTH_MAX = 40
 
 /** Indents a text that `isJson` accepts. Stops once the result is longer than `maxLength`. */

@@ -15,16 +15,19 @@ interface Sample {
 
 interface LagChartsProps {
   readonly reader: Reader
-  /** `records` and `ms` are the current lag. */
+  /** The current lag: `records` is the number of records, and `ms` is the time lag in milliseconds. */
   readonly records: number
   readonly ms: number
-  /** The latest poll result. A new sample is recorded whenever its identity changes. */
+  /** The result of the page's latest poll. Whenever it is a new object, the current lag is added to the charts as a sample. */
   readonly pollResult: unknown
   /** The title of the record count chart. */
   readonly label: string
 }
 
-/** Shows the history stored by the nodes up to when the page was opened, followed by one sample per poll. */
+/**
+ * The lag charts of a group or a queue. They show the history that the nodes had stored when the page was opened, followed by one sample
+ * per poll.
+ */
 export function LagCharts({ reader, records, ms, pollResult, label }: LagChartsProps) {
   const { value: before } = useLoaded(async (signal) => (await lagsOf([reader], signal))[0], [reader], 0)
   const samples = useRef<{ last: unknown; readonly all: Sample[] }>({ last: undefined, all: [] })

@@ -12,7 +12,7 @@ import { Loading, Problem } from './notices.tsx'
 interface MessageProps {
   readonly topic: string
   readonly message: Message
-  /** Shown instead of the value. */
+  /** A one-line summary to show instead of the value, as for an audit event. Undefined shows the value. */
   readonly line: string | undefined
   /** The search text, which is highlighted in the row. */
   readonly searchText: string
@@ -50,7 +50,9 @@ export function MessageRow({ topic, message, line, searchText }: MessageProps) {
   )
 }
 
-/** During a search, the match is marked instead of the JSON syntax. */
+/**
+ * Renders the value of a message for its row. JSON gets syntax highlighting, except during a search, which marks the matching text instead.
+ */
 function previewOf({ value, valueBytes }: Message, line: string | undefined, searchText: string) {
   const text = line ?? shortOf(value)
   const isHighlighted = line === undefined && searchText === '' && value.kind === 'text' && isJson(value.text, sizeOf(value) < valueBytes)
@@ -105,7 +107,9 @@ function Details({ topic, message }: DetailsProps) {
   )
 }
 
-/** Fetches up to `SHOWN_MAX` bytes of a value that was truncated for the list. */
+/**
+ * Shows the value of an expanded message. If the list has only a truncated value, it first fetches up to `SHOWN_MAX` bytes of the value.
+ */
 function WholeValue({ topic, message }: DetailsProps) {
   const { partition, offset, value, valueBytes } = message
   const isWhole = sizeOf(value) >= valueBytes

@@ -8,7 +8,7 @@ import { hrefOf } from './route.ts'
 import { type Column, Table } from './table.tsx'
 
 interface Row extends Node {
-  /** Undefined: not loaded, or the node is down, is not a broker or runs an older version. */
+  /** The node's disk usage. Undefined if it is not loaded, or if the node is down, is not a broker or runs an older version. */
   readonly disk: DiskUsage | undefined
 }
 

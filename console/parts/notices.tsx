@@ -36,7 +36,7 @@ export function Gaps() {
 
 export type Tone = 'good' | 'warn' | 'bad' | 'idle'
 
-/** A status label. The colour only repeats what the text says, for accessibility. */
+/** A coloured status label. For accessibility, the colour must only repeat what the text says. */
 export function State({ tone, children }: { readonly tone: Tone; readonly children: ComponentChildren }) {
   return <span class={`state ${tone}`}>{children}</span>
 }

@@ -12,11 +12,11 @@ interface PlotOptions {
 const SECONDS_MIN = 60
 
 const COLOURS = ['--curve-1', '--curve-2', '--curve-3']
-/** Series differ in more than colour. The legend in style.css uses the same line styles. */
+/** The dash pattern of each series, so that series can be told apart without colour. The legend in style.css uses the same line styles. */
 const DASHES = [[], [6, 3], [2, 2]]
 
 export function createPlot(target: HTMLElement, data: uPlot.AlignedData, { labels, size, format }: PlotOptions): uPlot {
-  // Evaluated on each redraw, because the theme may have changed.
+  // Each colour is a function that uPlot evaluates on every redraw, because the theme may have changed.
   const colour = (name: string) => (): string => getComputedStyle(target).getPropertyValue(name)
   const axis = { stroke: colour('--faint'), grid: { stroke: colour('--line'), width: 1 }, ticks: { show: false }, font: '11px system-ui' }
   const options: uPlot.Options = {

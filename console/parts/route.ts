@@ -22,7 +22,7 @@ export function parseRoute(hash: string): Route {
   return { path: path.split('/').filter(Boolean).map(decoded), query: new URLSearchParams(search) }
 }
 
-/** Tolerates invalid percent-encoding, because the user may have typed the URL. */
+/** Decodes a path segment. A segment with invalid percent-encoding is returned unchanged, because the user may have typed the URL. */
 function decoded(part: string): string {
   try {
     return decodeURIComponent(part)

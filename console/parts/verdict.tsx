@@ -6,12 +6,12 @@ import { Findings } from './findings.tsx'
 import { count } from './format.ts'
 import type { Tone } from './notices.tsx'
 
-/** Findings listed per section. */
+/** The maximum number of problems listed per section. */
 const LISTED_MAX = 5
 
 interface VerdictProps {
   readonly sections: readonly Section[]
-  /** The loads that the sections are derived from, keyed by the name of the check. */
+  /** The loading state of the data that each health check uses, keyed by the name of the check. */
   readonly checks: Readonly<Record<string, Loaded<unknown>>>
   /** The resources that the user lacks permission to check, such as `other topics`. */
   readonly hidden: readonly string[]
@@ -21,7 +21,7 @@ interface VerdictProps {
 export function Verdict(props: VerdictProps) {
   const { sections, checks, hidden, children } = props
   const [tone, headline] = headlineOf(props)
-  // When the node is unreachable, all checks fail with the same error.
+  // Group the checks by error message, because they all fail with the same error when the node is unreachable.
   const byError = Map.groupBy(Object.keys(checks), (name) => checks[name]?.error?.message)
   const failures = [...byError].flatMap(([message, names]): Finding[] =>
     message === undefined ? [] : [{ tone: 'warn', state: 'unknown', text: `Could not check ${names.join(', ')}: ${message}` }],

@@ -52,7 +52,10 @@ export class DirectConnection {
   #isPaused = false
   readonly #arrivedAt: number
 
-  /** `socket` starts with the preface, which is still unread. `listenerIndex` identifies the listener that accepted it. */
+  /**
+   * `socket` must still have the direct stream preface (`TDMK`) as its first unread bytes. `listenerIndex` identifies the listener that
+   * accepted the socket.
+   */
   constructor(broker: Broker, socket: net.Socket, listenerIndex: number, readBudget: ReceiveBudget) {
     const { limits } = broker.config
     this.#broker = broker
@@ -60,7 +63,7 @@ export class DirectConnection {
       admitted: () => this.#updateReading(),
       evicted: (error) => {
         this.#setReading(false)
-        // Earlier requests of the stream may have taken effect.
+        // The outcome is indeterminate, because earlier requests of the stream may have taken effect.
         this.#fail(withOutcome(error, 'indeterminate'))
       },
     })
@@ -76,7 +79,7 @@ export class DirectConnection {
       hasRoom: (bytes) => this.#reserveMemory(bytes),
       failed: (error) => this.#fail(TidemarkError.from(error)),
     })
-    // Skip the preface, which protocol detection has pushed back.
+    // Skip the preface. Protocol detection has read it and pushed it back into the socket.
     socket.read(DIRECT_PREFACE.length)
     this.#socket = socket
     this.#socket.setKeepAlive(true, limits.keepaliveIntervalMs)
@@ -185,7 +188,7 @@ export class DirectConnection {
 
   #startReceiveTimer(ms: number): void {
     this.#receiveTimer = this.#broker.runtime.timers.after(ms, () => {
-      // The client is not at fault while the node has paused reading.
+      // Restart the timeout if the node itself has paused reading, because the client is not at fault then.
       if (this.#isPaused) this.#startReceiveTimer(ms)
       else this.#fail(new TidemarkError('INVALID_REQUEST', `the request was not received completely within ${Math.round(ms / 1000)} s`))
     })

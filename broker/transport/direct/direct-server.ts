@@ -19,7 +19,7 @@ export class DirectServer {
     this.#connections = new OpenConnections(timers)
   }
 
-  /** `listenerIndex` identifies the listener that accepted the socket. */
+  /** Serves a new direct stream connection. `listenerIndex` identifies the listener that accepted the socket. */
   inject(socket: net.Socket, listenerIndex: number): void {
     const broker = this.#broker()
     if (broker === undefined) {

@@ -20,7 +20,7 @@ import type { AccessCheck, AclFilter, AclResult, RemovedAcls } from '../../acces
 import type { AuthenticationResult, AuthenticationStep } from '../../access/operations/authenticate.ts'
 import type { UserDescription, UserResult } from '../../access/operations/users.ts'
 
-/** Throws `INVALID_REQUEST` if the step is missing or unknown to this version. */
+/** Decodes one step of an authentication exchange. Throws `INVALID_REQUEST` if the step is missing or unknown to this version. */
 export function decodeStep({ step }: AuthenticateRequest): AuthenticationStep {
   switch (step?.$case) {
     case 'scramStart':
@@ -44,7 +44,7 @@ export function encodeAuthenticateResponse({ exchangeId, message, session }: Aut
   }
 }
 
-/** Returns undefined for all users. */
+/** Returns the requested user names, or undefined if the list is empty, which requests all users. */
 export function decodeUsers({ users }: DescribeUsersRequest): readonly string[] | undefined {
   return users.length === 0 ? undefined : users
 }
@@ -83,7 +83,7 @@ export function encodeRemovedRules(results: readonly RemovedAcls[]): RemoveRules
   return { results: results.map(({ error, removed }) => ({ error: toErrorDetail(error), removed: [...removed] })) }
 }
 
-/** Throws `INVALID_REQUEST` for an operation or a type that does not exist. */
+/** Decodes a request to check a permission. Throws `INVALID_REQUEST` for an unknown ACL operation or resource type. */
 export function decodeCheckAccessRequest({ operation, resourceType, ...rest }: CheckAccessRequest): AccessCheck {
   if (!(ACL_OPERATIONS as readonly string[]).includes(operation)) throw unknown('operation', operation)
   if (!(RESOURCE_TYPES as readonly string[]).includes(resourceType)) throw unknown('resource type', resourceType)

@@ -1,4 +1,7 @@
-/** Stores the permissions of each call, keyed by its metadata, which is the only object that an interceptor and a handler share. */
+/**
+ * Passes the caller's permissions from the authentication interceptor to the handler of a gRPC call. They are keyed by the call's
+ * `Metadata` object, because that is the only object that an interceptor and a handler share.
+ */
 import type * as grpc from '@grpc/grpc-js'
 import type { Access } from '../../access/access.ts'
 

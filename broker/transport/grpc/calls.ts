@@ -11,7 +11,7 @@ import { accessOfCall } from './call-access.ts'
 import { grpcJs } from './grpc-js.ts'
 import { statusOf } from './status.ts'
 
-/** The index of the listener that received the call. The server adds this header if the node has several listeners. */
+/** The header that holds the index of the listener that received the call. The server adds it if the node has several listeners. */
 export const ARRIVED_AT_HEADER = 'tidemark-arrived-at'
 
 /** The members that unary and streaming calls have in common. */
@@ -22,7 +22,7 @@ interface AnyServerCall
 
 /** The request context of a unary call or a stream. */
 export class GrpcContext implements RequestContext {
-  /** Read eagerly, because a finished call no longer has its connection. */
+  /** The client's address. It is read in the constructor, because a finished call no longer has its connection. */
   readonly peer: string
   readonly #call: AnyServerCall
   readonly #broker: Broker
@@ -84,7 +84,10 @@ export function clientIdOf(userAgent: grpc.MetadataValue | undefined): string | 
   return /^(?!grpc-)(.+?)(?: grpc-|$)/.exec(userAgent?.toString() ?? '')?.[1]
 }
 
-/** If nodes authenticate each other, `identifyCallers` has already removed this header from client calls. */
+/**
+ * Returns the original caller of a forwarded call, or undefined if the call has no caller header. If nodes authenticate each other, clients
+ * cannot forge the header, because `identifyCallers` removes it from their calls.
+ */
 function forwardedCallerOf({ metadata }: Pick<AnyServerCall, 'metadata'>): ForwardedCaller | undefined {
   const [header] = metadata.get(CALLER_HEADER)
   return header === undefined ? undefined : decodeCaller(header.toString())
@@ -98,7 +101,10 @@ export function signalOf(call: Pick<AnyServerCall, 'cancelled' | 'once'>): Abort
   return abort.signal
 }
 
-/** Resets the HTTP/2 stream of a call. Unlike a status, that does not wait behind unsent messages. */
+/**
+ * Ends a call by resetting its HTTP/2 stream. A reset takes effect immediately, whereas a gRPC status would be queued behind unsent
+ * messages.
+ */
 export function abortCall(call: object): void {
   serverStreamOf(call)?.destroy(new Error('the client does not read its responses'))
 }
@@ -110,7 +116,10 @@ function isForwarded({ metadata }: Pick<AnyServerCall, 'metadata'>): boolean {
 /** Creates the handler of a unary call. A rejection becomes a gRPC status. */
 export function unary<Request, Response>(
   handle: (request: Request, call: grpc.ServerUnaryCall<Request, Response>) => Promise<Response>,
-  /** Returns the metadata version that includes the call's change. It is sent in a trailer to a node that forwarded the call. */
+  /**
+   * Returns the metadata version that includes the change made by the call. If another node forwarded the call, the version is sent to that
+   * node in a trailer.
+   */
   version?: () => number,
 ): grpc.handleUnaryCall<Request, Response> {
   return (call, callback) => {
@@ -132,7 +141,9 @@ export type Operation<Request, Result> = (context: RequestContext, broker: Broke
 /** Handles one decoded request of a unary method, whichever transport has carried it. */
 export type Invoke<Request, Response> = (context: RequestContext, request: Request) => Promise<Response>
 
-/** A grpc-js handler. The HTTP transport calls its `invoke` directly. */
+/**
+ * The grpc-js handler of a unary method. It also has an `invoke` function, which the HTTP transport calls to run the method without gRPC.
+ */
 export type UnaryMethod<Request, Response> = grpc.handleUnaryCall<Request, Response> & { readonly invoke: Invoke<Request, Response> }
 
 /** Returns a function that creates a unary method from a request decoder, an operation and a result encoder. */

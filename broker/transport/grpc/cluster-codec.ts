@@ -78,7 +78,10 @@ export function decodeDescribeConfigsRequest({ resources }: DescribeConfigsReque
   return resources.map(decodeResource)
 }
 
-/** Each description echoes the resource from the request, even if this version does not recognize its scope. */
+/**
+ * Encodes the DescribeConfigs response. Each result repeats the resource from the request, even if this version does not recognize the
+ * resource's scope.
+ */
 export function encodeConfigs(configs: readonly ConfigDescription[], { resources }: DescribeConfigsRequest): DescribeConfigsResponse {
   return {
     resources: configs.map(({ error, entries }, index) => ({

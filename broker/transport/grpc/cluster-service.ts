@@ -19,7 +19,7 @@ import { decodeDescribeConfigsRequest, encodeCluster, encodeConfigs, encodeTopic
 
 export function createClusterService(broker: Broker): ClusterServer {
   const handle = handlersFor(broker)
-  /** For operations that forward their request to the active controller. They reuse the controller's codecs. */
+  /** Creates the handler of an operation that forwards its request to the active controller. The handler reuses the controller's codecs. */
   const forwarded = <Call extends ControllerCall>(
     call: Call,
     operation: Operation<RequestOf<Call>, ResponseOf<Call>>,

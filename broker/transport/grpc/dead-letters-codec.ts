@@ -1,4 +1,4 @@
-/** Converts between the messages of the `DeadLetters` service and the pages of `broker/queues/dead-letters/`. */
+/** Converts between the messages of the `DeadLetters` service and the paged requests and results of `broker/queues/dead-letters/`. */
 import type {
   DeadLetter,
   DropDeadLettersRequest,
@@ -33,7 +33,7 @@ export function decodeChangeRequest(action: 'redrive' | 'drop', message: ChangeR
   return { ...page, action, filter, isDryRun: dryRun, detail: includeLetters ? 'full' : 'none' }
 }
 
-/** Builds one message for all three RPCs. Each encodes only the fields that it defines. */
+/** Builds one request message that fits the list, redrive and drop RPCs. Each RPC encodes only the fields that it defines. */
 export function encodePageRequest(request: PageRequest): ListDeadLettersRequest & ChangeRequest {
   const { isDryRun, detail } = request
   return { ...request, dryRun: isDryRun, countOnly: detail === 'none', keysOnly: detail === 'keys', includeLetters: detail === 'full' }

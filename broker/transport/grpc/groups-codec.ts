@@ -51,7 +51,7 @@ export function encodeCoordinators(coordinators: readonly GroupCoordinator[]): F
   }
 }
 
-/** Throws `INVALID_REQUEST` for an unknown intent or a malformed topic id. */
+/** Decodes a group member's heartbeat. Throws `INVALID_REQUEST` for an unknown intent (such as stay or leave) or a malformed topic id. */
 export function decodeHeartbeatRequest(message: HeartbeatRequestMessage): HeartbeatRequest {
   return {
     group: message.group,
@@ -167,7 +167,10 @@ const STATES: Readonly<Record<GroupStateName, GroupState>> = {
   syncing: GroupState.RECONCILING,
 }
 
-/** Converts the requested states to names. A state from a newer version stays numeric, so it matches no group. */
+/**
+ * Converts the group states of the request's filter to their internal names. A state from a newer version stays numeric, so it matches no
+ * group.
+ */
 export function decodeListGroupsRequest({ states }: ListGroupsRequest): string[] {
   return states.flatMap((requested) => {
     const names = Object.entries(STATES).flatMap(([name, state]) => (state === requested ? [name] : []))
@@ -246,7 +249,7 @@ function encodeGroupPartition({ topic = '', topicId, partition, memberId = '', c
   }
 }
 
-/** Throws `INVALID_REQUEST` if the target is missing or invalid. */
+/** Decodes a request to reset a group's offsets. Throws `INVALID_REQUEST` if the target position is missing or invalid. */
 export function decodeResetOffsetsRequest({ group, topics, dryRun, target, asOfVersion }: ResetOffsetsRequestMessage): ResetOffsetsRequest {
   return { group, topics, target: decodeResetTarget(target), isDryRun: dryRun, asOfVersion }
 }
@@ -297,7 +300,7 @@ export function encodeDeletedOffsets(offsets: readonly DeletedOffset[]): DeleteO
   }
 }
 
-/** Throws `INVALID_REQUEST` unless it has the length of a topic id. */
+/** Converts a binary topic id to base64url. Throws `INVALID_REQUEST` unless the id has 16 bytes. */
 function decodeTopicId(topicId: Buffer): string {
   if (topicId.length !== 16) throw new TidemarkError('INVALID_REQUEST', `a topic id must have 16 bytes, not ${topicId.length}`)
   return topicId.toString('base64url')

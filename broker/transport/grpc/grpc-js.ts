@@ -1,8 +1,9 @@
 /**
- * Loads grpc-js on first use. It would be a fifth of the code loaded at startup, and direct streams and Kafka clients do not need it.
+ * Loads grpc-js on first use. It would otherwise be a fifth of the code loaded at startup, and direct streams and Kafka clients do not need
+ * it. Other modules must use `import type` for its types.
  *
  * It is loaded with `require`, because `import` first scans each of its source files for named exports, which takes two thirds of the load
- * time. Use `import type` for its types.
+ * time.
  */
 import { createRequire } from 'node:module'
 

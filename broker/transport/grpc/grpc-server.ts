@@ -24,13 +24,13 @@ export interface GrpcServer {
 export function createGrpcServer(limits: Limits, runtime: BudgetRuntime, portCount: number, identify?: grpc.ServerInterceptor): GrpcServer {
   const server = new (grpcJs().Server)({
     'grpc.max_receive_message_length': limits.requestBytesMax,
-    // `limits.fetch_bytes` bounds the responses, except for a single batch that is larger.
+    // No limit here: `limits.fetch_bytes` already bounds the responses, and a single batch may exceed it.
     'grpc.max_send_message_length': -1,
     'grpc.max_concurrent_streams': limits.streamsPerConnectionMax,
-    // No memory limit is set for HTTP/2 sessions. Node never stops counting the responses of cancelled calls against it, and would reject
-    // calls once it is reached.
+    // No memory limit is set for HTTP/2 sessions. Node.js keeps counting the responses of cancelled calls against that limit, so a session
+    // would eventually reach it and reject new calls.
     'grpc.keepalive_time_ms': limits.keepaliveIntervalMs,
-    // `watchConnection` below detects dead connections instead, from the bytes received.
+    // The keepalive timeout is disabled. Instead, `watchConnection` below detects dead connections from the bytes received.
     'grpc.keepalive_timeout_ms': NEVER_MS,
     'grpc.max_connection_idle_ms': limits.idleTimeoutMs,
     // Channelz would keep an unused trace of every connection and call.
@@ -82,8 +82,11 @@ function widenSessionWindow(server: grpc.Server, windowBytes: number): void {
 }
 
 /**
- * Shows the sender of a large request that the connection is alive. On a slow link the sender receives nothing for a long time, and cannot
- * measure progress because much of the request is in network buffers. So whenever bytes have arrived, the window grows by one byte.
+ * Signals to the sender of a large request that the connection is alive. Whenever more bytes have arrived, the flow control window is
+ * increased by one byte, which sends a window update.
+ *
+ * On a slow link the sender would otherwise receive nothing for a long time. It cannot measure its own progress either, because much of the
+ * request is in network buffers.
  */
 function confirmReceipt(session: http2.ServerHttp2Session, windowBytes: number): void {
   const { socket } = session

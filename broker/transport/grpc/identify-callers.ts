@@ -18,7 +18,10 @@ import { statusOf, stillStarting } from './status.ts'
 
 const PREFIX = '/tidemark.v1.'
 
-/** `isStarting` returns true until the node has loaded the cluster metadata, which holds the users and ACLs. */
+/**
+ * Creates the interceptor that authenticates each call. `isStarting` returns true until the node has loaded the cluster metadata, which
+ * holds the users and ACLs.
+ */
 export function identifyCallers(guard: Guard, isStarting: () => boolean): grpc.ServerInterceptor {
   return ({ path }, call) =>
     new (grpcJs().ServerInterceptingCall)(call, {
@@ -52,7 +55,8 @@ async function authenticate(guard: Guard, path: string, peer: string, metadata: 
       )
     metadata.remove(FORWARDED_HEADER)
   }
-  // Clients do not retry `UNAUTHENTICATED`, so return a retriable error. Unless ACLs are enforced, other nodes may call without a proof.
+  // A starting node cannot authenticate clients yet. It returns a retriable error, because clients do not retry `UNAUTHENTICATED`.
+  // Inter-node calls are exempt: unless ACLs are enforced, they may arrive without a proof of the cluster secret.
   if (isStarting && !INTER_NODE_CALLS.test(path) && !UNAUTHENTICATED_CALLS.test(path)) throw stillStarting()
   return authenticateClient(guard, path, peer, textOf(metadata, 'authorization'))
 }

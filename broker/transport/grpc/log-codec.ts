@@ -31,7 +31,7 @@ import type { ProduceRequest, ProduceResult } from '../../records/operations/pro
 
 const NO_ID: Buffer = Buffer.alloc(0)
 
-/** Throws `INVALID_ACKS`. */
+/** Decodes a produce request. Throws `INVALID_ACKS` for an unknown `acks` value. */
 export function decodeProduceRequest(message: ProduceRequestMessage): ProduceRequest {
   return {
     acks: decodeAcks(message.acks),
@@ -64,7 +64,7 @@ export function encodeProduceResults(correlationId: number, results: readonly Pr
   return { correlationId, partitions: results.map((result) => ({ ...result, error: toErrorDetail(result.error) })) }
 }
 
-/** For a forwarded write. */
+/** Encodes a produce request that this node forwards to the partition leader. */
 export function encodeProduceRequest({ timeoutMs, partitions }: ProduceRequest): ProduceRequestMessage {
   const entries = partitions.map(({ topic, topicId, partition, batch, expectedOffset }) => ({
     topic,

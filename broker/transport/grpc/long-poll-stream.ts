@@ -1,8 +1,8 @@
 /**
- * A stream of long-polling requests whose responses carry records: a fetch stream or a worker's stream.
+ * A stream of long-polling requests whose responses carry records: a consumer's fetch stream or a queue worker's stream.
  *
- * The stream is read only while fewer than `limits.requests_per_stream` requests are in flight. Requests read records only while the
- * stream's memory budget for unsent responses is not exhausted. When the stream ends or fails, all its memory is released.
+ * The node reads further requests only while fewer than `limits.requests_per_stream` are in flight. A request reads records from the log
+ * only while the stream's memory budget for unsent responses is not exhausted. When the stream ends or fails, all its memory is released.
  */
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -19,12 +19,18 @@ export interface InFlightRequest {
 }
 
 export interface Responder<Response> {
-  /** The stream takes over releasing `bytes` of `memory`. `decodedBytes` are charged to the read memory until the response is sent. */
+  /**
+   * Sends the response. `bytes` is the amount reserved for it in the budget for unsent responses, which the responder then releases.
+   * `decodedBytes` is the size of its decoded records, which counts against `limits.read_memory` until the response is sent.
+   */
   respond(response: Response, bytes: number, decodedBytes?: number): void
   fail(error: TidemarkError): void
 }
 
-/** Starts a request. It responds exactly once, possibly before it returns. Returns undefined if the request has already failed. */
+/**
+ * Starts handling a request, and calls `responder` exactly once, possibly before returning. Returns undefined if the request has already
+ * failed.
+ */
 export type RequestHandler<Request, Response> = (
   context: RequestContext,
   broker: Broker,
@@ -41,7 +47,7 @@ export class LongPollStream<Request, Response> {
   readonly #pending = new Set<InFlightRequest>()
   /** Bytes of responses that have not been written to the connection yet. */
   #unsentBytes = 0
-  /** The read memory held by the decoded records in those responses. */
+  /** The part of `limits.read_memory` that the decoded records of unsent responses hold. */
   readonly #lease: ReadLease
   #decodedBytes = 0
   #isHalfClosed = false

@@ -25,7 +25,8 @@ export class ProduceStream {
   }
 
   start(): void {
-    // A stopping node does not process unread requests. The client retries them later or on another node.
+    // When the node stops, the stream finishes its requests in flight but starts no new ones. The client retries those later or on another
+    // node.
     const unwatch = watchEnds(this.#broker, this.#call, () => this.#halfClose())
     this.#call.listen({
       request: (message) => this.#startRequest(message),

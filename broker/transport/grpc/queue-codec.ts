@@ -20,7 +20,7 @@ import type { ResetQueueRequest } from '../../queues/operations/reset-queues.ts'
 import type { Settlement, SettlementOutcome } from '../../queues/round.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
 
-/** Throws `INVALID_REQUEST` for an unknown order or job outcome. */
+/** Decodes a worker's request to lease and settle jobs. Throws `INVALID_REQUEST` for an unknown ordering mode or job outcome. */
 export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkRequest {
   const { group, topic, partition, worker, settlements, maxJobs, maxBytes, leaseMs, attemptsMax, maxWaitMs, order } = message
   if (order !== JobOrder.NONE && order !== JobOrder.KEY)
@@ -44,7 +44,7 @@ export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkReq
   }
 }
 
-/** For a request that is forwarded to another node. */
+/** Encodes a worker's request that this node forwards to another node. */
 export function encodeWorkRequest({
   settlements,
   isOrdered,
@@ -56,7 +56,7 @@ export function encodeWorkRequest({
   return { ...request, correlationId: 0, settlements: settlements.map(encodeSettlement), order, reportsStart, leaving: isLeaving }
 }
 
-/** Throws the error in the other node's response, if there is one. */
+/** Decodes another node's response to a forwarded worker request. Throws the error in the response, if there is one. */
 export function decodeWorkResponse(
   { settlements }: PartitionWorkRequest,
   { error, jobs, lost, waitedMs, warning }: WorkResponse,
@@ -120,7 +120,7 @@ function decodeTarget(target: ResetQueueMessage['target']): OffsetTarget {
   throw new TidemarkError('INVALID_REQUEST', 'a reset needs a target: earliest, latest, timestamp_ms or offset', { outcome: 'failed' })
 }
 
-/** Throws the error in the response. */
+/** Decodes the jobs of a PeekJobs response. Throws the error in the response, if there is one. */
 export function decodePeekedJobs({ error, jobs }: PeekJobsResponse): PeekedJob[] {
   if (error !== undefined) throw fromErrorDetail(error)
   return jobs.map(({ state, record, ...job }) => ({
@@ -139,7 +139,7 @@ export function encodePurgeResults(partitions: readonly PurgeResult[]): PurgeQue
   return { partitions: partitions.map((result) => ({ ...result, error: toErrorDetail(result.error) })) }
 }
 
-/** Throws `INVALID_REQUEST` for an unknown outcome. */
+/** Decodes the outcome that a worker reports for a job, such as done, retry or reject. Throws `INVALID_REQUEST` for an unknown outcome. */
 export function decodeSettlement(message: SettlementMessage): Settlement {
   return { offset: message.offset, attempt: message.attempt, outcome: decodeOutcome(message) }
 }

@@ -24,7 +24,10 @@ import {
 } from './queue-codec.ts'
 import { statusOf } from './status.ts'
 
-/** An error is returned in the response to its request, so that the other requests of the stream continue. */
+/**
+ * Handles a worker's request to lease and settle jobs. An error is returned in the response instead of failing the stream, so that the
+ * stream's other requests continue.
+ */
 const handleWork: RequestHandler<WorkRequest, WorkResponse> = (context, broker, memory, message, { respond }) => {
   const { correlationId } = message
   try {
@@ -39,7 +42,10 @@ const handleWork: RequestHandler<WorkRequest, WorkResponse> = (context, broker, 
   }
 }
 
-/** Counts the records of a unary response in the read memory until the call has ended, which grpc-js reports as `cancelled`. */
+/**
+ * Counts the decoded records of a unary response against `limits.read_memory` until the call has ended. grpc-js reports the end of a call
+ * with the `cancelled` event.
+ */
 function holdUntilSent(
   { readMemory }: Broker,
   call: Pick<grpc.ServerUnaryCall<unknown, unknown>, 'cancelled' | 'once'>,

@@ -7,14 +7,15 @@ import type { QuorumMessage, QuorumServer } from '../../../protocol/gen/tidemark
 import { grpcJs } from './grpc-js.ts'
 import { statusOf } from './status.ts'
 
-/** A snapshot that announces a larger size is rejected. */
+/** The size limit of a Raft snapshot. A snapshot whose declared size is larger is rejected. */
 const SNAPSHOT_BYTES_MAX = 1024 * 1024 * 1024
 
 /** `receiver` returns undefined if this node is not a controller, or its controller has not started yet. */
 export function createQuorumService(receiver: () => QuorumReceiver | undefined): QuorumServer {
   return {
     send(call, callback) {
-      // Until it has the response headers, the sender's grpc-js retains every message for a retry, each with its slab of the buffer pool.
+      // Send the response headers immediately. Until they arrive, the sender's grpc-js retains every message for a retry, and each message
+      // keeps a whole slab of the Node.js buffer pool in memory.
       call.sendMetadata(new (grpcJs().Metadata)())
       const pieces = new SnapshotPieces()
       let isEnded = false
@@ -62,7 +63,10 @@ class SnapshotPieces {
   #pieces: Buffer[] = []
   #bytes = 0
 
-  /** Returns the whole snapshot after its last chunk, and undefined before that. Throws `LIMIT_EXCEEDED` or `INVALID_REQUEST`. */
+  /**
+   * Adds a chunk. Returns the whole snapshot after its last chunk, and undefined before that. Throws `LIMIT_EXCEEDED` if the snapshot is
+   * too large, and `INVALID_REQUEST` if the chunks do not match its declared size.
+   */
   add({ snapshot, snapshotBytes, index, term }: QuorumMessage): Buffer | undefined {
     if (snapshotBytes > SNAPSHOT_BYTES_MAX)
       throw new TidemarkError('LIMIT_EXCEEDED', `the snapshot has ${snapshotBytes} bytes, at most ${SNAPSHOT_BYTES_MAX} are allowed`)

@@ -8,7 +8,7 @@ import {
 } from '../../../protocol/gen/grpc/reflection/v1/reflection.ts'
 import { grpcJs } from './grpc-js.ts'
 
-/** Services that only nodes use, and reflection itself. Clients need not see them. */
+/** The services that are omitted from the service list: those that only nodes call, and reflection itself. */
 const HIDDEN: ReadonlySet<string> = new Set([
   'grpc.reflection.v1.ServerReflection',
   'tidemark.v1.Controller',

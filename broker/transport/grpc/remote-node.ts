@@ -1,4 +1,4 @@
-/** Forwards routed calls to another node over gRPC. */
+/** The gRPC client with which the router (`broker/records/router.ts`) forwards calls to another node. */
 import type { MethodDefinition } from '@grpc/grpc-js'
 import type { PeerAddress, PeerChannels } from '../../../controller/peer-channels.ts'
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
@@ -50,7 +50,7 @@ export class GrpcRemoteNode implements RemoteBroker {
   }
 
   async fetchOffsets(request: FetchOffsetsRequest): Promise<CommittedOffsets> {
-    // The caller has loaded both modules already.
+    // These imports load no new code: the caller has loaded both modules already.
     const [{ GroupsService }, { decodeCommittedOffsets, encodeFetchOffsetsRequest }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/groups.ts'),
       import('./groups-codec.ts'),

@@ -1,4 +1,4 @@
-/** The `Replica` service, which serves follower fetches. A stream may have several in flight. */
+/** The `Replica` service, which serves follower fetches. A follower's stream may have several fetches in flight. */
 
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
@@ -9,7 +9,9 @@ import { GrpcContext } from './calls.ts'
 import { encodeReplicaFetchResponse } from './replica-codec.ts'
 import { statusOf } from './status.ts'
 
-/** Maximum requests in flight per follower. A healthy follower has one parked fetch and one or two progress reports. */
+/**
+ * Maximum requests in flight per follower. A healthy follower has one parked fetch, and one or two fetches that only report its progress.
+ */
 const IN_FLIGHT_MAX = 64
 
 export function createReplicaService(broker: Broker): ReplicaHandlers {
@@ -17,7 +19,10 @@ export function createReplicaService(broker: Broker): ReplicaHandlers {
     fetch(call) {
       const context = new GrpcContext(call, broker)
       const inFlight = new Set<{ cancel(): void }>()
-      /** The parked fetch. A follower has only one, and ignores the response to an earlier one. */
+      /**
+       * The follower's latest fetch for data, which may be parked. A new one cancels it, because the follower ignores the response to an
+       * earlier fetch.
+       */
       let parked: { cancel(): void } | undefined
       const stop = broker.onStop(() => call.end())
       const cancelAll = (): void => {

@@ -16,16 +16,19 @@ import { statusOf } from './status.ts'
 
 const FRAME_HEADER_BYTES = 5
 
-/** This interceptor needs the original grpc-js call, so no earlier interceptor may wrap it. */
+/**
+ * Creates the interceptor that charges incoming messages to the memory budget. It needs the original grpc-js call, so no earlier
+ * interceptor may wrap the call.
+ */
 export function boundRequestMemory(limits: Limits, runtime: BudgetRuntime): grpc.ServerInterceptor {
   const maxBytes = Math.max(limits.produceInflightBytesMax, limits.requestBytesMax)
   const budget = new ReceiveBudget('bytes of gRPC requests being received', maxBytes, runtime)
   return ({ path, requestStream }, call) => {
-    // Load from clients must not stop replication or the controllers' quorum.
+    // Inter-node calls are exempt from the budget, so that load from clients cannot stop replication or the controllers' quorum.
     const inside = INTER_NODE_CALLS.test(path) ? undefined : receivingCallInternals(call)
     if (inside !== undefined) {
       const bytesMax = Math.min(requestBytesMaxOf(path), limits.requestBytesMax)
-      // Earlier requests of a stream may have taken effect.
+      // For a stream the outcome is indeterminate, because its earlier requests may have taken effect.
       const statusFor = (error: unknown): Status =>
         statusOf(withOutcome(TidemarkError.from(error), requestStream ? 'indeterminate' : 'failed'))
       meterFrames(inside, budget, bytesMax, (error) => call.sendStatus(statusFor(error)))
@@ -75,7 +78,7 @@ function meterDecompression(
 }
 
 async function inflate(message: Buffer, encoding: ContentEncoding, budget: ReceiveBudget, bytesMax: number): Promise<Buffer> {
-  // The message has arrived, so the share is never evicted.
+  // The eviction callback is empty: only a stalled sender loses its memory, and this message has already arrived.
   const share = new ReceiveShare(() => {})
   const pieces: Buffer[] = []
   try {

@@ -10,8 +10,8 @@ import { grpcJs } from './grpc-js.ts'
 import { statusOf } from './status.ts'
 
 /**
- * Requests that carry batches, log entries or snapshots are limited only by `limits.request_bytes`. The batch decoder checks its own
- * bounds.
+ * The methods whose requests carry record batches, Raft log entries or snapshots. Their size is limited only by `limits.request_bytes`; the
+ * batch decoder checks its own bounds.
  */
 const CARRY_DATA: ReadonlySet<string> = new Set([
   '/tidemark.v1.Log/Produce',
@@ -58,7 +58,7 @@ function decoderOf(method: grpc.MethodDefinition<unknown, unknown>): grpc.deseri
   }
 }
 
-/** Throws a `TidemarkError`. */
+/** Checks the size limits of a request and decodes it. Throws a `TidemarkError` if the request exceeds a limit or is malformed. */
 export function decodeRequest<Request>(
   { path, requestDeserialize }: Pick<grpc.MethodDefinition<Request, unknown>, 'path' | 'requestDeserialize'>,
   bytes: Buffer,

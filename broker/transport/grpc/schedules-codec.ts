@@ -16,7 +16,7 @@ import type { ScheduleChange, ScheduleDefinition, ScheduleDescription } from '..
 import { fromScheduleMessage, NO_STATUS, toScheduleMessage } from '../../schedules/schedule-records.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
 
-/** Throws `INVALID_REQUEST` if an entry lacks its record or its due time. */
+/** Decodes a request to write delayed records. Throws `INVALID_REQUEST` if an entry lacks its record or its due time. */
 export function decodeDelayRequest({ topic, topicId, producerId, baseSequence, records }: DelayRecordsRequest): DelayOperationRequest {
   return {
     topic,
@@ -26,7 +26,7 @@ export function decodeDelayRequest({ topic, topicId, producerId, baseSequence, r
   }
 }
 
-/** For a request that is forwarded to another node. */
+/** Encodes a request to write delayed records, which this node forwards to another node. */
 export function encodeDelayRequest({ topic, topicId, producer, records }: DelayRequest): DelayRecordsRequest {
   return {
     topic,
@@ -95,7 +95,7 @@ export function decodeSchedules({ schedules }: ListSchedulesResponse): readonly 
   return schedules.map(fromScheduleMessage)
 }
 
-/** Returns undefined if the schedule was deleted. */
+/** Returns the schedule as it is after a change, or undefined if the change deleted it. */
 export function decodeChanged({ schedule }: ChangeScheduleResponse): ScheduleDescription | undefined {
   return schedule && fromScheduleMessage(schedule)
 }

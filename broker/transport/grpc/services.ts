@@ -57,8 +57,8 @@ export function openGrpcServer(
 }
 
 /**
- * Adds the inter-node services of the controller. They are available before the broker has started, because it cannot start without a
- * quorum.
+ * Adds the inter-node services of the controller. They are available before the broker has started, because the broker cannot start without
+ * a controller quorum.
  */
 export function addNodeServices(server: ServiceHost, node: () => ControllerNode | undefined): void {
   server.addService(
@@ -91,7 +91,10 @@ export function addServices(server: ServiceHost, broker: () => Broker | undefine
 
 type Handler = (call: grpc.ServerDuplexStream<unknown, unknown>, callback?: grpc.sendUnaryData<unknown>) => void
 
-/** Creates handlers for `definition` that look up their implementation on each call. */
+/**
+ * Creates handlers for `definition` that look up their implementation on each call. While there is no implementation, calls fail with
+ * `UNAVAILABLE`.
+ */
 function whenPresent(
   definition: grpc.ServiceDefinition,
   implementation: () => grpc.UntypedServiceImplementation | undefined,

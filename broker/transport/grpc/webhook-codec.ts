@@ -8,7 +8,7 @@ import type {
 } from '../../../protocol/gen/tidemark/v1/push.ts'
 import type { CreatedWebhook, CreateWebhookRequest, WebhookDescription, WebhookSettings } from '../../webhooks/operations/webhooks.ts'
 
-/** Throws `INVALID_REQUEST` if the `subscription` field is missing. */
+/** Decodes a request to create a webhook. Throws `INVALID_REQUEST` if the `subscription` field, which defines the webhook, is missing. */
 export function decodeCreateWebhook({ subscription, ...options }: CreateSubscriptionRequest): CreateWebhookRequest {
   if (subscription === undefined) throw new TidemarkError('INVALID_REQUEST', 'the request has no subscription field', { outcome: 'failed' })
   return { ...options, subscription }
@@ -28,7 +28,7 @@ export function encodeWebhooks(found: readonly WebhookDescription[]): ListSubscr
   }
 }
 
-/** Decodes the response of another node. */
+/** Decodes the list of webhooks that another node has returned. */
 export function decodeWebhooks({ subscriptions }: ListSubscriptionsResponse): readonly WebhookDescription[] {
   return subscriptions.flatMap(({ subscription, ...rest }) => (subscription === undefined ? [] : [{ ...rest, subscription }]))
 }

@@ -18,7 +18,10 @@ const CARRY_BATCHES: ReadonlySet<string> = new Set([logService.fetch.path, logSe
 
 type Written = (error?: Error | null) => void
 
-/** A placeholder for the frame buffer, passed from `serializeMessage` to `write`. */
+/**
+ * A placeholder for the buffer of a serialized gRPC message, which holds the message's pieces without copying them. grpc-js passes it from
+ * the patched `serializeMessage` to the patched `stream.write`.
+ */
 class Frame {
   readonly pieces: readonly Buffer[]
   readonly length: number
@@ -29,7 +32,10 @@ class Frame {
   }
 }
 
-/** Must be the first interceptor, because only that one receives the original grpc-js call. */
+/**
+ * The interceptor that sends fetch responses without copying their batches. It must be the first interceptor, because only the first
+ * receives the original grpc-js call.
+ */
 export const sendWithoutCopy: grpc.ServerInterceptor = ({ path }, call) => {
   const inside = CARRY_BATCHES.has(path) ? serverCallInternals(call) : undefined
   if (inside !== undefined) patchCall(inside)

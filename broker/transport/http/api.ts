@@ -24,7 +24,7 @@ import { type BodyExchange, BodyMemory, RequestBody } from './request-body.ts'
 
 interface Route {
   readonly method: string
-  /** The `{topic}` segment is passed to `handle` as `name`. */
+  /** The path pattern. The value of its `{topic}` segment is passed to `handle` as `name`. */
   readonly path: string
   handle(exchange: BodyExchange, broker: Broker, context: RequestContext, name: string): Promise<void>
 }
@@ -41,7 +41,10 @@ export const ROUTES: readonly Route[] = [
   { method: 'POST', path: '/queues/{topic}/extend', handle: settle('extend') },
 ]
 
-/** Matches `/nodes/ID/…`, but not a nested prefix, so a request is forwarded at most once. */
+/**
+ * Matches `/nodes/ID/…`, the path of a request to forward to node ID. It does not match `/nodes/1/nodes/2/…`, so a request is forwarded at
+ * most once.
+ */
 const NODE_PREFIX = /^\/nodes\/(\d{1,10})(\/(?!nodes\/).*)$/
 
 export class Api {
@@ -68,8 +71,8 @@ export class Api {
 
   #replyError(exchange: Exchange, error: TidemarkError): void {
     if (!error.retriable || !wantsEvents(exchange.request)) replyError(exchange, error)
-    // A starting node sets no CORS headers yet. An `EventSource` treats that as a permanent failure, but reconnects after a lost
-    // connection.
+    // A starting node drops the connection of an event stream, because it cannot set CORS headers yet. An `EventSource` fails permanently
+    // on a response without them, but reconnects after a lost connection.
     else if (this.#node.broker() === undefined) exchange.response.destroy()
     else deferEvents(exchange.response, error)
   }
@@ -121,7 +124,7 @@ export class Api {
   }
 }
 
-/** Throws `UNSUPPORTED` if no route matches. */
+/** Finds the route of a request, and the topic name in its path. Throws `UNSUPPORTED` if no route matches. */
 function routeOf(method = '', path: string): { readonly route: Route; readonly name: string } {
   const parts = path.split('/')
   const matching = ROUTES.filter((route) => {

@@ -36,7 +36,7 @@ export class ConnectCalls {
   readonly #broker: Broker
   readonly #descriptors: ApiDescriptors
   readonly #overrides: Readonly<Record<string, unknown>>
-  /** By full service name. */
+  /** The lazily loaded gRPC services, by full service name. */
   readonly #services = new Map<string, Lazy<LoadedService>>()
 
   constructor(broker: Broker, descriptors: ApiDescriptors) {
@@ -67,7 +67,10 @@ export class ConnectCalls {
     else reply(exchange, 200, 'application/proto', response)
   }
 
-  /** Throws `UNSUPPORTED` unless the path is a unary client method. */
+  /**
+   * Returns the converters between JSON and protobuf for the method at `path`. Throws `UNSUPPORTED` unless it is a unary method that
+   * clients may call.
+   */
   #messagesOf(path: string): CallMessages {
     const isKnown = path.startsWith(PREFIX) && isForClients(path.slice(PREFIX.length))
     const messages = messagesOf(this.#descriptors, path)
@@ -75,7 +78,7 @@ export class ConnectCalls {
     throw new TidemarkError('UNSUPPORTED', isKnown ? `${path} is a streaming method, which requires gRPC` : `unknown method ${path}`)
   }
 
-  /** Takes and returns protobuf messages. */
+  /** Invokes the gRPC method at `path`. The request and the response are encoded as protobuf. */
   async #call(context: RequestContext, path: string, request: Buffer): Promise<Buffer> {
     const [, serviceName = '', methodName = ''] = path.split('/')
     const service = this.#services.get(serviceName) ?? new Lazy(() => loadService(this.#broker, serviceName))
@@ -92,7 +95,10 @@ function isUnaryMethod(method: unknown): method is UnaryMethod<unknown, unknown>
   return typeof method === 'function' && 'invoke' in method
 }
 
-/** As in gRPC, the request can have a deadline, and the client id is the user agent without the name of the gRPC library. */
+/**
+ * Creates the request context of a Connect call. As in gRPC, the request can have a deadline, and the client id is the user agent without
+ * the name of the gRPC library.
+ */
 function connectContext(exchange: Exchange, broker: Broker, access: Access): RequestContext {
   const { headers } = exchange.request
   const timeoutMs = Number(headers['connect-timeout-ms'])
@@ -116,7 +122,10 @@ function isJsonCall(request: http.IncomingMessage): boolean {
   return type === 'application/json'
 }
 
-/** The limit for `Produce` allows for the base64 encoding of batches in JSON. */
+/**
+ * Returns the size limit of the request body. The limit for `Produce` is 40% above `requestBytesMax`, because JSON encodes batches in
+ * base64.
+ */
 function bytesMaxOf(path: string, requestBytesMax: number): number {
   if (path === `${PREFIX}${AUTHENTICATE}`) return UNAUTHENTICATED_REQUEST_BYTES_MAX
   return path === `${PREFIX}Log/Produce` ? Math.ceil(1.4 * requestBytesMax) : PLAIN_REQUEST_BYTES_MAX

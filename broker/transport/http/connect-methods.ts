@@ -18,14 +18,15 @@ import { decodeListOffsetsRequest, encodeListOffsetsResults } from '../grpc/log-
 import { handleProduce } from '../grpc/produce-calls.ts'
 import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../grpc/queue-codec.ts'
 
-/** Keyed by the method path without `/tidemark.v1.`. */
+/** Returns the handlers that replace the gRPC ones over HTTP, keyed by service and method, such as `Log/Produce`. */
 export function httpMethods(broker: Broker): Readonly<Record<string, unknown>> {
   const handle = handlersFor(broker)
   return {
-    // The gRPC handlers of these two use callbacks, because they are shared with the streams.
+    // The gRPC handlers of Produce and Fetch use callbacks, because the streams share them. These wrappers return promises instead.
     'Log/Produce': handle(same<ProduceRequestMessage>, produceOnce, same),
     'Log/Fetch': handle(same<FetchRequestMessage>, fetchOnce, same),
-    // Over gRPC, a non-leader responds with a leader hint. An HTTP client may be unable to reach the leader, so the node routes these itself.
+    // Over gRPC, a non-leader responds with a leader hint. An HTTP client may be unable to reach the leader, so the node forwards the
+    // following calls to the leader itself.
     'Log/ListOffsets': handle(decodeListOffsetsRequest, listOffsetsAtLeaders, encodeListOffsetsResults),
     'Queues/PeekJobs': handle(same<PeekRequest>, (...call) => peekJobsAtLeader(...call).catch(TidemarkError.from), encodePeekedJobs),
     'Queues/Work': handle(
@@ -56,7 +57,10 @@ function fetchOnce(context: RequestContext, broker: Broker, message: FetchReques
   })
 }
 
-/** Async, so that a decoding error also becomes a rejection. As over gRPC, the error is returned in the response. */
+/**
+ * Runs a queue worker's request on the partition leader. The function is async so that a decoding error also becomes a rejection, which the
+ * caller returns in the response, as over gRPC.
+ */
 async function runWork(context: RequestContext, broker: Broker, message: WorkRequest): Promise<JobResponse> {
   return workAtLeader(context, broker, decodeWorkRequest(message))
 }

@@ -10,11 +10,11 @@ import type { ConsoleFiles, ServedConsole } from '../node-network.ts'
 import { accessOf, type Exchange, pathOf, replyJson } from './exchange.ts'
 import { badRequest } from './json.ts'
 
-/** The names of these files contain a content hash. */
+/** The folder of the files whose names contain a content hash, so that browsers can cache them indefinitely. */
 const ASSETS = 'assets/'
 const PAGE = 'index.html'
 
-/** The maximum number of groups and queues per request. */
+/** The maximum number of groups and queues in one request for lag history. */
 const CURVES_MAX = 50
 
 const TYPES: Readonly<Record<string, string>> = {
@@ -43,7 +43,7 @@ export class Console {
     this.#served = served
   }
 
-  /** Returns false if the path does not belong to the console. */
+  /** Serves a file or an endpoint of the console. Returns false, without responding, if the path does not belong to the console. */
   async handle(exchange: Exchange): Promise<boolean> {
     const path = pathOf(exchange.request)
     if (path === '/console/session') await this.#serveSession(exchange)
@@ -55,7 +55,7 @@ export class Console {
   }
 
   async #serveFile({ request, response }: Exchange, name: string): Promise<boolean> {
-    // Reloaded with each request for the page, so that the page and the asset names in it are current.
+    // The files are reloaded with each request for `index.html`, so that the page and the asset names in it are current.
     if (this.#files === undefined || name === PAGE) this.#files = await this.#served.open()
     const file = this.#files.get(name)
     if (file === undefined) return false
@@ -106,8 +106,8 @@ export class Console {
   }
 
   /**
-   * Returns this node's lag history of the last hour for each `group` parameter. Each has a matching `topic` parameter, which is empty for
-   * a consumer group.
+   * Responds with the last hour of lag history that this node has for each `group` query parameter. Each `group` is paired with a `topic`
+   * parameter: the topic of a queue, or empty for a consumer group.
    */
   async #serveLags(exchange: Exchange): Promise<void> {
     const access = await accessOf(this.#broker, exchange)

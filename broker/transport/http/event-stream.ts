@@ -15,7 +15,7 @@ import { RecordOutput } from './record-output.ts'
 import { surround, type Text } from './record-text.ts'
 import { errorBody } from './status.ts'
 
-/** Events per read. */
+/** The maximum number of records that one read takes from the topic. */
 const EVENTS_MAX = 1000
 
 /** An idle stream sends a comment this often, because proxies close silent connections. */
@@ -25,7 +25,7 @@ export function wantsEvents({ method, headers }: http.IncomingMessage): boolean 
   return method === 'GET' && /\btext\/event-stream\b/.test(headers.accept ?? '')
 }
 
-/** Runs until `signal` aborts or reading fails. */
+/** Sends the records of `reader` as server-sent events, until `signal` aborts or reading fails with an error that is not retriable. */
 export async function streamEvents(
   response: http.ServerResponse,
   reader: TopicReader,

@@ -11,8 +11,8 @@ import { peerOf } from '../port.ts'
 import { errorBody, httpStatusOf } from './status.ts'
 
 /**
- * After an early response, the rest of the request body is drained for up to this long. Closing immediately could make the client lose the
- * response.
+ * How long the node keeps discarding the request body after it has responded without reading all of it. Closing the connection immediately
+ * could make the client lose the response.
  */
 const LINGER_MS = 5000
 
@@ -20,15 +20,20 @@ export interface Exchange {
   readonly request: http.IncomingMessage
   readonly response: http.ServerResponse
   readonly timers: Timers
-  /** The index in `listen` of the listener that received the request. */
+  /** The listener that received the request, as an index into the `listen` setting. */
   readonly listenerIndex: number
-  /** The client's address, for authorization: the remote end of the connection or, for a relayed request, the original client. */
+  /**
+   * The client's address, for authorization: the remote end of the connection or, if another node has relayed the request, the original
+   * client.
+   */
   readonly peer: string
   /** The `WWW-Authenticate` header of a 401 response. */
   readonly challenge: string
 }
 
-/** The `peer` of a request. */
+/**
+ * Returns the client's address: the original client if another node has relayed the request, otherwise the remote end of the connection.
+ */
 export function clientAddressOf(guard: Guard | undefined, request: http.IncomingMessage): string {
   return relayedFor(guard, request) ?? peerOf(request.socket)
 }
@@ -40,8 +45,8 @@ function relayedFor(guard: Guard | undefined, { headers }: http.IncomingMessage)
 }
 
 /**
- * The `challenge` of a request. Basic makes a browser show a password dialog, so it is offered neither on a connection where a password
- * would be rejected, nor to scripts such as the console, which have their own login form.
+ * Returns the `WWW-Authenticate` header for a 401 response. Basic authentication makes a browser show a password dialog. It is therefore
+ * not offered on a connection where a password would be rejected, or to scripts such as the console, which have their own login form.
  */
 export function challengeOf(guard: Guard | undefined, { socket, headers }: http.IncomingMessage): string {
   const offersBasic = headers['x-requested-with'] === undefined && guard?.isPrivate(peerOf(socket)) !== false
@@ -54,8 +59,8 @@ export function pathOf({ url = '/' }: http.IncomingMessage): string {
 }
 
 /**
- * Authenticates the caller by `Authorization`, by its client certificate, or by the identity from a relaying node. Rejects with
- * `UNAUTHENTICATED`.
+ * Authenticates the caller and returns its permissions. It uses the `Authorization` header, the client certificate, or the identity sent by
+ * a node that relayed the request. Rejects with `UNAUTHENTICATED` if authentication fails.
  */
 export async function accessOf({ guard }: Broker, { request, peer }: Exchange): Promise<Access> {
   if (guard === undefined) return FULL_ACCESS
@@ -86,7 +91,7 @@ export function contextOf({ response, listenerIndex, peer }: Exchange, broker: B
   }
 }
 
-/** Aborts when the response closes, which includes a client disconnect. */
+/** Returns a signal that aborts when the response closes, which also happens when the client disconnects. */
 export function signalOf(response: http.ServerResponse): AbortSignal {
   const abort = new AbortController()
   if (response.closed) abort.abort()
@@ -116,7 +121,7 @@ export function replyJson(exchange: Exchange, status: number, body: unknown): vo
   reply(exchange, status, 'application/json', `${JSON.stringify(body)}\n`)
 }
 
-/** `extraFields` are added to the error body. */
+/** Responds with the HTTP status and the JSON body of an error. `extraFields` are added to the body. */
 export function replyError(exchange: Exchange, error: TidemarkError, extraFields: Readonly<Record<string, unknown>> = {}): void {
   setErrorHeaders(exchange, error)
   replyJson(exchange, httpStatusOf(error), { ...errorBody(error), ...extraFields })

@@ -6,7 +6,7 @@
  */
 import { LATENCY_BUCKETS_MS, type LatencyHistogram } from '../../limits/counters.ts'
 
-/** The sample lines, without HELP and TYPE. `label` is a single label such as `api="Fetch"`, or empty. */
+/** Renders the sample lines of a histogram, without HELP and TYPE. `label` is a single label such as `api="Fetch"`, or empty. */
 export function histogramLines(name: string, { counts, count, sumMs }: LatencyHistogram, label = ''): string[] {
   const labelPrefix = label === '' ? '' : `${label},`
   const labelSet = label === '' ? '' : `{${label}}`

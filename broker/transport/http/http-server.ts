@@ -18,8 +18,8 @@ import { METRICS_CONTENT_TYPE, renderMetrics } from './metrics.ts'
 import { httpStatusOf } from './status.ts'
 
 /**
- * Loaded with `require`, because `import` reads every property of the module, and one of them loads all of `fetch`. That adds 13 ms and
- * about 5 MB to startup.
+ * `node:http` is loaded with `require`, because `import` reads every property of the module, and one of those properties loads the whole
+ * `fetch` implementation. That would add 13 ms and about 5 MB to startup.
  */
 const { createServer } = createRequire(import.meta.url)('node:http') as typeof http
 
@@ -44,7 +44,7 @@ export function createHttpServer(node: HttpNode): HttpServer {
   const server = createServer(
     {
       maxHeaderSize: HEADERS_MAX_BYTES,
-      // `RequestBody` applies its own timeouts.
+      // The request timeout of Node.js is disabled, because `RequestBody` applies its own timeouts.
       requestTimeout: 0,
       headersTimeout: HEADERS_TIMEOUT_MS,
       keepAliveTimeout: KEEP_ALIVE_MS,
@@ -55,7 +55,8 @@ export function createHttpServer(node: HttpNode): HttpServer {
       const listenerIndex = listenerIndexes.get(request.socket) ?? 0
       const peer = clientAddressOf(guard, request)
       const exchange: Exchange = { request, response, timers, listenerIndex, peer, challenge: challengeOf(guard, request) }
-      // A relayed client has no connection of its own to this node, so its per-connection state is released with the response.
+      // If another node has relayed the request, the client has no connection to this node whose closing would release its per-connection
+      // state. Release that state when the response closes.
       if (exchange.peer !== peerOf(request.socket)) response.once('close', () => broker()?.connectionClosed(exchange.peer))
       const handled = HEALTH_PAGES.has(pathOf(request))
         ? serveHealthPage(broker(), exchange)
@@ -125,7 +126,10 @@ async function serveMetrics(broker: Broker, exchange: Exchange): Promise<void> {
   reply(exchange, 200, METRICS_CONTENT_TYPE, await renderMetrics(contextOf(exchange, broker, access), broker))
 }
 
-/** Details require `describe` on the cluster. A reason that names a partition also requires `describe` on its topic. */
+/**
+ * Returns the body of `/healthz`, with only the status unless the caller has `describe` on the cluster. A reason that names a partition
+ * also requires `describe` on its topic.
+ */
 async function healthFor(broker: Broker, exchange: Exchange, health: NodeHealth): Promise<Readonly<Record<string, unknown>>> {
   let access: Access
   try {

@@ -3,13 +3,20 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Duration, parseDuration } from '../../../protocol/units.ts'
 import { measureJson } from '../../records/json-source.ts'
 
-/** Two bytes of JSON can become an object of a hundred bytes, so the body size alone does not bound memory. */
+/**
+ * The maximum number of values in a JSON body. Two bytes of JSON can become an object of a hundred bytes, so the body size alone does not
+ * bound memory.
+ */
 const VALUES_MAX = 500_000
 
-/** Code that handles parsed JSON, such as `JSON.stringify`, is recursive. */
+/**
+ * The maximum nesting depth of a JSON body. It is limited because code that handles parsed JSON, such as `JSON.stringify`, is recursive.
+ */
 const DEPTH_MAX = 1000
 
-/** Memory that a JSON value takes while its request is handled: its share of a record, a header or a result. */
+/**
+ * The estimated memory overhead of one JSON value while its request is handled: its share of the object for a record, a header or a result.
+ */
 const VALUE_BYTES = 256
 
 const [LINE_FEED, COMMA, OPEN_BRACKET, OPEN_BRACE] = [0x0a, 0x2c, 0x5b, 0x7b]
@@ -24,7 +31,7 @@ export interface ParsedJson {
   readonly source: string
 }
 
-/** Throws `INVALID_REQUEST` with the position of the syntax error. An empty body is parsed as an empty object. */
+/** Parses a JSON body. An empty body is parsed as an empty object. For a syntax error, throws `INVALID_REQUEST` with its position. */
 export function parseJson(bytes: Buffer): unknown {
   return parseJsonWithSource(bytes).json
 }
@@ -42,8 +49,9 @@ export function parseJsonWithSource(bytes: Buffer): ParsedJson {
 }
 
 /**
- * Estimates the memory that a piece of JSON or NDJSON takes once it is parsed: its content as text, as records and as batches, and an overhead for
- * each value. Punctuation inside strings counts too, so the number of values is an upper bound.
+ * Estimates the memory in bytes that a piece of JSON or NDJSON takes once it is parsed. The estimate is three copies of the content (as
+ * text, as records and as batches), plus an overhead for each value. Values are counted by their punctuation, including punctuation inside
+ * strings, so the count is an upper bound.
  */
 export function parsedBytesOf(piece: Buffer): number {
   let values = 0
@@ -69,7 +77,7 @@ function textOf(bytes: Buffer): string {
   }
 }
 
-/** In milliseconds. Throws `INVALID_REQUEST`. */
+/** Parses a duration such as `30s` into milliseconds. Throws `INVALID_REQUEST` if the value is not a valid duration. */
 export function durationOf(value: unknown, name: string): number {
   try {
     return parseDuration(value as Duration, name)
@@ -82,7 +90,7 @@ export function isObject(value: unknown): value is JsonObject {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
-/** Many serializers write null for a field that is not set. */
+/** Removes the null members of an object, because many serializers write null for a field that is not set. */
 export function withoutNulls(object: JsonObject): JsonObject {
   return Object.fromEntries(Object.entries(object).filter(([, value]) => value !== null))
 }

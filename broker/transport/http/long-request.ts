@@ -1,4 +1,4 @@
-/** Interrupts long polls, streams and uploads on shutdown and on revocation. */
+/** Interrupts long polls, streams and uploads when the node shuts down, or when the caller loses its credential or a permission. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { linkAbort } from '../../../runtime/abort.ts'
 import { authorize, type Permission } from '../../access/access.ts'
@@ -45,7 +45,10 @@ export function interruptionOf({ reason }: AbortSignal): TidemarkError | undefin
   return TidemarkError.is(reason) ? reason : undefined
 }
 
-/** Throws if the caller has lost its credential or a permission. A node that is shutting down still returns the results that it has. */
+/**
+ * Throws if the request was interrupted because the caller has lost its credential or a permission. It does not throw for a shutdown, so
+ * that a stopping node still returns the results that it has.
+ */
 export function throwIfRevoked(signal: AbortSignal): void {
   const error = interruptionOf(signal)
   if (error !== undefined && error.code !== 'SHUTTING_DOWN') throw error

@@ -1,6 +1,6 @@
 /**
- * `/metrics` in the Prometheus text format. The counters are plain fields in the components that update them. This file names them at
- * scrape time, and prom-client is loaded on the first scrape.
+ * Renders `/metrics` in the Prometheus text format. The counters are plain fields of the components that update them. This file maps those
+ * fields to metric names at scrape time, and loads prom-client on the first scrape.
  *
  * Client-supplied values are used as labels only for groups, queues and webhooks, whose cardinality `limits.group_metrics` bounds. For
  * other per-partition numbers, use `tidemark offsets`.
@@ -300,7 +300,10 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
   return `${nodeMetrics}${latency}${renderProtocolMetrics(broker)}${groups}${queues}${webhooks}${process}`
 }
 
-/** `describe` on the cluster is enough to monitor every topic, so only a deny rule removes the series of a topic. */
+/**
+ * Returns a filter for the topics whose metrics the caller may see. `describe` on the cluster is enough to monitor every topic, so only an
+ * ACL that explicitly denies `describe` on a topic hides that topic.
+ */
 function notDeniedTo({ access, peer }: RequestContext, { guard }: Broker): TopicFilter {
   if (guard?.control.isEnforced !== true) return () => true
   return (topic) => guard.control.decide(access.principal, hostOf(peer), 'describe', 'topic', topic).rule?.denied !== true

@@ -43,7 +43,7 @@ export class NodeGateway {
     this.#tls = tls
   }
 
-  /** Throws `UNAVAILABLE` if the node cannot be reached. */
+  /** Proxies the request to `path` on node `nodeId`, and streams the response back. Throws `UNAVAILABLE` if that node cannot be reached. */
   async forward({ request, response, peer, challenge }: Exchange, nodeId: number, path: string): Promise<void> {
     const node = this.#broker.view.image.nodes.get(nodeId)
     if (node === undefined) throw new TidemarkError('UNSUPPORTED', `the cluster has no node ${nodeId}`)
@@ -62,7 +62,8 @@ export class NodeGateway {
       upstreamRequest.once('response', resolve).once('error', reject),
     )
     request.pipe(upstreamRequest)
-    // After an early response the rest of the body is discarded, because many clients read nothing until they have sent it.
+    // If the target node responds before it has read the whole body, discard the rest. Many clients read no response until they have sent
+    // their whole body.
     upstreamRequest.once('close', () => request.unpipe(upstreamRequest).resume())
     const upstreamResponse = await responded.catch((error: unknown) => {
       throw unreachable(nodeId, error)
@@ -74,8 +75,8 @@ export class NodeGateway {
   }
 
   /**
-   * Tokens are forwarded unchanged. A client certificate or a password is verified here, because only this node sees the client's
-   * connection, and the target node receives the resulting identity.
+   * Returns the headers that authenticate the client to the target node. A token is forwarded unchanged. A client certificate or a password
+   * is verified here, because only this node sees the client's connection, and the target node receives the resulting identity.
    */
   async #identityHeaders(peer: string, authorization: string | undefined): Promise<http.OutgoingHttpHeaders> {
     const { guard, view, config } = this.#broker

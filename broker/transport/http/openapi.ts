@@ -104,7 +104,7 @@ interface Operation {
   readonly tag: 'Records' | 'Jobs'
   readonly query?: Readonly<Record<string, JsonSchema>>
   readonly headers?: Readonly<Record<string, JsonSchema>>
-  /** Keyed by media type. */
+  /** The schemas of the request body, keyed by media type. */
   readonly request?: Readonly<Record<string, JsonSchema>>
   readonly response: Readonly<Record<string, JsonSchema>>
 }

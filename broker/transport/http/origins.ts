@@ -20,7 +20,10 @@ const ALLOWED_HEADERS =
 const EXPOSED_HEADERS = 'retry-after, www-authenticate'
 const PREFLIGHT_MAX_AGE_SECONDS = 600
 
-/** Returns true if it has sent the response: for a CORS preflight, or because the origin or host is not allowed. */
+/**
+ * Checks the `Host` and `Origin` headers, and sets the CORS headers. Returns true if it has already responded: to a CORS preflight, or
+ * because the origin or host is not allowed.
+ */
 export function handleOrigin(exchange: Exchange, broker: Broker): boolean {
   const { request, response } = exchange
   const { host, origin } = request.headers
@@ -53,8 +56,8 @@ function replyForbidden(exchange: Exchange, problem: string): void {
 }
 
 /**
- * Requests with credentials or TLS are exempt: a rebinding page has no credentials, and the node's certificate does not match its host
- * name.
+ * Checks the `Host` header, to prevent DNS rebinding. Requests with credentials or TLS are exempt: an attacker's page has no credentials,
+ * and the node's certificate does not match the attacker's host name.
  */
 function isHostAllowed({ headers, socket }: http.IncomingMessage, broker: Broker): boolean {
   const { host, authorization } = headers

@@ -31,7 +31,10 @@ function gauge(name: string, help: string, value: string): string[] {
   return [`# HELP ${name} ${help}`, `# TYPE ${name} gauge`, `${name} ${value}`]
 }
 
-/** A Kafka API gets its series once a client has used it. There are only a few dozen APIs. */
+/**
+ * Renders the connection, certificate, replication throttle and Kafka request metrics. A Kafka API has series only once a client has used
+ * it. There are only a few dozen APIs, so the cardinality is bounded.
+ */
 export function renderProtocolMetrics({ status, counters, partitions }: Broker): string {
   const connections = 'tidemark_node_protocol_connections'
   const lines = [`# HELP ${connections} Open connections by protocol`, `# TYPE ${connections} gauge`]

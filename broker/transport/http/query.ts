@@ -2,7 +2,7 @@
 import type http from 'node:http'
 import { badRequest } from './json.ts'
 
-/** Throws `INVALID_REQUEST` for a parameter that is not in `known` or is repeated. */
+/** Returns the query parameters of a request. Throws `INVALID_REQUEST` for a parameter that is not in `known` or is repeated. */
 export function queryOf<Name extends string>({ url = '' }: http.IncomingMessage, known: readonly Name[]): Partial<Record<Name, string>> {
   const given = new URLSearchParams(url.split('?').slice(1).join('?'))
   const values: Partial<Record<Name, string>> = {}
@@ -22,7 +22,9 @@ export function checkNotInQuery({ url = '' }: http.IncomingMessage, fields: read
   if (name !== undefined) throw badRequest(`the query parameter ${JSON.stringify(name)} is not allowed: it is a field of the body`)
 }
 
-/** Returns undefined if `text` is undefined. */
+/**
+ * Parses an integer query parameter. Returns undefined if it is absent, and throws `INVALID_REQUEST` unless it is between `min` and `max`.
+ */
 export function numberOf(text: string | undefined, name: string, min: number, max: number): number | undefined {
   if (text === undefined) return undefined
   const number = /^\d{1,15}$/.test(text) ? Number(text) : Number.NaN

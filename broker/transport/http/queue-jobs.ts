@@ -55,7 +55,7 @@ function textOf(worker: Worker, { partition, attempt, leaseMs, record }: Receive
   return recordText({ receipt, partition, offset, timestamp, attempt, leaseMs }, record)
 }
 
-/** Returns the route handler for one kind of settlement. */
+/** Returns the route handler that acknowledges, retries or rejects jobs, or extends their leases, depending on `kind`. */
 export function settle(kind: SettlementKind) {
   return async (exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> => {
     const body = await bodyOf(exchange, ['receipt', 'receipts', ...OPTIONS[kind]])
@@ -82,7 +82,8 @@ export function settle(kind: SettlementKind) {
           late.push(
             ...textsOf(batch.filter((one) => result.lost.some(({ offset, attempt }) => offset === one.offset && attempt === one.attempt))),
           )
-          // Extending a lease does not end it, so an earlier attempt of this request cannot have caused the loss.
+          // If the node had to retry this request, an earlier attempt may have settled the jobs whose leases are now reported as lost. That
+          // does not apply to `extend`, which does not end a lease.
           isIndeterminate ||= result.isIndeterminate && result.lost.length > 0 && kind !== 'extend'
         } catch (error) {
           errors.push(TidemarkError.from(error))

@@ -9,7 +9,7 @@ import type { QueueTotals } from '../../queues/queue-state.ts'
 import { type PartitionSummary, unstartedPartitions } from '../../queues/unstarted.ts'
 import { type Family, familyLines, gauge, groupLabels } from './metric-lines.ts'
 
-/** How long a scrape waits for the other coordinators. */
+/** How long a metrics scrape waits for the other queue coordinators to list their queues. */
 const LIST_MS = 1000
 
 const FAMILIES: readonly Family<QueueDescription>[] = [
@@ -41,7 +41,7 @@ function condition(name: string, code: string, help: string): Family<QueueDescri
   return { name: `tidemark_queue_${name}`, help, read: ({ warnings }) => Number(warnings.some((warning) => warning.code === code)) }
 }
 
-/** Covers the queues that this node coordinates, except those whose partition leader does not respond. */
+/** Renders the metrics of the queues that this node coordinates. A queue is omitted if its partition leader does not respond. */
 export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): Promise<string> {
   const unstarted = await ownUnstarted(broker)
   const queues = [...broker.queues.coordinator.list(undefined, undefined).queues, ...unstarted]
@@ -59,7 +59,10 @@ export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): 
   return `${lines.join('\n')}\n`
 }
 
-/** The unstarted partitions that this node would coordinate. None while another coordinator does not respond. */
+/**
+ * Returns the partitions that a queue's workers have not started on yet, and that this node would coordinate. Finding them requires the
+ * queue lists of all coordinators, so the result is empty while one of them does not respond.
+ */
 async function ownUnstarted(broker: Broker): Promise<PartitionSummary[]> {
   const { view, config, runtime, queues } = broker
   const { topic } = queues.coordinator

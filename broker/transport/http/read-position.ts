@@ -1,6 +1,7 @@
 /**
- * Where a read over HTTP starts, and the cursor from which the next one continues. The cursor `0:12,1:7` is offset 12 of partition 0 and
- * offset 7 of partition 1. It is the `from` of a page's `next` URL and the id of a server-sent event.
+ * Determines the offsets at which a read over HTTP starts, and formats the cursor from which the next read continues. The cursor `0:12,1:7`
+ * means offset 12 of partition 0 and offset 7 of partition 1. A cursor is used as the `from` parameter in a page's `next` URL, and as the
+ * id of a server-sent event.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -37,7 +38,8 @@ export async function resolveStart(context: RequestContext, broker: Broker, name
   const named = isAll ? undefined : query.partition?.split(',').map((one) => numberOf(one, 'partition', 0, 1e9) ?? 0)
   const requested = cursor === undefined ? named : [...cursor.keys()]
   const topic = await topicWith(context, broker, name, requested ?? [])
-  // Without `partition`, a cursor in the URL that omits partitions selects only those that it lists.
+  // Without a `partition` parameter, the read also follows partitions that are added later, unless the cursor in `from` lists only some of
+  // the topic's partitions.
   const selected = parseCursor(query.from)?.size ?? topic.partitions.length
   const followsGrowth = isAll || (named === undefined && selected >= topic.partitions.length)
   const positions = cursor ?? (await positionsAt(context, broker, name, [...new Set(requested ?? topic.partitions.keys())], from))
@@ -48,10 +50,10 @@ function parseCursor(text: string): Positions | undefined {
   return CURSOR.test(text) ? new Map(text.split(',').map((position) => position.split(':').map(Number) as [number, number])) : undefined
 }
 
-/** Rejects unless the topic has these partitions. */
+/** Returns the metadata of the topic. Rejects if the topic or any of `partitions` does not exist. */
 async function topicWith(context: RequestContext, broker: Broker, name: string, partitions: readonly number[]): Promise<TopicMetadata> {
   const isMissingIn = (topic: TopicMetadata | undefined) => (partition: number) => topic?.partitions[partition] === undefined
-  // The cursor may come from a node with newer metadata.
+  // If a partition is unknown here, request current metadata: the cursor may come from a node that has newer metadata.
   const current = partitions.some(isMissingIn(broker.view.image.topics.get(name)))
   const request = { topics: [name], create: [], all: false, current, maxWaitMs: 0, afterVersion: 0 }
   const [described] = (await describeTopics(context, broker, request)).topics
@@ -73,7 +75,8 @@ async function positionsAt(
   if (offset !== undefined) return new Map(partitions.map((partition) => [partition, offset]))
   const target = targetOf(from, broker.runtime.clock.now())
   const positions = new Map<number, number>()
-  // A partition that has responded is not queried again: `latest` would skip the records that were written meanwhile.
+  // A retry looks up only the partitions that have no offset yet. Looking up `latest` again would skip the records that were written
+  // meanwhile.
   await broker.router.retry(context, broker.router.failoverMs, async () => {
     const open = partitions.filter((partition) => !positions.has(partition)).map((partition) => ({ topic, partition, target }))
     const found = await lookUpPositions(broker, open)

@@ -9,7 +9,7 @@ import { compactJson, elementSources, memberSources } from '../../records/json-s
 import type { NewRecord } from '../../records/topic-writer.ts'
 import { badRequest, isObject, type JsonObject, type ParsedJson, withoutNulls } from './json.ts'
 
-/** `topic` and `offset` appear in records that were read, and are ignored in a write. */
+/** The fields that a JSON record may have. `topic` and `offset` appear in records that were read, and are ignored in a write. */
 export const RECORD_FIELDS: readonly string[] = [
   'key',
   'keyBase64',
@@ -25,18 +25,24 @@ export const RECORD_FIELDS: readonly string[] = [
   'offset',
 ]
 
-/** The records of a body such as `{"records": […]}`, or undefined if the body is a single record. Throws `INVALID_REQUEST`. */
+/**
+ * Returns the records of a body such as `{"records": […]}`, or undefined if the body is a single record. Throws `INVALID_REQUEST` if
+ * `records` is not an array, or if a record field appears beside it.
+ */
 export function recordListOf({ json, source }: ParsedJson): ParsedJson[] | undefined {
   if (!isObject(json) || json.records === undefined || json.records === null) return undefined
   const { records, ...others } = json
   if (!Array.isArray(records)) throw badRequest('records must be an array')
-  // Other members, such as `next` of a page that was read, are ignored.
+  // A record field beside `records` is an error. Other members are ignored, such as the `next` URL of a page that was read.
   const misplaced = Object.keys(withoutNulls(others)).find((name) => RECORD_FIELDS.includes(name) && name !== 'topic')
   if (misplaced !== undefined) throw badRequest(`${JSON.stringify(misplaced)} is not allowed beside "records": set it in each record`)
   return elementSources(memberSources(source).get('records') as string).map((element, at) => ({ json: records[at], source: element }))
 }
 
-/** A null field counts as absent, except that a null `value` is a tombstone. Throws `INVALID_REQUEST`, naming the field. */
+/**
+ * Parses and validates one JSON record. A null field counts as absent, except that a null `value` is a tombstone. Throws `INVALID_REQUEST`,
+ * naming the invalid field.
+ */
 export function parseRecord({ json, source }: ParsedJson, nowMs: number): NewRecord {
   if (!isObject(json)) throw badRequest('a record must be an object such as {"key": "c1", "value": {"total": 9}}')
   const unknown = Object.keys(json).find((name) => !RECORD_FIELDS.includes(name) && !(name === 'records' && json.records === null))
@@ -75,7 +81,9 @@ function timestampOf(timestamp: unknown, nowMs: number): number {
   throw badRequest(`timestamp is ${JSON.stringify(timestamp)}, expected milliseconds since 1970 or a date`)
 }
 
-/** Undefined if the record has neither form of the field. */
+/**
+ * Returns the bytes of the key or the value, from the plain field or its base64 variant. Returns undefined if the record has neither field.
+ */
 function contentOf(json: JsonObject, sources: ReadonlyMap<string, string>, name: 'key' | 'value'): Buffer | null | undefined {
   const [content, base64] = [json[name], json[`${name}Base64`] ?? undefined]
   if (content !== undefined && content !== null && base64 !== undefined) throw badRequest(`the record has both ${name} and ${name}Base64`)

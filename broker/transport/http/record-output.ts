@@ -5,7 +5,7 @@ import type { ReadLease } from '../../limits/read-memory.ts'
 import { type Exchange, reply, signalOf } from './exchange.ts'
 import { surround, type Text } from './record-text.ts'
 
-/** Characters per write. */
+/** The number of buffered characters at which the text is written to the response. */
 const WRITE_LENGTH = 128 * 1024
 
 export class RecordOutput {
@@ -14,7 +14,10 @@ export class RecordOutput {
   readonly #signal: AbortSignal
   #pending = ''
 
-  /** `lease` is the read memory of the records. A wait for the client rejects when `signal` aborts. */
+  /**
+   * `lease` is the part of `limits.read_memory` that the records hold. When `signal` aborts, a write that is waiting for the client to read
+   * rejects.
+   */
   constructor(response: http.ServerResponse, lease: ReadLease, signal: AbortSignal) {
     this.#response = response
     this.#lease = lease
@@ -22,7 +25,8 @@ export class RecordOutput {
   }
 
   /**
-   * May leave a remainder buffered, which `flush` writes or `takeRest` returns. Closes the connection if it fails partway through a record.
+   * Writes the texts to the response. The last part of the output may stay buffered: call `flush` to write it, or `takeRest` to get it as a
+   * string. A failure partway through a record closes the connection.
    */
   async write(texts: Iterable<Text>): Promise<void> {
     for (const text of texts) {

@@ -17,7 +17,7 @@ import { characterStart, quotedRecordText, recordText, type Text } from './recor
 const LIMIT_DEFAULT = 100
 const LIMIT_MAX = 10_000
 
-/** The maximum size of a record. */
+/** The maximum of the `preview` parameter, in bytes. It equals the maximum size of a record. */
 const PREVIEW_MAX = 1024 ** 3
 
 export async function readRecords(exchange: Exchange, broker: Broker, caller: RequestContext, topic: string): Promise<void> {
@@ -60,13 +60,19 @@ function recordLine({ partition, offset, timestampMs: timestamp, ...record }: Re
   return recordText({ partition, offset, timestamp }, record)
 }
 
-/** For browsing records: the start of the stored value as a string, even if it is JSON, and its full size. */
+/**
+ * Formats a record for the `preview` parameter. The value is cut to `bytesMax` bytes and sent as a string, even if it is JSON. `valueBytes`
+ * gives its full size.
+ */
 function previewLine({ partition, offset, timestampMs: timestamp, key, value, headers }: ReadRecord, bytesMax: number): Text {
   const beginning = value && value.subarray(0, characterStart(value, Math.min(bytesMax, value.length)))
   return quotedRecordText({ partition, offset, timestamp, valueBytes: value?.length ?? 0 }, { key, value: beginning, headers })
 }
 
-/** Sends the stored bytes as an attachment, so that a browser does not run HTML in a value with the node's origin. */
+/**
+ * Responds with the raw value of the record at `offset`. It is sent as an attachment, so that a browser does not run HTML from the value as
+ * a page of the node's origin.
+ */
 async function replyValue(exchange: Exchange, reader: TopicReader, offset: number, signal: AbortSignal): Promise<void> {
   const [record] = await reader.next(1, 0)
   if (record?.offset !== offset)

@@ -8,7 +8,10 @@ import { recordJson } from '../../../protocol/record-json.ts'
 import { isJson, skipSpace } from '../../records/json-check.ts'
 import type { JsonObject } from './json.ts'
 
-/** A multiple of three, so that pieces of base64 can be concatenated. */
+/**
+ * The number of bytes of a large record that are encoded at a time. It is a multiple of three, so that pieces of base64 can be
+ * concatenated.
+ */
 const PIECE_BYTES = 48 * 1024
 
 const OPENING = Buffer.from('[{')
@@ -58,7 +61,7 @@ function isLarge({ key, value, headers }: Content): boolean {
   return bytes > PIECE_BYTES
 }
 
-/** JSON has line breaks only between its tokens. */
+/** Replaces the line breaks in JSON text with spaces. This is safe, because valid JSON has line breaks only between its tokens. */
 function onOneLine(json: string): string {
   return json.replace(/[\r\n]/g, ' ')
 }
@@ -99,7 +102,7 @@ function* stringPieces(content: Buffer | null, encoding: 'utf8' | 'base64'): Gen
   yield '"'
 }
 
-/** `bytes` must be valid UTF-8. */
+/** Decodes `bytes` in pieces, without splitting a character. `bytes` must be valid UTF-8. */
 function* textPieces(bytes: Buffer): Generator<string> {
   for (let at = 0; at < bytes.length; ) {
     const end = characterStart(bytes, at + PIECE_BYTES)

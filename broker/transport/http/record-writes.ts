@@ -14,10 +14,16 @@ import { errorBody } from './status.ts'
 /** The limit for a JSON body, and for each line of an NDJSON upload. */
 const BODY_BYTES_MAX = 16 * 1024 * 1024
 
-/** An upload may outpace the cluster or its quota, so it retries for longer than a failover takes. */
+/**
+ * How long an NDJSON upload retries a failed write. It is longer than a failover takes, because an upload may send faster than the cluster
+ * or its quota allows.
+ */
 const UPLOAD_RETRY_MS = 60_000
 
-/** An upload has no size limit, but a small request must not cause unbounded work. Real data rarely compresses beyond 20 to 1. */
+/**
+ * An NDJSON upload has no total size limit, so its compression ratio is limited: a small request must not cause unbounded work. Real data
+ * rarely compresses beyond 20 to 1.
+ */
 const UPLOAD_LIMITS: LineLimits = { lineBytesMax: BODY_BYTES_MAX, compressedRatioMax: 200 }
 
 const NDJSON = /^application\/(x-ndjson|ndjson|jsonl|jsonlines|x-jsonlines)$/
@@ -42,7 +48,7 @@ export async function writeRecords(exchange: BodyExchange, broker: Broker, conte
     )
 }
 
-/** Validates all records before it writes any. */
+/** Writes the records of a JSON body and responds. All records are validated before any is written. */
 async function writeBody(exchange: BodyExchange, broker: Broker, writer: TopicWriter, expectedOffset: number | undefined): Promise<void> {
   const { records, isOne, refusal } = await readRecords(exchange, broker, writer)
   if (refusal !== undefined) {
@@ -58,14 +64,17 @@ async function writeBody(exchange: BodyExchange, broker: Broker, writer: TopicWr
 }
 
 interface BodyRecords {
-  /** The records before the first invalid one. */
+  /** The valid records: all of them, or those before the first invalid one. */
   readonly records: readonly NewRecord[]
   /** The body is a single record, not a list. */
   readonly isOne: boolean
   readonly refusal?: TidemarkError
 }
 
-/** A separate function, so that the body and its JSON can be garbage-collected while the records are being written. */
+/**
+ * Reads and validates the records of a JSON body. This is a separate function, so that the body and its parsed JSON can be
+ * garbage-collected while the records are being written.
+ */
 async function readRecords({ body }: BodyExchange, { runtime }: Broker, writer: TopicWriter): Promise<BodyRecords> {
   const parsed = parseJsonWithSource(await body.read(BODY_BYTES_MAX))
   const list = recordListOf(parsed)
@@ -80,7 +89,10 @@ async function readRecords({ body }: BodyExchange, { runtime }: Broker, writer: 
   return { records, isOne }
 }
 
-/** The first record that may have been written despite its error, or else the first that failed. */
+/**
+ * Selects the failure to report: that of the first record that may have been written despite its error, or else that of the first record
+ * that failed.
+ */
 function reportedFailure(results: readonly WrittenRecord[]): { readonly index: number; readonly error: TidemarkError } | undefined {
   const failures = results.flatMap(({ error }, index) => (error === undefined ? [] : [{ index, error }]))
   return failures.find(({ error }) => error.outcome === 'indeterminate') ?? failures[0]
@@ -97,7 +109,10 @@ function countOf(results: readonly WrittenRecord[]): number {
 
 type Checked = NewRecord | TidemarkError
 
-/** Asynchronous only for a partition that this node does not know, so that large bodies do not pay for a promise per record. */
+/**
+ * Parses and validates a record, and returns it or the error. Returns a promise only if this node does not know the record's partition and
+ * must check with the controller. This saves large bodies the cost of a promise per record.
+ */
 function checkedRecord(writer: TopicWriter, json: ParsedJson, nowMs: number): Checked | Promise<Checked> {
   try {
     const record = parseRecord(json, nowMs)
@@ -124,7 +139,7 @@ interface Span {
 async function writeLines(exchange: BodyExchange, broker: Broker, writer: TopicWriter, signal: AbortSignal): Promise<void> {
   const { clock } = broker.runtime
   const progress = new UploadProgress()
-  /** The last line that is accounted for. */
+  /** The number of the last line that has been processed. */
   let line = 0
   try {
     for await (const lines of exchange.body.lines(UPLOAD_LIMITS, signal)) {
@@ -203,7 +218,7 @@ function parsedLine(writer: TopicWriter, text: Buffer, nowMs: number): Checked |
   }
 }
 
-/** A byte order mark may precede the whitespace. */
+/** Whether a line has only whitespace, optionally after a byte order mark. */
 function isBlank(line: Buffer): boolean {
   const hasMark = line[0] === 0xef && line[1] === 0xbb && line[2] === 0xbf
   return line.every((byte, at) => byte === 0x20 || byte === 0x09 || byte === 0x0d || (hasMark && at < 3))

@@ -1,9 +1,12 @@
 /**
- * Reads the body of a request, whole or line by line, within bounds on its size, its duration and the memory of the node.
+ * Reads the body of a request, whole or line by line, within limits on its size, its transfer time and the memory of the node.
  *
- * A body passes through two node-wide budgets. The first counts its decompressed bytes while it arrives. The second counts an estimate of
- * its parsed form until the request has been handled. A request waits only for a later budget than the one that it holds, and the produce
- * budget comes last, so the budgets cannot deadlock. While a request waits, its connection is not read.
+ * A body passes through two node-wide memory budgets. The `receiving` budget counts its decompressed bytes while it arrives. The `parsed`
+ * budget counts an estimate of its parsed form until the request has been handled. While a request waits for memory, its connection is not
+ * read.
+ *
+ * The budgets cannot deadlock, because a request always acquires them in the same order: `receiving`, `parsed`, and finally the produce
+ * budget.
  */
 import type http from 'node:http'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -19,10 +22,13 @@ import { badRequest, parsedBytesOf } from './json.ts'
 
 const LINE_FEED = 0x0a
 
-/** Smaller chunks are merged, because each buffer costs some 200 bytes besides its content. */
+/** A buffered chunk below this size is merged with the next one, because each buffer costs some 200 bytes besides its content. */
 const PIECE_BYTES_MIN = 4096
 
-/** The largest share of the parsed budget that one body is charged, so that it does not have to wait for every long poll to end. */
+/**
+ * The largest fraction of the budget for parsed bodies that one body is charged. Long polls also hold part of that budget, so a body that
+ * needed all of it would have to wait for every long poll to end.
+ */
 const PARSED_SHARE_MAX = 0.75
 
 export interface LineLimits {
@@ -72,10 +78,10 @@ export class RequestBody {
   readonly #request: http.IncomingMessage
   readonly #memory: BodyMemory
   readonly #share = new ReceiveShare((error) => this.#fail(error))
-  /** Buffered content, counted in `#share`. */
+  /** The content that has been received but not parsed yet. `#share` charges it to the `receiving` budget. */
   #pieces: Buffer[] = []
   #parsedBytes = 0
-  /** How long the buffered content has waited for memory. */
+  /** The total time that the node has spent waiting for memory to receive the content that is now buffered. */
   #waitedMs = 0
   #failure: TidemarkError | undefined
   #interrupt: ((error: TidemarkError) => void) | undefined
@@ -86,8 +92,9 @@ export class RequestBody {
   }
 
   /**
-   * The decompressed body, with memory reserved for parsing it. Rejects with `LIMIT_EXCEEDED` if it exceeds `bytesMax` before or after
-   * decompression, with `INVALID_REQUEST` if it does not arrive in time or cannot be decompressed, and with `BUSY` if it gets no memory.
+   * Reads the whole body, decompresses it, and reserves memory for parsing it. Rejects with `LIMIT_EXCEEDED` if the body exceeds `bytesMax`
+   * before or after decompression, with `INVALID_REQUEST` if it does not arrive in time or cannot be decompressed, and with `BUSY` if no
+   * memory becomes available.
    */
   async read(bytesMax: number): Promise<Buffer> {
     const { clock } = this.#memory.runtime
@@ -106,8 +113,8 @@ export class RequestBody {
   }
 
   /**
-   * Yields complete lines as they arrive, several at once and without the final line feed. Memory for parsing them is reserved until the
-   * next are requested. Throws as `read` does, and `CANCELLED` when `signal` aborts.
+   * Yields complete lines as they arrive. Each yielded buffer may hold several lines, and omits the final line feed. The memory for parsing
+   * a buffer stays reserved until the caller requests the next one. Throws as `read` does, and throws `CANCELLED` when `signal` aborts.
    */
   async *lines({ lineBytesMax, compressedRatioMax }: LineLimits, signal: AbortSignal): AsyncGenerator<Buffer, void, undefined> {
     const cancel = (): void => this.#fail(cancelled(signal))
@@ -148,8 +155,8 @@ export class RequestBody {
   }
 
   /**
-   * Reads on demand, which applies backpressure to the sender. Leaves no listener on the request, so that an early response can discard the
-   * rest.
+   * Yields the raw chunks of the body. It reads only on demand, which applies backpressure to the sender. Between chunks it leaves no event
+   * listener on the request, so a handler that responds early can discard the rest of the body.
    */
   async *#chunks(bytesMax: number, timeoutMs: () => number, timedOut: () => TidemarkError): AsyncGenerator<Buffer, void, undefined> {
     const request = this.#request
@@ -189,13 +196,13 @@ export class RequestBody {
     else if (chunk.length > 0) this.#pieces.push(chunk)
   }
 
-  /** Moves the buffered content from the first budget to the second. */
+  /** Returns the buffered content, and moves its charge from the `receiving` budget to the `parsed` budget. */
   async #takeBuffered(): Promise<Buffer> {
     const { receiving, parsed } = this.#memory
     receiving.exempt(this.#share)
     const estimate = this.#pieces.reduce((sum, piece) => sum + parsedBytesOf(piece), 0)
     if (estimate > SMALL_FRAME_BYTES) await this.#reserveParsed(Math.min(estimate, Math.floor(PARSED_SHARE_MAX * parsed.maxBytes)))
-    // An eviction has dropped the pieces.
+    // The request may have failed during the wait, for example by eviction from the budget. That drops the buffered content.
     if (this.#failure !== undefined) throw this.#failure
     const content = Buffer.concat(this.#pieces)
     this.#releaseBuffered()
@@ -252,7 +259,9 @@ export class RequestBody {
   }
 }
 
-/** Undefined if the body is not compressed. Throws `INVALID_REQUEST` for an unsupported encoding. */
+/**
+ * Returns the compression format of the body, or undefined if it is not compressed. Throws `INVALID_REQUEST` for an unsupported encoding.
+ */
 function contentEncodingOf({ headers }: http.IncomingMessage): ContentEncoding | undefined {
   const name = headers['content-encoding']?.trim().toLowerCase() || 'identity'
   if (name === 'identity') return undefined

@@ -1,7 +1,7 @@
 /** Maps ACL operations and resource types to their numeric codes in the Kafka protocol. */
 import type { Access, AclOperation, ResourceType } from '../../access/access.ts'
 
-/** In a filter, matches any value. */
+/** The Kafka code that matches any value in an ACL filter. */
 export const ANY = 1
 
 export const OPERATIONS: Readonly<Record<AclOperation, number>> = {
@@ -20,7 +20,9 @@ export const OPERATIONS: Readonly<Record<AclOperation, number>> = {
 
 export const RESOURCE_TYPES: Readonly<Record<ResourceType, number>> = { topic: 2, group: 3, cluster: 4, 'transactional-id': 5 }
 
-/** Returns the name for a Kafka code. An unknown code becomes a name that is not valid either, so that validation rejects it. */
+/**
+ * Returns the name for a Kafka code. For an unknown code it returns an invalid name such as `number 99`, which later validation rejects.
+ */
 export function nameOfCode(numbers: Readonly<Record<string, number>>, number: number): string {
   return Object.entries(numbers).find(([, one]) => one === number)?.[0] ?? `number ${number}`
 }

@@ -91,8 +91,8 @@ export interface Api {
   /** The minimum and maximum supported version. */
   readonly versions: readonly [number, number]
   /**
-   * The minimum version advertised in ApiVersions. It can be lower than the supported one: older clients detect features by it, but send a
-   * later version.
+   * The minimum version advertised in ApiVersions. It can be below the minimum supported version, because older clients use the advertised
+   * minimum to detect features, although they send a later version.
    */
   readonly listedFrom: number
   /** A request may start while earlier requests of the same API are still in flight on the connection. */

@@ -13,7 +13,7 @@ export interface KafkaCall {
   readonly login: ConnectionLogin
   /** The connection's memory budget for responses that carry records. */
   readonly memory: ResponseShare
-  /** Applies a quota. Returns the throttle time for the response, and stops reading the connection for that long. */
+  /** Applies a quota. Returns the throttle time for the response in milliseconds, and stops reading the connection for that long. */
   readonly throttle: (key: QuotaKey) => number
 }
 

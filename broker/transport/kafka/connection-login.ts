@@ -12,10 +12,13 @@ import type { Guard } from '../../access/guard.ts'
 import type { Broker } from '../../broker.ts'
 import { beginSasl, mechanismsFor, type SaslMechanism } from './sasl.ts'
 
-/** Expiry is rechecked at least this often, because timers overflow after a few weeks and the cluster time may be corrected. */
+/**
+ * The longest interval between two checks of a credential's expiry. One long timer would not do: timers overflow after a few weeks, and the
+ * cluster time may be corrected.
+ */
 const EXPIRY_CHECK_MAX_MS = 3_600_000
 
-/** After this version of SaslHandshake, the client sends raw SASL tokens instead of SaslAuthenticate requests. */
+/** The SaslHandshake version whose clients continue with raw SASL tokens instead of SaslAuthenticate requests. */
 const RAW_TOKEN_VERSION = 0
 
 export interface LoginWatcher {
@@ -27,7 +30,7 @@ export interface LoginWatcher {
 
 export interface SaslResponse {
   readonly serverMessage: string
-  /** The time after which the client must re-authenticate. Infinity if it never has to. */
+  /** Milliseconds until the client must re-authenticate. Infinity if it never has to. */
   readonly lifetimeMs: number
 }
 
@@ -68,7 +71,7 @@ export class ConnectionLogin {
     return this.#expectsRawToken
   }
 
-  /** Set when authentication has failed. The connection sends the response and then closes. */
+  /** The error with which authentication has failed, if it has. The connection then sends its response and closes. */
   get failure(): TidemarkError | undefined {
     return this.#failure
   }

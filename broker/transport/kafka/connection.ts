@@ -34,7 +34,7 @@ const CLOSE_GRACE_MS = 500
 
 export interface ConnectionOptions {
   readonly broker: Broker
-  /** For events that clients cause. */
+  /** The rate-limited log for events that clients cause. */
   readonly log: Log
   readonly socket: net.Socket
   /** The index of the listener that accepted the socket. */
@@ -66,10 +66,10 @@ export class KafkaConnection {
   readonly #unwatchStop: () => void
   /** A request that has been received but cannot start yet. */
   #next: ReceivedRequest | undefined
-  /** Dispatched requests that do not allow the next pipelined one to start yet. */
+  /** The number of dispatched requests that still block the next pipelined request, for example because they are waiting for memory. */
   #startingCount = 0
   #closeTimer: Timer | undefined
-  /** Runs while the client is throttled by a quota. */
+  /** Set while the client is throttled by a quota. It resumes request processing when it fires. */
   #throttleTimer: Timer | undefined
   #isReading = true
   #isDraining = false
@@ -151,13 +151,19 @@ export class KafkaConnection {
     this.#socket.resume()
   }
 
-  /** The client is throttled, the next frame is waiting for memory, or a SASL request in flight determines how to parse the next frame. */
+  /**
+   * Whether the next request must not be read yet. That is the case while the client is throttled, while the next frame waits for memory,
+   * and while a SASL request is in flight, because its result determines how to parse the next frame.
+   */
   get #isBlocked(): boolean {
     const [first] = this.#responses.entries
     return this.#throttleTimer !== undefined || this.#reservations.isWaiting || (first !== undefined && isSaslApi(first.request.api))
   }
 
-  /** Until a client has authenticated, it may send only small frames, which use none of the shared memory budget. */
+  /**
+   * Returns the minimum and maximum size of the next frame. While a client still has to authenticate, it may send only small frames, which
+   * use none of the shared memory budget.
+   */
   #frameSizeLimits(): readonly [number, number] {
     const max = this.#login.needsAuthentication ? SMALL_FRAME_BYTES : this.#broker.config.limits.requestBytesMax
     return [this.#login.expectsRawToken ? 0 : REQUEST_BYTES_MIN, max]
@@ -259,7 +265,10 @@ export class KafkaConnection {
     this.#flush()
   }
 
-  /** Requests in flight may complete, unless one is a long poll: it must not return records to a client whose credential has ended. */
+  /**
+   * Closes the connection because its credential is no longer valid or authentication has timed out. Requests in flight may complete first.
+   * If one of them is a long poll, the connection closes immediately, so that the client receives no more records.
+   */
   #onLoginEnded(error: TidemarkError): void {
     if (this.#responses.entries.some(({ pending }) => pending.completeNow !== undefined)) this.#fail(error)
     else this.#closeGracefully('kafka.connection-ended', error)

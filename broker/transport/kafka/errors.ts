@@ -44,7 +44,10 @@ const REDIRECT_CODES: Readonly<Record<RequestKind, number>> = {
   admin: KAFKA_CODE.notController,
 }
 
-/** When a coordinator cannot write, group clients only understand codes that make them retry or look up the coordinator again. */
+/**
+ * The Kafka codes for group requests when the coordinator cannot write. Group clients understand only the codes that make them retry or
+ * look up the coordinator again.
+ */
 const GROUP_CODES: Partial<Readonly<Record<ErrorCode, number>>> = {
   BUSY: ERRORS.COORDINATOR_LOAD_IN_PROGRESS.number,
   NOT_LEADER: ERRORS.NOT_COORDINATOR.number,

@@ -11,7 +11,9 @@ import type { API_VERSIONS } from './schemas/metadata.ts'
 
 type Features = Pick<Draft<typeof API_VERSIONS.response>, 'supportedFeatures' | 'finalizedFeatures' | 'finalizedFeaturesEpoch'>
 
-/** The consumer group protocol (KIP-848) and share groups (KIP-932). Neither can be disabled, so level 0 is not supported. */
+/**
+ * The features of the consumer group protocol (KIP-848) and share groups (KIP-932). Neither can be disabled, so level 0 is not supported.
+ */
 const ALWAYS_ENABLED = ['group.version', 'share.version']
 
 /** The cluster's feature level: see `controller/metadata/feature-levels.ts`. */
@@ -23,7 +25,7 @@ export function featuresOf({ featureLevel, version }: Pick<MetadataImage, 'featu
     { name: OWN_FEATURE, minVersion: BASE_FEATURE_LEVEL, maxVersion: FEATURE_LEVEL, level: featureLevel },
   ]
   const supportedFeatures = features.map(({ name, minVersion, maxVersion }) => ({ name, minVersion, maxVersion }))
-  // The node has no metadata yet. Java's client rejects a finalized level of 0.
+  // Omit the finalized features while the node has no metadata. Its level is 0 then, which the Java client rejects.
   if (featureLevel < BASE_FEATURE_LEVEL) return { supportedFeatures }
   return {
     supportedFeatures,

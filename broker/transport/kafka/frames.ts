@@ -11,7 +11,10 @@ const LENGTH_BYTES = 4
 export const REQUEST_BYTES_MIN = 10
 
 export class FrameReader extends Reader {
-  /** `sizeLimits` returns the minimum and maximum size of the next frame. For `hasRoom`, see `Framing`. */
+  /**
+   * `sizeLimits` returns the minimum and maximum size of the next frame. `hasRoom` reserves memory for a large frame, and returns false if
+   * the frame must wait.
+   */
   constructor(sizeLimits: () => readonly [number, number], hasRoom: (bytes: number) => boolean) {
     const lengthIn = (frame: Buffer): number => {
       const bytes = frame.readInt32BE()

@@ -21,7 +21,7 @@ export class KafkaServer {
     this.#readBudget = new ReceiveBudget('bytes of Kafka requests being read', config.limits.produceInflightBytesMax, runtime)
   }
 
-  /** `listenerIndex` identifies the listener that accepted the socket. */
+  /** Serves a new Kafka connection. `listenerIndex` identifies the listener that accepted the socket. */
   inject(socket: net.Socket, listenerIndex: number): void {
     this.#connections.add(socket)
     new KafkaConnection({

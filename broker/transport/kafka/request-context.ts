@@ -7,12 +7,18 @@ import type { Broker } from '../../broker.ts'
 import type { ByteBudget } from '../../limits/backpressure.ts'
 import { peerOf } from '../port.ts'
 
-/** How long a request waits for a controller election. Kafka brokers never return NOT_CONTROLLER, so some clients do not retry it. */
+/**
+ * How long a request waits for a controller election before it fails. Apache Kafka brokers never return NOT_CONTROLLER, so some clients
+ * would not retry that error.
+ */
 const ELECTION_WAIT_MS = 15_000
 
 export class KafkaContext implements RequestContext {
   readonly peer: string
-  /** The local address of the socket, because a Kafka client does not send the host name that it dialled. */
+  /**
+   * The address that the client connected to. It is the socket's local address, because a Kafka client does not send the host name that it
+   * dialled.
+   */
   readonly listener: string
   readonly arrivedAt: number
   clientId: string | undefined

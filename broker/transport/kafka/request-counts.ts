@@ -6,7 +6,7 @@ export interface CompletedRequest {
   readonly tookMs: number
   readonly receivedBytes: number
   readonly sentBytes: number
-  /** Undefined if the request has no response (acks=0). */
+  /** The response message, which is searched for error codes. Undefined if the request has no response (acks=0). */
   readonly response: unknown
 }
 
@@ -19,7 +19,10 @@ export function countRequest({ kafka }: Counters, { api, tookMs, receivedBytes, 
   if (hasError(response)) counters.failedCount++
 }
 
-/** Searches the whole response, because an error code may be at the top level or in any topic, partition or group. */
+/**
+ * Whether a response contains any error code. The search is recursive, because an error code may be at the top level or in any topic,
+ * partition or group.
+ */
 function hasError(value: unknown): boolean {
   if (typeof value !== 'object' || value === null || Buffer.isBuffer(value)) return false
   if (Array.isArray(value)) return typeof value[0] === 'object' && value.some(hasError)

@@ -12,10 +12,10 @@ import { malformed, WireReader } from './wire.ts'
 export interface KafkaRequest {
   readonly api: Api
   readonly header: RequestHeader
-  /** Positioned after the header. */
+  /** The reader of the request frame, positioned after the header. */
   readonly reader: WireReader
   readonly frameBytes: number
-  /** The frame is a SASL token without a header, and so is its response. */
+  /** Whether the frame is a raw SASL token without a request header. Its response has no header either. */
   readonly isRawToken: boolean
 }
 
@@ -42,7 +42,7 @@ export function parseRequest(
   if (api === undefined) throw malformed(`API ${header.apiKey} is not supported`)
   if (login.needsAuthentication && api.schema !== API_VERSIONS && !isSaslApi(api))
     throw new TidemarkError('UNAUTHENTICATED', `the client sent ${api.name} before authenticating`, { outcome: 'failed' })
-  // An unsupported version of ApiVersions gets a response that lists the supported versions.
+  // ApiVersions is exempt from the version check: an unsupported version gets a response that lists the supported versions.
   if (!supportsVersion(api, header.version) && api.schema !== API_VERSIONS)
     throw malformed(`version ${header.version} of ${api.name} is not supported, only ${api.versions.join(' to ')}`)
   return { api, header, reader, frameBytes: frame.length, isRawToken }
@@ -56,7 +56,10 @@ export function dispatch({ api, header: { version }, reader }: KafkaRequest, cal
   return api.handle(call, codecOf<Fields>(api.schema.request, version, isFlexible).read(reader))
 }
 
-/** Returns undefined for a rejected raw SASL token: that format cannot carry an error, so the client is only disconnected. */
+/**
+ * Encodes the response frame. Returns undefined for a rejected raw SASL token: that format cannot carry an error, so the client is only
+ * disconnected.
+ */
 export function encodeResponse({ api, header, isRawToken }: KafkaRequest, message: unknown): readonly Buffer[] | undefined {
   if (isRawToken) {
     const { errorCode, authBytes } = message as Message<typeof SASL_AUTHENTICATE.response>

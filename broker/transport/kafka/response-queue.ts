@@ -15,7 +15,10 @@ export interface InFlight {
 export class ResponseQueue {
   readonly #socket: net.Socket
   readonly #entries: InFlight[] = []
-  /** The `sent` callbacks of complete requests. Each is called exactly once, because it releases memory. */
+  /**
+   * The `sent` callbacks of completed requests whose responses are not written yet. Each must be called exactly once, because it releases
+   * memory.
+   */
   readonly #unsent = new Set<(wasWritten: boolean) => void>()
   #isClosed = false
 

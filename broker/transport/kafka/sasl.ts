@@ -4,28 +4,28 @@ import { isScramMechanism, SCRAM_MECHANISMS, type ScramMechanism } from '../../.
 import type { Login } from '../../access/access-control.ts'
 import type { Guard } from '../../access/guard.ts'
 
-/** These mechanisms transmit the password or token itself. */
+/** The SASL mechanisms that transmit the password or token itself. They are offered only on a connection that cannot be eavesdropped on. */
 const CLEARTEXT_MECHANISMS = ['PLAIN', 'OAUTHBEARER'] as const
 
 export interface SaslStep {
   readonly serverMessage: string
-  /** Undefined until the exchange is complete. */
+  /** The authenticated identity. Undefined until the SASL exchange is complete. */
   readonly login: Login | undefined
 }
 
 export interface SaslMechanism {
   /** The user name that the client claims, once it has been received. */
   readonly user: string | undefined
-  /** Processes one client message. Rejects with `UNAUTHENTICATED`, which ends the exchange. */
+  /** Processes one client message. Rejects with `UNAUTHENTICATED` if authentication fails, which ends the exchange. */
   evaluate(message: string): SaslStep | Promise<SaslStep>
 }
 
-/** `isPrivate` means that the connection cannot be eavesdropped on. */
+/** Returns the SASL mechanisms to offer on a connection. `isPrivate` means that the connection cannot be eavesdropped on. */
 export function mechanismsFor(isPrivate: boolean): readonly string[] {
   return isPrivate ? [...SCRAM_MECHANISMS, ...CLEARTEXT_MECHANISMS] : SCRAM_MECHANISMS
 }
 
-/** `name` is one of `mechanismsFor`. */
+/** Starts a SASL exchange. `name` must be one of the mechanisms that `mechanismsFor` returns. */
 export function beginSasl(name: string, guard: Guard): SaslMechanism {
   if (isScramMechanism(name)) return scram(name, guard)
   return name === 'PLAIN' ? new Plain(guard) : { user: undefined, evaluate: (message) => bearer(message, guard) }
@@ -45,10 +45,10 @@ function scram(mechanism: ScramMechanism, { logins }: Guard): SaslMechanism {
   }
 }
 
-/** A client that supports only passwords can send a token as the password of this user. */
+/** A reserved user name. A client that supports only passwords can send a token as the password of this user. */
 const TOKEN_USER = 'token'
 
-/** RFC 4616: the message is the authorization identity, the user name and the password, separated by NUL. */
+/** SASL/PLAIN (RFC 4616). The message is the authorization identity, the user name and the password, separated by NUL. */
 class Plain implements SaslMechanism {
   user: string | undefined
   readonly #guard: Guard
@@ -67,7 +67,10 @@ class Plain implements SaslMechanism {
   }
 }
 
-/** RFC 7628: the message is `n,,`, then key-value pairs that each end with 0x01, including `auth=Bearer TOKEN`, and a final 0x01. */
+/**
+ * SASL/OAUTHBEARER (RFC 7628). The message is `n,,`, then key-value pairs that each end with 0x01, including `auth=Bearer TOKEN`, and a
+ * final 0x01.
+ */
 async function bearer(message: string, guard: Guard): Promise<SaslStep> {
   const [header = '', ...pairs] = message.split('\x01')
   const authzid = /^n,(?:a=([^,]*))?,$/.exec(header)

@@ -21,14 +21,14 @@ interface Scalars {
   int16: number
   uint16: number
   int32: number
-  /** A safe integer. */
+  /** An int64 is represented as a JavaScript number, so it must be a safe integer. */
   int64: number
   float64: number
   string: string
   bytes: Buffer
   /** Record batches. They are written from a list of buffers, without concatenating them. */
   records: Buffer
-  /** 22 characters of URL-safe base64. */
+  /** A UUID is represented as 22 characters of URL-safe base64. */
   uuid: string
 }
 

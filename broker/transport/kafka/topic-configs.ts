@@ -2,7 +2,8 @@
  * Converts setting names and values between tidemark's format and Kafka's.
  *
  * tidemark uses `7d`, `unlimited` and `create` where Kafka uses `604800000`, `-1` and `CreateTime`. Kafka tools may send either form. They
- * always receive Kafka's, because they compare the described value with the desired one. tidemark clients receive tidemark's form.
+ * always receive Kafka's form, because they compare the value that they read with the value that they want to set. tidemark clients receive
+ * tidemark's form.
  */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { storedConfigs } from '../../../controller/metadata/node-configs.ts'
@@ -19,8 +20,8 @@ import type { NodeConfig } from '../../config/node-config.ts'
 import { NODE_SETTINGS } from '../../config/node-settings.ts'
 
 /**
- * Settings of a topic created by a Kafka client. Most Kafka clients partition keys with murmur2, and this makes tidemark clients do the
- * same.
+ * The initial settings of a topic that a Kafka client creates. Most Kafka clients partition keys with murmur2, so the topic requires the
+ * same partitioner from tidemark clients.
  */
 export const CREATED_WITH = { partitioner: 'murmur2' } as const
 
@@ -46,7 +47,7 @@ export interface KafkaConfig {
   readonly documentation: string
 }
 
-/** Settings whose "no limit" is -1 in Kafka. For all others it is the largest number. */
+/** The settings for which Kafka expresses "no limit" as -1. For all other settings it uses the largest Java long. */
 const MINUS_ONE_IS_UNLIMITED: ReadonlySet<string> = new Set(['retention.ms', 'retention.bytes'])
 
 function unlimitedOf(key: string): string {
@@ -126,12 +127,18 @@ function typeOf({ type, list }: Setting): number {
   }
 }
 
-/** One source's value of a setting; empty if it has none. */
+/**
+ * Returns the value that one source, such as the topic or the cluster, gives a setting, as a Kafka config synonym. Returns an empty list if
+ * the source has no value.
+ */
 function synonym(key: string, name: string, text: string | undefined, source: number): Synonym[] {
   return text === undefined ? [] : [{ name, value: toKafkaValue(key, text), source }]
 }
 
-/** The setting with the value and source of its first synonym; empty if it has no value at all. */
+/**
+ * Describes a setting with the value and source of its first synonym, which has the highest precedence. Returns an empty list if no source
+ * has a value.
+ */
 function described(key: string, name: string, synonyms: readonly Synonym[]): KafkaConfig[] {
   const { configType, documentation } = infoOf(key)
   return synonyms.slice(0, 1).map(({ value, source }) => ({
@@ -161,7 +168,8 @@ export function describeTopicConfigs({ own, cluster, builtIn }: ConfigLayers): K
       ...config,
       // Kafka lists a built-in default as a synonym only if it belongs to a broker setting.
       synonyms: synonyms.filter(({ source }) => brokerName !== undefined || source !== CONFIG_SOURCE.default),
-      // A fixed setting is described as a default, because tools remove a topic's own settings that they did not set.
+      // A setting that is fixed at topic creation is reported as a read-only default. Otherwise Kafka tools would try to remove it, as a
+      // topic override that they did not set.
       ...(settingOf(key)?.fixed && { readOnly: true, configSource: CONFIG_SOURCE.default }),
     }))
   })
@@ -203,13 +211,19 @@ export function staticNodeConfigs(config: NodeConfig, entries: readonly ConfigSo
   })
 }
 
-/** The cluster settings that every node lists, whether they are set or not. As in Kafka, throttles are listed only where they are set. */
+/**
+ * The cluster settings that are listed for every node, whether they are set or not. As in Kafka, replication throttles are listed only
+ * where they are set.
+ */
 const NODE_KEYS = [
   ...TOPIC_KEYS.filter((key) => brokerNameOf(key) !== undefined),
   ...Object.keys(CLUSTER_SETTINGS).filter((key) => !clusterSetting(key)?.perNode),
 ]
 
-/** The settings of a node: its overrides, the cluster-wide values, `statics` and the built-in defaults, in this order of precedence. */
+/**
+ * Describes the settings of a node. In order of precedence, a value comes from the node's overrides, the cluster-wide values, its static
+ * configuration (`statics`) or the built-in default.
+ */
 export function describeNodeConfigs(image: MetadataImage, nodeId: number, statics: readonly KafkaConfig[]): KafkaConfig[] {
   const own = storedConfigs(image, nodeId)
   const dynamic = [...new Set([...NODE_KEYS, ...Object.keys(image.clusterConfigs), ...Object.keys(own)])].flatMap((key) => {
@@ -223,7 +237,7 @@ export function describeNodeConfigs(image: MetadataImage, nodeId: number, static
   return [...statics.filter(({ name }) => clusterSetting(name) === undefined), ...dynamic].sort(byName)
 }
 
-/** The cluster-wide values that are set: Kafka's default broker resource. */
+/** Describes the cluster-wide settings that have been set. Kafka calls this the default broker resource. */
 export function describeClusterConfigs({ clusterConfigs }: MetadataImage): KafkaConfig[] {
   const configs = Object.entries(clusterConfigs).flatMap(([key, text]) => {
     const name = brokerNameOf(key) ?? key

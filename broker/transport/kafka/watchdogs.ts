@@ -7,13 +7,13 @@ import { BYTES_PER_SECOND_MIN, receiveTimeoutMs, STALL_MS } from '../receive-tim
 import type { FrameReader } from './frames.ts'
 import { malformed } from './wire.ts'
 
-/** How long a client may read nothing while responses are waiting for it. */
+/** How long a client may read none of its pending responses before it is disconnected. */
 const UNREAD_MS = 60_000
 
 export interface ReceiveWatchdogOptions {
   readonly runtime: Pick<Runtime, 'clock' | 'timers'>
   readonly frames: FrameReader
-  /** Whether the node is reading requests. The client is not at fault for a delay while it is not. */
+  /** Whether the node is reading requests. A delay while the node has paused reading is not the client's fault. */
   readonly isReading: () => boolean
   readonly onTimeout: (error: TidemarkError) => void
 }
@@ -30,12 +30,15 @@ export class ReceiveWatchdog {
     this.#options = options
   }
 
-  /** Call when bytes have arrived, and when reading resumes. */
+  /** Records that the connection has made progress. Call it when bytes have arrived, and when reading resumes. */
   recordProgress(): void {
     this.#lastProgressMs = this.#options.runtime.clock.monotonic()
   }
 
-  /** Call after the received bytes have been processed. Starts the timer if a request is incomplete. */
+  /**
+   * Checks the deadlines of a partly received request, and starts the timer for the next check. Call it after the received bytes have been
+   * processed.
+   */
   check(): void {
     const { runtime, frames, isReading, onTimeout } = this.#options
     const { awaited } = frames
@@ -73,7 +76,7 @@ export class SendWatchdog {
     this.#onTimeout = onTimeout
   }
 
-  /** Call when the socket's write buffer is full. Does nothing if the timer is already running. */
+  /** Starts the timeout, unless it is already running. Call it when the socket's write buffer is full. */
   start(): void {
     if (this.#timer !== undefined) return
     const unsentBytes = unsentBytesOf(this.#socket)

@@ -14,7 +14,10 @@ import { TidemarkError } from '../../../protocol/errors.ts'
  */
 const ELEMENTS_MAX = 200_000
 
-/** The maximum of the int16 length in non-flexible versions. Flexible versions have the same limit. */
+/**
+ * The maximum length of a string: the largest int16, which encodes the length in non-flexible versions. Flexible versions have the same
+ * limit.
+ */
 const STRING_BYTES_MAX = 2 ** 15 - 1
 
 const TWO_32 = 0x1_0000_0000
@@ -51,7 +54,7 @@ export class WireReader {
     return this.#buffer.readInt32BE(this.#skip(4))
   }
 
-  /** Clamps to the safe integer range. No tidemark offset, id or timestamp exceeds it. */
+  /** Reads an int64, clamped to the safe integer range. No tidemark offset, id or timestamp exceeds that range. */
   int64(): number {
     const at = this.#skip(8)
     const value = this.#buffer.readInt32BE(at) * TWO_32 + this.#buffer.readUInt32BE(at + 4)
@@ -73,7 +76,7 @@ export class WireReader {
     throw malformed('a variable-length integer is too long')
   }
 
-  /** 22 characters of URL-safe base64. */
+  /** Reads a UUID, and returns it as 22 characters of URL-safe base64. */
   uuid(): string {
     const at = this.#skip(16)
     return this.#buffer.toString('base64url', at, at + 16)
@@ -87,7 +90,7 @@ export class WireReader {
     return this.#buffer.toString('utf8', at, at + length)
   }
 
-  /** A slice of the frame. */
+  /** Reads a byte field as a slice of the frame, without copying it. */
   bytes(isFlexible: boolean): Buffer | null {
     const length = isFlexible ? this.uvarint() - 1 : this.int32()
     return length < 0 ? null : this.#slice(length)
@@ -139,7 +142,10 @@ export class WireReader {
   }
 }
 
-/** Smaller buffers are copied, because writing a separate buffer costs about as much as copying this many bytes. */
+/**
+ * A buffer below this size is copied instead of written by reference, because writing a separate buffer costs about as much as copying this
+ * many bytes.
+ */
 const COPIED_BELOW_BYTES = 1024
 
 const FIRST_BYTES = 256
@@ -148,7 +154,7 @@ const CHUNK_BYTES_MAX = 64 * 1024
 export class WireWriter {
   readonly #pieces: Buffer[] = []
   #buffer: Buffer = Buffer.allocUnsafe(FIRST_BYTES)
-  /** The start of the current piece in `#buffer`. */
+  /** The position in `#buffer` of the first byte that has not been added to `#pieces` yet. */
   #start = 0
   #position = 0
   #finishedBytes = 0
@@ -177,7 +183,7 @@ export class WireWriter {
     this.#buffer.writeInt32BE(value, at)
   }
 
-  /** A safe integer. */
+  /** Writes an int64. `value` must be a safe integer. */
   int64(value: number): void {
     const high = Math.floor(value / TWO_32)
     const at = this.#reserve(8)
@@ -225,7 +231,7 @@ export class WireWriter {
     for (const part of value ?? []) this.#append(part)
   }
 
-  /** A count of -1 means null. */
+  /** Writes the element count of an array. A count of -1 means null. */
   arrayLength(count: number, isFlexible: boolean): void {
     if (isFlexible) this.uvarint(count + 1)
     else this.int32(count)

@@ -16,7 +16,10 @@ export interface Inspected {
   readonly check: SelfCheck
 }
 
-/** `hosts`: the names at which other nodes connect to this one. Undefined: there are no other nodes. */
+/**
+ * Returns warnings about certificates that expire soon or cannot be used between nodes. `hosts` are the names at which other nodes connect
+ * to this one, or undefined if there are no other nodes.
+ */
 export function certificateWarnings(
   settings: TlsSettings,
   inspected: Inspected,
@@ -45,7 +48,8 @@ function interNodeProblems({ ca, clientAuth }: TlsSettings, { certificate, check
       : `verification against ${ca === '' ? 'the default CAs of Node.js' : ca} fails with ${code}`
   const problems = new Set<string>()
   if (check.asServer !== undefined) problems.add(explain(check.asServer, 'serverAuth'))
-  // A node does not present a certificate that lacks clientAuth, which only `need` objects to.
+  // If its certificate lacks the clientAuth key usage, a node does not present it as a client. That is a problem only with
+  // `tls.client_auth=need`.
   if (check.asClient !== undefined && clientAuth !== 'none' && (clientAuth === 'need' || check.asClient !== 'INVALID_PURPOSE'))
     problems.add(explain(check.asClient, 'clientAuth, which tls.client_auth=need requires'))
   for (const host of hosts) {

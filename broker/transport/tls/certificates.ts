@@ -15,23 +15,26 @@ import { certificateWarnings, DAY_MS, type Inspected } from './certificate-warni
 import { expiriesOf, parseCertificates } from './expiry.ts'
 import { selfCheck } from './self-check.ts'
 
-/** A change is applied only when two consecutive polls read the same contents, because the files may be replaced one at a time. */
+/**
+ * How often the certificate files are read. A change is applied only when two consecutive polls read the same contents, because the files
+ * may be replaced one at a time.
+ */
 const POLL_INTERVAL_MS = 2000
 
-/** Larger than any certificate chain or CA bundle. */
+/** The size limit of a certificate, key or CA file. It is larger than any real certificate chain or CA bundle. */
 const FILE_MAX_BYTES = 4 * 1024 * 1024
 
 const FILES = ['cert', 'key', 'ca'] as const
 
-/** The contents of the three files. */
+/** The contents of the certificate, key and CA files. A file that is not configured is undefined. */
 export type Pems = Readonly<Record<(typeof FILES)[number], Buffer | undefined>>
 
-/** The names at which other nodes connect to this one. Undefined: there are no other nodes. */
+/** Returns the host names at which other nodes connect to this one, or undefined if there are no other nodes. */
 export type InterNodeHosts = () => readonly string[] | undefined
 
 interface Loaded extends Inspected {
   readonly pems: Pems
-  /** Connects to other nodes. Presents the node certificate if it is valid for client authentication. */
+  /** The TLS client for connections to other nodes. It presents the node certificate, unless that lacks the clientAuth key usage. */
   readonly client: TlsClient
 }
 
@@ -59,7 +62,10 @@ export class Certificates {
     this.#logWarnings()
   }
 
-  /** Rejects with `INVALID_CONFIG`, which names the setting and the file. */
+  /**
+   * Loads the certificate files and starts polling them for changes. If a file is invalid, rejects with `INVALID_CONFIG`, which names the
+   * setting and the file.
+   */
   static async open(settings: TlsSettings, runtime: Runtime): Promise<Certificates> {
     return new Certificates(settings, runtime, await load(settings, await readAll(settings, runtime.files), runtime.clock.now()))
   }
@@ -77,7 +83,7 @@ export class Certificates {
     return { daysLeft, warnings: [...(this.#failure === undefined ? [] : [this.#failure]), ...this.#warnings()] }
   }
 
-  /** Enables the warnings about connections between nodes. */
+  /** Enables the warnings about a certificate that other nodes would reject. */
   checkForCluster(hosts: InterNodeHosts): void {
     this.#interNodeHosts = hosts
     this.#logWarnings()
@@ -101,7 +107,7 @@ export class Certificates {
       this.#lastApplied = found
       await this.#reload(found)
     } else if (this.#loaded.check.asServer === 'CERT_NOT_YET_VALID') {
-      // This is the only failure that resolves itself over time.
+      // Check the certificate again if it was not valid yet. That is the only failure that resolves itself over time.
       this.#loaded = await load(this.#settings, this.#loaded.pems, this.#runtime.clock.now()).catch(() => this.#loaded)
     }
     this.#logWarnings()
@@ -166,7 +172,8 @@ async function load(settings: TlsSettings, pems: Pems, nowMs: number): Promise<L
   })
   const expiries = expiriesOf(fileOf('cert'), fileOf('ca'))
   const check = await selfCheck(contextOptionsOf(pems))
-  // With `tls.client_auth=want`, a peer rejects a certificate that lacks clientAuth but accepts a connection without one.
+  // If the certificate lacks the clientAuth key usage, connect to other nodes without it. With `tls.client_auth=want`, a peer would reject
+  // such a certificate, but accepts a connection without one.
   const client = check.asClient === 'INVALID_PURPOSE' ? new TlsClient({ ca }) : presenting
   return { pems, client, certificate, expiries, check }
 }

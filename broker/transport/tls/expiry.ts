@@ -15,7 +15,10 @@ export interface CertificateFile {
 export interface Expiries {
   /** The first to expire among the node certificate, its intermediates and its root CA. */
   readonly chain: Expiry
-  /** The CA certificates outside that chain, except those for which the file also has a renewal. */
+  /**
+   * The expiries of the trusted CA certificates outside the node's own chain. A CA certificate is omitted if the CA file also contains a
+   * renewed version of it.
+   */
   readonly otherAuthorities: readonly Expiry[]
 }
 
@@ -26,10 +29,13 @@ export function parseCertificates(pem: Buffer | undefined): X509Certificate[] {
   return (pem?.toString('latin1').match(PEM_CERTIFICATE) ?? []).map((block) => new X509Certificate(block))
 }
 
-/** `own` starts with the node certificate. */
+/**
+ * Determines when the node's certificate chain and the other trusted CAs expire. The first certificate in `own` must be the node
+ * certificate.
+ */
 export function expiriesOf(own: CertificateFile, trusted: CertificateFile): Expiries {
   const authorities = trusted.certificates.filter((one) => !trusted.certificates.some((other) => isRenewal(other, one)))
-  // A root CA appended to the chain has no effect: peers use the copy that they trust.
+  // Ignore a root CA that is appended to the node's certificate file. Peers use the copy that they trust instead.
   const candidates = [...own.certificates.filter((one) => !one.checkIssued(one)), ...authorities]
   const chain: X509Certificate[] = []
   for (let next = own.certificates[0]; next !== undefined && !chain.includes(next); next = issuerOf(next, candidates)) chain.push(next)

@@ -10,7 +10,10 @@ import type { CertificateStatus } from '../../monitoring/node-status.ts'
 import { Certificates, type InterNodeHosts } from './certificates.ts'
 import { TlsAcceptor } from './tls-acceptor.ts'
 
-/** How long to use plaintext for a node that had no TLS. The period is short, because that node may be restarted with TLS at any time. */
+/**
+ * How long this node dials another node in plaintext after finding that it has no TLS. The period is short, because that node may be
+ * restarted with TLS at any time.
+ */
 const PLAINTEXT_FALLBACK_MS = 10_000
 
 export class NodeTls {
@@ -18,7 +21,7 @@ export class NodeTls {
   readonly dial: Dial
   readonly #settings: TlsSettings
   readonly #runtime: Runtime
-  /** Rate-limited, because peers can trigger these events repeatedly. */
+  /** A rate-limited log, because peers can trigger TLS events repeatedly. */
   readonly #log: Log
   readonly #certificates: Certificates
   /** For each address, the monotonic time until which it is dialled without TLS. */
@@ -33,7 +36,7 @@ export class NodeTls {
     this.dial = dialSecurely({ secure, credentials: () => grpc.credentials.createFromSecureContext(certificates.client.context) })
   }
 
-  /** Rejects with `INVALID_CONFIG` if a certificate or key file is invalid. */
+  /** Loads the node's certificates. Rejects with `INVALID_CONFIG` if a certificate or key file is invalid. */
   static async open(settings: TlsSettings, runtime: Runtime): Promise<NodeTls> {
     return new NodeTls(settings, runtime, await Certificates.open(settings, runtime))
   }

@@ -5,13 +5,19 @@
 import { duplexPair } from 'node:stream'
 import tls from 'node:tls'
 
-/** OpenSSL's error codes, such as `INVALID_PURPOSE`. Undefined: the certificate is accepted in that role. */
+/**
+ * The result of verifying the certificate as a server and as a client. Each is an OpenSSL error code such as `INVALID_PURPOSE`, or
+ * undefined if the certificate is accepted in that role.
+ */
 export interface SelfCheck {
   readonly asServer: string | undefined
   readonly asClient: string | undefined
 }
 
-/** Host names are not checked: they depend on the cluster metadata, which can change without a reload. */
+/**
+ * Verifies the node certificate with an in-memory TLS handshake. Host names are not checked: they depend on the cluster metadata, which can
+ * change without a certificate reload.
+ */
 export function selfCheck(options: tls.SecureContextOptions): Promise<SelfCheck> {
   const [serverEnd, clientEnd] = duplexPair()
   const server = tls.createServer({ ...options, requestCert: true, rejectUnauthorized: false })

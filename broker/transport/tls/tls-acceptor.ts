@@ -31,7 +31,7 @@ export class TlsAcceptor {
   readonly #timers: Timers
   readonly #log: Log
   readonly #server: tls.Server
-  /** Handshakes in progress, keyed by the local and remote address and port. */
+  /** The callbacks of the handshakes in progress, keyed by the local and remote address and port. */
   readonly #handshakes = new Map<string, OnSecured>()
 
   /** `log` receives events that clients can trigger, so it should be rate-limited. */
@@ -81,7 +81,10 @@ export class TlsAcceptor {
     this.#isolate(socket, () => this.#server.emit('connection', socket))
   }
 
-  /** These steps run in socket callbacks, where an exception would terminate the process. */
+  /**
+   * Runs `step`, and closes only this socket if it throws. The steps run in socket callbacks, where an uncaught exception would terminate
+   * the process.
+   */
   #isolate(socket: net.Socket, step: () => void): void {
     try {
       step()
@@ -112,9 +115,11 @@ export class TlsAcceptor {
 }
 
 /**
- * Client authentication disables session resumption. A resumed handshake verifies no certificate, so a client could outlive the expiry of
- * its chain, and some Node.js versions (22.15, 24.12) report a resumed TLS 1.3 session without a certificate as `authorized`. Disabling
- * tickets is sufficient, because a Node.js server has no session cache of its own.
+ * Returns the TLS options of the server, with session resumption disabled if client authentication is enabled.
+ *
+ * A resumed handshake verifies no certificate, so a client could keep connecting after its certificate chain has expired. In addition, some
+ * Node.js versions (22.15, 24.12) report a resumed TLS 1.3 session without a certificate as `authorized`. Disabling tickets is sufficient,
+ * because a Node.js server has no session cache of its own.
  */
 function contextOf({ clientAuth }: TlsSettings, { contextOptions }: Certificates): tls.SecureContextOptions {
   return { ...contextOptions, ...(clientAuth !== 'none' && { secureOptions: constants.SSL_OP_NO_TICKET }) }
@@ -124,7 +129,9 @@ function connectionKey({ remoteAddress, remotePort, localAddress, localPort }: n
   return `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`
 }
 
-/** Prefers the stable reason or code to the message, which varies between connections. */
+/**
+ * Describes a handshake error for the log. It prefers the error's stable reason or code to its message, which varies between connections.
+ */
 function reasonOf(error: Error & { readonly reason?: string; readonly code?: string }): string {
   return error.reason ?? error.code ?? error.message
 }

@@ -90,7 +90,10 @@ function failedGroup(groupId: string, error: TidemarkError): Described {
   return { ...errorFieldsOf(error, 'group'), groupId, groupState: '', groupEpoch: 0, assignmentEpoch: 0, assignorName: '', members: [] }
 }
 
-/** For a classic group, GROUP_ID_NOT_FOUND makes the client fall back to DescribeGroups. */
+/**
+ * Converts a group for the ConsumerGroupDescribe response. A group with the classic protocol gets GROUP_ID_NOT_FOUND, which makes the
+ * client fall back to DescribeGroups.
+ */
 function toDescribedGroup({ group, error, state, type, groupEpoch, assignor = 'uniform', members }: GroupDescription): Described {
   if (error !== undefined) return failedGroup(group, error)
   if (type === 'classic') return failedGroup(group, new TidemarkError('GROUP_ID_NOT_FOUND', `group ${group} uses the classic protocol`))
@@ -99,7 +102,7 @@ function toDescribedGroup({ group, error, state, type, groupEpoch, assignor = 'u
     groupId: group,
     groupState: STATES[state],
     groupEpoch,
-    // The target assignment is recomputed with every group epoch.
+    // The two epochs are equal, because the target assignment is recomputed with every group epoch.
     assignmentEpoch: groupEpoch,
     assignorName: assignor,
     members: members.map(toDescribedMember),

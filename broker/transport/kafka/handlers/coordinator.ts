@@ -10,7 +10,7 @@ type Response = Draft<typeof FIND_COORDINATOR.response>
 
 const GROUP_KEY = 0
 
-/** Errors for unsupported key types. The code must be fatal, or clients retry indefinitely. */
+/** The errors for unsupported coordinator key types (1 is a transaction). The error code must be fatal, or clients retry indefinitely. */
 const UNSUPPORTED_KEY_TYPES: ReadonlyMap<number, Pick<Coordinator, 'errorCode' | 'errorMessage'>> = new Map([
   [1, { errorCode: KAFKA_CODE.transactionalIdAuthorizationFailed, errorMessage: 'tidemark does not support transactions yet' }],
 ])

@@ -1,5 +1,5 @@
 /**
- * Fetch. Batches are written to the socket from the log's buffers, without copying.
+ * Handles Fetch requests. Batches are written to the socket from the log's buffers, without copying.
  *
  * Fetch sessions are not supported: the session id is always 0, so clients send full fetch requests. There are no transactions either, so
  * the last stable offset equals the high watermark and the list of aborted transactions is empty.
@@ -28,7 +28,7 @@ const OFFSET_NOT_AVAILABLE_SINCE = 11
 const TOPIC_IDS_SINCE = 13
 
 export function handleFetch(call: KafkaCall, request: Request): PendingResponse<Response> {
-  // Session epochs -1 and 0 are full fetch requests, which also close any existing session.
+  // Reject incremental fetch requests, because sessions are not supported. Session epochs -1 and 0 are full fetch requests.
   if (request.sessionEpoch > 0) return { response: Promise.resolve({ errorCode: KAFKA_CODE.fetchSessionIdNotFound, responses: [] }) }
   const partitions = partitionsOf(call, request)
   const response = createDeferred<Response>()
@@ -134,7 +134,10 @@ function partitionResponse(
   return { ...empty, errorCode: codeFor(call.version, error), currentLeader: leaderOf(error) }
 }
 
-/** The end offset of the client's last fetched epoch, which is where its position diverges from the log. */
+/**
+ * Returns the response fields that report a log divergence. `divergingEpoch` has the end offset of the client's last fetched epoch, which
+ * is where the client's position diverges from the log.
+ */
 function divergenceOf({ broker }: KafkaCall, { topic, partition, topicId, lastEpoch = -1 }: FetchPartition): Partial<PartitionResponse> {
   try {
     const { log, highWatermark } = broker.partitions.find(topic, partition, topicId)

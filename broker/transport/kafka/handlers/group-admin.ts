@@ -87,7 +87,7 @@ function toDescribedGroup({ group, error, state, protocolType, assignor, members
   return {
     errorCode: KAFKA_CODE.none,
     groupId: group,
-    // Clients that use DescribeGroups do not understand the Reconciling state.
+    // Reconciling is reported as PreparingRebalance, because clients that use DescribeGroups do not understand the Reconciling state.
     groupState: STATES[state === 'reconciling' ? 'joining' : state],
     protocolType: protocolType ?? CONSUMER_PROTOCOL,
     protocolData: assignor ?? '',

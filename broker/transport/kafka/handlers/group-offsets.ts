@@ -7,7 +7,7 @@ import type { Draft, Message } from '../schema.ts'
 import type { OFFSET_COMMIT, OFFSET_DELETE, OFFSET_FETCH } from '../schemas/groups.ts'
 import { groupCodeOf } from './groups.ts'
 
-/** kafkajs resets a group by committing the ListOffsets sentinels for the earliest and the latest offset. */
+/** Negative offsets that mean the earliest and the latest offset, as in ListOffsets. kafkajs commits them to reset a group. */
 const SENTINEL_OFFSETS: ReadonlyMap<number, 'earliest' | 'latest'> = new Map([
   [-2, 'earliest'],
   [-1, 'latest'],
@@ -94,7 +94,8 @@ async function fetchGroup({ broker, context }: KafkaCall, { groupId, topics, mem
       ...(memberEpoch >= 0 ? { memberId: memberId ?? '', memberEpoch } : { memberId: undefined }),
       partitions: requested,
     })
-    // For an empty list, `fetchOffsets` returns all partitions. In Kafka only null means all.
+    // An empty topic list must return no offsets: in Kafka only null means all topics, but `fetchOffsets` returns all partitions for an
+    // empty list.
     const results = topics !== null && requested.length === 0 ? [] : partitions
     const byTopic = Map.groupBy(results, ({ topic }) => topic)
     return {
@@ -107,7 +108,10 @@ async function fetchGroup({ broker, context }: KafkaCall, { groupId, topics, mem
   }
 }
 
-/** A partition that does not exist has no committed offset, which is not an error. */
+/**
+ * Converts one partition for the OffsetFetch response. A partition that does not exist is reported as having no committed offset, without
+ * an error.
+ */
 function committedOf({ partition, committed, error }: FetchOffsetsResult): Fetched['topics'][number]['partitions'][number] {
   if (error !== undefined && error.code !== 'UNKNOWN_TOPIC' && error.code !== 'UNKNOWN_PARTITION')
     return { ...NO_OFFSET, partitionIndex: partition, errorCode: groupCodeOf(error) }

@@ -55,7 +55,8 @@ function toJoinResponse(
   version: number,
 ): Draft<typeof JOIN_GROUP.response> {
   const skipAssignment = isAssigned && leaderId === memberId
-  // Without `skipAssignment`, the replaced member id is reported as the leader, so that the client does not compute an assignment.
+  // A static member that rejoins as the leader of an already assigned group must not compute a new assignment. Older versions have no
+  // `skipAssignment` field, so the member's previous id is reported as the leader instead.
   const hidesLeadership = skipAssignment && version < SKIP_ASSIGNMENT_SINCE
   return {
     errorCode: KAFKA_CODE.none,

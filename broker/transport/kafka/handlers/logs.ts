@@ -53,7 +53,7 @@ export async function handleDescribeLogDirs(
   let directory: DataDirDescription
   try {
     const known = [...(partitionsByTopic?.keys() ?? [])].filter((topic) => broker.view.image.topics.has(topic))
-    // For an empty list, `describeLogs` returns all topics.
+    // Skip `describeLogs` if none of the requested topics exists, because it treats an empty list as all topics.
     logs = partitionsByTopic !== undefined && known.length === 0 ? [] : await describeLogs(context, broker, known)
     directory = await describeDataDir(context, broker)
   } catch (error) {

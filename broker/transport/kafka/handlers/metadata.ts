@@ -120,7 +120,8 @@ async function describe(
   try {
     return (await describeTopics(context, broker, requested)).topics
   } catch (caught) {
-    // For example, no controller is available to create the topics. The response has no top-level error code.
+    // The whole request failed, for example because no controller is available to create the topics. The error is repeated for each topic,
+    // because the response has no top-level error code.
     const error = TidemarkError.from(caught)
     return names.map((name) => ({ name, error, topic: undefined }))
   }

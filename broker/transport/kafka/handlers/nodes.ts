@@ -15,12 +15,12 @@ export interface CurrentLeader {
   readonly leaderEpoch: number
 }
 
-/** The current leader according to an error, which saves the client a Metadata request. */
+/** Returns the current leader that an error names, if any. Including it in the response saves the client a Metadata request. */
 export function leaderOf(error: TidemarkError | undefined): CurrentLeader | undefined {
   return error?.leader && { leaderId: error.leader.nodeId, leaderEpoch: error.leader.leaderEpoch }
 }
 
-/** The distinct leaders in these errors, with the addresses advertised on the client's listener. */
+/** Returns the endpoints of the distinct leaders that the errors name, with the addresses advertised on the client's listener. */
 export function endpointsOf({ broker, context }: KafkaCall, errors: Iterable<TidemarkError | undefined>): Endpoint[] {
   const leaders = new Map<number, LeaderHint>()
   for (const error of errors) if (error?.leader !== undefined) leaders.set(error.leader.nodeId, error.leader)

@@ -12,7 +12,7 @@ const MECHANISMS: Readonly<Record<ScramMechanism, number>> = { 'SCRAM-SHA-256': 
 
 type Described = Draft<typeof DESCRIBE_USER_SCRAM_CREDENTIALS.response>
 
-/** A null or empty list of users means all users that have a password. */
+/** Describes the SCRAM credentials of the requested users. A null or empty list of users means all users that have a password. */
 export async function handleDescribeUserScramCredentials(
   { broker, context }: KafkaCall,
   { users }: Message<typeof DESCRIBE_USER_SCRAM_CREDENTIALS.request>,

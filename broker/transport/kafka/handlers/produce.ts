@@ -1,5 +1,5 @@
 /**
- * Produce. Batches are passed on as slices of the request frame.
+ * Handles Produce requests. Batches are passed to the produce operation as slices of the request frame.
  *
  * The Kafka protocol has no backpressure error. A request that exceeds a memory budget therefore waits, and blocks its connection, until
  * memory is available or the request times out.
@@ -99,8 +99,8 @@ export function handleProduce(call: KafkaCall, request: Request): PendingRespons
 const NOT_APPENDED = { baseOffset: -1, logStartOffset: -1, logAppendTimeMs: -1, partitionCount: 0, notWritten: true } as const
 
 /**
- * In Kafka, a timeout of 0 means not waiting for replication. Here an acknowledgement also waits for the disk, so 0 selects the default
- * instead of failing at once.
+ * Returns the timeout of a produce request, or the default if it is 0. In Kafka, 0 means not waiting for replication. Here an
+ * acknowledgement also waits for the disk, so a timeout of 0 would fail the request at once.
  */
 function timeoutOf({ timeoutMs }: Request): number {
   return timeoutMs > 0 ? timeoutMs : PRODUCE_TIMEOUT_DEFAULT_MS
@@ -122,7 +122,7 @@ function detachSlice(batch: Buffer): Buffer {
   return own
 }
 
-/** With acks=0 there is no response, so an error is signalled by closing the connection. */
+/** Completes a request with acks=0. It has no response, so an error is signalled by closing the connection. */
 function completeWithoutResponse(response: Deferred<Response | undefined>, results: readonly ProduceResult[]): void {
   const failed = results.find(({ error }) => error !== undefined)?.error
   if (failed === undefined) response.resolve(undefined)
@@ -130,7 +130,7 @@ function completeWithoutResponse(response: Deferred<Response | undefined>, resul
 }
 
 /**
- * Calls `begin` as soon as the batches fit in all memory budgets, synchronously if they already do. Calls `onTimeout` instead after
+ * Calls `start` as soon as the batches fit in all memory budgets, synchronously if they already do. Calls `onTimeout` instead after
  * `timeoutMs`. Returns a function that cancels the wait.
  */
 function whenMemoryAvailable(
@@ -182,14 +182,14 @@ function budgetDemands({ broker, context }: KafkaCall, partitions: readonly Prod
     try {
       return [{ budget: broker.partitions.find(topic, partition, undefined).budget, bytes: batch.length }]
     } catch {
-      // `produce` reports the error for this partition.
+      // The partition is not available on this node, so it needs no memory. `produce` reports the error later.
       return []
     }
   })
   return [{ budget: broker.produceBudget, bytes }, { budget: context.budget, bytes }, ...ofPartitions]
 }
 
-/** `invalidRecords` lists the invalid records of each partition, where they are known. */
+/** Builds the Produce response. `invalidRecords` lists the invalid records of each partition, where they are known. */
 function responseOf(
   call: KafkaCall,
   request: Request,
@@ -232,7 +232,10 @@ function hasInvalidRecord({ error }: ProduceResult): boolean {
   return error?.code === 'INVALID_RECORD'
 }
 
-/** A compressed batch can hold millions of invalid records. The client fails unlisted records with the batch's error. */
+/**
+ * The maximum number of invalid records listed per batch, because a compressed batch can hold millions. The client fails the unlisted
+ * records with the batch's error.
+ */
 const RECORD_ERRORS_MAX = 10_000
 
 /**
@@ -258,7 +261,10 @@ async function keylessRecords(
   return errors
 }
 
-/** A producer retries CORRUPT_MESSAGE, so that code is only for a checksum mismatch. A malformed batch gets the fatal INVALID_RECORD. */
+/**
+ * Returns the Kafka error code for a rejected batch. Producers retry CORRUPT_MESSAGE, so that code is used only for a checksum mismatch. A
+ * malformed batch gets the fatal INVALID_RECORD.
+ */
 function codeFor(error: TidemarkError, topic: string, batch: Buffer): number {
   if (error.code === 'INVALID_REQUEST' && isInternalTopic(topic)) return KAFKA_CODE.invalidTopic
   return error.code === 'CORRUPT_BATCH' && !isDamaged(batch) ? ERRORS.INVALID_RECORD.number : kafkaCodeOf(error)

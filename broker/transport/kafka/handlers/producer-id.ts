@@ -18,8 +18,8 @@ export async function handleInitProducerId(
     return { errorCode: KAFKA_CODE.none, ...(await initProducer(context, broker)) }
   } catch (error) {
     const failure = TidemarkError.from(error)
-    // As in Kafka, every temporary failure has this code. NOT_CONTROLLER is not expected here, and COORDINATOR_NOT_AVAILABLE makes Java's
-    // idempotent producer look up a transaction coordinator, which throws a NullPointerException.
+    // As in Kafka, every temporary failure is reported as COORDINATOR_LOAD_IN_PROGRESS. Clients do not expect NOT_CONTROLLER here.
+    // COORDINATOR_NOT_AVAILABLE makes Java's idempotent producer look up a transaction coordinator, which throws a NullPointerException.
     if (ERRORS[failure.code].retriable) return { errorCode: ERRORS.COORDINATOR_LOAD_IN_PROGRESS.number }
     return { errorCode: kafkaCodeOf(failure) }
   }

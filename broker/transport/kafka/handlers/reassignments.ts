@@ -13,7 +13,7 @@ export async function handleElectLeaders(
   { electionType, topicPartitions }: Message<typeof ELECT_LEADERS.request>,
 ): Promise<Draft<typeof ELECT_LEADERS.response>> {
   const type = ELECTION_TYPES[electionType]
-  // Topics without partitions are dropped, because `electLeaders` treats an empty list as all.
+  // Topics with an empty partition list are dropped, because `electLeaders` treats an empty list as all partitions.
   const topics = topicPartitions?.filter(({ partitions }) => partitions.length > 0)
   if (topics?.length === 0) return { errorCode: KAFKA_CODE.none, replicaElectionResults: [] }
   try {
@@ -36,7 +36,10 @@ export async function handleElectLeaders(
   }
 }
 
-/** Kafka has a separate error code for a preferred replica that cannot become leader. */
+/**
+ * Returns the error fields for the election in one partition. Kafka has a separate error code for a preferred replica that cannot become
+ * leader.
+ */
 function electionOutcome(error: TidemarkError | undefined, type: (typeof ELECTION_TYPES)[number] | undefined): ErrorFields {
   const outcome = errorFieldsOf(error)
   const isPreferred = type === 'preferred' && error?.code === 'ELIGIBLE_LEADERS_NOT_AVAILABLE'

@@ -11,7 +11,8 @@ export async function handleSaslHandshake(
 ): Promise<Draft<typeof SASL_HANDSHAKE.response>> {
   const { mechanisms } = login
   const isSupported = login.selectMechanism(mechanism, version)
-  // Always respond, or the Java client retries until it times out. If authentication is disabled, no other mechanism would work either.
+  // An unsupported mechanism gets an error response, because the Java client would otherwise retry until it times out. If authentication is
+  // disabled, the error is ILLEGAL_SASL_STATE, because no other mechanism would work either.
   const errorIfUnsupported = mechanisms.length === 0 ? KAFKA_CODE.illegalSaslState : KAFKA_CODE.unsupportedSaslMechanism
   return { errorCode: isSupported ? KAFKA_CODE.none : errorIfUnsupported, mechanisms }
 }
@@ -34,7 +35,8 @@ export async function handleSaslAuthenticate(
     }
   } catch (error) {
     const { code, message } = TidemarkError.from(error)
-    // A retriable error closes the connection instead, because clients treat any error response as final.
+    // Any other error, such as `BUSY`, is rethrown to close the connection, so that the client retries. Clients treat any error response as
+    // final.
     if (code !== 'UNAUTHENTICATED') throw error
     return { errorCode: KAFKA_CODE.saslAuthenticationFailed, errorMessage: message, authBytes: NO_BYTES }
   }

@@ -72,7 +72,7 @@ function toDescribedGroup({ group, error, groupEpoch, members }: ShareGroupDescr
     groupId: group,
     groupState: error !== undefined ? '' : members.length === 0 ? STATES.empty : STATES.stable,
     groupEpoch,
-    // The target assignment is recomputed with every group epoch.
+    // The two epochs are equal, because the target assignment is recomputed with every group epoch.
     assignmentEpoch: groupEpoch,
     assignorName: error === undefined ? ASSIGNOR : '',
     members: members.map((member) => ({
@@ -126,7 +126,10 @@ async function offsetsOf({ broker, context }: KafkaCall, { groupId, topics }: Of
   }
 }
 
-/** Both values are -1 if the group has not started the partition. The lag is also -1 if it could not be determined. */
+/**
+ * Returns the start offset and the lag of a share group in a partition. Both are -1 if the group has not started the partition. The lag is
+ * also -1 if it could not be determined.
+ */
 function positionOf(queue: QueueDescription | undefined): { readonly startOffset: number; readonly lag: number } {
   if (queue === undefined) return { startOffset: -1, lag: -1 }
   const { startOffset, ready, delayed, leased, dead, error } = queue

@@ -35,7 +35,7 @@ const RECORD_LIMIT_MODE = 1
 
 const SESSION_EPOCH_MAX = 2 ** 31 - 1
 
-/** The member found no record at an acquired offset, so there is nothing to deliver. */
+/** The outcome for Kafka's "gap" acknowledgement: the member found no record at an acquired offset, so there is nothing to deliver. */
 const GAP: SettlementOutcome = { kind: 'done' }
 const REJECTED: SettlementOutcome = { kind: 'reject', reason: 'rejected by a Kafka consumer' }
 const RELEASED: SettlementOutcome = { kind: 'retry', delayMs: 0, reason: 'released by a Kafka consumer' }
@@ -136,7 +136,7 @@ function memberOf({ groupId, memberId }: Pick<FetchMessage, 'groupId' | 'memberI
 }
 
 interface FoundSession {
-  /** Undefined if the request is rejected. */
+  /** The member's share session. Undefined if the request is rejected, in which case `refusal` is the Kafka error code. */
   readonly session: ShareSession | undefined
   readonly refusal: number
 }
@@ -159,7 +159,10 @@ function sessionOf(
   return { session, refusal: KAFKA_CODE.none }
 }
 
-/** Updates the offsets that the member holds. `keys` are the partitions of the results, in order. */
+/**
+ * Updates the acquired offsets in a share session: removes those that the member has settled, and adds the newly leased ones. `keys` are
+ * the partitions of the results, in order.
+ */
 function updateSession(session: ShareSession, keys: readonly PartitionKey[], settled: Settled, { results }: ShareFetchResponse): void {
   for (const [at, key] of keys.entries()) {
     const { error, leased } = results[at] as ShareResult
@@ -189,7 +192,10 @@ function partitionFor({ broker }: KafkaCall, key: PartitionKey, settlements: rea
 
 type Settled = ReadonlyMap<PartitionKey, readonly Settlement[]>
 
-/** The acknowledgements per partition, with an empty list for a partition that is only added to the session. Throws `INVALID_REQUEST`. */
+/**
+ * Returns the acknowledgements of a request by partition. A partition that is only added to the session gets an empty list. Throws
+ * `INVALID_REQUEST` for invalid or too many acknowledgements.
+ */
 function settlementsOf({ topics }: Pick<FetchMessage, 'topics'>, leaseMs: number): Settled {
   const outcomes = [GAP, { kind: 'done' }, RELEASED, REJECTED, { kind: 'extend', leaseMs }] as const
   const settled = new Map<PartitionKey, Settlement[]>()
@@ -217,7 +223,10 @@ function settlementsOf({ topics }: Pick<FetchMessage, 'topics'>, leaseMs: number
 
 type Acknowledged = FetchMessage['topics'][number]['partitions'][number]['acknowledgementBatches'][number]
 
-/** The number of records in an acknowledgement batch. Throws `INVALID_REQUEST`. */
+/**
+ * Returns the number of records in an acknowledgement batch. Throws `INVALID_REQUEST` if its offset range or its number of acknowledge
+ * types is invalid.
+ */
 function countOf({ firstOffset, lastOffset, acknowledgeTypes: types }: Acknowledged): number {
   const count = lastOffset - firstOffset + 1
   if (firstOffset < 0 || count < 1)

@@ -76,7 +76,7 @@ export async function handleDeleteTopics(
 ): Promise<Draft<typeof DELETE_TOPICS.response>> {
   const { broker, context, version } = call
   const entries = version >= TOPIC_IDS_SINCE ? topics : topicNames.map((name) => ({ name, topicId: NO_ID }))
-  // The response needs the ids of the topics, which are no longer in the metadata after the deletion.
+  // Keep the metadata image from before the deletion, because the response needs the ids of the deleted topics.
   const before = broker.view.image
   const valid = entries.filter(hasNameXorId)
   const names = valid.flatMap(({ name }) => name ?? [])
