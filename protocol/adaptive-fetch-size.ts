@@ -17,7 +17,7 @@ export interface TransferSample {
   readonly bytes: number
   readonly requestedAtMs: number
   readonly nowMs: number
-  /** The elapsed time may include a long poll on the node. */
+  /** Whether the node may have parked the request in a long poll, so that the elapsed time overstates the transfer time. */
   readonly mayHaveWaited: boolean
 }
 
@@ -32,7 +32,7 @@ export class AdaptiveFetchSize {
     this.#bytes = Math.min(INITIAL_BYTES, maxBytes)
   }
 
-  /** The size for the next fetch. */
+  /** The maximum size of the next fetch, in bytes. */
   get bytes(): number {
     return this.#bytes
   }

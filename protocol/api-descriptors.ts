@@ -21,7 +21,9 @@ export class ApiDescriptors {
     return file && encoded(file)
   }
 
-  /** Like `fileNamed`, for the file that declares a service, method, message, field, enum or enum value. */
+  /**
+   * The encoded descriptors of the file that declares `symbol` (a service, method, message, field, enum or enum value), and of its imports.
+   */
   fileOfSymbol(symbol: string): readonly Uint8Array[] | undefined {
     const found = this.registry.get(symbol) ?? this.registry.get(symbol.slice(0, Math.max(0, symbol.lastIndexOf('.'))))
     return found && encoded(found.file)

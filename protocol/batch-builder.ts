@@ -20,7 +20,7 @@ export interface ProducerStamp {
 
 export const NO_PRODUCER: ProducerStamp = { id: NO_PRODUCER_ID, epoch: NO_PRODUCER_EPOCH, baseSequence: NO_SEQUENCE }
 
-/** The default and minimum initial buffer size. */
+/** The default and minimum initial size of a `BatchBuilder`'s buffer. */
 export const BATCH_BYTES_INITIAL = 1024
 const NO_HEADERS: readonly HeaderEntry[] = []
 
@@ -39,7 +39,7 @@ export class BatchBuilder {
     this.#buffer = typeof capacity === 'number' ? Buffer.allocUnsafe(Math.max(BATCH_BYTES_INITIAL, capacity)) : capacity
   }
 
-  /** The buffer that holds the batch, unless the batch is compressed. */
+  /** The builder's working buffer. An uncompressed batch is a slice of this buffer; a compressed batch is built in a separate one. */
   get buffer(): Buffer {
     return this.#buffer
   }
@@ -64,7 +64,7 @@ export class BatchBuilder {
     return bytes
   }
 
-  /** Adds a record; its offset within the batch is the number of records before it. Throws `INVALID_TIMESTAMP`. */
+  /** Adds a record at the next offset of the batch. Throws `INVALID_TIMESTAMP` unless the timestamp is a non-negative integer. */
   append(key: Buffer | null, value: Buffer | null, timestampMs: number, headers: readonly HeaderEntry[] = NO_HEADERS): void {
     if (!Number.isSafeInteger(timestampMs) || timestampMs < 0) throw badTimestamp(timestampMs)
     if (this.#recordCount === 0) {
@@ -100,7 +100,7 @@ export class BatchBuilder {
     return this.buildSync(compression, producer)
   }
 
-  /** Like `build`, for a codec that is already loaded. */
+  /** Returns the finished batch synchronously. The compression codec must already be loaded. */
   buildSync(compression: CompressionName = 'none', producer: ProducerStamp = NO_PRODUCER): Buffer {
     if (this.#recordCount === 0) throw new TidemarkError('INTERNAL', 'an empty batch cannot be built')
     const batch = compression === 'none' ? this.#buffer.subarray(0, this.#end) : this.#compressed(compression)

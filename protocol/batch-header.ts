@@ -45,7 +45,7 @@ export const AT = {
 } as const
 
 export const BATCH_HEADER_BYTES = 61
-/** Bytes up to and including `batchLength`, which does not count them. */
+/** The size of the `baseOffset` and `batchLength` fields, which the value of `batchLength` does not include. */
 export const BATCH_LENGTH_OVERHEAD_BYTES = 12
 
 const MAGIC = 2
@@ -63,10 +63,13 @@ const RECORD_MIN_BYTES = 7
 /** Marks a record without a timestamp. Kafka clients can send this; tidemark's client does not. */
 const NO_TIMESTAMP = -1
 
-/** The range of a JavaScript `Date`, before and after 1970. */
+/** The largest absolute timestamp accepted, in milliseconds. It is the limit of a JavaScript `Date`. */
 const TIMESTAMP_MAX = 8.64e15
 
-/** A two-byte header takes about 250 bytes once decoded. The limit for reads is higher, because dead-lettering adds headers. */
+/**
+ * The maximum number of headers in a produced record. It bounds memory, because a two-byte header takes about 250 bytes once decoded.
+ * Readers allow more headers, because dead-lettering adds some.
+ */
 const PRODUCED_HEADERS_MAX = 100_000
 
 /** Sequences and offset deltas are 31-bit. */
@@ -90,7 +93,7 @@ export interface BatchHeader {
   readonly lastOffset: number
   readonly baseTimestamp: number
   readonly maxTimestamp: number
-  /** -1: none. */
+  /** -1 if the producer is not idempotent. */
   readonly producerId: number
   readonly producerEpoch: number
   readonly baseSequence: number
@@ -209,7 +212,7 @@ export function isChecksumValid(buffer: Buffer, at = 0): boolean {
 export interface ProducedBatchRules {
   /** Every record must have a key. */
   readonly needsKeys?: boolean
-  /** Returns the records of a compressed batch. Without it they are not validated. */
+  /** Decompresses the records of a compressed batch. If omitted, the records of compressed batches are not validated. */
   readonly decompress?: (batch: Buffer) => Buffer
 }
 
@@ -345,7 +348,7 @@ function missingKey(index: number): TidemarkError {
   })
 }
 
-/** Writes the two fields that the leader sets. `baseOffset + lastOffsetDelta` must stay below 2^53. */
+/** Writes the base offset and leader epoch into a batch header. `baseOffset + lastOffsetDelta` must stay below 2^53. */
 export function patchBatch(buffer: Buffer, at: number, baseOffset: number, leaderEpoch: number): void {
   writeInt64(buffer, baseOffset, at + AT.baseOffset)
   buffer.writeInt32BE(leaderEpoch, at + AT.leaderEpoch)
@@ -400,7 +403,7 @@ export function writeBatchHeader(
   updateChecksum(buffer, at)
 }
 
-/** Call this after changing any bytes that the checksum covers. */
+/** Recomputes the checksum of the batch. Call it after changing any byte from `attributes` onwards. */
 export function updateChecksum(buffer: Buffer, at: number): void {
   buffer.writeUInt32BE(crc32c(buffer, at + AT.attributes, at + readBatchSize(buffer, at)), at + AT.crc)
 }
@@ -411,7 +414,7 @@ export function sequenceAfter(sequence: number, count: number): number {
   return sum > INT31_MAX ? sum - INT31_MAX - 1 : sum
 }
 
-/** Throws `CORRUPT_BATCH` if the value is not a safe integer. */
+/** Reads a big-endian 64-bit integer. Throws `CORRUPT_BATCH` if the value is not a safe integer. */
 function readInt64(buffer: Buffer, at: number): number {
   const value = readRoundedInt64(buffer, at)
   if (value > OFFSET_MAX || value < -OFFSET_MAX)
@@ -419,7 +422,7 @@ function readInt64(buffer: Buffer, at: number): number {
   return value
 }
 
-/** Exact up to 2^53. */
+/** Reads a big-endian 64-bit integer as a `number`. Values beyond 2^53 are rounded. */
 export function readRoundedInt64(buffer: Buffer, at: number): number {
   return buffer.readInt32BE(at) * 0x1_0000_0000 + buffer.readUInt32BE(at + 4)
 }

@@ -21,18 +21,18 @@ export interface RecordView {
   readonly key: Buffer | null
   readonly value: Buffer | null
   readonly headers: readonly (readonly [name: string, value: Buffer | null])[]
-  /** A node has built the batch, so no producer can have supplied the dead-letter headers. See `NODE_PRODUCER_ID_MIN`. */
+  /** True if a node built the batch, so that its dead-letter headers cannot have been forged by a producer. See `NODE_PRODUCER_ID_MIN`. */
   readonly isFromNode?: boolean
 }
 
 export interface BatchReadOptions {
-  /** Default true. */
+  /** Whether to verify the checksum of the batch. Default true. */
   readonly checkCrc?: boolean
   /** The maximum decompressed size of a batch. Default 64 MiB. */
   readonly maxDecompressedBytes?: number
 }
 
-/** A larger declared size indicates corruption. */
+/** The largest valid batch size. A header that declares more is corrupt. */
 const BATCH_BYTES_MAX = 2 ** 31 - 1
 
 const NO_HEADERS: RecordView['headers'] = []
@@ -64,7 +64,7 @@ export async function readRecords(batch: Buffer, options: BatchReadOptions = {})
   return decodeRecords(plain, 0, header)
 }
 
-/** Like `readRecords`, for an uncompressed batch built by this process. */
+/** Decodes all records of an uncompressed batch that this process built. Does not verify the checksum. */
 export function readPlainRecords(batch: Buffer): RecordView[] {
   return decodeRecords(batch, BATCH_HEADER_BYTES, readBatchHeader(batch))
 }
@@ -139,7 +139,7 @@ export function readHeaders(cursor: Cursor, end: number, count: number, header: 
   return headers
 }
 
-/** A key or a value, as a slice. `end` is the end of its record. */
+/** Reads a length-prefixed key, value or header field as a slice of the buffer. `end` is the end position of the record. */
 export function readField(cursor: Cursor, end: number, header: BatchHeader): Buffer | null {
   const length = readVarint(cursor)
   if (length === -1) return null

@@ -20,7 +20,7 @@ import {
 } from './batch-header.ts'
 import { codecNumber, compressAsync } from './compression.ts'
 
-/** The delete horizon of a batch. Undefined for a batch without one. */
+/** Returns the batch's delete horizon, the time after which compaction can remove its tombstones. Undefined if the batch has none. */
 export function readDeleteHorizon(batch: Buffer): number | undefined {
   return (readAttributes(batch) & DELETE_HORIZON_BIT) === 0 ? undefined : readBaseTimestamp(batch)
 }

@@ -1,6 +1,6 @@
 /**
- * Cluster settings: stored in the metadata and changed at run time, like Kafka's dynamic broker configs. They are the defaults of topic
- * settings, stored under the topic setting's name, and the settings in `CLUSTER_SETTINGS`.
+ * Cluster settings are stored in the metadata and can be changed at run time, like Kafka's dynamic broker configs. There are two kinds: the
+ * settings in `CLUSTER_SETTINGS`, and cluster-wide defaults for topic settings, which are stored under the topic setting's name.
  */
 import { TidemarkError } from './errors.ts'
 import { checkKept, type KeptSetting, keptSetting } from './kept-settings.ts'
@@ -8,7 +8,7 @@ import { checkTopicConfig, parseTopicSetting, TOPIC_SETTINGS, type ValueRules } 
 import { nearestName } from './nearest-name.ts'
 
 export interface ClusterSetting extends ValueRules {
-  /** Empty if the default comes from the node's configuration. */
+  /** The default value as text. Empty if the default comes from the node's configuration. */
   readonly defaultText: string
   /** A node can override the cluster-wide value. */
   readonly perNode?: boolean
@@ -41,7 +41,10 @@ export const CLUSTER_SETTINGS: Readonly<Record<string, ClusterSetting>> = {
   },
 }
 
-/** Dynamic broker settings that only tune Kafka's internals. They are stored and described where set, and have no effect. */
+/**
+ * Dynamic broker settings that only tune Kafka's internals. tidemark stores them and reports them once they are set, but they have no
+ * effect.
+ */
 const KEPT_BROKER_SETTINGS: ReadonlyMap<string, KeptSetting['kind']> = new Map([
   ['background.threads', 'integer'],
   ['log.cleaner.backoff.ms', 'long'],
@@ -101,7 +104,10 @@ export function brokerNameOf(key: string): string | undefined {
   return BROKER_NAMES.get(key)
 }
 
-/** The key under which a cluster setting is stored: `log.retention.ms` is `retention.ms`. Other names are returned unchanged. */
+/**
+ * Maps a Kafka broker setting name to the key under which it is stored, such as `log.retention.ms` to `retention.ms`. Other names are
+ * returned unchanged.
+ */
 export function clusterKeyOf(name: string): string {
   return KEYS_BY_BROKER_NAME.get(name) ?? name
 }
@@ -111,7 +117,7 @@ export function clusterSetting(key: string): ClusterSetting | undefined {
   return Object.hasOwn(CLUSTER_SETTINGS, key) ? CLUSTER_SETTINGS[key] : undefined
 }
 
-/** The cluster setting `key` if it is one of Kafka's that has no equivalent here. */
+/** Returns the definition of `key` if it is a Kafka broker setting that tidemark stores but has no equivalent for. */
 export function keptClusterSetting(key: string): KeptSetting | undefined {
   const kind = KEPT_BROKER_SETTINGS.get(key)
   if (kind !== undefined) return { kind, defaultText: undefined }
@@ -123,7 +129,7 @@ export function isTopicDefault(key: string): boolean {
   return Object.hasOwn(TOPIC_SETTINGS, key) || BROKER_NAMES.has(key)
 }
 
-/** The value of one of `CLUSTER_SETTINGS`. Undefined if it is not set. */
+/** Parses the value that `configs` has for `key`, a setting in `CLUSTER_SETTINGS`. Undefined if it is not set. */
 export function clusterNumber(configs: Readonly<Record<string, string>>, key: string): number | undefined {
   const [setting, text] = [clusterSetting(key), configs[key]]
   return setting === undefined || text === undefined ? undefined : Number(parseTopicSetting(key, setting, text))

@@ -5,14 +5,17 @@ import { TidemarkError } from './errors.ts'
 export type CompressionName = 'none' | 'gzip' | 'snappy' | 'lz4' | 'zstd'
 
 /**
- * Codecs are synchronous once loaded. Using the thread pool costs as much event loop time (0.1 to 3 ms for 4 KiB to 1 MiB) and adds
- * latency. The exception is gzip compression, which takes 1 to 4 ms for 64 KiB of text and up to 40 ms for 1 MiB; zstd and lz4 are faster.
+ * A compression codec. `compress` and `decompress` are synchronous, because the thread pool would cost as much event loop time (0.1 to 3 ms
+ * for 4 KiB to 1 MiB) and add latency. Only gzip compression is slower: 1 to 4 ms for 64 KiB of text, and up to 40 ms for 1 MiB.
  */
 export interface Codec {
   compress(uncompressed: Buffer): Buffer
-  /** Throws `CORRUPT_BATCH` for invalid data, or `LIMIT_EXCEEDED` if the output exceeds `maxBytes`. */
+  /** Decompresses all of the data. Throws `CORRUPT_BATCH` for invalid data, or `LIMIT_EXCEEDED` if the output exceeds `maxBytes`. */
   decompress(compressed: Buffer, maxBytes: number): Buffer
-  /** Decompresses on demand, however large the result is. gzip and zstd use the thread pool. Throws as `decompress` does. */
+  /**
+   * Decompresses lazily, chunk by chunk, without a limit on the total size. gzip and zstd use the thread pool. Throws the same errors as
+   * `decompress`.
+   */
   decompressChunks(compressed: Buffer): Iterable<Buffer> | AsyncIterable<Buffer>
 }
 

@@ -28,14 +28,15 @@ const FLG_RESERVED = 0x02
 const FLG_DICTIONARY = 0x01
 const BD_RESERVED = 0x8f
 
-/** Maximum block size, indexed by bits 4 to 6 of BD. */
+/** The maximum block size, indexed by bits 4 to 6 of the frame's block descriptor (BD) byte. */
 const BLOCK_BYTES_OF: Readonly<Record<number, number>> = { 4: 1 << 16, 5: 1 << 18, 6: 1 << 20, 7: 1 << 22 }
 const STORED_BIT = 0x8000_0000
 
 const WRITTEN_BLOCK_ID = 5
 /**
- * Slightly below the maximum block size: the reference decoder requires the last match to start at least 12 bytes before the end of the
- * block's capacity, but `lz4js` can end a match as close as 10 bytes before the end of the data.
+ * The uncompressed size of the blocks that this module writes. It is 16 bytes below the declared maximum to work around `lz4js`, which can
+ * end a match 10 bytes before the end of the data. The reference decoder requires the last match to start at least 12 bytes before the end
+ * of the block's capacity.
  */
 const WRITTEN_BLOCK_BYTES = (1 << 18) - 16
 const HASH_ENTRIES = 1 << 16
@@ -43,7 +44,7 @@ const HASH_ENTRIES = 1 << 16
 /** The maximum compression ratio of a block. */
 const EXPANSION_MAX = 255
 
-/** A distance has two bytes, so a block refers to at most this much earlier output. */
+/** How much earlier output a block can refer to. A match distance has two bytes, so the limit is 64 KiB. */
 const HISTORY_BYTES = 1 << 16
 
 const REPEAT_BYTES_MIN = 4
@@ -87,7 +88,7 @@ function compressFrame(lz4: Lz4Js, xxHash: XxHash32, hashTable: Uint32Array, unc
   return Buffer.concat(parts)
 }
 
-/** Returns the block with its length prefix. Blocks are independent, so the hash table is reset. */
+/** Compresses one block and returns it with its length prefix. Blocks are independent, so the hash table is reset first. */
 function compressBlock(lz4: Lz4Js, hashTable: Uint32Array, uncompressed: Buffer): Buffer {
   hashTable.fill(0)
   const target = Buffer.allocUnsafe(4 + lz4.compressBound(uncompressed.length))
@@ -215,7 +216,10 @@ class Output {
     this.#length += length
   }
 
-  /** Repeats `length` bytes from `distance` bytes back, which must lie within the output. */
+  /**
+   * Appends a copy of `length` bytes that start `distance` bytes before the end of the output. `distance` must not exceed the output
+   * length.
+   */
   repeat(distance: number, length: number): void {
     this.#reserve(length)
     repeatCopy(this.#bytes, this.#length, distance, length)

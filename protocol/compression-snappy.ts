@@ -17,7 +17,10 @@ const FRAME_MAGIC = Buffer.from([0x82, 0x53, 0x4e, 0x41, 0x50, 0x50, 0x59, 0x00]
 const FRAME_HEADER_BYTES = 16
 const BLOCK_BYTES_MAX = 32 * 1024
 
-/** A block cannot be decompressed incrementally, and an unframed block holds an entire batch. */
+/**
+ * The maximum decompressed size of one block in `decompressChunks`. It is large because an unframed block holds an entire batch, and a
+ * block cannot be decompressed incrementally.
+ */
 const PLAIN_BLOCK_BYTES_MAX = 128 * 1024 * 1024
 
 /** The maximum compression ratio: a 64-byte copy is encoded in three bytes. */

@@ -114,12 +114,15 @@ async function openCodec(name: CompressionName): Promise<Codec> {
   }
 }
 
-/** The stream pauses while its output is not read, and is destroyed when the iteration ends. */
+/**
+ * Feeds `input` to a zlib stream and iterates over its output. The stream pauses while the output is not read, and is destroyed when the
+ * iteration ends.
+ */
 function outputOf(stream: Transform, input: Buffer): AsyncIterable<Buffer> {
   return stream.end(input)
 }
 
-/** Text and JSON rarely compress better than 8:1. */
+/** The compression ratio assumed when sizing output buffers. Text and JSON rarely compress better than 8:1. */
 const USUAL_RATIO = 8
 const OUTPUT_CHUNK_BYTES_MIN = 1024
 const OUTPUT_CHUNK_BYTES_MAX = 16 * 1024

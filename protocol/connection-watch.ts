@@ -16,11 +16,14 @@ export interface WatchedSocket {
 export interface WatchRules {
   /** The connection is closed after this long without activity. */
   readonly quietMs: number
-  /** Replaces `quietMs` while there are unsent bytes. The OS accepts them megabytes at a time, and Node reads nothing in between. */
+  /**
+   * The idle timeout that applies instead of `quietMs` while the socket has unsent bytes. The OS accepts such bytes megabytes at a time,
+   * and Node reads nothing in between, so activity is seen less often.
+   */
   readonly sendingMs: number
   /** The timeout for the first received byte. */
   readonly firstByteMs: number
-  /** Whether a response is outstanding. Otherwise the peer is allowed to be idle. */
+  /** Whether a response is outstanding. While none is, a silent peer does not count as dead. */
   isAwaited(): boolean
   /** Sends a ping, for protocols without their own keepalive. Called when a response is outstanding and half of `quietMs` has elapsed. */
   ping?(): void
@@ -33,7 +36,10 @@ export const NEVER_MS = 2 ** 31 - 1
 const CHECKS_MIN = 16
 const CHECK_INTERVAL_MAX_MS = 2000
 
-/** Runs a check on each `timeout` event of the socket. HTTP/2 does not use that timeout itself. */
+/**
+ * Destroys the socket if it stays inactive for longer than the rules allow. The checks run on the socket's `timeout` event, which HTTP/2
+ * does not use itself.
+ */
 export function watchConnection(socket: WatchedSocket, { quietMs, sendingMs, firstByteMs, isAwaited, ping }: WatchRules): void {
   const intervalMs = Math.min(CHECK_INTERVAL_MAX_MS, Math.ceil(Math.min(quietMs, firstByteMs) / CHECKS_MIN))
   const bytesBefore = socket.bytesRead
@@ -47,8 +53,9 @@ export function watchConnection(socket: WatchedSocket, { quietMs, sendingMs, fir
     const hasActivity = socket.bytesRead !== readBytes || stillUnsentBytes !== unsentBytes
     readBytes = socket.bytesRead
     unsentBytes = stillUnsentBytes
-    // Count checks instead of measuring time, because a process that was blocked has not yet read the data that arrived meanwhile. The
-    // count is paused between calls, not reset; otherwise calls with short deadlines would never detect a half-open connection.
+    // Count checks instead of measuring time, because a process that was blocked has not yet read the data that arrived meanwhile. While no
+    // response is outstanding, the count is paused but not reset. Otherwise a series of calls with short deadlines would never detect a
+    // half-open connection.
     if (hasActivity) idleChecks = 0
     else if (!hasReceived || isAwaited()) idleChecks++
     const limitMs = !hasReceived ? firstByteMs : unsentBytes > 0 ? sendingMs : quietMs
@@ -63,7 +70,10 @@ export function watchConnection(socket: WatchedSocket, { quietMs, sendingMs, fir
   socket.setTimeout(intervalMs)
 }
 
-/** The bytes that the OS has not accepted yet, from a Node internal. If that is unavailable, only received bytes count as activity. */
+/**
+ * The number of written bytes that the OS has not accepted yet, read from a Node internal. Returns 0 if that internal is unavailable, so
+ * that only received bytes count as activity.
+ */
 export function unsentBytesOf(socket: Pick<WatchedSocket, 'bytesRead'>): number {
   const { _handle: handle } = socket as { readonly _handle?: { readonly writeQueueSize?: number } | null }
   return handle?.writeQueueSize ?? 0

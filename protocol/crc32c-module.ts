@@ -122,12 +122,12 @@ function name(text: string): number[] {
   return sized([...Buffer.from(text, 'latin1')])
 }
 
-/** LEB128. */
+/** Encodes an integer as unsigned LEB128, WebAssembly's variable-length format. */
 function unsigned(value: number): number[] {
   return value < 0x80 ? [value] : [(value & 0x7f) | 0x80, ...unsigned(value >>> 7)]
 }
 
-/** Signed LEB128 of a value that is not negative: the last byte's bit 6 is its sign and must be clear. */
+/** Encodes a non-negative integer as signed LEB128. Bit 6 of the last byte is the sign, so it must be clear. */
 function signed(value: number): number[] {
   return value < 0x40 ? [value] : [(value & 0x7f) | 0x80, ...signed(value >>> 7)]
 }

@@ -39,7 +39,9 @@ let blockLoop: BlockLoop | undefined
 /** An external CRC-32C implementation. `seed` is the checksum of the preceding data. */
 export type Crc32c = (bytes: Uint8Array, seed?: number) => number
 
-/** The overhead of a native call equals the cost of checksumming a few hundred bytes. */
+/**
+ * The minimum input size for the native implementation. The overhead of a native call equals the cost of checksumming a few hundred bytes.
+ */
 const NATIVE_BYTES_MIN = 1024
 
 let native: Crc32c | undefined

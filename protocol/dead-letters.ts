@@ -36,7 +36,7 @@ export type SkipReason = (typeof SKIP_REASONS)[number]
 
 const SUFFIX = '.dead'
 
-/** Dead letters should be rare, so their topic needs few partitions. */
+/** The maximum partition count of a dead-letter topic. Dead letters should be rare, so few partitions are needed. */
 const PARTITIONS_MAX = 12
 
 /** Returns `<topic>.<group>.dead`, or `fallbackDeadLetterTopic` if that is not a valid topic name. */
@@ -46,8 +46,8 @@ export function deadLetterTopic(topic: string, group: string): string {
 }
 
 /**
- * `<topic>.<group>-<hash>.dead`, truncated if necessary and with `-` for invalid characters. Also used when the plain name cannot be created
- * because it differs from an existing topic only in dots and underscores.
+ * Returns the dead-letter topic name `<topic>.<group>-<hash>.dead`, truncated if necessary and with invalid characters replaced by `-`. It
+ * is used if `<topic>.<group>.dead` is not a valid name, or differs from an existing topic only in dots and underscores.
  */
 export function fallbackDeadLetterTopic(topic: string, group: string): string {
   const wanted = `${topic}.${group}`
@@ -89,13 +89,16 @@ export interface SourceTopic {
 export function deadLetterTopicOptions(source: SourceTopic): { partitions: number; replicas: number; configs: Record<string, string> } {
   const { 'min.insync.replicas': minInsync } = source.configs
   const replicas = source.partitions[0]?.replicas.length ?? 1
-  // A record may be larger than the compressed batch that it came in.
+  // Allow large messages, because a decompressed record may be larger than the compressed batch that contained it.
   const configs: Record<string, string> = { 'max.message.bytes': '64MiB', ...longerRetention(source.configs) }
   if (minInsync !== undefined) configs['min.insync.replicas'] = String(Math.min(Number(minInsync), replicas))
   return { partitions: Math.min(PARTITIONS_MAX, source.partitions.length), replicas, configs }
 }
 
-/** The cluster-wide defaults that apply to a dead-letter topic: the same settings that it inherits from its source. */
+/**
+ * Selects the cluster-wide defaults that apply to a dead-letter topic: `min.insync.replicas`, and a `retention.ms` above the built-in
+ * default.
+ */
 export function deadLetterDefaults(defaults: Readonly<Record<string, string>>): Record<string, string> {
   const { 'min.insync.replicas': minInsync } = defaults
   return { ...longerRetention(defaults), ...(minInsync !== undefined && { 'min.insync.replicas': minInsync }) }
@@ -108,7 +111,10 @@ function longerRetention({ 'retention.ms': text }: Readonly<Record<string, strin
   return parseTopicConfig(retention).retentionMs > DEFAULT_TOPIC_CONFIG.retentionMs ? retention : {}
 }
 
-/** Creates the first of `names` that does not collide with another topic, unless it exists. Resolves with its name. */
+/**
+ * Tries to create each of `names` in turn, skipping a name that collides with another topic. Resolves with the first name that was created
+ * or already exists.
+ */
 export async function createDeadLetterTopic(names: readonly string[], create: (name: string) => Promise<unknown>): Promise<string> {
   let collision: unknown
   for (const name of names) {
@@ -138,11 +144,11 @@ export const NO_HISTORY: RedriveHistory = { first: undefined, redriven: 0 }
 
 /** Returns the redrive history only for records that a node wrote. The headers of other records are not trusted. */
 export function verifiedHistory({ headers, isFromNode }: Pick<RecordView, 'headers' | 'isFromNode'>): RedriveHistory {
-  // Nodes write dead letters too. Their headers describe a record of another topic.
+  // A dead letter is also written by a node, but its headers describe a record in another topic, so it has no history of its own.
   return isFromNode === true && textOf(headers, 'topic') === undefined ? claimedHistory(headers) : NO_HISTORY
 }
 
-/** The history according to the headers of a record, which a producer may have copied or forged. */
+/** Reads the redrive history from a record's headers without verification. A producer may have copied or forged them. */
 export function claimedHistory(headers: Headers): RedriveHistory {
   return { first: textOf(headers, 'first'), redriven: countOf(headers, 'count') }
 }
@@ -199,7 +205,7 @@ export interface DeadLetterOrigin {
   readonly history: RedriveHistory
 }
 
-/** Returns undefined if the record is not a dead letter. */
+/** Reads the origin of a dead letter from its headers. Returns undefined if the record is not a dead letter. */
 export function originOf(headers: Headers): DeadLetterOrigin | undefined {
   const [topic, group] = [textOf(headers, 'topic'), textOf(headers, 'group')]
   const [partition, offset] = [numberOf(headers, 'partition', INT31_MAX), numberOf(headers, 'offset', Number.MAX_SAFE_INTEGER)]

@@ -1,4 +1,6 @@
-/** Decompression for callers that cannot await `loadCodec`. It loads every decompressor at once, so the client does not import it. */
+/**
+ * Decompression for callers that cannot await `loadCodec`. This module loads every decompressor eagerly, so the client does not import it.
+ */
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
 import xxHash from 'lz4js/xxh32.js'
 import { asCodecError, type Codec, type CompressionName, zlibLimits } from './compression.ts'
@@ -13,7 +15,7 @@ const DECOMPRESSORS: Readonly<Record<CompressionName, Codec['decompress']>> = {
   zstd: (compressed, maxBytes) => zstdDecompressSync(compressed, zlibLimits(compressed, maxBytes)),
 }
 
-/** Throws `CORRUPT_BATCH` for invalid data, or `LIMIT_EXCEEDED` if the output exceeds `maxBytes`. */
+/** Decompresses with the named codec. Throws `CORRUPT_BATCH` for invalid data, or `LIMIT_EXCEEDED` if the output exceeds `maxBytes`. */
 export function decompressSync(name: CompressionName, compressed: Buffer, maxBytes: number): Buffer {
   try {
     return DECOMPRESSORS[name](compressed, maxBytes)

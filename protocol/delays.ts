@@ -3,7 +3,7 @@ import { TidemarkError } from './errors.ts'
 import { isoOf, parseTime, type Time } from './times.ts'
 import { type Duration, parseDuration } from './units.ts'
 
-/** Ten years. A longer delay is almost certainly in the wrong unit. */
+/** The maximum delay of a record: ten years. A longer delay is almost certainly in the wrong unit. */
 export const DELAY_MAX_MS: number = 3653 * 86_400_000
 
 /** The maximum number of delayed records per request. */
@@ -18,14 +18,17 @@ export function delayTooLongError(dueMs: number): TidemarkError {
 /** When a delayed record is due, according to the local clock. */
 export interface DueTime {
   readonly atMs: number
-  /** Undefined if the record specifies `deliverAt` instead of `delay`. */
+  /** The requested delay. Undefined if the record specifies `deliverAt` instead of `delay`. */
   readonly delayMs: number | undefined
 }
 
-/** An earlier `deliverAt` is almost certainly a duration or in the wrong unit. */
+/** The earliest accepted `deliverAt`. An earlier value is almost certainly a duration or in the wrong unit. */
 const DELIVER_AT_MIN_MS = Date.UTC(2000)
 
-/** Returns undefined if the record is not delayed or is already due. Throws if `delay` or `deliverAt` is invalid. */
+/**
+ * Computes when a record is due from its `delay` or `deliverAt`, and throws if either is invalid. Returns undefined if the record is not
+ * delayed or is already due.
+ */
 export function dueTimeOf(
   { delay, deliverAt }: { readonly delay?: Duration | undefined; readonly deliverAt?: Time | undefined },
   nowMs: number,

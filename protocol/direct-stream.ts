@@ -4,7 +4,7 @@ import type { TidemarkError } from './errors.ts'
 import { frameOf } from './grpc-frame.ts'
 import { piecesOf, ScatterMessage } from './scatter-message.ts'
 
-/** The first bytes of the connection. */
+/** The first bytes that a client sends on a connection, which identify it as a direct stream. */
 export const DIRECT_PREFACE = 'TDMK'
 
 /** Frame flag: the payload is an `ErrorDetail`, and the node closes the stream after it. */

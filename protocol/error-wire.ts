@@ -5,7 +5,7 @@ import { ErrorDetail } from './gen/tidemark/v1/errors.ts'
 /** The binary trailer that carries an `ErrorDetail` when a whole call fails. */
 export const ERROR_TRAILER = 'tidemark-error-bin'
 
-/** Accepts undefined for convenience, because most entries of a response have no error. */
+/** Converts an error to its wire format. Passes undefined through, because most entries of a response have no error. */
 export function toErrorDetail(error: TidemarkError): ErrorDetail
 export function toErrorDetail(error: TidemarkError | undefined): ErrorDetail | undefined
 export function toErrorDetail(error: TidemarkError | undefined): ErrorDetail | undefined {
@@ -19,7 +19,10 @@ export function toErrorDetail(error: TidemarkError | undefined): ErrorDetail | u
   }
 }
 
-/** An unknown code from a newer node becomes `INTERNAL`, with the original code in the message. `retriable` is preserved. */
+/**
+ * Converts a wire error to a `TidemarkError`. An unknown code from a newer node becomes `INTERNAL`, with the original code in the message
+ * and `retriable` preserved.
+ */
 export function fromErrorDetail(detail: ErrorDetail, outcome?: Outcome): TidemarkError
 export function fromErrorDetail(detail: ErrorDetail | undefined, outcome?: Outcome): TidemarkError | undefined
 export function fromErrorDetail(detail: ErrorDetail | undefined, outcome?: Outcome): TidemarkError | undefined {
@@ -38,7 +41,7 @@ export function encodeErrorDetail(error: TidemarkError): Buffer {
   return Buffer.from(ErrorDetail.encode(toErrorDetail(error)).finish())
 }
 
-/** Undefined when the bytes are not an `ErrorDetail`. */
+/** Decodes an encoded `ErrorDetail` to an error. Returns undefined if the bytes are not an `ErrorDetail`. */
 export function decodeErrorDetail(bytes: Buffer): TidemarkError | undefined {
   try {
     const detail = ErrorDetail.decode(bytes)
@@ -61,8 +64,8 @@ const CODE_OF_STATUS: Readonly<Record<number, ErrorCode>> = {
 }
 
 /**
- * Matches grpc-js messages for a broken connection. grpc-js reports `UNAVAILABLE` only for ECONNRESET and ETIMEDOUT, and an internal error
- * otherwise.
+ * Matches the messages that grpc-js gives for a broken connection, so that all of them can be mapped to `UNAVAILABLE`. grpc-js itself uses
+ * that status only for ECONNRESET and ETIMEDOUT, and reports an internal error otherwise.
  */
 const BROKEN_CONNECTION =
   /triggered by internal client error: (?:(?:read|write|connect) E[A-Z]+|Session closed with error code \d+)$|^Bandwidth exhausted|^Received RST_STREAM with code [02] \(/

@@ -14,7 +14,9 @@ export interface Framing {
   readonly headerBytes: number
   /** Reads the payload length from the header at the start of `bytes`. Throws if it is invalid. */
   lengthIn(bytes: Buffer): number
-  /** Tries to reserve memory for a frame above `SMALL_FRAME_BYTES`. After returning false, it is called again by the next `next()`. */
+  /**
+   * Tries to reserve memory for a frame larger than `SMALL_FRAME_BYTES`. If it returns false, the next `FrameReader.next` call tries again.
+   */
   hasRoom(bytes: number): boolean
 }
 
@@ -42,7 +44,7 @@ export class FrameReader {
     return this.#frame
   }
 
-  /** `chunk` must not be modified until `keepRest` is called. */
+  /** Adds bytes received from the socket. `chunk` must not be modified until `keepRest` is called. */
   push(chunk: Buffer): void {
     this.#isBorrowed = this.#rest.length === 0
     this.#rest = this.#isBorrowed ? chunk : Buffer.concat([this.#rest, chunk])

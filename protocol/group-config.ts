@@ -1,6 +1,6 @@
 /**
  * The table of group settings. Settings with Kafka names apply to share consumers and to Kafka consumers with `group.protocol=consumer`,
- * which cannot set these values in the client. tidemark's own consumers and workers send them with each request.
+ * because those clients cannot configure the values themselves. tidemark's own consumers and workers send their values with each request.
  */
 import { TidemarkError } from './errors.ts'
 import { parseSetting, type SettingType } from './setting-types.ts'
@@ -9,7 +9,7 @@ import { nearestName } from './nearest-name.ts'
 /** All settings of a group, parsed. */
 export interface GroupConfig {
   readonly paused: boolean
-  /** For this field and the next, 0 means that the node's setting applies. */
+  /** The session timeout and heartbeat interval of Kafka consumers. 0 means that the node's setting applies. */
   readonly consumerSessionTimeoutMs: number
   readonly consumerHeartbeatIntervalMs: number
   readonly shareOffsetReset: 'latest' | 'earliest'

@@ -9,14 +9,17 @@ type Call = 'makeUnaryRequest' | 'makeClientStreamRequest' | 'makeBidiStreamRequ
 /** The subset of the grpc-js client that tidemark uses. */
 export type GrpcClient = Pick<grpc.Client, Call | 'close'>
 
-/** `address` is `host:port`. The connection is opened lazily, on the first call. */
+/** Creates a gRPC client for `address` (`host:port`). The connection is opened lazily, on the first call. */
 export type Dial = (address: string, options: grpc.ChannelOptions, clock: Clock) => GrpcClient
 
 /** TLS for outgoing connections. */
 export interface Security {
   /** Wraps the socket in TLS, or returns it unchanged. Called for each connection, because certificates can be rotated. */
   secure(socket: GrpcSocket, address: string): Promise<GrpcSocket>
-  /** Credentials with the current certificates. Fallback for grpc-js versions in which `secure` cannot be hooked in. */
+  /**
+   * Returns gRPC credentials with the current certificates. They are the fallback for grpc-js versions whose handshake cannot be replaced
+   * with `secure`.
+   */
   credentials(): grpc.ChannelCredentials
 }
 
@@ -30,20 +33,21 @@ export const CHANNEL_OPTIONS: grpc.ChannelOptions = {
   'grpc.keepalive_time_ms': 5000,
   'grpc.keepalive_timeout_ms': 3000,
   'grpc.keepalive_permit_without_calls': 0,
-  // Retries are left to the callers, because safety depends on the request.
+  // Disable gRPC's own retries. Only the caller knows whether a request is safe to retry.
   'grpc.enable_retries': 0,
   'grpc.enable_channelz': 0,
   'grpc.initial_reconnect_backoff_ms': 50,
   'grpc.use_local_subchannel_pool': 1,
   // tidemark does not use gRPC service configs from DNS, and the lookup delays process exit if the name server does not respond.
   'grpc.service_config_disable_resolution': 1,
-  // Finds a node that restarts with a new IP address within a second. The default of 30 s exceeds the node session timeout.
+  // Allow a DNS lookup every second, to find a node that restarts with a new IP address. The default of 30 s exceeds the node session
+  // timeout.
   'grpc.dns_min_time_between_resolutions_ms': 1000,
   // Proxy environment variables are usually meant for internet traffic; such a proxy cannot reach local or private nodes.
   'grpc.enable_http_proxy': 0,
 }
 
-/** grpc-js has no connect timeout, so calls would hang on a node that never accepts the connection or never responds. */
+/** The connect timeout. grpc-js has none, so calls would otherwise hang on a node that never accepts the connection or never responds. */
 const CONNECT_MAX_MS = 5000
 
 /** Multiplies the idle timeout while the socket has unsent data. */
@@ -56,8 +60,8 @@ export function watchRulesOf(options: grpc.ChannelOptions): Omit<WatchRules, 'is
 }
 
 /**
- * Calls fail with UNAVAILABLE if connecting times out; the next call reconnects. A connection counts as alive while data arrives, even if a
- * ping acknowledgement is delayed behind that data.
+ * Creates a gRPC client without TLS. Calls fail with UNAVAILABLE if connecting times out, and the next call reconnects. A connection counts
+ * as alive while data arrives, even if a ping acknowledgement is delayed behind that data.
  */
 export const dialGrpc: Dial = (address, options, clock) => dial(address, options, clock)
 

@@ -4,7 +4,7 @@ import type { Writable } from 'node:stream'
 /** One flag byte (0 for uncompressed) and a four-byte length. */
 export const HEADER_BYTES = 5
 
-/** Smaller pieces are concatenated, because copying them is cheaper than writing a separate buffer. */
+/** Message pieces below this size are concatenated, because copying them is cheaper than writing each as a separate buffer. */
 const JOINED_BELOW_BYTES = 4096
 
 /** Returns the frame as a list of buffers. Large pieces are not copied, so they must not be modified until they are sent. */

@@ -83,7 +83,10 @@ export interface ReceivingCallInternals {
   /** Buffers the message that is arriving. */
   readonly decoder: { readonly readMessageSize: number; readonly readMessageRemaining: number; readPartialMessage: Buffer[] }
   handleDataFrame: (data: Buffer) => void
-  /** `frame` begins with the five bytes of its header. A rejection is sent as the status of the call. */
+  /**
+   * Decompresses a received message. `frame` includes the five-byte gRPC header. If the promise rejects, the error becomes the status of
+   * the call.
+   */
   decompressMessage: (frame: Buffer, encoding: string) => Buffer | Promise<Buffer>
 }
 

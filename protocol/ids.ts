@@ -5,10 +5,10 @@
  * million records per second, and the codecs reject larger values.
  */
 
-/** The largest offset a partition may hold (exclusive bound of all arithmetic on offsets). */
+/** The upper bound on offsets. All offset arithmetic stays below it, so that a `number` holds the results exactly. */
 export const OFFSET_MAX: number = Number.MAX_SAFE_INTEGER
 
-/** A producer without idempotence. */
+/** The producer id, epoch and sequence in the batches of a non-idempotent producer. */
 export const NO_PRODUCER_ID = -1
 export const NO_PRODUCER_EPOCH = -1
 export const NO_SEQUENCE = -1

@@ -18,10 +18,10 @@ export const SCHEDULED_TOPIC = '__scheduled'
 const STATE_CONFIG = {
   'cleanup.policy': 'compact',
   durability: 'fsync',
-  // Each state change is written as a single batch to make it atomic.
+  // Each state change is written as a single batch to make it atomic, so batches can be large.
   'max.message.bytes': '8MiB',
   'retention.ms': 'unlimited',
-  // A new coordinator reads the whole log. Small segments are compacted early.
+  // Small segments become eligible for compaction sooner. That shortens the log, which a new coordinator must read in full.
   'segment.bytes': '16MiB',
 }
 

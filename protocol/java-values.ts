@@ -3,14 +3,17 @@
 /** Java's `Long.MAX_VALUE`. Kafka uses it for "no limit" in several settings. */
 export const LONG_MAX = '9223372036854775807'
 
-/** Undefined if the text is not a signed 64-bit integer. */
+/** Parses an integer like Java's `Long.parseLong`. Returns undefined if the text is not a signed 64-bit integer. */
 export function parseJavaLong(text: string): bigint | undefined {
   if (!/^[+-]?\d+$/.test(text)) return undefined
   const value = BigInt(text)
   return BigInt.asIntN(64, value) === value ? value : undefined
 }
 
-/** Accepts forms such as `.5`, `1.0E-4`, `0.5d` and `0x1p-2`. Undefined if the text is not a number. */
+/**
+ * Parses a number like Java's `Double.parseDouble`, including forms such as `.5`, `1.0E-4`, `0.5d` and `0x1p-2`. Returns undefined if the
+ * text is not a number.
+ */
 export function parseJavaDouble(text: string): number | undefined {
   const [, decimal] = /^([+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?)[df]?$/i.exec(text) ?? []
   if (decimal !== undefined) return Number(decimal)

@@ -11,7 +11,7 @@ export class CallMessages {
     this.#method = method
   }
 
-  /** Throws `INVALID_REQUEST` with the name of the invalid field. */
+  /** Converts a JSON request to binary protobuf. If the JSON is invalid, throws `INVALID_REQUEST` with the name of the invalid field. */
   encodeRequest(json: unknown): Buffer {
     const { input } = this.#method
     try {
@@ -21,14 +21,17 @@ export class CallMessages {
     }
   }
 
-  /** Includes fields with default values, which protobuf JSON normally omits. */
+  /** Converts a binary protobuf response to JSON. Includes fields with default values, which protobuf JSON normally omits. */
   decodeResponse(bytes: Uint8Array): unknown {
     const { output } = this.#method
     return toJson(output, fromBinary(output, bytes), { alwaysEmitImplicit: true })
   }
 }
 
-/** `path` has the form `/tidemark.v1.Cluster/DescribeTopics`. Returns undefined for unknown and streaming RPCs. */
+/**
+ * Returns the JSON converter for the RPC at `path`, such as `/tidemark.v1.Cluster/DescribeTopics`. Undefined for unknown and streaming
+ * RPCs.
+ */
 export function messagesOf({ registry }: ApiDescriptors, path: string): CallMessages | undefined {
   const [, service = '', call = ''] = path.split('/')
   const method = registry.getService(service)?.methods.find(({ name }) => name === call)

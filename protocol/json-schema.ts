@@ -10,19 +10,19 @@ export interface CallSchema {
   readonly service: string
   readonly name: string
   readonly description: string | undefined
-  /** `request` and `response` are keys of `schemas`. */
+  /** The request and response message types, as keys of `ContractSchemas.schemas`. */
   readonly request: string
   readonly response: string
 }
 
 export interface ContractSchemas {
-  /** Every unary call. */
+  /** The unary RPCs that `includesCall` selected. */
   readonly calls: readonly CallSchema[]
-  /** Keyed by type name, without the package. */
+  /** The JSON Schema of each message, keyed by its type name without the package. */
   readonly schemas: Readonly<Record<string, JsonSchema>>
 }
 
-/** `includesCall` selects RPCs by name, such as `Cluster/DescribeTopics`. */
+/** Generates the schemas of the unary RPCs that `includesCall` selects by name, such as `Cluster/DescribeTopics`. */
 export function schemasOf({ registry }: ApiDescriptors, includesCall: (call: string) => boolean): ContractSchemas {
   const services = [...registry].filter((type) => type.kind === 'service')
   const methods = services.flatMap((service) =>

@@ -1,21 +1,23 @@
 /**
- * Kafka topic settings that tidemark stores and describes, but does not have an equivalent for. Rejecting them would stall MirrorMaker 2,
- * and dropping them would make tools such as Terraform set them again on every run.
+ * Kafka topic settings that tidemark has no equivalent for, but still stores and returns from DescribeConfigs. Rejecting them would stall
+ * MirrorMaker 2, and dropping them would make tools such as Terraform set them again on every run.
  */
 import { TidemarkError } from './errors.ts'
 import { LONG_MAX, parseJavaLong, splitList } from './java-values.ts'
 
 export interface KeptSetting {
   readonly kind: 'boolean' | 'integer' | 'long' | 'string' | 'list'
-  /** Undefined: current Kafka versions do not list the setting, so it is described only where it is set. */
+  /**
+   * Kafka's default value. Undefined if current Kafka versions do not list the setting; it is then reported only for topics that set it.
+   */
   readonly defaultText: string | undefined
-  /** The allowed values of a string. Undefined: any. */
+  /** The allowed values of a string setting. If undefined, any value is allowed. */
   readonly values?: readonly string[]
-  /** What tidemark does instead. Undefined: the setting only tunes Kafka's internals. */
+  /** A description of how tidemark behaves instead. Undefined if the setting only tunes Kafka's internals. */
   readonly note?: string
 }
 
-/** Describes a setting that has no `note`. */
+/** The description of a stored Kafka setting that has no `note` of its own. */
 export const NO_EFFECT = "Stored for Kafka's tools; has no effect."
 
 const THROTTLED_REPLICAS: KeptSetting = {

@@ -26,7 +26,7 @@ import { scatter } from './scatter-message.ts'
 
 export interface PartitionProduceMessage {
   readonly topic: string
-  /** 16 bytes, or empty. */
+  /** The 16-byte topic id, or empty if the topic is identified by name only. */
   readonly topicId: Buffer
   readonly partition: number
   readonly leaderEpochPlusOne: number
@@ -217,7 +217,9 @@ function decoding<T>(messageType: string, decode: () => T): T {
   }
 }
 
-/** The generated service with the codec above. Servers and clients are built from it. */
+/**
+ * The definition of the gRPC `Log` service, with zero-copy codecs for produce requests and fetch responses. Used by servers and clients.
+ */
 export const logService = {
   ...LogService,
   produce: { ...LogService.produce, requestSerialize: encodeProduceRequest, requestDeserialize: decodeProduceRequest },

@@ -8,7 +8,7 @@ export interface MessageReaderOptions {
   message(bytes: Buffer, flags: number): void
   /** While this returns true, no messages are delivered. Call `proceed` to resume. */
   isPaused?(): boolean
-  /** See `Framing.hasRoom`. Call `proceed` to retry. */
+  /** Tries to reserve memory for a large message. If it returns false, reading stops until `proceed` is called. */
   hasRoom?(bytes: number): boolean
   /** Called if a frame is invalid or `message` throws. */
   failed(error: unknown): void

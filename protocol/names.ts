@@ -36,7 +36,10 @@ function groupIdProblem(id: string): string | undefined {
   return undefined
 }
 
-/** Two names with the same collision key differ only in `.` and `_`, and may not both exist: metric names would merge them. */
+/**
+ * Returns a key that is equal for topic names that differ only in `.` and `_`. Such topics cannot coexist, because their metric names would
+ * be identical.
+ */
 export function topicCollisionKey(name: string): string {
   return name.replaceAll('.', '_')
 }

@@ -20,7 +20,7 @@ export function partitionForKey(partitioner: PartitionerName, key: Buffer, parti
   return (hash & 0x7fffffff) % partitionCount
 }
 
-/** The package hashes the low byte of each character. In a latin1 string those are the bytes of the key. */
+/** The MurmurHash3 of a key. The hashing library takes a string and uses the low byte of each character, so the key is passed as latin1. */
 export function murmur3(key: Buffer): number {
   return murmurHash3.x86.hash32(key.toString('latin1'))
 }

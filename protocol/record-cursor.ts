@@ -11,14 +11,17 @@ export class RecordCursor {
   readonly #recordCount: number
   readonly #lastOffsetDelta: number
   #index = 0
-  /** The record spans `start` (its length field) to `end`. The fields after the timestamp begin at `restStart`. */
+  /**
+   * Byte positions of the current record: it spans `start` (its length field) to `end`, and the fields after the timestamp begin at
+   * `restStart`.
+   */
   start = 0
   restStart = 0
   end = 0
   attributes = 0
   timestampDelta = 0
   offsetDelta = -1
-  /** -1: the record has no key. */
+  /** The byte position of the current record's key, or -1 if it has no key. */
   keyStart = -1
   keyEnd = -1
   hasValue = false
@@ -58,7 +61,7 @@ export class RecordCursor {
     return true
   }
 
-  /** Returns the length of the field, or -1 for null. */
+  /** Skips a length-prefixed field and returns its length, or -1 for null. */
   #skipField(): number {
     const length = readVarint(this.#cursor)
     if (length < -1 || this.#cursor.position + length > this.end)

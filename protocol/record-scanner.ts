@@ -10,7 +10,7 @@ import { type Codec, compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT, loadCo
 import { TidemarkError } from './errors.ts'
 import { type Cursor, readVarint, VARINT_MAX_BYTES } from './varint.ts'
 
-/** The memory that the objects of a decoded record, and of each of its headers, take in addition to the bytes. */
+/** The estimated memory overhead of a decoded record and of each of its headers, in bytes, in addition to their content. */
 export const RECORD_OVERHEAD_BYTES = 400
 const HEADER_OVERHEAD_BYTES = 250
 
@@ -18,41 +18,47 @@ const HEADER_OVERHEAD_BYTES = 250
 const RECORD_BYTES_MAX = DECOMPRESSED_BYTES_MAX_DEFAULT + 1024 * 1024
 const HEADERS_MAX = 131_072
 
-/** The length, attributes, timestamp delta and offset delta of a record. */
+/** The maximum encoded size of a record's first four fields: length, attributes, timestamp delta and offset delta. */
 const PREFIX_BYTES_MAX = 1 + 3 * VARINT_MAX_BYTES
 
 const WHOLE_BYTES_DEFAULT = 2 * 1024 * 1024
 
-/** A batch that would exceed the limit at this compression ratio is decompressed in chunks without trying one call first. */
+/**
+ * A conservative compression ratio for estimating decompressed size. If even this estimate exceeds the limit for a single call, the batch
+ * is decompressed in chunks from the start.
+ */
 const LOW_RATIO = 3
 
 const EMPTY = Buffer.alloc(0)
 
 export interface ScannerOptions {
-  /** Default true. */
+  /** Whether to verify the checksum of the batch. Default true. */
   readonly checkCrc?: boolean
   /** A batch that decompresses to at most this size is decompressed in one synchronous call. Default 2 MiB. */
   readonly wholeBytesMax?: number
   /** Each record gets its own copy of its bytes, so that it keeps no larger buffer alive. */
   readonly copies?: boolean
-  /** Wraps the chunks of a larger batch, for example to limit how many batches are decompressed at once. */
+  /** Wraps the chunk iterator of a batch that exceeds `wholeBytesMax`, for example to limit how many batches are decompressed at once. */
   readonly throttle?: (chunks: AsyncIterable<Buffer> | Iterable<Buffer>) => AsyncIterable<Buffer>
-  /** Spreads the synchronous calls of many scanners over several turns of the event loop. */
+  /** Spreads the synchronous decompression of many scanners over several turns of the event loop. */
   readonly pacer?: DecompressionPacer
 }
 
 export interface DecompressionPacer {
-  /** Set when the budget for this event loop turn is used up. Resolves in the next turn. */
+  /** A promise that resolves in the next event loop turn. Set only while the decompression budget of the current turn is used up. */
   readonly pause: Promise<void> | undefined
   count(bytes: number): void
 }
 
 export interface RecordSelector {
-  /** Called for each record, in order. After `stop`, the next scan begins with the same record. */
+  /**
+   * Decides, for each record in order, whether to decode it, skip it or stop the scan. After `stop`, the next scan begins with the same
+   * record.
+   */
   select(offset: number, timestampMs: number): 'take' | 'skip' | 'stop'
   /**
-   * Whether the selected record may take this much memory. If not, the scan stops before it. Called again with a larger number if the
-   * record has headers.
+   * Decides whether the selected record may use `bytes` of memory once decoded. If it returns false, the scan stops before the record. For
+   * a record with headers, it is called a second time with their memory added.
    */
   admit?(bytes: number): boolean
   /** Receives a selected record, and the memory that it takes. */
@@ -66,7 +72,10 @@ export function memoryOf({ key, value, headers }: RecordView): number {
   return bytes
 }
 
-/** Scans a batch once. Resolves with true if it has reached the end of the batch. Rejects as `RecordScanner.scan` does. */
+/**
+ * Runs one scan over a batch, then closes the scanner. Resolves with true if the scan reached the end of the batch. Rejects as
+ * `RecordScanner.scan` does.
+ */
 export async function scanBatch(batch: Buffer, selector: RecordSelector, options: ScannerOptions = {}): Promise<boolean> {
   const scanner = new RecordScanner(batch, options)
   try {
@@ -83,13 +92,13 @@ export class RecordScanner {
   #isOpen = false
   /** Decompressed bytes. Between records, its position is the start of the next record. */
   #cursor: Cursor = cursorOf(EMPTY)
-  /** The bytes that follow those of `#cursor`. Undefined: there are none. */
+  /** The decompressed chunks that follow the bytes in `#cursor`. Undefined if no more chunks follow. */
   #chunks: AsyncIterator<Buffer> | undefined
   #remainingRecords: number
   #previousOffset: number
   #oversizedOffset: number | undefined
 
-  /** Throws `CORRUPT_BATCH` if the length or the checksum of the batch is wrong. */
+  /** Prepares to scan `batch`. Throws `CORRUPT_BATCH` if the length or the checksum of the batch is wrong. */
   constructor(batch: Buffer, options: ScannerOptions = {}) {
     this.#batch = batch
     this.#header = checkedHeader(batch, options)
@@ -98,7 +107,7 @@ export class RecordScanner {
     this.#previousOffset = this.#header.baseOffset - 1
   }
 
-  /** Whether a scan that continues now sees every record from `offset` on. */
+  /** Whether the scanner has not passed `offset` yet, so that continuing the scan visits every record from `offset` on. */
   isBefore(offset: number): boolean {
     return this.#previousOffset < offset && this.#oversizedOffset === undefined
   }
@@ -109,8 +118,8 @@ export class RecordScanner {
   }
 
   /**
-   * Continues until the selector stops it. Resolves with true at the end of the batch. Rejects with `CORRUPT_BATCH`, the errors of codecs,
-   * and `LIMIT_EXCEEDED` for a selected record that is too large to decode.
+   * Scans from the current position until the selector stops the scan or the batch ends. Resolves with true at the end of the batch.
+   * Rejects with `CORRUPT_BATCH`, a codec error, or `LIMIT_EXCEEDED` for a selected record that is too large to decode.
    */
   async scan(selector: RecordSelector): Promise<boolean> {
     const header = this.#header
@@ -153,7 +162,10 @@ export class RecordScanner {
     else this.#cursor = cursorOf(uncompressed)
   }
 
-  /** Scans the buffered bytes. Byte counts in the result are relative to the cursor position. */
+  /**
+   * Scans the records that are already decompressed. If it needs more data, it returns how many bytes to skip or buffer, counted from the
+   * cursor position.
+   */
   #scanBuffered(selector: RecordSelector): 'end' | 'stop' | { readonly skipBytes: number } | { readonly bufferBytes: number } {
     const [cursor, header] = [this.#cursor, this.#header]
     const hasMore = this.#chunks !== undefined

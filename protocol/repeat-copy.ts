@@ -1,6 +1,6 @@
 /** Copy routines shared by the snappy and LZ4 decompressors: literals and back-references. */
 
-/** Up to this length a loop is quicker than a call into the runtime. */
+/** Copies up to this length use a byte loop, which is faster than calling `set` or `copyWithin`. */
 const LOOP_BYTES = 32
 
 /** Copies `length` bytes of `input` from `from` to `at`. The caller has checked both ranges. */
@@ -10,8 +10,8 @@ export function literalCopy(output: Uint8Array, at: number, input: Uint8Array, f
 }
 
 /**
- * Writes `length` bytes at `at` that repeat those `distance` bytes back. The two may overlap, which repeats a pattern.
- * The caller has checked that `1 ≤ distance ≤ at` and that `output` has room.
+ * Copies a back-reference: writes `length` bytes at `at`, taken from `distance` bytes earlier in `output`. If the ranges overlap, the
+ * pattern repeats. The caller has checked that `1 ≤ distance ≤ at` and that `output` has room.
  */
 export function repeatCopy(output: Uint8Array, at: number, distance: number, length: number): void {
   const from = at - distance

@@ -64,7 +64,7 @@ function extractField(bytes: Buffer, fieldNumber: number): { readonly taken: Buf
   return { taken, rest: others.length === 1 ? (others[0] as Buffer) : Buffer.concat(others) }
 }
 
-/** The generated service with the codec above in its place. */
+/** The definition of the gRPC `Replica` service, with the zero-copy codec for fetch responses. */
 export const replicaService = {
   fetch: { ...ReplicaService.fetch, responseSerialize: encodeReplicaFetchResponse, responseDeserialize: decodeReplicaFetchResponse },
 } as const

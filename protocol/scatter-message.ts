@@ -25,7 +25,7 @@ let isScatterEnabled = false
 /** Builds the return value of a serializer from its pieces. */
 export function scatter(pieces: readonly Uint8Array[]): Buffer {
   const message = new ScatterMessage(pieces)
-  // A serializer must return a `Buffer`. `inPieces` undoes the cast.
+  // The cast satisfies the serializer type, which requires a `Buffer`. `inPieces` and `piecesOf` recover the `ScatterMessage`.
   return isScatterEnabled ? (message as unknown as Buffer) : message.join()
 }
 

@@ -5,7 +5,10 @@ import { promisify } from 'node:util'
 export const SCRAM_MECHANISMS = ['SCRAM-SHA-256', 'SCRAM-SHA-512'] as const
 export type ScramMechanism = (typeof SCRAM_MECHANISMS)[number]
 
-/** Fewer iterations make brute-forcing too cheap. More would let a client tie up the node that verifies its password. */
+/**
+ * The allowed range of PBKDF2 iterations. Fewer would make brute-forcing too cheap. More would let a client tie up the node that verifies
+ * its password.
+ */
 export const ITERATIONS_MIN = 4096
 export const ITERATIONS_MAX = 100_000
 
@@ -24,7 +27,10 @@ export function saltPassword(mechanism: ScramMechanism, password: string, salt: 
   return derive(Buffer.from(password, 'utf8'), salt, iterations, digest === 'sha256' ? 32 : 64, digest)
 }
 
-/** The client proves that it has `clientKey`, of which the node stores only the hash. The node proves that it has `serverKey`. */
+/**
+ * Derives the two SCRAM keys. The client proves that it has `clientKey`, of which the node stores only the hash. The node proves that it
+ * has `serverKey`.
+ */
 export function keysOf(mechanism: ScramMechanism, saltedPassword: Uint8Array): { readonly clientKey: Buffer; readonly serverKey: Buffer } {
   return { clientKey: hmac(mechanism, saltedPassword, 'Client Key'), serverKey: hmac(mechanism, saltedPassword, 'Server Key') }
 }

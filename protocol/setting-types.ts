@@ -17,7 +17,10 @@ export interface Range {
 
 export const UNLIMITED = 'unlimited'
 
-/** Parses a value in tidemark's syntax only. Throws `INVALID_CONFIG` with the key, the value and the allowed values. */
+/**
+ * Parses a setting value in tidemark's own syntax; `parseTopicSetting` also accepts Kafka's. For an invalid value, throws `INVALID_CONFIG`
+ * with the key, the value and the allowed values.
+ */
 export function parseSetting(key: string, { type }: { readonly type: SettingType }, text: string): string | number | boolean {
   switch (type.kind) {
     case 'boolean':
@@ -44,7 +47,7 @@ export function parseSetting(key: string, { type }: { readonly type: SettingType
   }
 }
 
-/** Kafka writes -1 for "no limit". */
+/** Whether the text means "no limit": `unlimited`, or -1 as in Kafka. */
 export function isUnlimited(text: string): boolean {
   return text === UNLIMITED || text === '-1'
 }

@@ -26,7 +26,9 @@ export type Time = Date | number | string
 const DATE =
   /^(\d{4})-(\d\d?)(?:-(\d\d?)(?:[T ](\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d{1,9}))?)?(?!\d)(?: ?(Z|UTC|GMT|[+-]\d\d(?::?\d\d)?)(?!\w))?)?)?(?!\d)/i
 
-/** 2026, 202612, 20261215 and so on: probably meant as dates, but also valid as milliseconds in early 1970. */
+/**
+ * Matches digit strings such as 2026, 202612 and 20261215. They are probably meant as dates, but are also valid as milliseconds since 1970.
+ */
 const DATE_WITHOUT_HYPHENS = /^(?:19|20)\d\d(?:(?:0[1-9]|1[0-2])(?:(?:0[1-9]|[12]\d|3[01])(?:\d{4}|\d{6})?)?)?$/
 
 /** Unix time in seconds has ten digits from September 2001 until 2286. In milliseconds, ten digits would be early 1970. */
@@ -34,14 +36,14 @@ const SECONDS_MIN = 1e9
 const SECONDS_MAX = 1e10
 /** Numbers from here to `SECONDS_MIN` are ambiguous: seconds (1973 to 2001) or milliseconds (January 1970). */
 const AMBIGUOUS_MIN = 1e8
-/** As microseconds this is in 1973, as milliseconds in 5138. */
+/** Numbers from here on are too large for milliseconds (year 5138), and are probably microseconds (1973 or later). */
 const MICROSECONDS_MIN = 1e14
-/** As nanoseconds this is in 1973, as microseconds in 5138. */
+/** Numbers from here on are too large for microseconds (year 5138), and are probably nanoseconds (1973 or later). */
 const NANOSECONDS_MIN = 1e17
 
 /**
- * Returns Unix time in milliseconds. Fractions are rounded up, because record timestamps are whole milliseconds and lookups mean "at or
- * after". Throws `INVALID_TIMESTAMP` for invalid or ambiguous input.
+ * Parses a time to Unix milliseconds. Fractions are rounded up, because record timestamps are whole milliseconds and a lookup finds the
+ * first record at or after the time. Throws `INVALID_TIMESTAMP` for invalid or ambiguous input.
  */
 export function parseTime(time: Time, nowMs: number): number {
   const timeMs = typeof time === 'string' ? timeOfText(time.trim(), nowMs) : time instanceof Date ? time.getTime() : timeOfNumber(time)
@@ -65,7 +67,10 @@ function timeOfText(text: string, nowMs: number): number {
   return date?.[0] === text ? timeOfDate(date) : Number.NaN
 }
 
-/** Rejects a number without a unit, because `-3` is unlikely to mean milliseconds. */
+/**
+ * Parses a relative time such as `-1h` to a positive number of milliseconds. Rejects a number without a unit, because `-3` is unlikely to
+ * mean milliseconds.
+ */
 function durationBefore(text: string): number {
   const duration = text.slice(1)
   if (Number(duration) > 0) throw invalidTime(text, `has no unit: write ${text}m, ${text}h or ${text}d`)
@@ -85,7 +90,10 @@ function timeOfNumber(number: number): number {
   return number
 }
 
-/** Checks the day explicitly, because `Date` rolls an invalid day such as 31 April over into the next month. */
+/**
+ * Converts a match of `DATE` to Unix milliseconds. Checks the day explicitly, because `Date` rolls an invalid day such as 31 April over
+ * into the next month.
+ */
 function timeOfDate(date: RegExpExecArray): number {
   const [text, year = '', month = '', day = '1', hour = '0', minute = '00', second = '00', fraction = '', zone = 'Z'] = date
   const daysInMonth = new Date(Date.UTC(Number(year), Number(month), 0)).getUTCDate()

@@ -18,7 +18,7 @@ export type Durability = 'fsync' | 'replicated' | 'none'
 /** The hash function that maps keys to partitions. Kafka's Java client uses `murmur2`. */
 export type PartitionerName = 'murmur3' | 'murmur2'
 export type TimestampType = 'create' | 'append'
-/** With the empty policy, records are neither deleted nor compacted. */
+/** How old records are removed. With the empty policy, records are neither deleted nor compacted. */
 export type CleanupPolicy = '' | 'delete' | 'compact' | 'delete,compact' | 'compact,delete'
 
 /** The effective settings of a topic. Durations are in milliseconds and sizes in bytes; `Infinity` means unlimited. */
@@ -64,7 +64,7 @@ export interface TopicSetting extends ValueRules {
   readonly defaultText: string
   /** Cannot be changed after the topic is created. */
   readonly fixed?: boolean
-  /** A deprecated setting that applies where this one is not set. */
+  /** The name of a deprecated setting whose value applies if this setting is not set. */
   readonly formerKey?: string
   readonly text: string
 }
@@ -252,7 +252,7 @@ export function checkTopicConfig(texts: Texts): void {
   for (const [key, text] of Object.entries(texts)) {
     const kept = keptSetting(key)
     if (kept !== undefined) checkKept(key, kept, text)
-    // One at a time, so that a deprecated setting is validated even where its successors are set.
+    // Parse each setting on its own, so that a deprecated setting is validated even if its replacements are also set.
     parseTopicConfig({ [key]: text })
   }
 }

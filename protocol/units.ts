@@ -7,7 +7,7 @@ export type Duration = number | string
 /** Bytes, or a number with a unit: B, KB/MB/GB/TB (powers of 1000), KiB/MiB/GiB/TiB (powers of 1024). */
 export type Size = number | string
 
-/** The maximum of a `uint32` request field. Larger durations and sizes are effectively unlimited. */
+/** The maximum of a `uint32` request field. A duration or size above it is effectively unlimited. */
 export const UINT32_MAX: number = 2 ** 32 - 1
 
 const DURATION_UNITS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000, w: 604_800_000 }
@@ -24,12 +24,12 @@ const SIZE_UNITS: Readonly<Record<string, number>> = {
   TiB: 1024 ** 4,
 }
 
-/** Returns milliseconds. Throws `INVALID_CONFIG`, with `settingName` in the message. */
+/** Parses a duration to milliseconds. For an invalid value, throws `INVALID_CONFIG` with `settingName` in the message. */
 export function parseDuration(value: Duration, settingName: string): number {
   return parseQuantity(value, settingName, DURATION_UNITS, 'a duration such as 500ms, 30s, 15m, 7d')
 }
 
-/** Returns bytes. Throws `INVALID_CONFIG`, with `settingName` in the message. */
+/** Parses a size to bytes. For an invalid value, throws `INVALID_CONFIG` with `settingName` in the message. */
 export function parseSize(value: Size, settingName: string): number {
   return parseQuantity(value, settingName, SIZE_UNITS, 'a size such as 1048576, 512KiB, 1GiB')
 }
@@ -50,7 +50,7 @@ function quantityOfText(text: string, units: Readonly<Record<string, number>>): 
   return factor === undefined ? undefined : Number(digits) * factor
 }
 
-/** The shortest exact form: 604800000 → `7d`, 1500 → `1500ms`. */
+/** Formats a duration in the largest unit that is exact: 604800000 → `7d`, 1500 → `1500ms`. */
 export function formatDuration(ms: number): string {
   return formatExact(
     ms,
@@ -64,7 +64,7 @@ export function formatDuration(ms: number): string {
   )
 }
 
-/** The shortest exact form: 1048576 → `1MiB`, 1000 → `1000B`. */
+/** Formats a size in the largest binary unit that is exact: 1048576 → `1MiB`, 1000 → `1000B`. */
 export function formatSize(bytes: number): string {
   return formatExact(
     bytes,

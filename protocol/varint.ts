@@ -35,7 +35,8 @@ export function readVarint(cursor: Cursor): number {
       return (low >>> 1) ^ -(low & 1)
     }
   }
-  // Beyond 28 bits the arithmetic uses doubles. The lowest bit, which is the sign, is left out, because 2^54 would not be exact.
+  // Beyond 28 bits, continue in floating point. Drop the lowest bit (the zigzag sign) first, because the full value can reach 2^54, which a
+  // double cannot hold exactly.
   let half = low >>> 1
   for (let factor = 2 ** 27; ; factor *= 128) {
     if (position >= cursor.end) throw cutOff()

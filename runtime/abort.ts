@@ -3,7 +3,7 @@
 export interface LinkedAbort {
   readonly signal: AbortSignal
   readonly abort: (reason?: unknown) => void
-  /** Detaches from the parents. Call it when the work has finished, because they may live much longer. */
+  /** Removes the listeners from the parent signals. Call it when the work has finished, because the parents may live much longer. */
   readonly release: () => void
 }
 

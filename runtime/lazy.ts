@@ -7,7 +7,7 @@ export class Lazy<T> {
     this.#create = create
   }
 
-  /** Undefined before the first `load`, and after a failure. */
+  /** The promise of the value, without starting its creation. Undefined before the first `load`, and after a failure. */
   get loading(): Promise<T> | undefined {
     return this.#loading
   }

@@ -21,7 +21,10 @@ const INVALID_FD = 2 ** 31 - 1
 
 class NodeFileHandle implements FileHandle {
   readonly path: string
-  /** `INVALID_FD` after `close`: the descriptor may be reused for another file, which a second `close` would then close. */
+  /**
+   * The file descriptor. `close` replaces it with `INVALID_FD`, because the OS may reuse the number and a second `close` would then close
+   * another file.
+   */
   #fd: number
 
   constructor(path: string, fd: number) {
@@ -131,8 +134,9 @@ async function makeDirectory(path: string): Promise<void> {
 }
 
 /**
- * On macOS, `fsync` returns when the data is in the drive's cache. Node's `fdatasync` uses F_FULLFSYNC there, which flushes the whole
- * drive's cache. One byte is written first, so that the file has something to sync.
+ * Returns the `flushDrive` implementation, which only macOS needs: there, `fsync` returns while the data is still in the drive's cache.
+ * Node's `fdatasync` uses F_FULLFSYNC on macOS, which flushes the whole cache. The implementation writes one byte to a scratch file first,
+ * so that there is something to sync.
  */
 export function flushOf(platform: NodeJS.Platform): NonNullable<Files['flushDrive']> | undefined {
   if (platform !== 'darwin') return undefined

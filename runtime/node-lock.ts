@@ -18,10 +18,10 @@ import type { DirectoryLock } from './runtime.ts'
 /** The locks that this process holds, by path. */
 const held = new Set<string>()
 
-/** Attempts to acquire a lock that other processes keep acquiring and releasing. */
+/** The maximum number of attempts to acquire a lock that other processes keep acquiring and releasing. */
 const ATTEMPTS_MAX = 16
 
-/** Rejects with `ELOCKED`, naming the holder, if this or another process holds the lock. */
+/** Acquires the lock at the given path. Rejects with `ELOCKED`, naming the holder, if this or another process holds it. */
 export async function takeLock(givenPath: string): Promise<DirectoryLock> {
   const path = join(await realpath(dirname(givenPath)), basename(givenPath))
   if (held.has(path)) throw lockedError(path, process.pid)
@@ -51,7 +51,8 @@ async function takeNumber(path: string): Promise<string> {
       if (newest > 0) await checkFree(`${path}.${newest}`)
       const own = newest + 1
       if (!(await linkIfAbsent(prepared, `${path}.${own}`))) continue
-      // The number may have been claimed, released and removed meanwhile. In that case a larger one exists.
+      // Since the listing above, another process may have claimed this lock number, and a third may have superseded it and removed its
+      // file. In that case a larger number exists, so list the files again.
       const numbers = await numbersOf(path)
       const isNewest = Math.max(...numbers) === own
       const obsolete = isNewest ? numbers.filter((number) => number < own) : [own]
@@ -82,7 +83,10 @@ async function linkIfAbsent(from: string, to: string): Promise<boolean> {
   }
 }
 
-/** Throws if the process in the lock file is alive. A missing file was replaced by a newer one, which the caller will find. */
+/**
+ * Throws `ELOCKED` if the process named in the lock file is alive. A missing file counts as free: a newer lock file has replaced it, and
+ * the caller will find that one.
+ */
 async function checkFree(name: string): Promise<void> {
   const text = await readFile(name, 'utf8').catch((error: unknown) => {
     if (codeOf(error) === 'ENOENT') return ''

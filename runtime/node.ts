@@ -1,6 +1,6 @@
 /**
- * The production `Runtime`. Only this file and those that it imports use global time, timers, randomness and `node:fs`, and only
- * composition roots import them.
+ * The production `Runtime`. Only this file and the files that it imports use global time, timers, randomness and `node:fs`. Only the entry
+ * points that assemble a node or client import these files.
  */
 import { nodeFiles } from './node-files.ts'
 import { randomBytes } from './random-bytes.ts'
@@ -25,7 +25,9 @@ export const nodeTimers: Timers = {
   },
 }
 
-/** Node fires a longer timeout immediately. The limit is about 24 days, which is longer than any wait in tidemark. */
+/**
+ * The maximum timer delay, about 24 days, which is longer than any wait in tidemark. Node fires a timer with a longer delay immediately.
+ */
 const TIMEOUT_MAX_MS = 2 ** 31 - 1
 
 export const nodeRandom: Random = {

@@ -10,7 +10,10 @@ export function randomBytes(count: number): Buffer {
   return readSource(count) ?? process.getBuiltinModule('node:crypto').randomBytes(count)
 }
 
-/** Undefined if the device does not exist, as on Windows, or no file descriptor is available. */
+/**
+ * Reads `count` bytes from `/dev/urandom`. Returns undefined if the device does not exist, as on Windows, or no file descriptor is
+ * available.
+ */
 function readSource(count: number): Buffer | undefined {
   const bytes = Buffer.alloc(count)
   try {

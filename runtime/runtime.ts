@@ -14,7 +14,7 @@ export interface Clock {
   monotonic(): number
 }
 
-/** A pending call. Cancelling it after it ran, or twice, does nothing. */
+/** A handle to a scheduled callback. Cancelling it twice, or after the callback has run, does nothing. */
 export interface Timer {
   cancel(): void
 }
@@ -91,7 +91,7 @@ export interface Files {
   open(path: string, mode: OpenMode): Promise<FileHandle>
   /** Names in a directory, without `.` and `..`, in no particular order. */
   list(path: string): Promise<string[]>
-  /** Undefined if `path` does not exist. */
+  /** Returns the type, size and modification time of `path`, or undefined if it does not exist. */
   stat(path: string): Promise<FileStat | undefined>
   /** Creates the directory and its parents. Succeeds if it exists. */
   makeDirectory(path: string): Promise<void>

@@ -12,7 +12,7 @@ export interface SharedTime {
    * never appear older than they are.
    */
   atMost(): number
-  /** Whether the clocks of other nodes agree. */
+  /** Whether the time is backed by the clocks of other nodes, and not only by this node's own clock. */
   readonly isShared: boolean
 }
 

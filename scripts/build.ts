@@ -9,7 +9,7 @@ import { dirname, join } from 'node:path'
 import { type OutputOptions, rolldown } from 'rolldown'
 import { root, runTool } from './tools.ts'
 
-/** Plain JavaScript, so that an unsupported Node.js version can parse it and report that it is too old. */
+/** The CLI's launcher. It is plain JavaScript, so that an unsupported Node.js version can parse it and report that it is too old. */
 const COMMAND = 'cli/tidemark.mjs'
 
 /** The library's entry points. */
@@ -30,7 +30,10 @@ const START = ['broker/node/server', 'broker/config/config', 'broker/node/loggin
  */
 const JOINED = { commander: 'commander', '@bufbuild/protobuf/wire': '@bufbuild/protobuf' }
 
-/** These files must run before the rest of the library. They are not bundled, because they would then run after the bundle's imports. */
+/**
+ * Matches the files that must run before the rest of the library. They are not bundled, because they would then run after the bundle's
+ * imports.
+ */
 const FIRST = /(client\/grpc-js|runtime\/node-prerequisites)\.js$/
 
 /** The CLI chunks that are loaded at start-up, whose compiled functions are cached. */
@@ -52,7 +55,8 @@ async function bundle(): Promise<void> {
     chunkFileNames: 'library/[name]-[hash].js',
     banner: ({ name }) => (/^(client|testing)\/index$/.test(name) ? "import '../client/grpc-js.js'" : ''),
   })
-  // All chunks go into `cli/`, because the modules that locate files relative to `import.meta.url` are all from there.
+  // Write all chunks into `cli/`. The modules that locate files relative to `import.meta.url` all come from that directory, so their paths
+  // stay valid.
   await write(
     PROGRAM,
     {
@@ -98,7 +102,10 @@ function typesOf(names: readonly string[]): ReadonlySet<string> {
   return files
 }
 
-/** Dependencies other than `joined` stay external, so that users get their fixes without a tidemark release. */
+/**
+ * Bundles the entry points in `names`. Dependencies other than those in `joined` stay external, so that users get their fixes without a
+ * tidemark release.
+ */
 async function write(names: readonly string[], options: OutputOptions, joined: readonly string[] = []): Promise<void> {
   const imports = new Map<string, readonly string[]>()
   const bundled = await rolldown({
@@ -127,8 +134,8 @@ function takeBuiltins(code: string): string {
 }
 
 /**
- * Replaces a CommonJS chunk with a stub that runs its code through `runKept`. Non-ASCII characters are escaped, because a single one makes
- * V8 store the whole source with two bytes per character.
+ * Replaces a CommonJS chunk with a stub that loads its code through `runKept`, which caches compiled functions between starts. Non-ASCII
+ * characters are escaped, because a single one makes V8 store the whole source with two bytes per character.
  */
 function makeKept(directory: string, name: string): void {
   const code = readFileSync(join(directory, name), 'utf8').replaceAll(

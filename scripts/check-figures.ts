@@ -12,7 +12,7 @@ interface Minimum {
   readonly atLeast: Figures
 }
 
-/** The minimum coverage of `.ci/run`. */
+/** The minimum amount of work, such as test cases or injected faults, that each suite must complete in `.ci/run`. */
 const MINIMUMS: readonly Minimum[] = [
   { suite: 'chaos', atLeast: { faults: 20 } },
   { suite: 'crash-images', atLeast: { images: 10_000 } },

@@ -2,9 +2,9 @@
  * Adds the platform-specific packages that npm omitted to package-lock.json. Run it after `npm install <package>`. With `--check`, fails if
  * any are missing.
  *
- * npm locks an optional package only if the registry in use offers it. But `npm ci` rejects a lock file that lacks one, and the tool would
- * not run on that platform. The version comes from the dependent package, which pins it, and the OS and CPU come from the name. The added
- * entries have no integrity hash, which npm accepts.
+ * npm locks an optional package only if the registry in use offers it. However, `npm ci` rejects a lock file that lacks such a package, and
+ * the dependency that needs it would not run on that platform. The version of an added entry comes from the dependent package, which pins
+ * it, and the OS and CPU come from the package name. The added entries have no integrity hash, which npm accepts.
  */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

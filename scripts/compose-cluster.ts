@@ -17,7 +17,7 @@ import { freePort, NodeProcess } from '../test/support/node-process.ts'
 /** Offset from a node's published port to its inter-node port. Ports must differ because all nodes share one host. */
 const INSIDE_PORTS = 10_000
 
-/** Longer than Compose waits. */
+/** How long to wait for the health checks to pass. This is longer than Docker Compose waits. */
 const HEALTHY_WITHIN_MS = 120_000
 
 export class ComposeCluster {
@@ -104,7 +104,7 @@ async function main(): Promise<void> {
   })
   const startedMs = performance.now()
   const starting = ComposeCluster.start(resolve(values['data-dir']), { isolated: false, ...(values.secure && { certsIn: '.' }) })
-  // Also handles a signal during start-up, which would otherwise leave the nodes running.
+  // Install the signal handler before start-up completes. A signal during start-up would otherwise leave the nodes running.
   const stop = (): void => {
     starting
       .then((cluster) => cluster.stop())

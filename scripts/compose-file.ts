@@ -57,7 +57,7 @@ const HEALTHCHECK_KEYS: Readonly<Record<string, Check>> = {
 /** The files of `docker compose -f docker-compose.yml -f docker-compose.secure.yml`. */
 export const SECURE_FILES: readonly string[] = ['docker-compose.yml', 'docker-compose.secure.yml'].map((name) => join(root, name))
 
-/** Later files override earlier ones. Throws if the result is invalid. */
+/** Reads and merges Compose files, by default docker-compose.yml. Later files override earlier ones. Throws if the result is invalid. */
 export function readComposeFile(...paths: readonly string[]): ComposeFile {
   const [first, ...changes] = paths.length === 0 ? [join(root, 'docker-compose.yml')] : paths
   const read = (path = ''): Tree => parse(readFileSync(path, 'utf8'), { merge: true }) as Tree
@@ -127,7 +127,7 @@ function check(isRight: boolean, problem: string): asserts isRight {
 export type PortMap = ReadonlyMap<string, { readonly inside: number; readonly published: number }>
 
 /**
- * The environment of a service when it runs as a process here. Names of services and published ports become loopback addresses, and the
+ * Returns the environment for running a service as a local process. Service names and published ports become loopback addresses, and the
  * volume becomes a directory.
  */
 export function processEnvironment(

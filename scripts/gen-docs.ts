@@ -54,7 +54,7 @@ function kafkaTable(): string {
   return ['| key | API | versions |', '|---|---|---|', ...rows].join('\n')
 }
 
-/** Calls that need the same permissions share a row. */
+/** Generates the table of the permissions that each call requires. Calls that need the same permissions share a row. */
 function permissionsTable(): string {
   const textOf = (permissions: readonly RequiredPermission[]): string =>
     permissions.length === 0

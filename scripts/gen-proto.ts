@@ -70,8 +70,8 @@ function writeComments(): void {
 }
 
 /**
- * A location's path alternates descriptor field numbers and indexes. Field 4 is messages and 6 is services; within those, 2 is fields or
- * methods.
+ * Returns the comments of a .proto file, keyed by the full name of the message, service, field or method. The `path` of a source location
+ * alternates descriptor field numbers and indexes. Field 4 is messages and 6 is services; within those, 2 is fields or methods.
  */
 function commentsOf({ package: prefix, messageType, service, sourceCodeInfo }: FileDescriptorProto): [name: string, comment: string][] {
   return (sourceCodeInfo?.location ?? []).flatMap(({ path, leadingComments }): [string, string][] => {

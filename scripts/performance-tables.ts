@@ -147,7 +147,7 @@ export interface QueueReport extends Machine {
     readonly column: string
     readonly version: string
     readonly syncing?: string | undefined
-    /** One value per round. */
+    /** The throughput in each round. */
     readonly jobsPerSecond: readonly number[]
     /** The server's CPU time per job in each round. */
     readonly cpuMicros: readonly number[]
@@ -180,7 +180,7 @@ const HEADLINE_ROWS = [
   ['memory when idle, MiB', 'Idle memory', 'MiB'],
 ] as const
 
-/** Compares tidemark and Kafka with the same Java client, so that only the server differs. */
+/** Generates the README's performance table. It compares tidemark and Kafka with the same Java client, so that only the server differs. */
 export function headline(): string {
   const { servers, figures } = readPeers()
   const kafka = servers.find(({ column }) => column === 'Apache Kafka')

@@ -87,7 +87,10 @@ function isInStep() {
   return ['dependencies', 'devDependencies', 'optionalDependencies'].every(isSame) && Object.keys(wanted).every(isRight)
 }
 
-/** The lock file is outside node_modules, which `npm ci` empties. It contains the holder's pid, so that a stale lock can be detected. */
+/**
+ * Acquires the installation lock. The lock file is outside node_modules, which `npm ci` empties. It contains the holder's pid, so that a
+ * stale lock can be detected.
+ */
 async function takeLock() {
   for (const deadlineMs = Date.now() + lockWaitMs; ; await new Promise((resolve) => setTimeout(resolve, 200))) {
     try {
@@ -169,7 +172,10 @@ function startProgress(doing, stage) {
   return { say, end }
 }
 
-/** Reports how many packages are unpacked. npm first creates all package directories, then fills them, then runs the install scripts. */
+/**
+ * Returns a function that describes the installation's progress, by counting unpacked packages. npm first creates all package directories,
+ * then fills them, then runs the install scripts.
+ */
 function unpackedOf(project) {
   const paths = Object.keys(readJson(project, 'package-lock.json').packages ?? {}).filter((path) => path !== '')
   return () => {
@@ -181,8 +187,8 @@ function unpackedOf(project) {
 }
 
 /**
- * Prefers the executable of the `node` package, if its install script ran, and then the current one. Otherwise installs the platform's
- * binary package.
+ * Finds a Node.js executable that is new enough. Prefers that of the `node` package, if its install script ran, and then the current one.
+ * Otherwise installs the platform's binary package.
  */
 async function suitableNode() {
   for (const node of [join(modules, 'node', nodeInPackage), process.execPath]) if (isNewEnough(node)) return node
@@ -233,7 +239,8 @@ function start(node, args) {
     if (signal !== 'SIGINT' || !process.stdin.isTTY) child.kill(signal)
   }
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, pass)
-  // npm starts this script through a shell, which exits on a signal without forwarding it.
+  // npm starts this script through a shell, which exits on a signal without forwarding it. So poll for the exit of the parent process, and
+  // treat that as SIGTERM.
   const parent = process.ppid
   if (env.npm_lifecycle_event) setInterval(() => process.ppid === parent || isSignalled || pass('SIGTERM'), 500)
   child.on('error', (error) =>

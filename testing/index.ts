@@ -101,7 +101,7 @@ class EmbeddedNode implements TestTidemark {
     return this.#running.clusterId
   }
 
-  /** Port 0 selects a free port. */
+  /** Starts the node on `port`. Port 0 selects a free port. */
   async start(port = 0): Promise<void> {
     const { config, log } = this.#options
     const { dataDir, files, quorumStore } = this.#storage

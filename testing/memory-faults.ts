@@ -19,11 +19,11 @@ export interface Fault {
   readonly operation: FileOperation
   /** The Node.js error code: `EIO`, `ENOSPC`, `EMFILE`, … */
   readonly code: string
-  /** Only calls whose path ends with this fail. Default: all paths. */
+  /** Restricts the fault to calls whose path ends with this suffix. Default: all paths. */
   readonly pathEnd?: string
-  /** How many matching calls succeed first. Default 0. */
+  /** How many matching calls succeed before the first failure. Default 0. */
   readonly after?: number
-  /** How many matching calls then fail. Default 1. */
+  /** How many matching calls fail. Default 1. */
   readonly times?: number
   /** How many bytes a failing write still writes. Default 0. */
   readonly tornBytes?: number

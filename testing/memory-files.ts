@@ -18,9 +18,12 @@ import { MemoryHandle } from './memory-handle.ts'
 import { MemoryDirectory, MemoryFile, type MemoryNode, partsOf, type Survival } from './memory-tree.ts'
 
 export interface MemoryFilesOptions {
-  /** Default: no limit. */
+  /** The capacity of the simulated disk. Default: no limit. */
   readonly capacityBytes?: number
-  /** Each call waits for this promise, so that calls overlap as they do on a disk. Default: the next microtask. */
+  /**
+   * Simulates I/O latency: each file operation waits for the returned promise, so that operations overlap as they do on a disk. Default:
+   * the next microtask.
+   */
   readonly pause?: (operation: FileOperation) => Promise<void>
 }
 

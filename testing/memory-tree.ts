@@ -101,7 +101,7 @@ export interface Change {
   readonly oldSizeBytes: number
   /** The previous bytes at `position`. */
   readonly oldBytes: Buffer
-  /** The bytes that were written there. */
+  /** The bytes that the change wrote at `position`. */
   newBytes: Buffer
   isSettled: boolean
   isDurable: boolean
@@ -119,7 +119,10 @@ export class MemoryFile {
     return this.#bytes.copy(buffer, offset, Math.min(position, this.sizeBytes), Math.min(position + length, this.sizeBytes))
   }
 
-  /** `lengthMax` truncates a write that fails partway. `roomBytes` is how much the file may grow. */
+  /**
+   * Writes the buffers at `position`. The file may grow by at most `roomBytes`. At most `lengthMax` bytes are written, to simulate a write
+   * that fails partway.
+   */
   write(buffers: readonly Buffer[], position: number, roomBytes: number, lengthMax: number): { change: Change; isComplete: boolean } {
     const requestedBytes = buffers.reduce((sum, buffer) => sum + buffer.length, 0)
     const growth = Math.max(0, position + requestedBytes - this.sizeBytes)
@@ -139,7 +142,7 @@ export class MemoryFile {
     return change
   }
 
-  /** Starts a sync of the changes that have settled so far. `end` makes them durable, and `fail` marks them as failed. */
+  /** Starts a sync of the changes whose calls have completed so far. `end` makes those changes durable, and `fail` marks them as failed. */
   beginSync(): { end(): void; fail(): void } {
     const covered = this.#changes.filter((change) => change.isSettled && !change.hasSyncFailed)
     return {

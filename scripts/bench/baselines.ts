@@ -25,7 +25,7 @@ export function diskWriteMbs(pieceBytes: number, totalBytes: number, isSynced: b
   })
 }
 
-/** Runs `work` with a function that appends `bytes` bytes to a file and fsyncs it. */
+/** Runs `work`, passing it a function that appends `bytes` bytes to a file and fsyncs the file. */
 export function withSync<T>(bytes: number, work: (sync: () => Promise<void>) => Promise<T>): Promise<T> {
   return inDirectory(async (directory) => {
     const handle = await open(join(directory, 'baseline'), 'w')
@@ -104,7 +104,7 @@ export function streamDownMbs(messageBytes: number, totalBytes: number, inFlight
   })
 }
 
-/** Runs `work` with a function that makes one gRPC round trip with a small message. */
+/** Runs `work`, passing it a function that makes one gRPC round trip with a small message. */
 export function withRoundTrip<T>(work: (roundTrip: () => Promise<void>) => Promise<T>): Promise<T> {
   return withEcho(async (client) => {
     const message = Buffer.alloc(100)

@@ -129,7 +129,7 @@ function eventsBatch(compression: CompressionName): Buffer {
   return builder.buildSync(compression)
 }
 
-/** The leader decompresses each produced batch to validate its records. */
+/** Benchmarks batch validation for each codec. The leader has to decompress every produced batch to validate its records. */
 async function validation(): Promise<void> {
   const plain = eventsBatch('none')
   const baseline = await secondsOf(() => validateProducedBatch(plain))

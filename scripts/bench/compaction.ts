@@ -51,7 +51,7 @@ const CASES: readonly Case[] = [
 ]
 
 async function fill(log: PartitionLog, { valueBytes, compression }: Case): Promise<number> {
-  // Hexadecimal digits, which compress to about half.
+  // Record values are random hexadecimal digits, which compress to about half their size.
   const digits = randomBytes(MIB).toString('hex')
   const keyCount = Math.ceil(LOG_BYTES / (valueBytes + 30) / 2)
   let count = 0
@@ -97,7 +97,10 @@ async function copyPlainly(path: string, bytes: number): Promise<number> {
   return bytes / 1e3 / tookMs
 }
 
-/** Measures how long compaction blocks the event loop, as this thread's CPU time between yields. Other processes do not affect it. */
+/**
+ * Measures how long compaction blocks the event loop. It uses this thread's CPU time between yields, so that other processes do not affect
+ * the result.
+ */
 class Turns {
   readonly runtime: Pick<Runtime, 'clock' | 'timers'>
   readonly #lengthsMs: number[] = []

@@ -1,8 +1,8 @@
 /**
- * The console in a real browser: how soon it can be used, how smoothly it goes on, and what it costs the node.
+ * Benchmarks the web console in a real browser: load time, responsiveness, and the CPU time that it costs the node.
  *
- *   node scripts/run.mjs scripts/bench/console.ts             all of it: three minutes, on a machine that does nothing else
- *   node scripts/run.mjs scripts/bench/console.ts opening     or cost, message, table
+ *   node scripts/run.mjs scripts/bench/console.ts             all measurements; takes three minutes and needs an idle machine
+ *   node scripts/run.mjs scripts/bench/console.ts opening     one measurement: opening, cost, message or table
  */
 import type { Page } from 'playwright-core'
 import type { Tidemark } from '../../client/index.ts'
@@ -14,7 +14,7 @@ import { beginReport, line } from './report.ts'
 
 const RUNS = 7
 const MANY = 10_000
-/** What lasts longer is felt. */
+/** The longest UI freeze that a user does not notice. */
 const FELT_MS = 50
 
 type NewPage = () => Promise<Page>
@@ -36,7 +36,7 @@ await withNode(async (tm, node) => {
   await tm.admin.createTopic('orders', { partitions: 3 })
   await tm.producer().send('orders', { key: 'c1', value: 'first' })
   const newPage = async (): Promise<Page> => (await browser.newContext({ viewport: { width: 1280, height: 800 } })).newPage()
-  // Who comes first has the console built, in a clone.
+  // Load the page once before measuring, because in a git clone the first request triggers a build of the console.
   const first = await newPage()
   await first.goto(address(node))
   await first.context().close()
@@ -50,7 +50,7 @@ function address(node: NodeProcess, hash = ''): string {
   return `http://${node.address}/${hash}`
 }
 
-/** Each time by a browser that has nothing of it yet, from the first byte that it asks for. */
+/** Measures the time from the start of navigation until the console is usable. Each run starts with an empty browser cache. */
 async function opening(node: NodeProcess, newPage: NewPage): Promise<Result> {
   const open = async (): Promise<number> => {
     const page = await newPage()
@@ -70,7 +70,7 @@ async function opening(node: NodeProcess, newPage: NewPage): Promise<Result> {
   return withinBudget({ name: 'opened and ready to use', ...(await measured(RUNS, open)), baseline: 500, unit: 'ms' })
 }
 
-/** What the node does more while somebody looks at the overview. */
+/** Measures the additional CPU usage of the node while the overview page is open. */
 async function cost(node: NodeProcess, newPage: NewPage): Promise<Result> {
   await settled()
   const without: number[] = []
@@ -104,7 +104,7 @@ async function message(node: NodeProcess, newPage: NewPage, tm: Tidemark): Promi
     await page.getByRole('button', { name: 'large' }).waitFor()
     await settled()
     const frames = await watchFrames(page)
-    // Whoever asks for an element meanwhile keeps the page busy.
+    // Click from inside the page, because a Playwright locator would keep the page busy during the measurement.
     await page.evaluate(() => document.querySelector<HTMLElement>('.messages .line')?.click())
     await settled()
     const longestMs = Math.max(...(await frames()))
@@ -115,7 +115,7 @@ async function message(node: NodeProcess, newPage: NewPage, tm: Tidemark): Promi
   return withinBudget({ name: 'stands still while a message of 10 MB opens', ...stills, baseline: FELT_MS, unit: 'ms' })
 }
 
-/** Scrolled with the wheel from the top to the end. */
+/** Measures the p95 frame time while a table of `MANY` partitions is scrolled with the mouse wheel. */
 async function table(node: NodeProcess, newPage: NewPage, tm: Tidemark): Promise<Result> {
   await tm.admin.createTopic('many', { partitions: MANY })
   const page = await newPage()
@@ -136,7 +136,7 @@ async function table(node: NodeProcess, newPage: NewPage, tm: Tidemark): Promise
   return { ...withinBudget({ name, ...longest, baseline: 33, unit: 'ms' }), figures: { 'median frame ms': median(all) } }
 }
 
-/** Notes how long each frame lasts. Returns how to end that, which gives the times. */
+/** Starts recording the duration of each animation frame. Returns a function that stops the recording and returns the durations in ms. */
 async function watchFrames(page: Page): Promise<() => Promise<readonly number[]>> {
   await page.evaluate(() => {
     const watched = globalThis as unknown as { frames: number[] }

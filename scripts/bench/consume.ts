@@ -11,11 +11,11 @@ import { drainMbs, fill, type Load, sizeOf } from './workload.ts'
 
 const RUNS = 5
 const TOTAL_BYTES = 256 * MIB
-/** Counts tail cache misses. */
+/** The metric that counts fetches that miss the tail cache. */
 const COLD_READS = 'tidemark_fetch_cold_reads_total'
 const BATCH_BYTES = 256 * 1024
 
-/** A consumer without lag, which reads batches from the node's memory. */
+/** Benchmarks a consumer without lag, whose batches are served from the node's memory. */
 export const consumeTail: Case = {
   name: 'consume at the tail',
   run: async () => {
@@ -55,7 +55,7 @@ function fromMemory(recordBytes: number, compression: CompressionName): Promise<
   )
 }
 
-/** A lagging consumer, which reads segment files from the page cache or the disk. */
+/** Benchmarks a lagging consumer, whose batches are read from segment files in the page cache or on disk. */
 export const consumeCold: Case = {
   name: 'consume cold',
   run: async () => [...(await fromFiles(1024)), ...(await fromFiles(100))],

@@ -47,7 +47,7 @@ async function fill(tm: Tidemark, topic: string): Promise<void> {
     )
 }
 
-/** Resolves when every record is in the dead-letter topic. */
+/** Runs a worker that rejects every job. Resolves when every record is in the dead-letter topic. */
 async function rejectAll(tm: Tidemark, { topic, group }: { readonly topic: string; readonly group: string }): Promise<void> {
   const stop = new AbortController()
   const rejection = new Reject('rejected by the benchmark')

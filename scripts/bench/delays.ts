@@ -21,7 +21,7 @@ export const delays: Case = {
   run: () =>
     withNode(async (tm, node) => {
       await tm.admin.createTopic('t', { partitions: 4 })
-      // Loads the delay code, so that the baseline includes it.
+      // Send one delayed record first, so that the node loads its delay code and the baseline includes that memory.
       await tm.producer().send('t', { value: 'x', delay: '1d' })
       const without = await idle(node)
       await sendAll(tm, WAITING, () => ({ delay: 86_400_000 + Math.random() * 86_400_000 }))
@@ -60,7 +60,7 @@ export const delays: Case = {
     }),
 }
 
-/** Measures the idle node after a restart, to exclude the cost of producing the records. */
+/** Measures the memory and CPU usage of the idle node. Restarts it first, to exclude the cost of producing the records. */
 async function idle(node: NodeProcess): Promise<{ readonly mib: number; readonly cpuPercent: number }> {
   await node.stop()
   await node.start()

@@ -1,6 +1,7 @@
 /**
  * The server process for `baselines.ts`: a bare grpc-js server that stores nothing. The first four bytes of a request give the size of the
- * response. It uses the same flow control windows as a node; with HTTP/2's defaults it would be half as fast, and no upper bound.
+ * response. It uses the same flow control windows as a node. With HTTP/2's defaults it would be half as fast, and would not be an upper
+ * bound for a node's throughput.
  */
 import type http2 from 'node:http2'
 import * as grpc from '@grpc/grpc-js'
@@ -10,7 +11,10 @@ const WINDOW_BYTES = Number(process.argv[2])
 const pass = (value: Buffer): Buffer => value
 
 const server = new grpc.Server({ 'grpc.max_receive_message_length': -1, 'grpc.max_send_message_length': -1 })
-/** Accesses grpc-js internals as broker/transport/grpc/grpc-server.ts does, because only clients have an option for the window size. */
+/**
+ * The server's grpc-js internals, needed to set the HTTP/2 window size, for which only clients have an option.
+ * broker/transport/grpc/grpc-server.ts does the same.
+ */
 const inside = server as unknown as { commonServerOptions: http2.ServerOptions; http2Servers: Map<http2.Http2Server, unknown> }
 inside.commonServerOptions.settings = { ...inside.commonServerOptions.settings, initialWindowSize: WINDOW_BYTES }
 server.addService(

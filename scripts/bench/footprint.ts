@@ -44,7 +44,7 @@ export const startUp: Case = {
       await tm.close()
       await first.stop()
       const programs = { clone: 'cli/tidemark.mjs', package: 'dist/cli/tidemark.mjs' }
-      // The first start of each fills the compile cache.
+      // Start each program once without measuring, to fill the compile cache.
       for (const program of Object.values(programs)) await startOnce(program, dataDir)
       const baseline = await medianOf(RUNS, () => timed(async () => execFileSync(process.execPath, ['-e', '0'])))
       const results: Result[] = []
@@ -160,7 +160,7 @@ function idleMib(sources: string): Promise<readonly [number, number]> {
   })
 }
 
-/** Builds a result from pairs of samples, each `[ours, baseline]`. */
+/** Builds a result from pairs of samples, each with tidemark's measurement first and the baseline second. */
 function differenceOfSamples(
   samples: readonly (readonly number[])[],
   parts: Omit<Parameters<typeof differenceResult>[0], 'ours' | 'baseline' | 'range'>,

@@ -18,7 +18,7 @@ export interface Result {
   readonly budget?: string
   /** Whether the result is reported as `ours ÷ baseline` or as `ours − baseline`. */
   readonly compare: 'ratio' | 'difference'
-  /** Undefined without a budget. */
+  /** Whether the result meets `budget`. Undefined if there is no budget. */
   readonly isMet?: boolean
   /** Minimum and maximum of the runs. `ours` is their median. */
   readonly range?: readonly [number, number]
@@ -48,7 +48,7 @@ export async function measured(count: number, run: () => Promise<number>): Promi
   return { ours: median(values), range: [Math.min(...values), Math.max(...values)] }
 }
 
-/** For an even number of values, returns the mean of the middle two. */
+/** The median of the values. For an even number of values, it is the mean of the middle two. */
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b)
   const [below, above] = [sorted[(sorted.length - 1) >> 1], sorted[sorted.length >> 1]] as [number, number]
@@ -122,7 +122,10 @@ export function residentMib(pid: number): number {
 
 type Parts = Omit<Result, 'compare' | 'isMet'>
 
-/** `atLeast` and `atMost` bound the ratio. Omit both if there is no budget. */
+/**
+ * Builds a result that is reported as the ratio of `ours` to `baseline`. `atLeast` and `atMost` are the target range of that ratio; omit
+ * both if there is no target.
+ */
 export function ratioResult(parts: Parts & { readonly atLeast?: number; readonly atMost?: number }): Result {
   const { atLeast, atMost, ...rest } = parts
   const ratio = parts.ours / parts.baseline
@@ -134,7 +137,7 @@ export function differenceResult(parts: Parts & { readonly atMost?: number }): R
   return { ...rest, compare: 'difference', ...verdict(parts, parts.ours - parts.baseline <= (atMost ?? Number.POSITIVE_INFINITY)) }
 }
 
-/** A result that has no measured baseline, and is compared with its budget instead. */
+/** Builds a result that has no measured baseline. `baseline` is instead a fixed limit, which `ours` must not exceed. */
 export function withinBudget(parts: Pick<Result, 'name' | 'ours' | 'range' | 'baseline' | 'unit'>): Result {
   return ratioResult({ ...parts, against: 'the budget', budget: `≤ ${parts.baseline} ${parts.unit}`, atMost: 1 })
 }

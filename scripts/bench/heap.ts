@@ -23,7 +23,7 @@ interface HeapUsage {
   readonly backingStorageSize: number
 }
 
-/** Live heap and buffers of a node that was started with `INSPECTED`. */
+/** Returns the size of a node's live heap and buffers in KiB. The node must have been started with the `INSPECTED` environment. */
 export async function heapKib(node: NodeProcess): Promise<number> {
   const url = /ws:\/\/\S+/.exec(node.stderr)?.[0]
   if (url === undefined) throw new Error('the node has no inspector')
@@ -36,7 +36,7 @@ export async function heapKib(node: NodeProcess): Promise<number> {
     const [{ data }] = (await responded) as [{ readonly data: string }]
     return (JSON.parse(data) as { readonly result: unknown }).result
   }
-  // One collection can make further objects collectable.
+  // Run several garbage collections, because one can make further objects collectable.
   for (let round = 0; round < 3; round++) await call('HeapProfiler.collectGarbage')
   const { usedSize, backingStorageSize } = (await call('Runtime.getHeapUsage')) as HeapUsage
   socket.close()

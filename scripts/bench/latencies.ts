@@ -11,7 +11,10 @@ export interface Percentiles {
   readonly max: number
 }
 
-/** Measures from the scheduled send time, so that a sender that falls behind is included in the latency (no coordinated omission). */
+/**
+ * A latency histogram. Latency is measured from the scheduled send time, so it includes the delay of a sender that falls behind (no
+ * coordinated omission).
+ */
 export class Latencies {
   readonly #histogram: Histogram = build({ lowestDiscernibleValue: 1, highestTrackableValue: MAX_US, numberOfSignificantValueDigits: 3 })
 

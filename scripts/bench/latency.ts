@@ -27,13 +27,13 @@ const KINDS: readonly Pick<Sending, 'bytes' | 'compression'>[] = [
   { bytes: 100, compression: 'zstd' },
 ]
 
-/** Each send is awaited before the next, and costs one round trip and one fsync. */
+/** Benchmarks sequential sends. Each is awaited before the next, and costs one round trip and one fsync. */
 export const unpipelined: Case = { name: 'durable send, one at a time', run: () => ofEachKind(oneAtATime) }
 
 /** Latency at 1,000 records/s, from the scheduled send time to receipt by a consumer. */
 export const endToEnd: Case = { name: 'end to end at 1,000 records/s', run: () => ofEachKind(atFixedRate) }
 
-/** Measures each kind on a new node. */
+/** Runs `measure` for each combination of record size and codec in `KINDS`, each on a new node. */
 async function ofEachKind(measure: (sending: Sending) => Promise<Result[]>): Promise<Result[]> {
   const results: Result[] = []
   for (const kind of KINDS)
@@ -55,7 +55,10 @@ async function oneAtATime(sending: Sending): Promise<Result[]> {
   return [resultOf(`durable send of ${kindOf(sending)}`, { sending, times, percentile: 'p50', baseline, atMost: 2 })]
 }
 
-/** Alternates with the baseline, because a shared disk may be throttled according to its recent use. */
+/**
+ * Measures latency at a fixed send rate. Runs alternate between tidemark and the baseline, because a shared disk may be throttled according
+ * to its recent use.
+ */
 async function atFixedRate(sending: Sending): Promise<Result[]> {
   await oneTurn(sending, { acknowledged: new Latencies(), received: new Latencies() })
   const [bare, acknowledged, received] = [new Latencies(), new Latencies(), new Latencies()]
@@ -65,7 +68,8 @@ async function atFixedRate(sending: Sending): Promise<Result[]> {
   }
   const what = `end to end at ${RATE.toLocaleString('en')} records/s of ${kindOf(sending)}`
   const times = received.percentiles
-  // Compare equal percentiles. The baseline also suffers from slow wake-ups of idle threads and from disk latency spikes.
+  // Compare each percentile with the same percentile of the baseline, which also suffers from slow wake-ups of idle threads and from disk
+  // latency spikes.
   return (['p50', 'p99'] as const).map((percentile) =>
     resultOf(what, {
       sending,
@@ -99,7 +103,7 @@ interface Measured {
   readonly note?: string
 }
 
-/** Budgets apply only to uncompressed 1 KiB records. */
+/** Builds the result for one latency percentile. Only uncompressed 1 KiB records have a performance target. */
 function resultOf(name: string, { sending, times, percentile, baseline, atMost, against, note }: Measured): Result {
   const isLimited = sending.bytes === 1024 && sending.compression === 'none'
   return ratioResult({

@@ -27,7 +27,7 @@ const { values } = parseArgs({
 })
 const TOTAL_BYTES = Number(values.mib) * 1024 * 1024
 const RUNS = Number(values.runs)
-/** Bytes in flight, as for one producer. */
+/** The maximum unacknowledged bytes, chosen to resemble one producer. */
 const WINDOW_BYTES = 4 * 1024 * 1024
 /** Bytes appended per turn of the event loop. */
 const TURN_BYTES = 1024 * 1024
@@ -89,7 +89,7 @@ const acknowledgedOffset: Record<Durability, (log: PartitionLog) => number> = {
   none: (log) => log.writtenOffset,
 }
 
-/** Keeps the window full until all batches are acknowledged, as a pipelined producer does. */
+/** Appends all batches, keeping up to `WINDOW_BYTES` unacknowledged as a pipelined producer does. Resolves when all are acknowledged. */
 function appendAll(log: PartitionLog, batches: readonly Buffer[], durability: Durability): Promise<void> {
   const acknowledged = acknowledgedOffset[durability]
   const ends: { offset: number; bytes: number }[] = []
@@ -127,7 +127,7 @@ async function benchAppend(batches: readonly Buffer[], bytes: number, durability
   })
 }
 
-/** Baseline: writes of the size that the log makes with this window. Each fsync overlaps the next write. */
+/** The baseline for appends: plain file writes of the same size as the log's writes. Each fsync overlaps the next write. */
 async function benchRawAppend(batches: readonly Buffer[], bytes: number, durability: Durability): Promise<Measured> {
   return inDirectory(async (path) => {
     const fd = openSync(join(path, 'raw'), 'w')

@@ -8,7 +8,7 @@ import { type Load, nameOf, produceMbs, valuesOf } from './workload.ts'
 
 const RUNS = 5
 const TOTAL_BYTES = 256 * MIB
-/** Counts the node's fsyncs. */
+/** The metric that counts the node's fsyncs. */
 const SYNCS = 'tidemark_storage_syncs_total'
 const COMPRESSED_BYTES = 64 * MIB
 
@@ -28,7 +28,10 @@ function loadOf(recordBytes: number, batchBytes: number, totalBytes = TOTAL_BYTE
   return { recordBytes, batchBytes, recordCount: Math.floor(totalBytes / recordBytes) }
 }
 
-/** The baseline is plain file writes with as many bytes per fsync as the node achieved through group commit. */
+/**
+ * Measures produce throughput with `durability=fsync`. The baseline is plain file writes with as many bytes per fsync as the node achieved
+ * through group commit.
+ */
 async function durable(tm: Tidemark, node: NodeProcess, load: Load): Promise<Result> {
   const bytes = load.recordBytes * load.recordCount
   await warmUp(tm, load, 'fsync')
@@ -40,7 +43,7 @@ async function durable(tm: Tidemark, node: NodeProcess, load: Load): Promise<Res
   return ratioResult({ name: `produce ${nameOf('fsync', load)}`, ...done, baseline, unit: 'MB/s', against, ...budgetOf(load), figures })
 }
 
-/** The baseline sends the same batches through grpc-js without storing them. */
+/** Measures produce throughput with `durability=replicated`. The baseline sends the same batches through grpc-js without storing them. */
 async function stored(tm: Tidemark, node: NodeProcess, load: Load): Promise<Result> {
   const bytes = load.recordBytes * load.recordCount
   await warmUp(tm, load, 'replicated')
@@ -59,7 +62,7 @@ async function stored(tm: Tidemark, node: NodeProcess, load: Load): Promise<Resu
   })
 }
 
-/** Small records have no budget, because per-record overhead dominates their cost. */
+/** The performance target for a load. Small records have none, because per-record overhead dominates their cost. */
 function budgetOf({ recordBytes }: Load): Partial<Pick<Parameters<typeof ratioResult>[0], 'budget' | 'atLeast'>> {
   return recordBytes === 1024 ? { budget: '≥ 0.60', atLeast: 0.6 } : {}
 }
@@ -79,7 +82,7 @@ function produceRuns(
   )
 }
 
-/** Throughput counts uncompressed bytes. The baseline is the codec alone, on one core. */
+/** Measures produce throughput with compression, in uncompressed bytes. The baseline is the codec alone, on one core. */
 async function compressedCases(): Promise<Result[]> {
   const results: Result[] = []
   for (const compression of ['zstd', 'lz4'] as const)

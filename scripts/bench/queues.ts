@@ -50,7 +50,7 @@ async function sendAll(tm: Tidemark, topic: string): Promise<void> {
   await producer.close()
 }
 
-/** Resolves when every record is acknowledged. */
+/** Runs `WORKERS` workers that lease and acknowledge jobs. Resolves when every record is acknowledged. */
 async function workOff(client: grpc.Client, topic: string): Promise<void> {
   const { path, requestSerialize, responseDeserialize } = QueuesService.workStream
   let left = RECORDS

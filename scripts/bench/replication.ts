@@ -1,6 +1,6 @@
 /**
- * Compares three replicas with acks=all, which share this machine's cores and disk, with a single node. The single node is measured before
- * and after the cluster, while the cluster is not running.
+ * Compares a three-node cluster (three replicas, acks=all) with a single node. The three nodes share this machine's cores and disk. The
+ * single node is measured before and after the cluster, while the cluster is not running.
  */
 import { connect, type Durability, type Tidemark } from '../../client/index.ts'
 import { ClusterProcess } from '../../test/support/cluster-process.ts'
@@ -18,7 +18,7 @@ interface Workload {
   readonly name: string
   readonly durability: Durability
   readonly load: Load
-  /** Small records have no budget, because per-record overhead dominates their cost. */
+  /** Whether the workload has a performance target. Small records have none, because per-record overhead dominates their cost. */
   readonly hasBudget: boolean
 }
 

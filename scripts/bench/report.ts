@@ -11,7 +11,7 @@ export interface Machine {
   readonly code: string
   readonly node: string
   readonly platform: string
-  /** Model and clock speed. On a virtual machine, the model alone is not informative. */
+  /** The CPU model and clock speed. On a virtual machine, the model alone is not informative. */
   readonly processor: string
   readonly cores: number
   /** One-minute load average before and after the run. `after` includes the benchmark's own load. */
@@ -45,7 +45,10 @@ function processorName(): string {
   return mhz > 0 ? `${first.model.trim()} at ${(mhz / 1000).toFixed(1)} GHz` : first.model.trim()
 }
 
-/** Returns 0 if unknown. Falls back to /proc/cpuinfo, because Node.js reports no speed on many virtual machines. */
+/**
+ * Returns the CPU clock speed in MHz, or 0 if unknown. Falls back to /proc/cpuinfo, because Node.js reports no speed on many virtual
+ * machines.
+ */
 function clockMhz({ speed }: CpuInfo): number {
   if (speed > 0 || platform() !== 'linux') return speed
   return Number(/^cpu MHz\s*:\s*([\d.]+)/m.exec(readFileSync('/proc/cpuinfo', 'utf8'))?.[1] ?? 0)
@@ -65,7 +68,10 @@ export function publish(name: 'nodes' | 'scale' | 'peers' | 'queues', report: Ma
   console.log('\nRun `node scripts/run.mjs scripts/gen-docs.ts` to update docs/performance.md.')
 }
 
-/** Replaces the published results of the same names, and appends new ones. Each records the commit that it measured. */
+/**
+ * Merges the results of a partial run into the published nodes.json: replaces results with the same name, and appends new ones. Each result
+ * records the commit that it measured.
+ */
 export function publishPart({ code, results }: Report): void {
   const published = readReport(publishedPath('nodes'))
   const fresh = new Map(results.map((result) => [result.name, { ...result, code }]))

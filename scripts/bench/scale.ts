@@ -139,7 +139,10 @@ async function each(values: readonly number[], measure: (value: number) => Promi
   return points
 }
 
-/** Records without keys fill one batch per partition in turn, so enough are sent to reach every partition. Topic creation is not timed. */
+/**
+ * Measures produce throughput to a topic with this many partitions. Records without keys fill one batch per partition in turn, so enough
+ * are sent to reach every partition. Topic creation is not timed.
+ */
 async function acrossPartitions(node: NodeProcess, partitions: number): Promise<number> {
   await using tm = await connect(node.address, CALL_TIMEOUT)
   await tm.admin.createTopic('t', { partitions, durability: 'replicated' })
@@ -156,7 +159,7 @@ interface Restart {
   readonly start: number
 }
 
-/** Cached, because two studies use the same restarts. */
+/** The measured restart times, by partition count. They are cached because two benchmarks report them. */
 const restarts = new Map<number, Restart>()
 
 async function restartMs(partitions: number): Promise<Restart> {

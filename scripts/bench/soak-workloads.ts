@@ -12,12 +12,12 @@ import { nodeClock, nodeRuntime } from '../../runtime/node.ts'
 
 export interface SoakContext {
   readonly tm: Tidemark
-  /** Has one partition with a replica on every node. */
+  /** The name of a topic that has one partition, with a replica on every node. */
   readonly topic: string
   /** The addresses of the partition's leader, and of a follower. */
   readonly leader: string
   readonly follower: string
-  /** Registers a cleanup function. They run after the measurement, in reverse order. */
+  /** Registers a cleanup function. Cleanup functions run after the measurement, in reverse order. */
   defer(cleanup: () => unknown): void
 }
 
@@ -32,7 +32,7 @@ export interface SoakWorkload {
 const RECORD = { value: 'x'.repeat(100) }
 const SCHEDULE_COUNT = 100
 
-/** Counts deliveries, so that a step can wait for its own. */
+/** Counts delivered events, so that each step of a workload can wait for its event to arrive. */
 class Deliveries {
   #count = 0
   #wake = (): void => {}
@@ -48,7 +48,7 @@ class Deliveries {
   }
 }
 
-/** Each step sends a record and waits until `subscribe` has reported its delivery. */
+/** Builds a workload in which each step sends a record and waits until the subscriber started by `subscribe` reports its delivery. */
 function delivering(subscribe: (context: SoakContext, delivered: () => void) => unknown, options: { readonly delay?: number } = {}) {
   return async (context: SoakContext): Promise<Step> => {
     const deliveries = new Deliveries()
@@ -73,7 +73,7 @@ function consume(context: SoakContext, delivered: () => void): void {
   runUntilDone(context, (signal) => context.tm.consumer(context.topic, { start: 'earliest' }).run(delivered, { signal }))
 }
 
-/** A client whose streams are gRPC calls instead of direct streams. */
+/** Returns a copy of the context whose client uses gRPC calls instead of direct streams. */
 function overGrpc(context: SoakContext): SoakContext {
   const transport = createGrpcTransport(nodeClock, { direct: false })
   const tm = new Tidemark(new ClusterClient({ runtime: nodeRuntime(), transport, bootstrap: [context.leader], requestTimeoutMs: 30_000 }))

@@ -24,7 +24,7 @@ const WINDOWS = 3
 const WARM_UP_WINDOWS = 1
 const GROWTH_BYTES_MAX = 100
 
-/** The tail cache is small, so that it is full after the warm-up. */
+/** The environment of the nodes. The tail cache is small, so that it fills during the warm-up and its growth does not look like a leak. */
 const SETTINGS = {
   NODE_OPTIONS: `${INSPECTED.NODE_OPTIONS} --import=${import.meta.resolve('./steady-heap.ts')}`,
   TIDEMARK_LOG_LEVEL: 'warn',

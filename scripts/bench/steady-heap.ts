@@ -1,9 +1,9 @@
-/** Removes two sources of noise from the live memory of this process, which a short measurement cannot tell from a leak. */
+/** Removes two sources of memory growth from this process, because a short measurement cannot distinguish them from a leak. */
 import { setFlagsFromString } from 'node:v8'
 
-// Compiled code grows for thousands of calls.
+// Disable V8's optimizing compilers and related features, because generated code keeps growing for thousands of calls.
 for (const flag of ['--no-turbofan', '--no-maglev', '--no-sparkplug', '--no-lazy-feedback-allocation', '--no-flush-bytecode'])
   setFlagsFromString(flag)
 
-// One live buffer retains a whole slab of the pool, by default 64 KiB.
+// Shrink the buffer pool, because one live buffer retains a whole slab of it, by default 64 KiB.
 Buffer.poolSize = 2048

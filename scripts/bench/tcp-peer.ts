@@ -4,7 +4,7 @@ import net from 'node:net'
 
 const PIECE = Buffer.alloc(256 * 1024, 7)
 
-/** Resolves when the receiver has confirmed all bytes. */
+/** Writes `totalBytes` to the socket. Resolves when the receiver has confirmed all bytes. */
 export async function sendBytes(socket: net.Socket, totalBytes: number): Promise<void> {
   const isThere = once(socket, 'data')
   for (let sent = 0; sent < totalBytes; sent += PIECE.length) if (!socket.write(PIECE)) await once(socket, 'drain')

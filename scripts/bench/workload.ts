@@ -24,7 +24,10 @@ const DISTINCT_BYTES = MIB
 
 const made = new Map<number, readonly Buffer[]>()
 
-/** Deterministic, cached values that resemble application events. zstd compresses them to 20 to 25%. */
+/**
+ * Returns record values of the given size that resemble application events. They are deterministic and cached. zstd compresses them to 20
+ * to 25%.
+ */
 export function valuesOf(bytes: number): readonly Buffer[] {
   const known = made.get(bytes) ?? makeValues(bytes)
   made.set(bytes, known)

@@ -10,10 +10,13 @@ import { root } from '../tools.ts'
 
 const output = resolve(process.argv[2] ?? 'dist/console')
 
-/** Several nodes may build the console concurrently. Each uses its own directory, and the first to finish renames it to `output`. */
+/**
+ * A temporary build directory for this process. Several nodes may build the console concurrently, and the first to finish renames its
+ * directory to `output`.
+ */
 const draft = `${output}-${process.pid}`
 
-// Overrides the value inherited from the node. A development build would be a third larger.
+// Force a production build, whatever NODE_ENV this process inherited from the tidemark node. A development build would be a third larger.
 process.env['NODE_ENV'] = 'production'
 await build({
   root: join(root, 'console'),

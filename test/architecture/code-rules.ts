@@ -72,7 +72,7 @@ const BANS: readonly Ban[] = [
     },
   },
   {
-    // The lifecycle combines its signals once per node.
+    // node-lifecycle.ts is exempt: it calls `AbortSignal.any` only once per node, so the leak does not accumulate.
     where: /^(?!broker\/node\/node-lifecycle\.ts)(protocol|log|controller|broker|client)\//,
     objection: (node) =>
       node.type === 'MemberExpression' && memberName(node) === 'AbortSignal.any'
@@ -173,7 +173,7 @@ export function checkComments(source: Source): Finding[] {
   })
 }
 
-/** Longer functions are hard to read as a sequence of steps. */
+/** The maximum length of a function. Longer functions are hard to read as a sequence of steps. */
 export const FUNCTION_LINES_MAX = 70
 
 export function checkFunctions(source: Source): Finding[] {
@@ -189,7 +189,7 @@ export function checkFunctions(source: Source): Finding[] {
     }))
 }
 
-/** The expressions that a node calls, passes as arguments or stores. A banned function is reported in each of these positions. */
+/** The expressions that a syntax node calls, passes as arguments or stores. A banned function is reported in each of these positions. */
 function valuesOf(node: SyntaxNode): SyntaxNode[] {
   const values = {
     CallExpression: [node.callee, node.arguments],
@@ -200,7 +200,7 @@ function valuesOf(node: SyntaxNode): SyntaxNode[] {
   return (values ?? []).flat().filter(isNode)
 }
 
-/** `a.b` or `a`, for an identifier or a chain of plain members. */
+/** Returns the name of an identifier (`a`) or of a chain of plain member accesses (`a.b`). Undefined for other syntax nodes. */
 function nameOf(node: SyntaxNode): string | undefined {
   return node.type === 'Identifier' ? String(node.name) : node.type === 'MemberExpression' ? memberName(node) : undefined
 }

@@ -2,11 +2,11 @@
 import { posix } from 'node:path'
 import type { Finding, Import, Source } from './source.ts'
 
-/** A top-level directory. */
+/** The import rules of one module, which is a top-level directory. */
 interface Module {
-  /** The other modules that it may import. */
+  /** The other modules that this module may import. */
   readonly modules: readonly string[]
-  /** The npm packages that it may import. `*` allows all. */
+  /** The npm packages that this module may import. `*` allows all. */
   readonly packages: readonly string[]
 }
 

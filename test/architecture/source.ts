@@ -10,7 +10,7 @@ export interface SyntaxNode {
 }
 
 export interface Import {
-  /** As written in the source, not resolved. */
+  /** The module specifier as written in the source, not resolved. */
   readonly specifier: string
   readonly isTypeOnly: boolean
   readonly isDynamic: boolean
@@ -61,7 +61,7 @@ export function isNode(value: unknown): value is SyntaxNode {
   return typeof value === 'object' && value !== null && 'type' in value && typeof value.type === 'string'
 }
 
-/** Recognizes `import`, `export … from`, `import()` and `import()` types. */
+/** Returns the imports that a syntax node declares. Recognizes `import`, `export … from`, `import()` and `import()` types. */
 function importsOf(node: SyntaxNode, lineAt: (position: number) => number): Import[] {
   const from = node.type === 'TSImportType' ? (node.source ?? node.argument) : node.source
   if (!['ImportDeclaration', 'ExportNamedDeclaration', 'ExportAllDeclaration', 'ImportExpression', 'TSImportType'].includes(node.type))

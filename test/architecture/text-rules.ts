@@ -34,7 +34,7 @@ export function checkScriptsAreListed(paths: readonly string[], readme: string):
     .map((path) => ({ path, line: 1, message: 'is not listed in scripts/README.md: add a line that describes it' }))
 }
 
-/** The patterns are assembled from parts, so that this file does not match them. */
+/** Text that no file in the repository may contain. The patterns are assembled from parts, so that this file does not match them. */
 const FORBIDDEN_TEXTS: readonly { readonly pattern: RegExp; readonly message: string }[] = [
   {
     pattern: new RegExp(['registry', '\\.(npmjs|yarnpkg)\\.'].join('')),
@@ -81,7 +81,7 @@ export function checkNamedFiles(path: string, text: string, exists: (path: strin
   )
 }
 
-/** Every link to a heading of a page matches a heading of that page, by GitHub's rule for anchors. */
+/** Reports links whose `#anchor` matches no heading of the target page. Anchors are derived from headings as GitHub does. */
 export function checkAnchors(path: string, read: (path: string) => string): Finding[] {
   return read(path)
     .split('\n')
@@ -106,7 +106,10 @@ function anchorsOf(page: string): string[] {
 const MEASUREMENT =
   /\b(performance\.now|hrtime|\w*[cC]puUsage|memoryUsage|getHeapStatistics|collectGarbage|setTimeout\(|Date\.now\(\) - \w+Ms)|timers\/promises/
 
-/** The result of a fast test must not depend on the speed of the machine or on the other tests in its process. */
+/**
+ * Reports measurements of time or memory in a fast test, whose result must not depend on the speed of the machine or on the other tests in
+ * its process.
+ */
 export function checkNoMeasurement(path: string, text: string): Finding[] {
   return text.split('\n').flatMap((content, index) => {
     const use = MEASUREMENT.exec(content)?.[0]

@@ -6,7 +6,10 @@ import { expect, it } from 'vitest'
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 const read = (path: string): string => readFileSync(join(root, path), 'utf8')
 
-/** The last cell of a row: `file`: title, or the title alone in a table whose head names the file. */
+/**
+ * Returns the tests that a page's tables refer to. The last cell of a row has a file and a test title, or only the title if the table
+ * header names the file.
+ */
 function namedTests(page: string): { readonly file: string; readonly title: string }[] {
   let headFile = ''
   return page.split('\n').flatMap((line) => {

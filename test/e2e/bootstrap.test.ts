@@ -1,11 +1,14 @@
-/** A fresh clone on a machine that has only an old Node.js: `npm start`, the commands that it prints, and a restart. */
+/** Tests a fresh clone on a machine that has only an old Node.js: `npm start`, the commands that it prints, and a restart. */
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { olderNode, root, runOk, Server, temporaryDirectory, userEnvironment } from './support.ts'
 
-/** The welcome message indents its example commands. They include the address unless it is the default. */
+/**
+ * Extracts the example commands from the welcome message, where they are indented. They include the node's address unless it is the
+ * default.
+ */
 const printedCommands = (output: string): string[] =>
   output
     .split('\n')
@@ -18,7 +21,8 @@ it('a fresh clone on an old Node starts with npm start alone: its printed comman
   await using directory = await temporaryDirectory()
   const clone = join(directory.path, 'clone')
   await runOk('git', ['clone', '--quiet', '--no-hardlinks', root, clone], { cwd: directory.path })
-  // With install scripts disabled, the clone downloads Node.js itself. The installation that runs these tests covers the other case.
+  // Disable install scripts, so that run.mjs has to download Node.js itself. The checkout that runs these tests already covers the case
+  // with install scripts.
   const env = { ...userEnvironment(), TIDEMARK_LISTEN: '127.0.0.1:0', CI: 'true', npm_config_ignore_scripts: 'true' }
   const shell = (command: string) => runOk('sh', ['-c', command], { cwd: clone, env })
 

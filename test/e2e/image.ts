@@ -54,7 +54,7 @@ export class Image {
     this.#port = port
   }
 
-  /** `prepared` is called with the stage's working directory after each COPY. */
+  /** Builds the image by executing the Dockerfile in `context`. `prepared` is called with the stage's working directory after each COPY. */
   static async build(context: string, scratch: string, port: number, prepared: (directory: string) => void): Promise<Image> {
     const image = new Image(context, scratch, port)
     for (const instruction of readDockerfile(readFileSync(join(context, 'Dockerfile'), 'utf8'))) {

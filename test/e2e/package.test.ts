@@ -1,6 +1,6 @@
 /**
- * The npm package as a user gets it: packed, installed in another project without install scripts, imported, type-checked, bundled, and run
- * on the oldest Node that it says is enough.
+ * Tests the npm package as a user gets it. The package is packed, installed in another project without install scripts, imported,
+ * type-checked, bundled, and run on the oldest supported Node.js version.
  */
 import { existsSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
@@ -14,10 +14,12 @@ import { parseSource } from '../architecture/source.ts'
 import { checkLinks } from '../architecture/text-rules.ts'
 import { environmentWithNode, fetchNode, olderNode, root, run, runOk, Server, temporaryDirectory } from './support.ts'
 
-/** Some room above what it has: a package that came along by mistake shows. */
+/**
+ * The size limit of the packed package. It is slightly above the current size, so that an accidentally bundled dependency fails the test.
+ */
 const PACKED_MAX_BYTES = 2_100_000
 
-/** The Node that `engines` names, exactly. */
+/** The minimum Node.js version in the `engines` field of package.json. */
 const OLDEST_NODE = '22.15.0'
 const TOO_OLD = 'tidemark needs Node 22.15 or newer'
 
@@ -33,7 +35,7 @@ describe('the packed package', () => {
   const node = (name: string) => run(oldest, [name], { cwd: directory.path, env })
   const write = (name: string, text: string) => writeFile(join(directory.path, name), text)
 
-  /** One file with all that a program imports. */
+  /** Bundles a program and all its imports into one file with esbuild, and returns the path of that file. */
   const bundle = async (name: string, format: string): Promise<string> => {
     const file = join(directory.path, name.replace('.mjs', format === 'esm' ? '.esm.js' : '.cjs'))
     const args = [name, '--bundle', '--platform=node', `--format=${format}`, `--outfile=${file}`, '--log-level=warning']
@@ -88,7 +90,8 @@ describe('the packed package', () => {
     const files = (await readdir(join(installed, 'dist'), { recursive: true })).filter((name) => /\.[mc]?js$/.test(name))
     const texts = await Promise.all(files.map((name) => readFile(join(installed, 'dist', name), 'utf8')))
     const sources = files.map((name, index) => parseSource(name, texts[index] ?? ''))
-    // The command is CommonJS, and what must not be loaded before it is needed, but then at once, is required everywhere.
+    // Also collect `require` calls. The CLI is CommonJS, and the library uses `require` for modules that must load lazily but
+    // synchronously.
     const required = texts.flatMap((text) =>
       [...text.matchAll(/(?:\brequire|\.href\)|\.url\))\("([^"]+)"\)/g)].map(([, name = '']) => name),
     )
@@ -238,7 +241,7 @@ console.log(JSON.stringify({ connect: typeof connect, loaded }))
     const { connect, loaded }: { connect: string; loaded: string[] } = JSON.parse(stdout)
     expect(connect).toBe('function')
     const texts = await Promise.all(loaded.filter((url) => url.includes('/tidemark/dist/')).map((url) => readFile(new URL(url), 'utf8')))
-    // The build joins files and says of each where it came from.
+    // The bundles mark each source file with a `// dist/<module>/…` comment, which shows the modules that were loaded.
     const rooms = texts.flatMap((text) => [...text.matchAll(/^\/\/ dist\/(\w+)\//gm)].map(([, room = '']) => room))
     expect([...new Set(rooms)].sort()).toEqual(['client', 'protocol', 'runtime'])
     expect(loaded.filter((url) => /\/(level|classic-level|pino|prom-client|commander)\//.test(url))).toEqual([])

@@ -20,7 +20,10 @@ export interface RunOptions {
   readonly input?: string
 }
 
-/** Longer than any step and shorter than the test timeout, so that a hanging step is killed and reported. */
+/**
+ * The timeout for one command. It is longer than any command needs and shorter than the test timeout, so that a hanging command is killed
+ * and reported.
+ */
 const STEP_TIMEOUT_MS = 600_000
 
 /** Runs a program to completion. Does not reject on a non-zero exit status. */
@@ -42,7 +45,8 @@ export async function runOk(file: string, args: readonly string[], options: RunO
 }
 
 /**
- * The environment of a user's shell, without the variables that npm, Vitest and the bootstrap script add, except for the registry settings.
+ * Returns an environment like a user's shell. The variables that npm, Vitest and scripts/run.mjs add are removed, except for npm's registry
+ * settings.
  */
 export function userEnvironment(): NodeJS.ProcessEnv {
   const ours = /^(npm_|VITEST|TIDEMARK_|(INIT_CWD|NODE_ENV|NODE_OPTIONS|NODE_CHANNEL_FD|NODE|TEST|PATH)$)/

@@ -43,7 +43,7 @@ describe('E02 a failing disk', () => {
       code: expect.stringMatching(/STORAGE_FAILED|DELIVERY_TIMED_OUT/),
     })
     await trouble.stop()
-    // The disk works again, but the node no longer trusts it.
+    // The disk works again, but the node keeps its data directory offline until it restarts.
     await expect(tm.producer({ deliveryTimeout: '1s' }).send('orders', { value: 'refused' })).rejects.toThrow()
     if (node.isRunning) expect((await healthOf(node.address)).reasons.map(({ code }) => code)).toContain('STORAGE_FAILED')
     await node.stop('SIGKILL')

@@ -13,7 +13,7 @@ import { knownOf } from '../../scripts/flags.ts'
 
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 
-/** Only the files that mention such an id, because loading the others would waste time. */
+/** The test files that mention a fault id (E01 to E15). Loading the other files would waste time. */
 const FILES = globSync('test/**/*.test.ts', { cwd: root }).filter((path) => /\bE(0\d|1[0-5]) /.test(readFileSync(join(root, path), 'utf8')))
 
 const ALL = Array.from({ length: 15 }, (_, at) => `E${String(at + 1).padStart(2, '0')}`)

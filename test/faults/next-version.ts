@@ -1,4 +1,4 @@
-/** Simulates the next version: the same sources with one more row in the feature table. */
+/** Simulates the next tidemark version: a copy of the current sources with one more feature level. */
 import { cp, mkdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect } from 'vitest'
@@ -26,7 +26,7 @@ export async function makeNextVersion(directory: string): Promise<string> {
   return sources
 }
 
-/** Sends the active controller the request that the first use of the next feature sends. */
+/** Asks the active controller to raise the cluster to `NEXT_LEVEL`, as the first use of a new feature would. */
 export async function raiseLevel(address: string): Promise<void> {
   const client = new PlainClient(address)
   try {

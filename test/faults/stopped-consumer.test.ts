@@ -7,7 +7,7 @@ import { metricOf } from './support.ts'
 
 const MIB = 1024 * 1024
 const RECORD = Buffer.alloc(100_000, 7)
-/** In total, these fetches request far more than a node buffers for one connection. */
+/** The number of unread fetches. In total, they request far more than a node buffers for one connection. */
 const FETCHES = 200
 /** Number of stalled consumers. The node buffers up to three responses for each, and sixteen in total. */
 const IDLE = 30
@@ -55,7 +55,7 @@ it('E05 a stalled consumer uses bounded memory, and other consumers continue', a
     expect(messages).toHaveLength(50)
   }
   const grownMib = Math.round((process.memoryUsage().arrayBuffers - buffersBefore) / 1024 / 1024)
-  // The fetches requested 800 MB.
+  // The fetches requested 800 MB in total, so the node must have buffered only a fraction of it.
   expect(grownMib).toBeLessThan(200)
   Object.assign(task.meta, { figures: `${FETCHES} fetches of 4 MB unread, buffers grew by ${grownMib} MiB` })
 })
@@ -73,7 +73,8 @@ it("E05 many stalled consumers fill the node's budget for unsent responses, and 
     const messages = await Array.fromAsync(tm.consumer('t', { start: 'earliest', end: 'now' }))
     expect(messages).toHaveLength(50)
   }
-  // The budget of sixteen responses, one more that exceeds it, and a small response per consumer.
+  // The limit allows for the node's budget of sixteen 1 MiB responses, one more response that overshoots it, and a small response per
+  // consumer.
   const heldMib = (await unsent()) / MIB
   expect(heldMib).toBeLessThan(17 + IDLE / 4)
   Object.assign(task.meta, { figures: `${IDLE} consumers that asked for 10 MiB each, ${Math.round(heldMib)} MiB held` })

@@ -16,7 +16,10 @@ export interface Injection {
   stop(): Promise<void>
 }
 
-/** `fault` uses strace's syntax, as in `fdatasync:error=EIO`. Resolves once strace has attached to every thread. */
+/**
+ * Injects a system call fault into a process. `fault` uses strace's syntax, as in `fdatasync:error=EIO`. Resolves once strace has attached
+ * to every thread.
+ */
 export async function inject(pid: number, fault: string): Promise<Injection> {
   const words = ['-f', '-p', String(pid), '-e', `trace=${fault.slice(0, fault.indexOf(':'))}`, '-e', `inject=${fault}`]
   const child: ChildProcess = spawn('strace', words, { stdio: ['ignore', 'ignore', 'pipe'] })

@@ -22,7 +22,7 @@ export interface Place {
   after(undo: () => unknown): void
 }
 
-/** Call once per test file. */
+/** Returns a fixture that creates directories, nodes and clients, and releases them after each test. Call it once per test file. */
 export function usePlace(): Place {
   const undoes: (() => unknown)[] = []
   afterEach(async () => {

@@ -77,7 +77,7 @@ describe('E14 a data directory', () => {
     const node = await place.node(dataDir)
     await serveOnce(node)
     const before = await digestsOf(dataDir)
-    // First readable but not writable, then not even readable.
+    // For the user `nobody`, the directory is first readable but not writable, and then not even readable.
     for (const mode of [0o755, 0o700]) {
       await chmod(dataDir, mode)
       node.wrapper = NOBODY
@@ -95,7 +95,7 @@ describe('E14 a data directory', () => {
     const before = await digestsOf(dataDir)
     const files = [...before.keys()].flatMap((path) => ['-P', path])
     node.wrapper = ['strace', '-f', '-o', '/dev/null', ...files, '-e', 'trace=openat', '-e', 'inject=openat:error=ESTALE']
-    // Node has no name for ESTALE.
+    // Node.js has no name for ESTALE, so the message contains its number.
     await expectRefused(node, dataDir, before, 'system error -116')
     node.wrapper = []
     await expectKept(node)

@@ -1,4 +1,4 @@
-/** This version with the data directory of a newer version, and in a cluster with one. */
+/** Tests the current version against a newer one: on a data directory that the newer version wrote, and in a cluster with newer nodes. */
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
@@ -20,8 +20,8 @@ interface Stopped {
 }
 
 /**
- * Returns a stopped node with three records in each of the topics `hurt` and `well`. With `sources`, the node runs the next version at its
- * feature level.
+ * Returns a stopped node with three records in each of the topics `hurt` and `well`. If `sources` is given, the node ran the simulated next
+ * version from that directory, with the feature level raised.
  */
 async function servedAndStopped(sources?: string, signal: NodeJS.Signals = 'SIGTERM'): Promise<Stopped> {
   const dataDir = join(await place.directory(), 'data')
@@ -66,7 +66,7 @@ async function metadataEntries(dataDir: string): Promise<readonly Entry[]> {
 describe('E15 a node whose data directory was written by a newer version', () => {
   it('exits with status 1 on an unknown metadata record, without skipping it or deleting anything', async () => {
     const { node, dataDir } = await servedAndStopped()
-    // A batch of one record whose only field is number 100, an unknown case of the union.
+    // A metadata batch with one record of a type that this version does not know (protobuf field 100).
     const entry = await commit(dataDir, Buffer.from([0x0a, 0x04, 0xa2, 0x06, 0x01, 0x00]))
     const before = await digestsOf(join(dataDir, 'topics'))
     const said = await refusal(node)

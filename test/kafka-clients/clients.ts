@@ -22,7 +22,7 @@ export const kcat: KafkaClient = {
   program: () => ['sh', join(here, 'kcat.sh')],
 }
 
-/** `name` is the PyPI package, and `program` its test program in `python/`. */
+/** Defines a Python client. `name` is its PyPI package, and `program` its test program in `python/`. */
 function python(name: string, version: string, program: string, can: KafkaClient['can'] = ['group', 'admin']): KafkaClient {
   return {
     name,

@@ -1,4 +1,6 @@
-/** Kafka's tools for the quorum, features, share groups and throttled reassignments, against three nodes with authentication and ACLs. */
+/**
+ * Tests Kafka's tools for the quorum, features, share groups and throttled reassignments against three nodes with authentication and ACLs.
+ */
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -23,8 +25,8 @@ const GUEST = { user: 'guest', password: 'no permissions' }
 type Credentials = typeof GUEST
 
 /**
- * Returns a description of the first failure, if any. `java` is the command that runs a class. `started` receives the nodes, so that the
- * caller can kill them if this process is interrupted.
+ * Starts three nodes and runs Kafka's cluster tools against them. Returns a description of the first failure, if any. `java` is the command
+ * that runs a class. `started` receives the nodes, so that the caller can kill them if this process is interrupted.
  */
 export async function driveClusterTools(
   java: readonly string[],

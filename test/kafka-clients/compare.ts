@@ -65,7 +65,7 @@ const { values } = flagsOf({
   },
 })
 
-/** No initial rebalance delay, and internal topics with one partition and one replica. */
+/** Settings for the Kafka broker: no initial rebalance delay, and internal topics with one partition and one replica. */
 const KAFKA_SETTINGS = [
   'group.initial.rebalance.delay.ms=0',
   'offsets.topic.num.partitions=1',
@@ -82,10 +82,10 @@ const NODE_SETTINGS = {
   TIDEMARK_AUTO_CREATE_TOPICS: 'true',
 }
 
-/** Killed when this process exits. */
+/** The running servers, which are killed when this process exits. */
 const servers: StartedProcess[] = []
 
-/** A server's requests and responses, by scene. */
+/** A server's requests and responses, keyed by the name of the test scenario in `SCENES`. */
 type Answers = Readonly<Record<string, readonly Exchange[]>>
 
 async function answersOfKafka(directory: string): Promise<Answers> {
@@ -101,7 +101,7 @@ async function answersOfNode(directory: string): Promise<Answers> {
   return answersOf('the node', node, node.port)
 }
 
-/** Sends the requests of all scenes, and stops the server. */
+/** Runs the selected scenarios against a server, stops the server, and returns its responses. */
 async function answersOf(who: string, server: CommandProcess | NodeProcess, port: number, file?: string): Promise<Answers> {
   servers.push(server)
   const side = new Side(port, async () => {

@@ -6,7 +6,7 @@ import { run } from './install.ts'
 
 const here = import.meta.dirname
 
-/** The test program is in `go/<name>/`. */
+/** Defines a Go client, whose test program is in `go/<name>/`. */
 function goClient(name: string, version: string, module: string, isIdempotent: boolean): KafkaClient {
   return {
     name,

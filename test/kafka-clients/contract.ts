@@ -23,9 +23,9 @@ export interface KafkaClient {
   readonly name: string
   /** The version that `install` installs. This is the only place that pins it. */
   readonly version: string
-  /** The features that it supports in addition to `produce` and `fetch`. */
+  /** The features that the client supports in addition to `produce` and `fetch`. */
   readonly can: readonly ('group' | 'share' | 'admin')[]
-  /** True if its producer writes each record once and in order across a failover. Other producers may write duplicates. */
+  /** True if the client's producer writes each record once and in order across a failover. Other producers may write duplicates. */
   readonly isIdempotent: boolean
   /** The files and folders, relative to this file, that `install` builds from. A change triggers a reinstall. */
   readonly sources?: readonly string[]

@@ -5,13 +5,16 @@ const SHOWN = 80
 export interface Comparison {
   readonly expected: readonly string[]
   readonly seen: readonly string[]
-  /** Lines of the same sequence must be in order. Different sequences may interleave. */
+  /**
+   * Returns the sequence, such as a partition or key, that a line belongs to. Lines of one sequence must be in order; different sequences
+   * may interleave.
+   */
   readonly sequenceOf: (line: string) => string
   /** Whether duplicates are allowed. If so, order is not checked. */
   readonly mayRepeat: boolean
 }
 
-/** Returns undefined if there is no difference. */
+/** Describes how the actual lines differ from the expected ones. Returns undefined if there is no difference. */
 export function differenceOf({ expected, seen, sequenceOf, mayRepeat }: Comparison): string | undefined {
   const wanted = new Set(expected)
   const found = new Set(seen)

@@ -14,14 +14,14 @@ export type Stage = (typeof STAGES)[number]
 /** The failure message of each stage, or undefined if it passed. Stages that the client does not support are absent. */
 export type Outcomes = ReadonlyMap<Stage, string | undefined>
 
-/** One per node, so that each node is a leader. */
+/** One partition per node, so that each node is a leader. */
 const PARTITIONS = 3
 const LINES = 600
 /** The number of records that the first member reads. A second member reads the rest. */
 const FIRST_MEMBER_READS = 450
 const KEYS = 20
 const LONG_VALUE = 100_000
-/** Lines are sent in chunks, so that some are in flight when a node is killed. */
+/** The number of lines per chunk. Lines are sent in chunks, so that some are in flight when a node is killed. */
 const PORTION = 20
 const PAUSE_MS = 10
 
@@ -40,7 +40,10 @@ export class Drive {
     this.#topic = client.name.replace(/\W+/g, '-')
   }
 
-  /** `words` is the command that starts the client's program. `options` are for the tidemark client that verifies the results. */
+  /**
+   * Runs all stages that the client supports, and returns their outcomes. `words` is the command that starts the client's program.
+   * `options` are for the tidemark client that verifies the results.
+   */
   static async run(
     client: KafkaClient,
     words: readonly string[],
@@ -132,7 +135,8 @@ export class Drive {
   }
 
   /**
-   * The client and a tidemark worker share the jobs of one group. The worker holds its first jobs until the client has received some too.
+   * Tests that the client, as a share consumer, and a tidemark worker share the jobs of one group. The worker holds its first jobs until
+   * the client has received some too.
    */
   async #share(tm: Tidemark, log: readonly string[]): Promise<string | undefined> {
     const group = `${this.#topic}-sharers`

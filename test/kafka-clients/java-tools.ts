@@ -18,7 +18,7 @@ interface Step {
   readonly expected: RegExp
 }
 
-/** `java` is the command that runs a class. Returns a description of the first failure, if any. */
+/** Runs Kafka's CLI tools against the node. Returns a description of the first failure, if any. `java` is the command that runs a class. */
 export async function driveJavaTools(java: readonly string[], secure: SecureNode, directory: string): Promise<string | undefined> {
   const file = (name: string, text: string): string => {
     writeFileSync(join(directory, name), text, { mode: 0o600 })

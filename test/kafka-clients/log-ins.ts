@@ -47,7 +47,7 @@ export function settingsOfJava(mechanism: string, user: string, password: string
   })
 }
 
-/** By client name. Clients without an entry are tested only without authentication. */
+/** The authentication settings of each client, by client name. Clients without an entry are tested only without authentication. */
 export const LOG_INS: Readonly<Record<string, LogIn>> = {
   kcat: {
     mechanism: 'SCRAM-SHA-256',

@@ -47,7 +47,7 @@ const THREE = 'three, one killed'
 
 interface Client {
   readonly client: KafkaClient
-  /** The command that starts its program, or the installation error. */
+  /** The command that starts the client's test program, or the error if its installation failed. */
   readonly program: readonly string[] | Error
 }
 

@@ -46,7 +46,7 @@ for (const difference of differences) console.log(difference)
 console.log(differences.length === 0 ? `PASSED: no differences from Kafka ${KAFKA.version}` : `FAILED: ${differences.length} differences`)
 process.exit(differences.length === 0 ? 0 : 1)
 
-/** Returns the records on Kafka at the cut-over. */
+/** Performs the migration, and returns the records that Kafka held at the cut-over. */
 async function migrate(): Promise<Snapshot> {
   log('Start Kafka and three nodes')
   await environment.start()
@@ -126,7 +126,7 @@ function newTable(...head: string[]): Table.Table {
   return new Table({ head, style: { head: [], border: [], compact: true } })
 }
 
-/** Records the differences of `subject`, and returns its cell in a table. */
+/** Adds the differences found for `subject` to the report, and returns the text for its cell in the result table. */
 function verdict(subject: string, found: readonly string[]): string {
   differences.push(...found.map((difference) => `${subject}: ${difference}`))
   return found.length === 0 ? 'equal' : 'DIFFERENT'
@@ -159,7 +159,10 @@ async function compareGroups(onKafka: Snapshot): Promise<void> {
   console.log(table.toString())
 }
 
-/** Produces every key of `orders` with tidemark's library, as the page's application user. */
+/**
+ * Checks that tidemark's library sends every key of `orders` to the same partition as on Kafka. It connects as the migration guide's
+ * application user.
+ */
 async function comparePartitioning(onKafka: Snapshot): Promise<void> {
   await using tm = await environment.connect({ user: 'app', password: PASSWORDS.app })
   const expected = new Map(onKafka.get('orders')?.flatMap((records, partition) => records.map(({ key }) => [key ?? '', partition])))

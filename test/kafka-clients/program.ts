@@ -3,7 +3,7 @@ import { type ChildProcess, type ChildProcessByStdio, spawn } from 'node:child_p
 import { once } from 'node:events'
 import type { Readable, Writable } from 'node:stream'
 
-/** A working program finishes in seconds, but can take minutes on a busy machine. */
+/** The timeout for one command. A working program finishes in seconds, but can take minutes on a busy machine. */
 const TIMEOUT_MS = 600_000
 const LINES_OF_ERRORS = 5
 

@@ -16,7 +16,7 @@ export const PASSWORD = 'a password, with = and ,'
 
 export interface SecureNode {
   readonly node: NodeProcess
-  /** Connects tidemark's client as the administrator. */
+  /** The options that connect tidemark's client as the administrator. */
   readonly options: ConnectOptions
   /** Paths of the CA certificate, and of a file with the administrator's key and certificate. */
   readonly authority: string
@@ -38,7 +38,7 @@ export async function startSecureNode(directory: string): Promise<SecureNode> {
     TIDEMARK_TLS_CERT: file('node.pem', own.cert),
     TIDEMARK_TLS_KEY: file('node.key', own.key),
     TIDEMARK_TLS_CA: ca,
-    // The readiness check does not use TLS.
+    // TLS is optional because the readiness check uses plain HTTP.
     TIDEMARK_TLS_MODE: 'optional',
     TIDEMARK_TLS_CLIENT_AUTH: 'want',
     TIDEMARK_AUTH_MODE: 'required',

@@ -17,12 +17,12 @@ const ARGUMENTS = [
   '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1',
 ]
 
-/** Less than the timeout of a test hook. */
+/** The timeout for installing Chromium. It must be shorter than the timeout of a test hook. */
 const INSTALL_TIMEOUT_MS = 170_000
 
 /**
- * Returns undefined if no browser is installed. In CI, installs Debian's Chromium when running as root, and throws instead of skipping
- * tests.
+ * Launches the browser, or returns undefined if none is installed. In CI, it first installs Debian's Chromium if running as root, and
+ * throws if there is still no browser, so that tests are not skipped.
  */
 export async function openBrowser(): Promise<Browser | undefined> {
   const isCi = process.env['CI'] !== undefined

@@ -51,7 +51,7 @@ export function sumOfFigures(parts: Iterable<ReadonlyMap<string, Figures>>): Rea
 /** The results of a long run, and the commit that it tested. */
 export interface PublishedFigures {
   readonly commit: string
-  /** For example 2026-11-25. */
+  /** The date of the run, for example 2026-11-25. */
   readonly date: string
   readonly figures: Figures
 }
@@ -63,7 +63,7 @@ export function commitThatRuns(named?: string): string {
   return git('rev-parse', '--short', named ?? 'HEAD')
 }
 
-/** For example `3fa9c12` or `3fa9c12 with changes`. For results that are not published. */
+/** Describes the checked-out code, such as `3fa9c12` or `3fa9c12 with changes`. Unlike `commitThatRuns`, it accepts uncommitted changes. */
 export function codeThatRuns(): string {
   try {
     return `${git('rev-parse', '--short', 'HEAD')}${isChanged() ? ' with changes' : ''}`
@@ -104,7 +104,7 @@ const LABELS: Readonly<Record<string, string>> = {
   played: 'cases',
 }
 
-/** For example "300 seeds (at least 100), 4,123 faults". */
+/** Formats counters and their minimums as text, for example "300 seeds (at least 100), 4,123 faults". */
 export function textOfFigures(figures: Figures, atLeast: Figures = {}): string {
   return Object.entries(figures)
     .map(([what, value]) => {

@@ -17,10 +17,13 @@ export class NodeProcess extends StartedProcess {
   environment: Readonly<Record<string, string>>
   /** A command prefix for starting the node, such as `prlimit --nofile=120`. Changes apply at the next start. */
   wrapper: readonly string[] = []
-  /** `https` for a node that requires TLS. This process has to trust the node's certificate. */
+  /**
+   * The scheme for HTTP requests to the node. Set it to `https` if the node requires TLS; this process must then trust the node's
+   * certificate.
+   */
   scheme: 'http' | 'https' = 'http'
 
-  /** Does not start the node. `environment` holds node settings as environment variables. */
+  /** Configures a node without starting it. `environment` holds node settings as environment variables. */
   constructor(
     port: number,
     dataDir: string,
@@ -95,7 +98,7 @@ export class NodeProcess extends StartedProcess {
   }
 }
 
-/** Returns a port that was free a moment ago: `wanted`, or any port if that is 0. Rejects with `EADDRINUSE`. */
+/** Returns a port that was free a moment ago: `wanted`, or any port if that is 0. Rejects with `EADDRINUSE` if `wanted` is taken. */
 export async function freePort(wanted = 0): Promise<number> {
   const server = net.createServer()
   server.listen(wanted, '127.0.0.1')

@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import { expect } from 'vitest'
 import { noteFigures } from './figures.ts'
 
-/** Keyed by test file, because several files share one process and this module. */
+/** The number of cases and properties that were run. Keyed by test file, because several files share one process and this module. */
 const triedBy = new Map<string, { cases: number; properties: number }>()
 
 fc.configureGlobal({

@@ -2,7 +2,7 @@
 
 export type Chance = () => number
 
-/** Uniform in [0, 1). The same seed always gives the same numbers (mulberry32). */
+/** Returns a generator of uniform numbers in [0, 1). The same seed always gives the same numbers (mulberry32). */
 export function chanceOf(seed: number): Chance {
   let state = seed >>> 0
   return () => {
@@ -13,7 +13,10 @@ export function chanceOf(seed: number): Chance {
   }
 }
 
-/** Derives an independent stream for each concern, so that an extra message, for example, does not change which faults occur. */
+/**
+ * Derives an independent random generator for each purpose (`concern`). An extra message in a simulation then does not change which faults
+ * occur, for example.
+ */
 export function streamOf(seed: number, concern: string): Chance {
   let hash = seed >>> 0
   for (let at = 0; at < concern.length; at++) hash = Math.imul(hash ^ concern.charCodeAt(at), 0x01000193) >>> 0

@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { createWriteStream } from 'node:fs'
 
 export interface Ended {
-  /** Null if the process was killed by a signal. */
+  /** The exit status, or null if the process was killed by a signal. */
   readonly exitCode: number | null
   readonly signal: NodeJS.Signals | null
   /** The signal that `stop` sent. Undefined if the process exited by itself or was killed in another way. */
@@ -46,7 +46,7 @@ export class StartedProcess {
     return this.isRunning && this.#run?.isPaused === false
   }
 
-  /** With `stdin: 'pipe'`, the child can detect the exit of this process, which closes the pipe. */
+  /** Starts a run of the process. With `stdin: 'pipe'`, the child can detect the exit of this process, because that closes the pipe. */
   protected spawn(command: readonly string[], environment: Readonly<Record<string, string>>, stdin: 'ignore' | 'pipe'): void {
     const [program = '', ...words] = command
     const child = spawn(program, words, { stdio: [stdin, 'ignore', 'pipe'], env: { ...process.env, ...environment } })

@@ -1,6 +1,7 @@
 /**
- * Stores the counts per section and the next offset of each partition in an SQLite file that the members share. Both are updated in one
- * transaction, so that each record is counted once. A write with an epoch older than the current owner's is rejected.
+ * Stores the number of Debian packages per section, and the next offset of each partition, in an SQLite file that the group members share.
+ * Both are updated in one transaction, so that each record is counted once. A write with an epoch older than the current owner's is
+ * rejected.
  */
 import { DatabaseSync } from 'node:sqlite'
 
@@ -32,7 +33,10 @@ export class CountStore {
     this.#database.exec(SCHEMA)
   }
 
-  /** Fences older epochs, and returns the offset at which to resume, or undefined if no record of the partition has been counted. */
+  /**
+   * Takes over a partition in `epoch`, so that writes with older epochs are rejected. Returns the offset at which to resume, or undefined
+   * if no record of the partition has been counted.
+   */
   load(partition: number, epoch: number): bigint | undefined {
     return this.#transaction(() => {
       this.#database
@@ -43,7 +47,8 @@ export class CountStore {
   }
 
   /**
-   * Returns false without writing if the partition has since been assigned to another member. Throws if the offsets are not consecutive.
+   * Adds the counts of a batch of records. Returns false without writing if the partition has since been assigned to another member. Throws
+   * if the offsets are not consecutive.
    */
   add({ partition, epoch, member, offset, nextOffset, sections }: Counted): boolean {
     return this.#transaction(() => {
@@ -71,7 +76,7 @@ export class CountStore {
     return new Map(rows.map((row) => [String(row['section']), Number(row['count'])]))
   }
 
-  /** The partitions and epochs in which more than one member counted. There must be none. */
+  /** The partitions and epochs in which more than one member counted records. A correct run has none. */
   sharedHolds(): string[] {
     const rows = this.#database
       .prepare('SELECT partition, epoch, count(*) AS members FROM holders GROUP BY partition, epoch HAVING members > 1')

@@ -20,7 +20,7 @@ const PARTITIONS = 6
 
 const { values: flags } = parseArgs({ options: { rounds: { type: 'string', default: '0' }, stanzas: { type: 'string', default: '0' } } })
 
-/** Small enough that a hundred rounds finish in minutes. */
+/** The number of records in each kill-and-restart round. It is small enough that a hundred rounds finish in minutes. */
 const STANZAS_PER_ROUND = 3000
 
 const everything = readPackageIndex()
@@ -55,7 +55,10 @@ async function once(input: readonly Stanza[]): Promise<void> {
   }
 }
 
-/** Runs one node with a topic for each round. The same producer works through all rounds. */
+/**
+ * Runs `rounds` rounds in which one node is killed and restarted during production. Each round has its own topic, and all rounds share one
+ * client.
+ */
 async function killLoop(rounds: number): Promise<void> {
   const node = await NodeProcess.start(join(dataDir, 'kill'))
   let killCount = 0

@@ -13,7 +13,7 @@ import type { Client, Launch, Peer, ServerProcess } from './peer.ts'
 import { redis, redisBenchmark } from './redis.ts'
 import { durabilityOf, tidemark } from './tidemark.ts'
 
-/** A server with one of its clients. */
+/** A combination of a server and a client, shown as one column of the results. */
 export interface Column {
   readonly name: string
   readonly peer: Peer
@@ -23,7 +23,7 @@ export interface Column {
 }
 
 const WARM_SECONDS = 0.3
-/** The JVM needs about half a minute of load to finish JIT compilation. */
+/** The duration of each warm-up run with a Java client. In total, the JVM needs about half a minute of load to finish JIT compilation. */
 const WARM_JAVA_SECONDS = 2.5
 
 export const COLUMNS: readonly Column[] = [
@@ -56,7 +56,7 @@ interface Batches {
 const BATCHES: readonly Batches[] = [1024, 100].flatMap((recordBytes) =>
   [64 * 1024, MIB].map((batchBytes) => ({ recordBytes, batchBytes })),
 )
-/** Warm-up rounds are not recorded. They also calibrate the number of records for a run of the requested duration. */
+/** The number of warm-up rounds. Their results are not reported, but calibrate how many records a run of the requested duration needs. */
 const WARM_ROUNDS = 4
 const FIRST_RATE = 30_000
 const TOPIC_BYTES_MAX = 1024 * MIB
@@ -191,7 +191,7 @@ export class Comparison {
     return client
   }
 
-  /** Resolves when the server accepts connections. */
+  /** Starts a server, and resolves when it accepts connections. */
   async #started({ port, start }: Launch): Promise<ServerProcess> {
     const server = start()
     this.#servers.push(server)
@@ -223,7 +223,7 @@ export class Comparison {
   }
 }
 
-/** Rotates the order by one position per round. */
+/** Returns `all` rotated by one position per round, so that each element takes a turn at going first. */
 function turns<T>(all: readonly T[], round: number): readonly T[] {
   const first = round % all.length
   return [...all.slice(first), ...all.slice(0, first)]

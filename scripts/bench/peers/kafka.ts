@@ -13,7 +13,7 @@ const classes = ['-cp', join(libraries, '*')]
 const JAVA = ['-server', '-XX:+UseG1GC', '-XX:MaxGCPauseMillis=20', '-XX:InitiatingHeapOccupancyPercent=35']
 const BROKER_HEAP = ['-Xmx1G', '-Xms1G']
 const TOOLS_HEAP = ['-Xmx512M']
-/** The tool's default of ten seconds is too short on a busy machine. */
+/** The timeout for Kafka's consumer performance tool. Its default of ten seconds is too short on a busy machine. */
 const READ_TIMEOUT_MS = 120_000
 const ERROR_CHARACTERS_MAX = 4000
 
@@ -43,7 +43,7 @@ export class KafkaTools {
   readonly #directory: string
   #errors = ''
 
-  /** `directory` holds the payload files. */
+  /** Starts the Java process. `directory` holds the payload files. */
   constructor(directory: string) {
     this.#directory = directory
     const program = join(import.meta.dirname, 'KafkaTools.java')
@@ -54,7 +54,10 @@ export class KafkaTools {
     this.#lines = createInterface(this.#child.stdout as NodeJS.ReadableStream)[Symbol.asyncIterator]()
   }
 
-  /** `settings` returns the topic settings, depending on whether writes must be fsynced before they are acknowledged. */
+  /**
+   * Returns a benchmark client for the server on `port`. `settings` returns the settings for new topics, given whether writes must be
+   * fsynced before they are acknowledged.
+   */
   client(port: number, settings: (isDurable: boolean) => readonly string[] = () => []): Client {
     const server = `127.0.0.1:${port}`
     const from = ['--bootstrap-server', server]
@@ -90,7 +93,7 @@ export class KafkaTools {
     this.#child.stdin?.end()
   }
 
-  /** Returns the command's output. */
+  /** Sends a command to the Java process, and returns its output. */
   async #run(...words: readonly (string | number)[]): Promise<string> {
     this.#child.stdin?.write(`${words.join(' ')}\n`)
     const text: string[] = []

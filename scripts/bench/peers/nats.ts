@@ -10,7 +10,7 @@ import { batched, outputOf, type Peer, ServerProcess } from './peer.ts'
 /** The server's maximum batch size. Without batches, each message has its own fsync, which is 25 times slower with 4,000 in flight. */
 const BATCH_MESSAGES_MAX = 1000
 const BATCHES_IN_FLIGHT = 4
-/** The client's default of five seconds is too short when a thousand messages are waiting for the disk. */
+/** The request timeout. The client's default of five seconds is too short when a thousand messages are waiting for the disk. */
 const TIMEOUT_MS = 60_000
 /** Number of messages to prefetch. The client's default of 100 suits small messages that take long to process. */
 const PULL_MESSAGES = 4000
@@ -36,7 +36,7 @@ export async function openLibrary(port: number): Promise<Library> {
   const connection = await connect({ servers: `127.0.0.1:${port}`, reconnect: false })
   const manager = await jetstreamManager(connection, { timeout: TIMEOUT_MS })
   const stream = jetstream(connection)
-  /** Returns a new object each time, because the client stores the message's headers in it. */
+  /** Returns new publish options for each message, because the NATS client stores the message's headers in the options object. */
   const publishOptions = (): { timeout: number } => ({ timeout: TIMEOUT_MS })
   return {
     createTopic: (topic) => manager.streams.add({ name: topic, subjects: [topic], storage: 'file', allow_atomic: true }),

@@ -18,7 +18,8 @@ export interface Library {
 }
 
 /**
- * Each entry loads a library and returns its connect function. Loading is separate because it takes longer than some servers need to start.
+ * The client libraries. Each entry loads one and returns its connect function. Loading is a separate step so that it is not timed: it takes
+ * longer than some servers need to start.
  */
 const LIBRARIES = {
   tidemark: async () => (await import('./tidemark.ts')).openLibrary,
@@ -26,7 +27,7 @@ const LIBRARIES = {
   redis: async () => (await import('./redis.ts')).openLibrary,
 } satisfies Readonly<Record<string, () => Promise<(port: number) => Promise<Library>>>>
 
-/** The client connects on the first call. */
+/** Starts a child process that runs `library`, and returns a proxy for it. The library connects to the server on the first call. */
 export async function nodeClient(library: keyof typeof LIBRARIES, port: number): Promise<Client> {
   const child = fork(import.meta.filename, [library, String(port)])
   const ended = once(child, 'exit').then(() => [{ error: 'the client ended' }])

@@ -5,7 +5,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 
 export interface Peer {
   readonly name: string
-  /** Returns undefined if the server is not installed. */
+  /** Returns the server's version, or undefined if it is not installed. */
   version(): string | undefined
   /** The server setting that enables fsync before acknowledgement. Undefined if that is not a server-wide setting. */
   readonly syncing: string | undefined
@@ -14,7 +14,7 @@ export interface Peer {
 }
 
 export interface Launch {
-  /** On 127.0.0.1. */
+  /** The port on 127.0.0.1 that the server listens on. */
   readonly port: number
   start(): ServerProcess
 }
@@ -29,9 +29,9 @@ export interface Load {
 export interface Client {
   createTopic(topic: string, isDurable: boolean): Promise<unknown>
   deleteTopic(topic: string): Promise<unknown>
-  /** Returns records/s, measured until the last record is acknowledged. */
+  /** Produces the load, and returns the throughput in records/s, measured until the last record is acknowledged. */
   produce(topic: string, load: Load): Promise<number>
-  /** Returns records/s, reading from the start of the topic. */
+  /** Consumes the topic from its start, and returns the throughput in records/s. */
   consume(topic: string, load: Load): Promise<number>
   /** Returns the median latency in ms of `count` sequential sends of one 1 KiB record. */
   send(topic: string, count: number): Promise<number>
@@ -81,7 +81,7 @@ export class ServerProcess {
 
 const OUTPUT_CHARACTERS_MAX = 2000
 const STOP_TIMEOUT_MS = 20_000
-/** The same on every Linux platform that Node.js supports. */
+/** The unit of the CPU times in /proc/PID/stat. It is the same on every Linux platform that Node.js supports. */
 const TICKS_PER_SECOND = 100
 
 /** The pids of a process and its descendants. */

@@ -10,7 +10,7 @@ const WORKERS = 100
 const JOBS_EACH = 10
 const SEND_AT_ONCE = 1000
 const JOB_BYTES = 200
-/** Long, because NATS blocks all requests while it waits for the disk. */
+/** The request timeout. It is long because NATS blocks all requests while it waits for the disk. */
 const TIMEOUT_MS = 60_000
 
 /** Creates a queue, and resolves when `count` jobs have been sent and acknowledged. */
@@ -23,7 +23,7 @@ async function sendAll(count: number, send: (count: number) => Promise<unknown>)
   for (let sent = 0; sent < count; sent += SEND_AT_ONCE) await send(Math.min(SEND_AT_ONCE, count - sent))
 }
 
-/** `all` resolves when `done` has been called `count` times. */
+/** Creates a countdown latch: `all` resolves when `done` has been called `count` times. */
 function countdown(count: number): { readonly all: Promise<void>; done(): void } {
   const { promise, resolve } = Promise.withResolvers<void>()
   let left = count
@@ -129,7 +129,7 @@ const LIBRARIES = { tidemark: openTidemark, bullmq: openBullmq, nats: openNats, 
 export type QueueLibrary = keyof typeof LIBRARIES
 
 export interface QueueClient {
-  /** Returns jobs/s. */
+  /** Sends and processes `count` jobs, and returns the throughput in jobs/s. */
   run(queue: string, count: number): Promise<number>
   close(): void
 }

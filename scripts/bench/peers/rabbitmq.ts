@@ -4,10 +4,10 @@ import { existsSync } from 'node:fs'
 import { freePort } from '../../../test/support/node-process.ts'
 import { outputOf, type Peer, ServerProcess } from './peer.ts'
 
-/** The script behind Debian's wrapper command, which would require a dedicated user. */
+/** The server script itself. Debian's wrapper command is bypassed, because it would require a dedicated user. */
 const PROGRAM = '/usr/lib/rabbitmq/bin/rabbitmq-server'
 
-/** Also stops epmd, the Erlang port mapper that the server starts. */
+/** A RabbitMQ server process. Stopping it also stops epmd, the Erlang port mapper that the server starts. */
 class RabbitProcess extends ServerProcess {
   readonly #environment: Readonly<Record<string, string>>
 

@@ -7,7 +7,7 @@ import { valuesOf } from '../workload.ts'
 import type { Library } from './node-client.ts'
 import { batched, type Client, outputOf, type Peer, ServerProcess } from './peer.ts'
 
-/** Each `redis-benchmark` connection has one batch in flight, so the total matches a Kafka producer. */
+/** The number of `redis-benchmark` connections. Each has one batch in flight, so five match the in-flight requests of a Kafka producer. */
 const CONNECTIONS = 5
 /** Maximum commands per batch. Larger batches are no faster. */
 const BATCH_COMMANDS_MAX = 1000
@@ -30,7 +30,7 @@ export const redis: Peer = {
 const run = promisify(execFile)
 
 export function redisBenchmark(port: number): Client {
-  /** Returns requests/s, then the mean, minimum and median latency in ms. */
+  /** Runs `redis-benchmark`. Returns requests/s, then the mean, minimum and median latency in ms. */
   const benchmark = async (count: number, connections: number, pipelined: number, ...command: string[]): Promise<number[]> => {
     const flags = ['-p', port, '-n', count, '-c', connections, '-P', pipelined].map(String)
     const { stdout } = await run('redis-benchmark', [...flags, '--csv', ...command], { maxBuffer: 1 << 24 })
@@ -62,7 +62,7 @@ export function redisBenchmark(port: number): Client {
 
 export async function openLibrary(port: number): Promise<Library> {
   const client = createClient({ socket: { host: '127.0.0.1', port, reconnectStrategy: false } })
-  client.on('error', () => {}) // failed commands reject
+  client.on('error', () => {}) // errors surface as rejected commands
   await client.connect()
   const binary = client.withTypeMapping({ [RESP_TYPES.BLOB_STRING]: Buffer })
   return {

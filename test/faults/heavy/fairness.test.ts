@@ -8,7 +8,7 @@ import { showFigures, usePlace, valuesIn } from '../support.ts'
 
 const place = usePlace()
 
-/** Records that another application produces, with full replication, and consumes during the flood. */
+/** The number of records that a second application produces and consumes while the first client floods the node. */
 const OTHERS = 200
 const HOT_RECORDS = 500
 
@@ -35,7 +35,7 @@ async function isWhole(tm: Tidemark): Promise<void> {
     await expect.poll(async () => (await partitionOf(tm, topic)).isr.length, { timeout: 30_000 }).toBe(3)
 }
 
-/** Another application, which produces to the other topic and consumes all of its records. */
+/** Runs a second application, which produces to the topic `other` and consumes all of its records. */
 async function others(addresses: readonly string[]): Promise<void> {
   const tm = await place.connect(addresses)
   const following = (async () => {

@@ -8,9 +8,9 @@ const MIB = 1024 * 1024
 const LIMIT_BYTES = 256 * MIB
 const PARTITIONS = 1000
 const PRODUCERS = 4
-/** Each record is 1 MiB. */
+/** The total number of records to send. Each is 1 MiB. */
 const RECORDS = 128
-/** V8 heap limit, for the memory that no setting bounds. */
+/** The V8 heap limit, which caps the memory that no node setting limits. */
 const HEAP_MIB = 96
 
 /** Node settings for this memory limit. */

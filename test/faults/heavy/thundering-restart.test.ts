@@ -14,7 +14,8 @@ const CLIENTS = 200
 /** Timeout for operations that involve all partitions or all clients, on a loaded machine. */
 const PATIENCE_MS = 180_000
 /**
- * How long the port drops connections before the node restarts, and the maximum number of attempts per client in that time, with backoff.
+ * REFUSING_MS is how long the port drops connections before the node restarts. ATTEMPTS_MAX limits the connection attempts per client in
+ * that time, which backoff must keep low.
  */
 const REFUSING_MS = 3000
 const ATTEMPTS_MAX = 30
@@ -89,7 +90,10 @@ it(`E12 after a node with ${PARTITIONS} partitions and ${CLIENTS} clients is kil
   )
   const working = clients.map((client) => client.work(stop.signal))
   const reading = clients.map((client) => client.follow(stop.signal))
-  /** Waits until every client satisfies `isThere`. A failure lists the others, with their acknowledged and read counts. */
+  /**
+   * Waits until every client satisfies `isThere`. On a timeout, the error lists the clients that do not, with their acknowledged and read
+   * counts.
+   */
   const everyone = (isThere: (client: Client) => boolean): Promise<void> =>
     expect
       .poll(

@@ -1,4 +1,4 @@
-/** Scenes for the admin APIs: topics, configs, reassignments and log directories. */
+/** Comparison scenarios for the admin APIs: topics, configs, reassignments and log directories. */
 import { type Draft, type Message, NO_ID } from '../../../broker/transport/kafka/schema.ts'
 import {
   ALTER_CONFIGS,
@@ -208,7 +208,7 @@ export async function changingConfigs(side: Side): Promise<void> {
   }
 }
 
-/** Describes the settings that the scenes modify. */
+/** Sends a DescribeConfigs request for the topic settings that the scenarios modify. */
 async function own(side: Side, resourceName: string, what: string): Promise<void> {
   const names = ['retention.ms', 'segment.ms', 'cleanup.policy', 'flush.ms']
   await side.ask(DESCRIBE_CONFIGS, 4, what, { resources: [{ resourceType: TOPIC, resourceName, configurationKeys: names }] })

@@ -3,7 +3,10 @@ import { BatchBuilder, type ProducerStamp } from '../../../protocol/batch-builde
 import { updateChecksum, writeInt64 } from '../../../protocol/batch-header.ts'
 import type { CompressionName } from '../../../protocol/compression.ts'
 
-/** Far enough in the past that clock differences do not matter, and recent enough that retention does not apply. */
+/**
+ * The timestamp of the test records. It is far enough in the past that clock differences do not matter, and recent enough that retention
+ * does not apply.
+ */
 export const TIME_MS = Date.now() - 60_000
 
 const AT = { length: 8, magic: 16, crc: 17, attributes: 21, lastOffsetDelta: 23, baseTimestamp: 27, maxTimestamp: 35 } as const
@@ -73,7 +76,7 @@ export function oddBatches(): readonly (readonly [what: string, batch: Buffer])[
   ]
 }
 
-/** Batches that only one of the two servers accepts. */
+/** Batches that Kafka accepts and tidemark rejects, or the reverse. */
 export function disputedBatches(): readonly (readonly [what: string, batch: Buffer])[] {
   return [
     ['a byte too many', Buffer.concat([batchOf(), Buffer.alloc(1)])],
@@ -85,7 +88,7 @@ export function disputedBatches(): readonly (readonly [what: string, batch: Buff
   ]
 }
 
-/** The encoding that some clients use for records without a timestamp. */
+/** Builds a batch with the timestamp -1, which some clients use for records without a timestamp. */
 function noTimestamp(): Buffer {
   return changed(
     (batch) => writeInt64(batch, -1, AT.baseTimestamp),

@@ -1,4 +1,4 @@
-/** Scenes for the discovery APIs, and for malformed frames. */
+/** Comparison scenarios for the discovery APIs, and for malformed frames. */
 import { type Draft, NO_ID, type Schema } from '../../../broker/transport/kafka/schema.ts'
 import { FETCH, PRODUCE } from '../../../broker/transport/kafka/schemas/data.ts'
 import { LIST_GROUPS } from '../../../broker/transport/kafka/schemas/groups.ts'
@@ -24,7 +24,7 @@ export async function metadata(side: Side): Promise<void> {
       await ask('an unknown topic', ['unknown'])
       await ask('bad names', ['', 'a/b', '..', 'x'.repeat(250)])
     }
-    // In version 0, an empty list requests all topics, and the two servers have different internal topics.
+    // Skip version 0, in which an empty list requests all topics: Kafka and tidemark have different internal topics.
     if (version > 0) await ask('no topic', [])
     if (version < 12) continue
     await ask('a topic by its id', [null])

@@ -1,4 +1,4 @@
-/** Scenes for produce, fetch, and offset and epoch lookups. */
+/** Comparison scenarios for produce, fetch, and offset and epoch lookups. */
 import type { Draft, Message } from '../../../broker/transport/kafka/schema.ts'
 import { DELETE_RECORDS } from '../../../broker/transport/kafka/schemas/admin.ts'
 import { FETCH, INIT_PRODUCER_ID, LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, PRODUCE } from '../../../broker/transport/kafka/schemas/data.ts'
@@ -61,7 +61,7 @@ export async function produce(side: Side): Promise<void> {
   }
 }
 
-/** Retries, because Kafka cannot allocate producer ids immediately after start-up. */
+/** Allocates a producer id. Retries, because Kafka cannot allocate producer ids immediately after start-up. */
 async function newProducer(side: Side): Promise<number> {
   const client = await side.connection()
   let id = -1

@@ -15,7 +15,7 @@ export interface Difference {
   readonly ours: string
 }
 
-/** Fields that depend on the machine, the time or the server's own choice. */
+/** Response fields that are not compared, because they depend on the machine, the time or the server's own choice. */
 const LEFT_OUT = new Set([
   'throttleTimeMs',
   'host',
@@ -47,7 +47,7 @@ export function differencesOf(kafka: readonly Exchange[], ours: readonly Exchang
   const found = new Map<string, Difference>()
   for (const [at, exchange] of kafka.entries()) {
     const own = ours[at]
-    // The scene was aborted on one of the servers.
+    // The requests no longer correspond, because the scenario was aborted on one of the servers.
     if (own?.what !== exchange.what) break
     for (const leaf of leavesOf(exchange.answer, own.answer)) add(found, exchange, leaf)
   }
@@ -83,7 +83,10 @@ function plain(value: unknown, ids: Map<unknown, string>, field = ''): unknown {
   return label
 }
 
-/** Record timestamps are shown relative to `TIME_MS`. Timestamps from a server's clock become a placeholder. */
+/**
+ * Normalizes a timestamp for comparison. A test record's timestamp is shown relative to `TIME_MS`, and one from a server's clock becomes a
+ * placeholder.
+ */
 function timeOf(timeMs: number): string | number {
   const afterMs = timeMs - TIME_MS
   if (timeMs <= 0) return timeMs

@@ -2,13 +2,13 @@
 import type { Difference } from './differences.ts'
 
 export interface Explained {
-  /** One or several APIs. Undefined matches all. */
+  /** The APIs that this explanation applies to. Undefined matches all. */
   readonly api?: string | readonly string[]
   /** Matches the description of the request. Undefined matches all. */
   readonly what?: RegExp
   /** Matches the path of the field in the response. Undefined matches all. */
   readonly field?: RegExp
-  /** The node's value for the field. Undefined matches all. */
+  /** Matches tidemark's value for the field. Undefined matches all. */
   readonly ours?: string
   readonly reason: string
 }

@@ -1,4 +1,4 @@
-/** Scenes for classic consumer groups and their offsets. */
+/** Comparison scenarios for classic consumer groups and their offsets. */
 import { writeAssignment, writeSubscription } from '../../../broker/groups/consumer-protocol.ts'
 import type { Draft, Message } from '../../../broker/transport/kafka/schema.ts'
 import {

@@ -25,11 +25,11 @@ export interface Sending {
   readonly via?: string
 }
 
-/** Generous, because a JVM is slow on a busy machine. */
+/** How long to wait for a server to become ready. It is generous, because a JVM is slow on a busy machine. */
 const READY_MS = 600_000
 const CLOSED = 'the connection is ended'
 
-/** No request in the scenes is a long poll that lasts this long. */
+/** How long to wait before a request counts as unanswered. No long poll in the scenarios lasts this long. */
 const RESPONSE_TIMEOUT_MS = 20_000
 const SILENT = 'no answer'
 
@@ -54,7 +54,10 @@ export class Side {
     await this.untilReady()
   }
 
-  /** Resolves with the response, or with undefined if the connection closed or the response was invalid. */
+  /**
+   * Sends a request and records the exchange. Resolves with the response, or with undefined if the connection closed or the response was
+   * invalid.
+   */
   async ask<const S extends Schema>(
     schema: S,
     version: number,
@@ -84,7 +87,10 @@ export class Side {
     }
   }
 
-  /** Sends a frame that may get no response, followed by an ApiVersions request to detect whether it did. */
+  /**
+   * Sends a frame that may get no response, and records whether it got one. An ApiVersions request follows the frame, so that no timeout is
+   * needed to find out.
+   */
   async tell(schema: Schema, version: number, what: string, frame: Buffer): Promise<void> {
     const exchange = this.note(schema, version, what)
     const client = await RawClient.connect(this.#port)

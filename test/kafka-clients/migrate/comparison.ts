@@ -1,14 +1,17 @@
 /** Compares a topic or a group on Kafka with its copy on tidemark. Each difference is one sentence. */
 import type { Partitions, Settings, StoredRecord } from './java-client.ts'
 
-/** Everything that a migration preserves. Offsets change. */
+/** Serializes the parts of a record that a migration preserves. The offset is omitted, because it changes. */
 function contentOf(record: StoredRecord | undefined): string {
   if (record === undefined) return 'no record'
   const { key, value, headers, timestamp } = record
   return JSON.stringify({ key, value, headers, timestamp })
 }
 
-/** The clusters compact at different times, so only the latest record of each key, tombstones included, is on both. */
+/**
+ * Keeps only the latest record of each key, including tombstones. The clusters compact at different times, so only these records are
+ * certain to be on both.
+ */
 export function latestPerKey(partitions: Partitions): Partitions {
   return partitions.map((records) => {
     const latest = new Map(records.map((record) => [record.key, record]))
@@ -35,7 +38,10 @@ export interface DifferingDefault {
   readonly tidemark: string
 }
 
-/** Compares effective values. A setting may differ only if the topic inherits it and the page documents both values. */
+/**
+ * Compares the effective settings of a topic on the two clusters. A setting may differ only if the topic inherits it and the migration
+ * guide documents both defaults.
+ */
 export function compareSettings(source: Settings, target: Settings, documented: readonly DifferingDefault[]): string[] {
   return Object.entries(source).flatMap(([name, { value, isInherited }]) => {
     const actual = target[name]?.value
@@ -53,7 +59,10 @@ export interface Resumption {
   readonly redelivered: number
 }
 
-/** `committed` has the group's offsets on Kafka by partition, and `received` the records that it then read from tidemark. */
+/**
+ * Counts the records that a group skipped or received again after the migration. `committed` has the group's offsets on Kafka by partition,
+ * and `received` the records that it then read from tidemark.
+ */
 export function compareResumption(source: Partitions, committed: readonly number[], received: Partitions): Resumption {
   const total = { unconsumed: 0, skipped: 0, redelivered: 0 }
   for (const [partition, records] of source.entries()) {

@@ -1,4 +1,4 @@
-/** The two clusters of a migration on 127.0.0.1, and a shell in which the commands of the page run against them. */
+/** The two clusters of a migration on 127.0.0.1, and a shell that runs the commands of docs/migrating-from-kafka.md against them. */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setDefaultCACertificates } from 'node:tls'
@@ -13,14 +13,14 @@ import { BROKER_SETTINGS } from './source-data.ts'
 
 const CLI = join(import.meta.dirname, '../../../cli/tidemark.mjs')
 
-/** Maven has the classes of Kafka's tools, but not the scripts that start them. */
+/** The main class of each of Kafka's shell scripts. Maven provides the classes, but not the scripts that start them. */
 const KAFKA_TOOLS = {
   'kafka-configs.sh': 'kafka.admin.ConfigCommand',
   'kafka-get-offsets.sh': 'org.apache.kafka.tools.GetOffsetShell',
   'connect-mirror-maker.sh': 'org.apache.kafka.connect.mirror.MirrorMaker',
 }
 
-/** The contents of the page's password files. `MIRROR_PASSWORD` is the placeholder in its MirrorMaker configuration. */
+/** The contents of the migration guide's password files. `MIRROR_PASSWORD` is the placeholder in the guide's MirrorMaker configuration. */
 export const PASSWORDS = { mirror: 'MIRROR_PASSWORD', app: 'APP_PASSWORD' }
 
 const quoted = (word: string): string => `'${word.replaceAll("'", `'\\''`)}'`
@@ -29,7 +29,7 @@ export class Environment {
   page!: Page
   cluster!: ClusterProcess
   source!: JavaClient
-  /** Authenticates as the super user. */
+  /** A Java client for the tidemark cluster, authenticated as the superuser. */
   target!: JavaClient
   readonly #directory: string
   readonly #installation: string
@@ -59,12 +59,12 @@ export class Environment {
     this.#writeTools()
   }
 
-  /** Runs the shell commands of a section of the page. Rejects if one fails. */
+  /** Runs the shell commands in a section of the migration guide. Rejects if one fails. */
   follow(heading: string): Promise<string> {
     return run(this.#directory, 'bash', this.#writeScript(heading, this.page.code(heading, 'sh')))
   }
 
-  /** Starts MirrorMaker with the configuration and the command in a section of the page. */
+  /** Starts MirrorMaker with the configuration and the command in a section of the migration guide. */
   startMirrorMaker(heading: string): StartedProcess {
     this.#write('mm2.properties', this.page.code(heading, 'properties'))
     return this.#launch('mirror-maker', ['bash', this.#writeScript(heading, `exec ${this.page.code(heading, 'sh')}`)])
@@ -77,7 +77,7 @@ export class Environment {
     return connect(this.cluster.addresses, auth === undefined ? admin : { tls: { ca }, auth })
   }
 
-  /** Synchronous, so that an exit handler can call it. */
+  /** Kills all started processes. It is synchronous, so that an exit handler can call it. */
   kill(): void {
     for (const process of this.#processes) if (process.isRunning) process.signal('SIGKILL')
   }
@@ -92,7 +92,7 @@ export class Environment {
 
   async #startTidemark(): Promise<ClusterProcess> {
     await run(this.#directory, process.execPath, CLI, 'cert', 'create', '--out', 'certs', '--host', '127.0.0.1')
-    // For the readiness checks.
+    // Trust the test CA in this process, so that its HTTPS readiness checks succeed.
     setDefaultCACertificates([this.#read('certs/ca.pem')])
     const cluster = await ClusterProcess.prepare(this.#directory, ['127.0.0.1', '127.0.0.1', '127.0.0.1'], {
       TIDEMARK_TLS_CA: this.#path('certs/ca.pem'),
@@ -111,7 +111,7 @@ export class Environment {
     return cluster
   }
 
-  /** Puts the programs that the page calls into `bin`. */
+  /** Writes a wrapper script into `bin` for each program that the migration guide calls. */
   #writeTools(): void {
     const tls = ['--tls-ca', 'certs/ca.pem', '--tls-cert', 'certs/admin.pem', '--tls-key', 'certs/admin.key']
     const tools = Object.entries(KAFKA_TOOLS).map(([name, mainClass]) => [name, javaCommand(this.#installation, mainClass)] as const)

@@ -54,7 +54,7 @@ interface Requests {
   alter: { request: { settings: Readonly<Record<string, string>> }; result: null }
   produce: { request: Write; result: null }
   deleteRecords: { request: { before: number }; result: null }
-  /** Commits the offset `lag` before the end of each partition. Returns the offsets by partition. */
+  /** Commits, for each partition, the offset that is `lag` records before its end. Returns the offsets by partition. */
   commit: { request: { group: string; lag: number }; result: readonly number[] }
   settings: { request: object; result: Settings }
   /** Reads with `isolation.level=read_committed`. */

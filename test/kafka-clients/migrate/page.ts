@@ -9,7 +9,7 @@ export class Page {
   readonly #text = readFileSync(PAGE, 'utf8')
   readonly #addresses: Readonly<Record<string, string>>
 
-  /** `addresses` maps each example host of the page to a local `host:port`. */
+  /** `addresses` maps each example host in the migration guide to a local `host:port`. */
   constructor(addresses: Readonly<Record<string, string>>) {
     this.#addresses = addresses
   }

@@ -1,4 +1,7 @@
-/** Waits for MirrorMaker by the criteria of the page: its positions in `mm2-offsets.kafka.internal`, and the lag of the groups. */
+/**
+ * Waits for MirrorMaker to catch up, by the migration guide's criteria: its positions in `mm2-offsets.kafka.internal`, and the lag of the
+ * groups.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Tidemark, TidemarkError } from '../../../client/index.ts'
 import type { StartedProcess } from '../../support/started-process.ts'
@@ -8,7 +11,7 @@ import type { SourceGroup } from './source-data.ts'
 const TIMEOUT_MS = 300_000
 const POLL_INTERVAL_MS = 1000
 
-/** Polls until `pending` returns nothing. Rejects with what was still pending if MirrorMaker exits or the wait times out. */
+/** Polls until `pending` returns an empty list. Rejects with the remaining items if MirrorMaker exits or the wait times out. */
 export async function waitFor(mirrorMaker: StartedProcess, pending: () => Promise<readonly string[]>): Promise<void> {
   const deadlineMs = performance.now() + TIMEOUT_MS
   for (;;) {
@@ -38,7 +41,10 @@ export async function uncopiedPartitions(tm: Tidemark, source: ReadonlyMap<strin
   )
 }
 
-/** The groups that lack a translated offset, or that have no lag on Kafka but some on tidemark. Empty partitions get no offset. */
+/**
+ * The groups whose offsets MirrorMaker has not finished translating: an offset is missing, or the group has no lag on Kafka but some on
+ * tidemark. Empty partitions are ignored, because they get no offset.
+ */
 export async function untranslatedGroups(tm: Tidemark, groups: readonly SourceGroup[]): Promise<string[]> {
   const pending: string[] = []
   for (const { group, topic, lag } of groups) {

@@ -6,7 +6,7 @@ const DAY_MS = 86_400_000
 const MIB = 1024 * 1024
 
 export const BROKER_SETTINGS = [
-  // MirrorMaker does not copy this setting. The page carries it over.
+  // MirrorMaker does not copy this broker setting. A step of the migration guide applies it to tidemark.
   'log.retention.hours=720',
   'log.cleaner.backoff.ms=500',
   'log.cleaner.dedupe.buffer.size=8388608',
@@ -146,7 +146,10 @@ export const TOPICS: readonly SourceTopic[] = [
 /** Records deleted before the migration, so that the offsets of the two clusters differ. */
 export const DELETED = { topic: 'orders', before: 100 }
 
-/** Applied after the history is written, as if the history had aged beyond the limit. */
+/**
+ * A limit on the age of record timestamps. It is applied after the old records are written, to simulate records that have since aged beyond
+ * the limit.
+ */
 export const TIMESTAMP_LIMIT = { topic: 'readings', settings: { 'message.timestamp.before.max.ms': '3600000' } }
 
 export interface SourceGroup {
@@ -154,7 +157,7 @@ export interface SourceGroup {
   readonly topic: string
   /** Distance of the committed offset from the end of each partition. */
   readonly lag: number
-  /** The group committed for the last time before MirrorMaker started. */
+  /** True if the group made its last commit before MirrorMaker started. */
   readonly isIdle?: boolean
 }
 

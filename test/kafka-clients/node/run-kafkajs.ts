@@ -40,8 +40,8 @@ await obey((brokers) => {
     async produce(topic) {
       const producer = kafka.producer({ idempotent: true, createPartitioner: Partitioners.DefaultPartitioner })
       await producer.connect()
-      // Send to one partition per call. After a failover, kafkajs skips nodes that already responded to the same call, even for partitions
-      // that they now lead, and still reports success.
+      // Send to one partition per call, to avoid a kafkajs bug. When it retries after a failover, it skips nodes that already responded to
+      // the same call, even for partitions that they now lead, and still reports success.
       for await (const lines of portions()) for (const line of lines) await producer.send({ topic, messages: [line] })
       await producer.disconnect()
     },
