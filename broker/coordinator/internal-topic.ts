@@ -18,11 +18,11 @@ export interface InternalTopicParts {
   readonly name: string
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'send'>
-  /** The partition count. It never changes, because keys would hash to other partitions. */
+  /** The partition count. It never changes after creation, because existing keys would then hash to other partitions. */
   readonly partitions: number
   /** The replication factor. 0 derives it from the size of the cluster. */
   readonly replicas: number
-  /** The number of configured voters if they are also brokers, or 0 if the controllers are dedicated. */
+  /** The number of configured controller quorum voters, if the controllers are also brokers. 0 if the controllers are dedicated. */
   readonly votersCount: number
 }
 
@@ -55,7 +55,7 @@ export class InternalTopic {
     return this.#parts.view.image.topics.get(this.name)
   }
 
-  /** Undefined if the topic does not exist yet. */
+  /** Returns the partition that the key hashes to, or undefined if the topic does not exist yet. */
   partitionOf(key: string): KeyPartition | undefined {
     const topic = this.metadata
     if (topic === undefined) return undefined
@@ -64,8 +64,8 @@ export class InternalTopic {
   }
 
   /**
-   * Creates the topic if it does not exist. Resolves when the topic is in this node's metadata, with true if it was missing before. Rejects
-   * with `COORDINATOR_NOT_AVAILABLE` if it cannot be created now.
+   * Creates the topic if it does not exist, and waits until the topic is in this node's metadata. Returns true if the topic was missing
+   * before the call. Rejects with `COORDINATOR_NOT_AVAILABLE` if the topic cannot be created now.
    */
   async ensure(): Promise<boolean> {
     if (this.metadata !== undefined) return false
@@ -101,8 +101,8 @@ export class InternalTopic {
   }
 
   /**
-   * The number of voters that have not registered as brokers yet. They are counted so that a cluster that is still starting does not get a
-   * single replica.
+   * The number of quorum voters that have not registered as brokers yet. They count as brokers when the replication factor is chosen, so
+   * that a cluster that is still starting does not create the topic with a single replica.
    */
   async #unregisteredVoterCount(): Promise<number> {
     const { view, controller, votersCount } = this.#parts

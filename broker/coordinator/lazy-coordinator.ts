@@ -16,12 +16,12 @@ export class LazyCoordinator<Coordinator extends { close(reason: TidemarkError):
     this.#lazy = new Lazy(create)
   }
 
-  /** Undefined until loaded. */
+  /** The coordinator, or undefined if it has not been loaded yet. */
   get present(): Coordinator | undefined {
     return this.#present
   }
 
-  /** The caller must have awaited `load`. */
+  /** The coordinator. Throws if `load` has not completed yet. */
   get loaded(): Coordinator {
     invariant(this.#present !== undefined, 'a coordinator is loaded before it is used')
     return this.#present

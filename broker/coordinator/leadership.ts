@@ -12,7 +12,10 @@ import type { InternalTopic } from './internal-topic.ts'
 /** The interval for calling `onTick` and for reloading failed shards. */
 const TICK_MS = 100
 
-/** The interval for checking leadership without a metadata change. This finds partitions whose log was opened late. */
+/**
+ * The interval of the periodic leadership check, which runs even if the metadata has not changed. It finds partitions whose log was opened
+ * after the previous check.
+ */
 const REVIEW_PERIOD_MS = 60_000
 
 export interface OpenedShard<S> {
@@ -29,7 +32,7 @@ export interface LeadershipParts<S> {
   readonly view: MetadataView
   readonly partitions: Pick<PartitionRegistry, 'peekById' | 'opened'>
   readonly topic: InternalTopic
-  /** What the shards store, such as `groups`. Used in log events and errors. */
+  /** The plural name of the entities that the shards store, such as `groups`. Used in log events and errors. */
   readonly plural: string
   /** Creates a shard and starts loading it. Must not call `fail` before it returns. */
   readonly open: (partition: Partition, fail: FailShard) => OpenedShard<S>
@@ -48,7 +51,7 @@ interface Slot<S> extends OpenedShard<S> {
 
 export class Leadership<S extends { close(reason: TidemarkError): void }> {
   readonly #parts: LeadershipParts<S>
-  /** By partition number. */
+  /** The open shards, by partition number. */
   readonly #slots = new Map<number, Slot<S>>()
   readonly #unsubscribe: () => void
   readonly #review: Timer
@@ -60,7 +63,7 @@ export class Leadership<S extends { close(reason: TidemarkError): void }> {
     this.#parts = parts
     const { runtime, view, topic } = parts
     this.#unsubscribe = view.subscribe((_image, { changedTopics, removedTopics }) => {
-      // Check after a change to any topic, because a partition may have been opened since the last check.
+      // Check leadership after a change to any topic, because a partition's log may have been opened since the last check.
       if (changedTopics.length + removedTopics.length > 0) this.#reviewSoon()
       if (changedTopics.some(({ name }) => name === topic.name)) this.#reviewWhenOpened()
     })
@@ -79,7 +82,7 @@ export class Leadership<S extends { close(reason: TidemarkError): void }> {
     return [...this.#slots.keys()]
   }
 
-  /** Undefined if this node does not lead the partition. */
+  /** Returns the shard of a partition, or undefined if this node does not lead the partition. */
   find(number: number): S | undefined {
     const slot = this.#slots.get(number)
     if (slot === undefined || !isCurrent(slot)) this.review()
@@ -126,7 +129,7 @@ export class Leadership<S extends { close(reason: TidemarkError): void }> {
     return led
   }
 
-  /** Defers the check by one event loop turn, so that the partitions apply the metadata change first. */
+  /** Schedules a leadership check for the next event loop turn, so that the local partitions apply the metadata change first. */
   #reviewSoon(): void {
     if (this.#isReviewDue) return
     this.#isReviewDue = true
@@ -136,7 +139,9 @@ export class Leadership<S extends { close(reason: TidemarkError): void }> {
     })
   }
 
-  /** Checks again once the logs of newly assigned partitions are open, so that their shards start without a request. */
+  /**
+   * Checks leadership again once the logs of newly assigned partitions are open, so that their shards load without waiting for a request.
+   */
   #reviewWhenOpened(): void {
     const { runtime, partitions, topic } = this.#parts
     runtime.timers.nextTurn(() => void partitions.opened([topic.name]).then(() => this.review()))

@@ -18,12 +18,12 @@ const REPLAY_STEP_BYTES = 1024 * 1024
 /** The delay before checking again whether the replayed records are committed. */
 const RETRY_MS = 100
 
-/** An allowance for the batch header. */
+/** Bytes added to a batch's estimated size to cover the batch header. */
 const BATCH_OVERHEAD_BYTES = 1024
 
 export interface EncodedRecord {
   readonly key: Buffer
-  /** Null is a tombstone. */
+  /** The record value. Null is a tombstone, which deletes the key. */
   readonly value: Buffer | null
 }
 
@@ -36,8 +36,8 @@ export interface ShardLog {
    */
   whenCommitted(offset: number, reached: Reached): void
   /**
-   * Calls `apply` for each record in order. Resolves with the offset after the last record once all are committed. Rejects if the log
-   * cannot be read, or if replayed records are rolled back. Stops early when `shouldStop` returns true.
+   * Reads the log from its start and calls `apply` for each record. Once all these records are committed, resolves with the offset after
+   * the last one. Rejects if the log cannot be read, or if replayed records are rolled back. Stops early when `shouldStop` returns true.
    */
   replay(apply: (key: Buffer | null, value: Buffer | null) => void, shouldStop: () => boolean): Promise<number>
 }
@@ -55,7 +55,10 @@ export class PartitionShardLog implements ShardLog {
     this.#leaderEpoch = partition.leaderEpoch
   }
 
-  /** If `producer` identifies a duplicate batch, nothing is written, and the offset after the original batch is returned. */
+  /**
+   * Appends `records` as one batch, and returns the offset after the last one. If the producer id and sequence number in `producer` show
+   * that the batch is a duplicate, writes nothing and returns the offset after the original batch.
+   */
   append(records: readonly EncodedRecord[], producer: ProducerStamp = NO_PRODUCER): number {
     const partition = this.#partition
     partition.checkLeadership(this.#leaderEpoch)
@@ -86,9 +89,9 @@ export class PartitionShardLog implements ShardLog {
       }
       await new Promise<void>((resolve) => this.#runtime.timers.nextTurn(resolve))
     }
-    // Records are not committed while the ISR is too small.
+    // Wait until the replayed records are committed, which cannot happen while the ISR is too small.
     while (!shouldStop() && !(await this.#isCommitted(endOffset))) {
-      // Applied records were rolled back, for example because the disk is full.
+      // Records that were already replayed have been rolled back, for example because the disk is full.
       if (log.logEndOffset < endOffset)
         throw new TidemarkError('STORAGE_FAILED', 'records were rolled back while the log was being replayed')
     }

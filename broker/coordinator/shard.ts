@@ -11,7 +11,10 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { EncodedRecord, ShardLog } from './shard-log.ts'
 
-/** The maximum number of responses waiting for a commit. One fsync of a few milliseconds serves all of them, so the wait is short. */
+/**
+ * The maximum number of responses that may wait for their records to be committed. The wait is short, because one fsync of a few
+ * milliseconds commits the records of all waiting responses.
+ */
 const WAITING_MAX = 20_000
 
 /** The maximum number of records per batch in `changeInPieces`. */
@@ -24,9 +27,12 @@ const RECORDS_PER_BATCH_MAX = 2000
 export interface Entity<StateRecord> {
   /** The offset after the entity's last record. Only the shard sets it. */
   writtenOffset: number
-  /** The entity's version: the offset after its last change without `isProgress`. Only the shard sets it. */
+  /**
+   * The entity's version: the log offset after its last change, not counting routine progress (`Decision.isProgress`). Only the shard sets
+   * it.
+   */
   changedOffset: number
-  /** The entity has no persistent state and is not in use, so the shard may drop it. */
+  /** True if the entity has no persistent state and is not in use, so that the shard may drop it from memory. */
   readonly isGone: boolean
   /** Applies one record, new or replayed. This is the only way in which the persistent state changes. */
   apply(record: StateRecord): void
@@ -45,18 +51,19 @@ export interface EntityKind<E extends Entity<StateRecord>, StateRecord> {
   readonly create: (key: string) => E
   readonly keyOf: (record: StateRecord) => string
   readonly encode: (record: StateRecord) => EncodedRecord
-  /** Throws `CORRUPT_LOG` if the record is malformed or of an unknown type. */
+  /** Decodes a stored record. Throws `CORRUPT_LOG` if the record is malformed or of an unknown type. */
   readonly decode: (key: Buffer | null, value: Buffer | null) => StateRecord
 }
 
 /** The outcome of handling a request: the records to write and the response. */
 export interface Decision<StateRecord, Result> {
-  /** Written atomically, as one batch. */
+  /** The state records to write. They are appended atomically, as one batch. */
   readonly records: readonly StateRecord[]
-  /** Called after the records are applied. Its return value is delivered once they are committed. */
+  /** Builds the response. Called after the records are applied; the response is sent once they are committed. */
   readonly respond: () => Result
   /**
-   * Marks routine progress, such as a member's offset commit. It leaves the entity's version unchanged, so conditional requests stay valid.
+   * True for routine progress, such as a member's offset commit. Such a change does not advance the entity's version, so requests that are
+   * conditional on that version still succeed.
    */
   readonly isProgress?: boolean
 }
@@ -86,9 +93,15 @@ export class Shard<E extends Entity<StateRecord>, StateRecord> {
   #waitingCount = 0
   /** The offset after the last record that this shard wrote. */
   #writtenOffset = 0
-  /** The version of every unknown key. Entities that the shard has dropped were last changed or deleted below this offset. */
+  /**
+   * The version reported for a key that has no entity in memory. Every entity that the shard has dropped was last changed or deleted below
+   * this offset.
+   */
   #unknownKeyVersion = 0
-  /** Records below this offset are monitored until they are committed or rolled back, although no request waits for them. */
+  /**
+   * The shard monitors the records below this offset until they are committed or rolled back, because their requests have timed out and no
+   * longer wait for the outcome.
+   */
   #watchedOffset = 0
 
   constructor(parts: ShardParts<E, StateRecord>) {
@@ -184,7 +197,7 @@ export class Shard<E extends Entity<StateRecord>, StateRecord> {
     } while (leftCount > 0)
   }
 
-  /** All later requests fail with `reason`. */
+  /** Closes the shard and aborts its parked requests. All later requests fail with `reason`. */
   close(reason: TidemarkError): void {
     if (this.#closed !== undefined) return
     this.#closed = reason
@@ -223,7 +236,10 @@ export class Shard<E extends Entity<StateRecord>, StateRecord> {
     } else this.#entities.set(key, entity)
   }
 
-  /** An entity can be in use without having records, such as a classic group whose first members are still joining. */
+  /**
+   * Keeps the entity in memory unless `isGone` is true. An entity can be in use without having records, such as a classic group whose first
+   * members are still joining.
+   */
   #retainIfInUse(key: string, entity: E): void {
     if (!entity.isGone) this.#entities.set(key, entity)
     else if (this.#entities.delete(key)) this.#unknownKeyVersion = Math.max(this.#unknownKeyVersion, entity.changedOffset)
@@ -245,13 +261,16 @@ export class Shard<E extends Entity<StateRecord>, StateRecord> {
     })
   }
 
-  /** Monitors records whose request has timed out. If they are rolled back later, the in-memory state is ahead of the log. */
+  /**
+   * Monitors uncommitted records whose request has timed out. If they are rolled back later, the in-memory state is ahead of the log, so
+   * the shard is reported as broken.
+   */
   #watch(offset: number): void {
     if (this.#closed !== undefined || offset <= this.#watchedOffset) return
     const watched = this.#writtenOffset
     this.#watchedOffset = watched
     this.#parts.log.whenCommitted(watched, (error) => {
-      // A later call has taken over monitoring these records.
+      // Stop if the records are committed, or if a later `#watch` call now monitors them.
       if (error === undefined || watched < this.#watchedOffset) return
       this.#watchedOffset = 0
       if (mayYetCommit(error)) this.#watch(watched)
@@ -260,7 +279,7 @@ export class Shard<E extends Entity<StateRecord>, StateRecord> {
   }
 }
 
-/** After these errors the records are still in the log, and stay there while this node is the leader. */
+/** Whether the records may still be committed after this error. They are still in the log, and stay there while this node is the leader. */
 function mayYetCommit({ code }: TidemarkError): boolean {
   return code === 'REQUEST_TIMED_OUT' || code === 'NOT_ENOUGH_REPLICAS_AFTER_APPEND'
 }

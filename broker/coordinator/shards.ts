@@ -157,7 +157,8 @@ export class Shards<E extends Entity<StateRecord>, StateRecord> {
     const node = view.image.nodes.get(leader)
     return new TidemarkError('NOT_COORDINATOR', `node ${leader} coordinates ${kind.noun} ${key}`, {
       outcome: 'failed',
-      // Omit the hint if the node has several addresses, because it is unknown which one the client can reach. The client then looks it up.
+      // Omit the leader hint if the coordinator advertises several addresses, because this node does not know which one the client can
+      // reach. The client then looks up the coordinator itself.
       leader: node && node.alternatives.length === 0 ? { nodeId: leader, leaderEpoch, host: node.host, port: node.port } : undefined,
     })
   }

@@ -11,7 +11,10 @@ export interface AssignedPartitions {
   readonly partitions: readonly number[]
 }
 
-/** The member's assignment or, with `isRevoking`, the revoked partitions that it has not released yet. */
+/**
+ * Returns the member's current assignment. If `isRevoking` is true, returns instead the revoked partitions that the member has not released
+ * yet.
+ */
 export function assignmentOf({ held }: Member, topics: TopicView, isRevoking = false): AssignedPartitions[] {
   return bundlesOf(
     [...held].flatMap(([key, { assigned, revoked }]) => ((revoked !== 0) === isRevoking ? [[key, assigned] as const] : [])),
@@ -19,7 +22,7 @@ export function assignmentOf({ held }: Member, topics: TopicView, isRevoking = f
   )
 }
 
-/** `partitions` pairs each partition with its assignment epoch. Partitions of deleted topics are omitted. */
+/** Groups partitions by topic and assignment epoch, omitting deleted topics. Each input pair is a partition and its assignment epoch. */
 export function bundlesOf(partitions: Iterable<readonly [PartitionKey, number]>, topics: TopicView): AssignedPartitions[] {
   const bundles = new Map<string, AssignedPartitions & { readonly partitions: number[] }>()
   for (const [key, assigned] of partitions) {

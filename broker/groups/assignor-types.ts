@@ -12,5 +12,5 @@ export interface Subscriber {
   readonly target: ReadonlySet<PartitionKey>
 }
 
-/** Partitions by member id. */
+/** The partitions assigned to each member, by member id. */
 export type Assignment = ReadonlyMap<string, ReadonlySet<PartitionKey>>

@@ -11,7 +11,9 @@ export type AssignorName = 'uniform' | 'range'
 
 export const ASSIGNOR_NAMES: readonly AssignorName[] = ['uniform', 'range']
 
-/** `partitionCounts`: the number of partitions of every subscribed topic, by its id. */
+/**
+ * Computes the target assignment with the given assignor. `partitionCounts` has the partition count of every subscribed topic, by topic id.
+ */
 export function assign(
   assignor: AssignorName,
   subscribers: readonly Subscriber[],

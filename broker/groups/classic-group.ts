@@ -2,8 +2,8 @@
  * The runtime state of a group that uses Kafka's classic protocol: its membership, the members' last heartbeats, and their parked JoinGroup
  * and SyncGroup requests. No I/O.
  *
- * Methods that change the membership return a `Decision`. Its records are written first; only then does the state change and do parked
- * requests complete. `tick` handles disconnects and expired sessions.
+ * Methods that change the membership return a `Decision`. The state changes, and parked requests complete, only after the decision's
+ * records have been written. `tick` handles disconnects and expired sessions.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Decision } from '../coordinator/shard.ts'
@@ -29,18 +29,18 @@ import { type ClassicState, generationOf, type JoinedMember, NO_MEMBERS, restore
 import type { GroupRecord, GroupState } from './group-state.ts'
 
 export interface ClassicEnvironment extends Pick<ClassicContext, 'nowMs' | 'membersMax' | 'joinDelayMs'> {
-  /** Milliseconds since the Unix epoch. */
+  /** The current time, in milliseconds since the Unix epoch. */
   readonly timeMs: number
 }
 
-/** The eventual response to a parked request. Errors are resolved as values, not rejected. */
+/** The eventual response to a parked request. On failure, the promise resolves with the error instead of rejecting. */
 export type PendingResponse<Result> = Promise<Result | TidemarkError>
 
 export interface JoinOutcome {
   readonly memberId: string
   /** The previous member id, if this join replaces a static member. */
   readonly replacedId: string | undefined
-  /** Undefined if the member was only given an id, and must join again with it. */
+  /** The JoinGroup response. Undefined if the member was only given a member id, and must join again with that id. */
   readonly response: PendingResponse<JoinResponse> | undefined
 }
 
@@ -53,7 +53,7 @@ interface ParkedRequest {
 export class ClassicGroup {
   readonly #group: GroupState
   readonly #lastSeenMs = new Map<string, number>()
-  /** By member id. A member has at most one parked request. */
+  /** The parked JoinGroup and SyncGroup requests, by member id. A member has at most one. */
   readonly #parked = new Map<string, ParkedRequest>()
   /** Members that disconnected while their request was parked. */
   readonly #disconnected = new Set<string>()
@@ -71,7 +71,7 @@ export class ClassicGroup {
     return this.#state.members
   }
 
-  /** The group has no members and no pending member ids. */
+  /** True if the group has no members, and no member ids that were issued but not used yet. */
   get isGone(): boolean {
     return this.#state.members.size === 0 && this.#state.pending.size === 0
   }
@@ -109,7 +109,7 @@ export class ClassicGroup {
     }))
   }
 
-  /** Throws if the member must rejoin or is fenced. The session of a known member is renewed even then. */
+  /** Handles a Heartbeat request. Throws if the member must rejoin or is fenced, but renews the session of a known member even then. */
   heartbeat(caller: ClassicCaller & { readonly generation: number }, nowMs: number): void {
     if (this.members.has(caller.memberId)) this.#lastSeenMs.set(caller.memberId, nowMs)
     checkHeartbeat(this.#state, caller, this.#group.group)
@@ -132,7 +132,7 @@ export class ClassicGroup {
       )
   }
 
-  /** Throws `NON_EMPTY_GROUP`. */
+  /** Throws `NON_EMPTY_GROUP` if the group has classic protocol members. */
   checkEmpty(): void {
     const { size } = this.members
     if (size > 0) throw new TidemarkError('NON_EMPTY_GROUP', `group ${this.#group.group} has ${size} Kafka consumers as members`)
@@ -183,7 +183,10 @@ export class ClassicGroup {
     }
   }
 
-  /** A record is written when a generation becomes stable, when a static member is replaced, and when the group becomes empty. */
+  /**
+   * Returns the records that store the transition to `next`. A record is needed only when a generation becomes stable, a static member is
+   * replaced, or the group becomes empty.
+   */
   #recordsOf(next: ClassicState, timeMs: number): GroupRecord[] {
     const { group, epoch, classic } = this.#group
     if (next.members.size === 0) {
@@ -199,7 +202,7 @@ export class ClassicGroup {
     this.#state = next
     for (const memberId of this.#lastSeenMs.keys()) if (!next.members.has(memberId)) this.#lastSeenMs.delete(memberId)
     for (const memberId of next.members.keys()) if (!this.#lastSeenMs.has(memberId)) this.#lastSeenMs.set(memberId, nowMs)
-    // A session restarts when the member's parked request completes.
+    // Complete the parked requests that now have a response, and restart the session timeouts of their members.
     for (const [memberId, { tryComplete }] of [...this.#parked])
       if (tryComplete(next) && next.members.has(memberId)) this.#lastSeenMs.set(memberId, nowMs)
   }
@@ -211,7 +214,7 @@ export class ClassicGroup {
     nowMs: number,
     signal: AbortSignal,
   ): PendingResponse<Result> {
-    // The client has retried, so it no longer waits for its previous request.
+    // If the member already has a parked request, fail it: the client has retried and no longer waits for that response.
     this.#parked.get(memberId)?.fail(new TidemarkError('REBALANCE_IN_PROGRESS'))
     this.#disconnected.delete(memberId)
     this.#lastSeenMs.set(memberId, nowMs)

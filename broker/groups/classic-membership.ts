@@ -13,18 +13,18 @@ import { fencedInstanceError, unknownMember } from './member-changes.ts'
 /** The member that sent a request. */
 export interface ClassicCaller {
   readonly memberId: string
-  /** Empty unless the member is static. */
+  /** The instance id of a static member. Empty for a dynamic member. */
   readonly instanceId: string
 }
 
 export interface ClassicJoin extends ClassicCaller {
-  /** Empty on the first join. */
+  /** The member id. Empty on the first join, before the coordinator has issued one. */
   readonly memberId: string
   /** A fresh id, used if `memberId` is empty. */
   readonly newMemberId: string
   /**
-   * A new member must join again with the id that it is given (MEMBER_ID_REQUIRED). A client that never receives the response then leaves
-   * no member behind.
+   * If true, a new member first receives only its member id (MEMBER_ID_REQUIRED), and must join again with that id. A client that misses
+   * the first response therefore leaves no orphaned member in the group.
    */
   readonly requiresKnownMemberId: boolean
   readonly clientId: string
@@ -49,7 +49,7 @@ export interface JoinDecision {
   readonly next: ClassicState
   /** The member's id, which is new if the request had none. */
   readonly memberId: string
-  /** The member was only given an id, and must join again with it. */
+  /** True if the member was only given a member id, and must join again with that id. */
   readonly mustRejoin: boolean
   /** The previous member id, if this join replaces a static member. */
   readonly replacedId: string | undefined
@@ -61,9 +61,9 @@ export interface JoinResponse {
   readonly protocolType: string
   readonly protocol: string
   readonly leaderId: string
-  /** The generation already has an assignment, so a restarted static leader must not compute one. */
+  /** True if the generation already has an assignment. A static group leader that has restarted must then not compute a new one. */
   readonly isAssigned: boolean
-  /** The input for computing the assignment. Empty for members other than the leader. */
+  /** The members and their metadata, from which the group leader computes the assignment. Empty in responses to other members. */
   readonly members: readonly { readonly memberId: string; readonly instanceId: string; readonly metadata: Buffer }[]
 }
 
@@ -97,7 +97,10 @@ export function join(state: ClassicState, request: ClassicJoin, context: Classic
   return { next, memberId: member.memberId, mustRejoin, replacedId: undefined }
 }
 
-/** Undefined while the group is waiting for members to join. Throws if the caller is not in the generation. */
+/**
+ * Returns the JoinGroup response, or undefined while the group is still waiting for members to join. Throws if the caller is not in the
+ * generation.
+ */
 export function joinResponse(state: ClassicState, caller: ClassicCaller, group: string): JoinResponse | undefined {
   memberOf(state, caller, group)
   if (state.phase === 'joining') return undefined
@@ -115,10 +118,10 @@ export function joinResponse(state: ClassicState, caller: ClassicCaller, group: 
 
 export interface ClassicSync extends ClassicCaller {
   readonly generation: number
-  /** Undefined if the request omits it. */
+  /** The protocol type that the member expects the group to have. Undefined if the request omits it. */
   readonly protocolType: string | undefined
   readonly protocol: string | undefined
-  /** By member id. Only the leader sends assignments. */
+  /** The assignments, by member id. Only the group leader sends them. */
   readonly assignments: ReadonlyMap<string, Buffer>
 }
 
@@ -136,7 +139,10 @@ export function sync(state: ClassicState, request: ClassicSync, group: string): 
   return { ...state, phase: 'stable', members }
 }
 
-/** Undefined until the leader has sent the assignments. Throws if the member was removed or another rebalance has started. */
+/**
+ * Returns the SyncGroup response, or undefined until the group leader has sent the assignments. Throws if the member was removed or another
+ * rebalance has started.
+ */
 export function syncResponse(
   state: ClassicState,
   caller: ClassicCaller & { readonly generation: number },
@@ -180,7 +186,8 @@ export function leave(state: ClassicState, { memberId, instanceId }: ClassicCall
 export function disconnect(state: ClassicState, memberId: string, context: ClassicContext): ClassicState {
   const member = state.members.get(memberId)
   if (member === undefined || state.phase !== 'joining') return state
-  // A new member is in no generation yet and will join from scratch. Other members can reconnect within their session timeout.
+  // Remove a new member at once: it is in no generation yet, and will join from scratch. Other members can reconnect within their session
+  // timeout.
   if (member.isNew) return removeMembers(state, [memberId], context)
   return { ...state, members: new Map(state.members).set(memberId, { ...member, isReady: false }) }
 }
@@ -302,14 +309,20 @@ function isSameProtocols(some: readonly ClassicProtocol[], others: readonly Clas
   )
 }
 
-/** Compares only the topics. Consumer metadata also holds state, such as owned partitions, that a restarted process lacks. */
+/**
+ * Whether a restarted static member subscribes to the same topics as before. The rest of the consumer metadata is ignored, because it holds
+ * state that a restarted process lacks, such as owned partitions.
+ */
 function hasSameSubscription(former: JoinedMember, member: JoinedMember, { protocolType, protocol }: ClassicState): boolean {
   if (protocolType !== CONSUMER_PROTOCOL) return true
   const [before, now] = [former, member].map((one) => readSubscription(metadataOf(one, protocol)).sort().join())
   return before === now
 }
 
-/** Throws `UNKNOWN_MEMBER_ID`, or `FENCED_INSTANCE_ID` if another member has the instance id. */
+/**
+ * Returns the calling member. Throws `UNKNOWN_MEMBER_ID` if it is not in the group, or `FENCED_INSTANCE_ID` if another member has its
+ * instance id.
+ */
 function memberOf(state: ClassicState, { memberId, instanceId }: ClassicCaller, group: string): JoinedMember {
   const staticMember = memberOfInstance(state, instanceId)
   if (staticMember !== undefined && staticMember.memberId !== memberId) throw fencedInstanceError(group, instanceId)

@@ -25,13 +25,15 @@ export interface ClassicProtocol {
 
 /** A current or joining member. */
 export interface JoinedMember extends Omit<ClassicMember, 'metadata'> {
-  /** In order of preference. */
+  /** The protocols that the member supports, in order of preference. */
   readonly protocols: readonly ClassicProtocol[]
   /** The assignment from the member's last generation. Empty if it has none. */
   readonly assignment: Buffer
-  /** The member has not been in a generation yet, and may not have received its id. */
+  /** True if the member has not been part of a generation yet. It may not have received its member id. */
   readonly isNew: boolean
-  /** In the `joining` phase: the member has sent JoinGroup. In later phases: it has sent SyncGroup. */
+  /**
+   * Whether the member has sent the request that the current phase requires: JoinGroup in the `joining` phase, SyncGroup in later phases.
+   */
   readonly isReady: boolean
 }
 
@@ -43,13 +45,16 @@ export interface ClassicState {
   /** The protocol selected for the generation. */
   readonly protocol: string
   readonly leaderId: string
-  /** By member id, in join order. */
+  /** The members, by member id, in join order. */
   readonly members: ReadonlyMap<string, JoinedMember>
   /** Member ids that were issued but not used yet, each with its monotonic expiry time. */
   readonly pending: ReadonlyMap<string, number>
   /** The end of the initial rebalance delay (monotonic), or 0 if there is none. */
   readonly joinDelayEndMs: number
-  /** The rebalance deadline (monotonic). Members that are not ready by then are removed. */
+  /**
+   * The rebalance deadline (monotonic). Members that have not sent their JoinGroup or SyncGroup request by then are removed. A static
+   * member that has not rejoined stays until its session expires.
+   */
   readonly deadlineMs: number
 }
 

@@ -58,10 +58,10 @@ function read<Element>(bytes: Buffer, topicsOf: (reader: Reader) => Element[]): 
   }
 }
 
-/** Throws a `RangeError` if the input is truncated. */
+/** Reads the fields of an encoded subscription or assignment. Its methods throw a `RangeError` if the input is truncated. */
 class Reader {
   readonly #bytes: Buffer
-  /** Starts after the version field. */
+  /** The read position. It starts after the 2-byte version field. */
   #position = 2
 
   constructor(bytes: Buffer) {

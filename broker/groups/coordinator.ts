@@ -34,8 +34,8 @@ const LAG_CACHE_TTL_MS = 1000
 const RETRY_MS = 1000
 
 /**
- * The interval of the offset expiry check is a fraction of the retention, up to this maximum. Offsets can outlive their retention by one
- * interval.
+ * The maximum interval between checks for expired offsets. Below this cap, the interval is a fraction of the offset retention time. An
+ * offset can outlive its retention time by up to one interval.
  */
 const EXPIRY_PERIOD_MAX_MS = 60_000
 const EXPIRY_PERIOD_FRACTION = 0.1
@@ -48,7 +48,7 @@ export interface CoordinatorParts {
   readonly time: SharedTime
   readonly view: MetadataView
   readonly partitions: PartitionRegistry
-  /** Undefined on a node without authentication. */
+  /** The ACL authorizer. Undefined on a node without authentication. */
   readonly acls?: AccessControl | undefined
   readonly topic: InternalTopic
   readonly offsetsRetentionMs: number
@@ -118,7 +118,7 @@ export class GroupCoordinator {
       kind: GROUPS,
       openLog: (partition) => new PartitionShardLog(partition, runtime, time),
       prepare: (groups) => this.#loadPatterns(groups),
-      // Topics may have changed while the groups had no coordinator.
+      // Recompute all assignments, because topics may have changed while the groups had no coordinator.
       activated: (shard) => this.#rebalanceAll(shard, () => true),
       tick: (shard) => this.#onTick(shard),
     })
@@ -205,7 +205,7 @@ export class GroupCoordinator {
     return { nowMs, timeMs: time.atMost(), joinDelayMs, membersMax }
   }
 
-  /** Coalesces the metadata changes of one event loop turn. */
+  /** Schedules `#applyMetadata` for the next event loop turn, so that all metadata changes of this turn are applied together. */
   #scheduleMetadataUpdate(): void {
     if (this.#isUpdateScheduled || this.#isClosed) return
     this.#isUpdateScheduled = true
@@ -231,7 +231,7 @@ export class GroupCoordinator {
   }
 
   #rebalanceAll(shard: GroupShard, isAffected: (group: LiveGroup) => boolean, mayBeNew?: (topic: string) => boolean): void {
-    // A group that needs a rebalance has missed earlier changes, so any of its topics may be new.
+    // A group with `needsRebalance` has missed earlier metadata changes, so treat any of its topics as possibly new.
     for (const group of shard.entities.values())
       if (isAffected(group)) this.#rebalance(shard, group, group.needsRebalance ? undefined : mayBeNew)
   }
@@ -257,7 +257,8 @@ export class GroupCoordinator {
         for (const id of [...shard.entities.keys()]) {
           if (!shard.isActive) break
           await shard.changeInPieces(id, ({ state, classic }) =>
-            // The first generation of a classic group is not stored yet, so the stored state wrongly looks empty.
+            // Expire nothing while a classic group forms its first generation. Its members are not stored yet, so the stored state looks
+            // empty.
             classic.members.size > 0 && state.classic === undefined
               ? []
               : // While the cluster time is unknown, only the offsets of deleted topics expire.
@@ -302,7 +303,7 @@ function isAffected({ state }: LiveGroup, changed: ReadonlySet<string>): boolean
 class TtlCache<Value> {
   readonly #clock: Clock
   readonly #ttlMs: number
-  /** In insertion order, which is also expiry order. */
+  /** The cached results, in insertion order, which is also expiry order. */
   readonly #entries = new Map<string, { readonly atMs: number; readonly value: Promise<Value> }>()
 
   constructor(clock: Clock, ttlMs: number) {

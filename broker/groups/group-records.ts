@@ -12,12 +12,12 @@ import { ASSIGNOR_NAMES } from './assignor.ts'
 import type { GroupRecord, GroupValue, Held, Member, StoredOffset } from './group-state.ts'
 import { type PartitionKey, partitionKey, partitionOf, TOPIC_ID_LENGTH, topicIdOf } from './partition-keys.ts'
 
-/** A null value is a tombstone. */
+/** Encodes a group record as a key and a value. A null value is a tombstone. */
 export function encodeRecord(record: GroupRecord): { readonly key: Buffer; readonly value: Buffer | null } {
   return { key: keyOf(record), value: valueOf(record) }
 }
 
-/** Throws `CORRUPT_LOG` if the record is malformed or of an unknown type. */
+/** Decodes a record of `__consumer_offsets`. Throws `CORRUPT_LOG` if the record is malformed or of an unknown type. */
 export function decodeRecord(key: Buffer | null, value: Buffer | null): GroupRecord {
   try {
     return decode(GroupRecordKey.decode(key ?? Buffer.alloc(0)), value)
@@ -103,7 +103,7 @@ function offsetOf({ leaderEpochPlusOne, ...value }: OffsetRecordValue): StoredOf
   return { ...value, leaderEpoch: leaderEpochPlusOne - 1 }
 }
 
-/** Partitions of one topic with the same epochs share an entry. */
+/** Converts partitions to their stored form, with one entry for each combination of topic, assignment epoch and revocation epoch. */
 function bundle(held: Iterable<readonly [PartitionKey, Held]>): HeldPartitions[] {
   const bundles = new Map<string, HeldPartitions>()
   for (const [key, { assigned, revoked }] of held) {
@@ -126,7 +126,7 @@ function unbundle(bundles: readonly HeldPartitions[]): Map<PartitionKey, Held> {
   return held
 }
 
-/** `topicIdOf` and `partitionOf` rely on the fixed length of topic ids. */
+/** Throws `CORRUPT_LOG` if a stored topic id has the wrong length. `topicIdOf` and `partitionOf` rely on the fixed length. */
 function checkTopicId(topicId: string): void {
   if (topicId.length !== TOPIC_ID_LENGTH)
     throw new TidemarkError('CORRUPT_LOG', `a group record has the invalid topic id ${JSON.stringify(topicId.slice(0, 40))}`)

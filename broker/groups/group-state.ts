@@ -7,20 +7,23 @@
 import type { AssignorName } from './assignor.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
 
-/** The member epochs of a partition that a member owns. */
+/** The member epochs in which a partition was assigned to its owner and, if applicable, revoked. */
 export interface Held {
-  /** The epoch in which the partition was assigned. Commits must carry it. */
+  /** The member epoch in which the partition was assigned. Offset commits for the partition must include this epoch. */
   readonly assigned: number
   /** The epoch in which the partition was revoked, or 0 if it was not. The member owns a revoked partition until it releases it. */
   readonly revoked: number
 }
 
-/** An `assigned` epoch that no commit can match. Used when the offset of a revoked partition is reset before its release. */
+/**
+ * An assignment epoch that no commit can match. It blocks commits to a revoked partition whose offset was reset before the owner released
+ * the partition.
+ */
 export const NEVER: number = Number.MAX_SAFE_INTEGER
 
 /**
- * The identity whose ACLs limit the topics that a pattern matches. Undefined for a member without a pattern, and on a node without
- * authentication.
+ * The principal and host of a member that subscribes by pattern. The pattern matches only topics that the ACLs allow this identity to
+ * consume. Both fields are undefined for a member without a pattern, and on a node without authentication.
  */
 export interface MemberIdentity {
   readonly principal?: string | undefined
@@ -30,28 +33,31 @@ export interface MemberIdentity {
 
 export interface Member extends MemberIdentity {
   readonly memberId: string
-  /** Empty unless the member is static. */
+  /** The instance id of a static member. Empty for a dynamic member. */
   readonly instanceId: string
   readonly clientId: string
   /** Topic names, sorted and without duplicates. */
   readonly topics: readonly string[]
-  /** Empty if the member has no pattern subscription. */
+  /** The regular expression of a pattern subscription. Empty if the member has none. */
   readonly topicPattern: string
   readonly assignor: AssignorName
   readonly sessionTimeoutMs: number
   readonly rebalanceTimeoutMs: number
   /**
-   * The epoch in which the member's assignment last changed. No epoch in `held` is higher (except `NEVER`), and the group epoch is not
-   * lower.
+   * The member epoch: the group epoch in which the member's assignment last changed. It is at most the current group epoch, and at least
+   * every epoch in `held` other than `NEVER`.
    */
   readonly epoch: number
   /** The target assignment. The targets of different members do not overlap. */
   readonly target: ReadonlySet<PartitionKey>
   /** The partitions that the member owns, including revoked ones that it has not released. A partition has at most one owner. */
   readonly held: ReadonlyMap<PartitionKey, Held>
-  /** A static member that has left temporarily. Its assignment is reserved. */
+  /** True for a static member that has left temporarily. Its assignment is reserved for the next process with its instance id. */
   readonly away: boolean
-  /** The member uses Kafka's consumer protocol (KIP-848): it commits with its member epoch, and cannot detect an offset reset. */
+  /**
+   * True if the member uses Kafka's consumer protocol (KIP-848). Such a member commits with its member epoch, and cannot detect an offset
+   * reset.
+   */
   readonly kafka: boolean
   /** The rack that the member reported. Empty if none. */
   readonly rackId: string
@@ -59,7 +65,7 @@ export interface Member extends MemberIdentity {
 
 export interface StoredOffset {
   readonly offset: number
-  /** -1 if unknown. */
+  /** The leader epoch that was committed with the offset, or -1 if unknown. */
   readonly leaderEpoch: number
   readonly metadata: string
   readonly commitTimeMs: number
@@ -74,7 +80,7 @@ export interface StoredOffset {
 /** The stored form of a classic protocol member. */
 export interface ClassicMember {
   readonly memberId: string
-  /** Empty unless the member is static. */
+  /** The instance id of a static member. Empty for a dynamic member. */
   readonly instanceId: string
   readonly clientId: string
   /** The remote address of the member's connection. */
@@ -96,14 +102,17 @@ export interface ClassicGeneration {
 
 export interface GroupValue {
   readonly epoch: number
-  /** When the group became empty. If `classic` is set, when that generation was stored. */
+  /**
+   * When the group became empty, in milliseconds since the Unix epoch. If `classic` is set, this is instead the time at which that
+   * generation was stored.
+   */
   readonly emptySinceMs: number
   readonly classic?: ClassicGeneration | undefined
-  /** The group is empty, and its last members used the consumer protocol. */
+  /** True if the group is empty and its last members used the consumer protocol rather than the classic protocol. */
   readonly hadConsumerProtocol?: boolean | undefined
 }
 
-/** A null value is a tombstone. */
+/** A change to a group, a member or a committed offset, as stored in `__consumer_offsets`. A null value is a tombstone. */
 export type GroupRecord =
   | { readonly kind: 'group'; readonly group: string; readonly value: GroupValue | null }
   | { readonly kind: 'member'; readonly group: string; readonly memberId: string; readonly value: Member | null }
@@ -128,7 +137,7 @@ export class GroupState {
     this.group = group
   }
 
-  /** Increases whenever the members or their assignments change. For a classic group, it is the generation id. */
+  /** The group epoch, which increases whenever the members or their assignments change. For a classic group, it is the generation id. */
   get epoch(): number {
     return this.#epoch
   }
@@ -142,7 +151,7 @@ export class GroupState {
     return this.#members
   }
 
-  /** A group has either a classic generation or `members`, not both. */
+  /** The stored generation, if the group uses Kafka's classic protocol. `members` is then empty. */
   get classic(): ClassicGeneration | undefined {
     return this.#classic
   }
@@ -156,7 +165,7 @@ export class GroupState {
     return this.#offsets
   }
 
-  /** The group has no records: it was deleted, has expired, or was never stored. */
+  /** True if the group has no records: it was deleted, has expired, or was never stored. */
   get isGone(): boolean {
     return this.#epoch === 0 && this.#members.size === 0 && this.#offsets.size === 0
   }
@@ -205,7 +214,9 @@ export function ownersOf(members: Iterable<Member>): Map<PartitionKey, string> {
   return owners
 }
 
-/** A record for an offset that the coordinator sets itself, without metadata or a leader epoch. */
+/**
+ * Builds the record for an offset that the coordinator commits itself, such as after a reset. The offset has no metadata or leader epoch.
+ */
 export function offsetRecord(
   group: string,
   key: PartitionKey,

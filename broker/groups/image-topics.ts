@@ -10,7 +10,10 @@ export class ImageTopics implements TopicView {
   readonly #image: MetadataImage
   readonly #patterns: TopicPatterns
   readonly #acls: AccessControl | undefined
-  /** By pattern and identity. The members of a group usually share both, so their ACLs are evaluated once. */
+  /**
+   * Caches the matching topics by pattern, principal and host. The members of a group usually have these in common, so the ACLs are
+   * evaluated only once.
+   */
   readonly #matches = new Map<string, readonly KnownTopic[]>()
 
   constructor(image: MetadataImage, patterns: TopicPatterns, acls?: AccessControl) {
@@ -40,14 +43,19 @@ export class ImageTopics implements TopicView {
     return topics
   }
 
-  /** `describe` alone is not enough: the member could not fetch the partitions assigned to it. */
+  /**
+   * Whether the member has both `describe` and `read` permission on the topic. With `describe` alone, it could not fetch its assigned
+   * partitions.
+   */
   #mayConsume({ principal, host = '' }: MemberIdentity, topic: string): boolean {
     const acls = this.#acls
     if (principal === undefined || acls?.isEnforced !== true) return true
     return (['describe', 'read'] as const).every((operation) => acls.decide(principal, host, operation, 'topic', topic).isAllowed)
   }
 
-  /** An invalid pattern matches nothing. Patterns are validated when a member joins. */
+  /**
+   * Returns the non-internal topics that match the pattern. An invalid pattern matches nothing; patterns are validated when a member joins.
+   */
   #allMatching(pattern: string): KnownTopic[] {
     try {
       const topics = [...this.#image.topics.values()].filter(({ name, internal }) => !internal && this.#patterns.matches(pattern, name))

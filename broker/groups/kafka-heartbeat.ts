@@ -9,7 +9,7 @@ import type { PartitionKey } from './partition-keys.ts'
 
 export interface KafkaHeartbeat {
   readonly memberId: string
-  /** 0 to join. */
+  /** The member epoch, or 0 to join the group. */
   readonly memberEpoch: number
   readonly intent: Heartbeat['intent']
   readonly clientId: string
@@ -26,7 +26,10 @@ export interface KafkaHeartbeat {
 /** Defaults for the fields that a joining member omits. */
 const JOIN_DEFAULTS = { instanceId: '', rackId: '', topics: [], topicPattern: '', assignor: 'uniform', rebalanceTimeoutMs: 0 } as const
 
-/** Throws `UNKNOWN_MEMBER_ID` or `FENCED_INSTANCE_ID` if a non-member tries to leave. `possiblyOwned` comes from the member's session. */
+/**
+ * Builds a full heartbeat by taking the omitted fields from the member's state. `possiblyOwned` has the partitions that the client may own
+ * according to its session. Throws `UNKNOWN_MEMBER_ID` or `FENCED_INSTANCE_ID` if a non-member tries to leave.
+ */
 export function completeHeartbeat(
   state: GroupState,
   partial: KafkaHeartbeat,
@@ -61,9 +64,11 @@ function notMemberError(state: GroupState, { memberId, instanceId = '' }: KafkaH
 }
 
 /**
- * The partitions that a member may own when its heartbeat does not list them. A client lists them only when they change, so it never
- * acknowledges the revocation of a partition that it did not start: one revoked before the member rejoined, or before the client was sent
- * the partition. Waiting for that would stall the partition until the rebalance timeout.
+ * Infers which partitions a member may own when its heartbeat does not list them.
+ *
+ * A Kafka client lists its partitions only when they change, so it never acknowledges the revocation of a partition that it did not start
+ * consuming. This applies to a partition that was revoked before the member rejoined, or before the assignment was sent to the client. Such
+ * partitions count as released; otherwise they would stall until the rebalance timeout.
  */
 function inferOwned({ held }: Member, possiblyOwned: ReadonlySet<PartitionKey> | undefined): ReadonlySet<PartitionKey> {
   const owned = [...held].filter(

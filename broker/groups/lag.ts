@@ -18,8 +18,8 @@ export interface PartitionLag {
 export type GroupLag = ReadonlyMap<PartitionKey, PartitionLag | TidemarkError>
 
 /**
- * `found` is the first unread record. Without a committed offset, lag counts from the log start offset, so that a group that has committed
- * nothing does not appear to be caught up.
+ * Computes the lag in one partition. `found` is the first unread record. Without a committed offset, lag counts from the log start offset,
+ * so that a group that has committed nothing does not appear to be caught up.
  */
 export function lagOf(
   stored: StoredOffset | undefined,
@@ -31,7 +31,7 @@ export function lagOf(
   const oldestMs = lagRecords > 0 ? (found?.timestampMs ?? nowMs) : nowMs
   return {
     lagRecords,
-    // The producer's clock may be ahead.
+    // Clamp to 0, because the record's timestamp comes from the producer's clock, which may be ahead.
     lagMs: Math.max(0, nowMs - oldestMs),
     noProgressMs: lagRecords > 0 ? Math.max(0, nowMs - Math.max(oldestMs, stored?.progressTimeMs ?? 0)) : 0,
     logStartOffset,

@@ -17,7 +17,7 @@ import { type ExpiredMember, Sessions } from './sessions.ts'
 export type GroupType = 'classic' | 'consumer'
 
 export interface HeartbeatContext extends Omit<MemberContext, 'knownEpoch'> {
-  /** The clock for session timeouts. */
+  /** The current monotonic time, used for session timeouts. */
   readonly monotonicMs: number
   /** The remote address of the member's connection. */
   readonly peer: string
@@ -30,7 +30,7 @@ export class LiveGroup implements Entity<GroupRecord> {
   readonly classic: ClassicGroup
   writtenOffset = 0
   changedOffset = 0
-  /** Topics have changed, and the resulting assignment could not be written yet. */
+  /** True if topics have changed and the resulting assignment could not be written yet. */
   needsRebalance = false
   /** After a failed write, background work on this group pauses until this monotonic time. */
   retryAtMs = 0
@@ -82,7 +82,10 @@ export class LiveGroup implements Entity<GroupRecord> {
     throw new TidemarkError('NON_EMPTY_GROUP', `group ${group} has ${count} active Kafka consumers: stop them, then reset its offsets`)
   }
 
-  /** The decision's result is the updated member, or undefined if it has left. Throws if the heartbeat is rejected. */
+  /**
+   * Handles a heartbeat. The decision's result is the updated member, or undefined if the member has left. Throws if the heartbeat is
+   * rejected.
+   */
   heartbeat(beat: Heartbeat, context: HeartbeatContext): Decision<GroupRecord, Member | undefined> {
     const { state, sessions, parked } = this
     const { memberId, memberEpoch } = beat
@@ -98,7 +101,7 @@ export class LiveGroup implements Entity<GroupRecord> {
       records,
       respond: () => {
         const member = state.members.get(memberId)
-        // For an away member, record its current epoch, so that a delayed heartbeat from before it left is fenced.
+        // If a static member has left temporarily, record its new epoch, so that a delayed heartbeat from before it left is fenced.
         sessions.recordHeartbeat(beat, member?.away ? member.epoch : memberEpoch, peer, monotonicMs)
         return member
       },
@@ -106,13 +109,17 @@ export class LiveGroup implements Entity<GroupRecord> {
   }
 
   /**
-   * Parks a heartbeat until the member's epoch changes. Returns immediately if it changed while the first response waited for its commit.
+   * Parks a heartbeat until the member's epoch changes. Returns immediately if the epoch has already changed, which can happen while the
+   * heartbeat waits for its records to be committed.
    */
   async park(memberId: string, memberEpoch: number, options: ParkOptions): Promise<void> {
     if (this.state.members.get(memberId)?.epoch === memberEpoch) await this.parked.park(memberId, memberEpoch, options)
   }
 
-  /** Returns the members whose timeouts have expired, and the records that remove them or mark them as away. */
+  /**
+   * Returns the members whose timeouts have expired, and the records that remove them. A static member whose instance id another process is
+   * waiting for is marked as away (temporarily left) instead.
+   */
   expireSessions(context: Pick<HeartbeatContext, 'nowMs' | 'topics' | 'monotonicMs'>): {
     readonly expired: readonly ExpiredMember[]
     readonly records: readonly GroupRecord[]
@@ -121,7 +128,7 @@ export class LiveGroup implements Entity<GroupRecord> {
     const expired = sessions.expired(state.members, context.monotonicMs)
     const removed = expired.flatMap(({ memberId, why }) => (why === 'succeeded' ? [] : [memberId]))
     if (removed.length > 0) return { expired, records: removeMembers(state, removed, context) }
-    // Mark only one member as away per call, because each needs its own epoch.
+    // Mark only one static member as away per call, because each such change needs its own group epoch.
     const [replaced] = expired
     const member = replaced && state.members.get(replaced.memberId)
     if (member === undefined) return { expired, records: [] }

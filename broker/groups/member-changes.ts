@@ -24,12 +24,12 @@ const TAKEOVER_RETRY_MS = 1000
 
 export interface Heartbeat extends MemberIdentity {
   readonly memberId: string
-  /** 0 to join. */
+  /** The member epoch, or 0 to join the group. */
   readonly memberEpoch: number
   readonly intent: 'stay' | 'leave' | 'leave-for-a-while'
   readonly instanceId: string
   readonly clientId: string
-  /** Sorted and without duplicates. */
+  /** The subscribed topic names, sorted and without duplicates. */
   readonly topics: readonly string[]
   readonly topicPattern: string
   readonly assignor: AssignorName
@@ -41,7 +41,7 @@ export interface Heartbeat extends MemberIdentity {
 }
 
 export interface MemberContext {
-  /** Milliseconds since the Unix epoch. */
+  /** The current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number
   readonly topics: TopicView
   readonly membersMax: number
@@ -84,9 +84,10 @@ export function markAway(state: GroupState, member: Member, { nowMs }: Pick<Memb
 }
 
 /**
- * Recomputes the assignment after topics were created, deleted or given more partitions, or after ACLs changed. `mayBeNew` returns false
- * for unchanged topics, which then get no initial offset: if a grant adds such a topic to the subscription, its log may no longer start at
- * offset 0.
+ * Recomputes the assignment after topics were created, deleted or given more partitions, or after ACLs changed.
+ *
+ * New partitions get an initial committed offset of 0, but only in topics for which `mayBeNew` returns true. This excludes an existing
+ * topic that a new ACL adds to a pattern subscription, because its log may no longer start at offset 0.
  */
 export function rebalanceForTopics(
   state: GroupState,
@@ -145,8 +146,8 @@ function stay(state: GroupState, member: Member, beat: Heartbeat, context: Membe
   checkOwned(member, beat)
   const updated = isSameSubscription(member, beat) ? member : { ...member, ...subscriptionOf(beat) }
   const afterRelease = withoutReleased(updated, beat)
-  // A rejoining member accepts any coordinator's response, so the rejoin is always written. A deposed coordinator cannot commit the record,
-  // and therefore never responds.
+  // Always write a record for a rejoin, because a rejoining member accepts the response of any coordinator. A deposed coordinator cannot
+  // commit the record, and therefore never responds.
   const isRejoin = member.away || beat.memberEpoch === 0
   if (afterRelease === member && !isRejoin) return []
   const draft = new MembersDraft(state)
@@ -159,15 +160,17 @@ function stay(state: GroupState, member: Member, beat: Heartbeat, context: Membe
 }
 
 /**
- * Removes the revoked partitions that the member has released: the heartbeat omits them, and its epoch shows that it has seen the
- * revocation.
+ * Removes the revoked partitions that the member has released. A partition is released when a heartbeat no longer lists it and the
+ * heartbeat's epoch shows that the member has seen the revocation.
  */
 function withoutReleased(member: Member, { memberEpoch, owned }: Heartbeat): Member {
   const kept = [...member.held].filter(([key, { revoked }]) => revoked === 0 || memberEpoch < revoked || owned.has(key))
   return kept.length === member.held.size ? member : { ...member, held: new Map(kept) }
 }
 
-/** Moves the partitions to a new assignment epoch. This fences commits from before the rejoin. */
+/**
+ * Sets the assignment epoch of all the partitions to `epoch` when a member joins or rejoins. This fences commits that were sent earlier.
+ */
 function withAssignedEpoch(held: ReadonlyMap<PartitionKey, Held>, epoch: number): ReadonlyMap<PartitionKey, Held> {
   return new Map([...held].map(([key, { revoked }]) => [key, { assigned: epoch, revoked }]))
 }
@@ -180,10 +183,13 @@ function checkIdentity(member: Member, { memberId, instanceId }: Heartbeat): voi
   )
 }
 
-/** The heartbeat's epoch may be behind the member's if responses were lost, but not below an epoch that the member has already sent. */
+/**
+ * Throws `FENCED_MEMBER_EPOCH` if the heartbeat's epoch is invalid. The epoch may be behind the member's current epoch if responses were
+ * lost, but must not be below an epoch that the member has already sent.
+ */
 function checkEpoch(member: Member, { memberEpoch, intent }: Heartbeat, knownEpoch: number): void {
   if (memberEpoch <= member.epoch && memberEpoch >= knownEpoch) return
-  // The member has lost its state and is rejoining.
+  // Epoch 0 is allowed: the member has lost its state and is rejoining.
   if (memberEpoch === 0 && intent === 'stay') return
   throw new TidemarkError(
     'FENCED_MEMBER_EPOCH',

@@ -25,7 +25,7 @@ export class MembersDraft {
     this.#members.delete(memberId)
   }
 
-  /** The records for the modifications. Empty if there are none. */
+  /** Returns the records that store the draft's changes. Empty if nothing has changed. */
   records(nowMs: number): GroupRecord[] {
     const { group, members: before } = this.#before
     const removed = [...before.keys()].filter((memberId) => !this.#members.has(memberId))

@@ -7,14 +7,14 @@ import { type GroupRecord, type GroupState, type Member, offsetRecord } from './
 import { topicIdOf } from './partition-keys.ts'
 import { subscribedTopics, type TopicView } from './topic-view.ts'
 
-/** Returns the offset 0 records for new partitions. `after` is the members after the change. */
+/** Returns records that commit offset 0 for newly created partitions. `after` has the group's members after the change. */
 export function initialOffsetRecords(before: GroupState, after: Iterable<Member>, nowMs: number, topics: TopicView): GroupRecord[] {
   const members = [...before.members.values()]
   if (members.length === 0) return []
   const known = new Set(members.flatMap(({ target, held }) => [...target, ...held.keys()]))
   const unknown = [...after].flatMap(({ target }) => [...target]).filter((key) => !known.has(key) && !before.offsets.has(key))
   if (unknown.length === 0) return []
-  // Only topics that already had a subscriber count. A newly subscribed topic may be old.
+  // Consider only topics that the group already subscribed to. A newly subscribed topic may have existed for a long time.
   const subscribed = new Map(members.flatMap((member) => subscribedTopics(member, topics).map(({ topicId, name }) => [topicId, name])))
   return unknown.flatMap((key) => {
     const topic = subscribed.get(topicIdOf(key))

@@ -20,8 +20,8 @@ import type { KnownTopic, TopicView } from './topic-view.ts'
 export const METADATA_BYTES_MAX = 4096
 
 /**
- * Committing an unchanged offset restarts its retention. To save writes, it is stored only if the last commit is older than this fraction
- * of the retention.
+ * Committing an unchanged offset restarts its retention period. To save writes, such a commit is stored only if the previous commit is
+ * older than this fraction of the retention period.
  */
 const RENEWAL_FRACTION = 0.1
 
@@ -40,7 +40,7 @@ export interface PartitionCommit extends NamedPartition {
 }
 
 export interface Commit {
-  /** Empty for a commit by a non-member. */
+  /** The id of the committing member. Empty for a commit by a non-member. */
   readonly memberId: string
   readonly instanceId: string
   /** The member epoch of a Kafka consumer. If set, it is checked instead of each partition's `assignedEpoch`. */
@@ -58,7 +58,7 @@ export interface CommitResult {
 }
 
 export interface OffsetsContext {
-  /** Milliseconds since the Unix epoch. */
+  /** The current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number
   readonly topics: TopicView
   /** The maximum number of offsets for this group. Called only when a commit adds a partition. */
@@ -69,7 +69,7 @@ export interface OffsetsContext {
 
 export interface Committed {
   readonly records: GroupRecord[]
-  /** In the order of the request. */
+  /** One result per partition, in request order. */
   readonly results: readonly CommitResult[]
 }
 
@@ -99,8 +99,8 @@ export function commitOffsets(state: GroupState, commit: Commit, context: Offset
 }
 
 /**
- * Returns the committed offset of one partition, if any. For a member, the partition's assignment epoch must match. A coordinator with a
- * different epoch may be deposed, and may lack the latest commits.
+ * Returns the committed offset of one partition, if any. A request from a member must have the partition's current assignment epoch. If the
+ * epochs differ, this coordinator may have been deposed and may lack the latest commits.
  */
 export function fetchOffset(
   state: GroupState,
@@ -115,7 +115,8 @@ export function fetchOffset(
 }
 
 /**
- * Overwrites committed offsets and fences the partitions' owners. They restart at the new offsets, and their earlier commits are rejected.
+ * Overwrites committed offsets and fences the partitions' owners. The owners resume from the new offsets, and commits that they sent before
+ * the reset are rejected.
  */
 export function resetOffsets(
   state: GroupState,
@@ -141,7 +142,7 @@ export function expireOffsets(
   const readers = readersOf(state, topics)
   const read = new Set(readers.flatMap((reader) => (reader.topics ?? []).map(({ topicId }) => topicId)))
   const held = new Set(readers.flatMap((reader) => reader.held))
-  // A member with a non-consumer protocol has an opaque subscription, so it may be reading any topic.
+  // If a classic group's protocol type is not `consumer`, its subscriptions cannot be decoded, so the members may be reading any topic.
   const hasOpaqueSubscription = readers.some((reader) => reader.topics === undefined)
   const expired = [...state.offsets].filter(([key, { commitTimeMs, metadataVersion }]) => {
     const topicId = topicIdOf(key)
@@ -156,7 +157,7 @@ export function expireOffsets(
   return isGroupExpired ? [...records, { kind: 'group', group: state.group, value: null }] : records
 }
 
-/** Throws `NON_EMPTY_GROUP`. */
+/** Returns the tombstones that delete a group and its offsets. Throws `NON_EMPTY_GROUP` if the group has members. */
 export function deleteGroup(state: GroupState): GroupRecord[] {
   checkEmpty(state)
   return [...[...state.offsets.keys()].map((key) => tombstone(state.group, key)), { kind: 'group', group: state.group, value: null }]
@@ -168,7 +169,8 @@ function checkEmpty({ group, members, classic }: GroupState): void {
 }
 
 /**
- * Throws `GROUP_SUBSCRIBED_TO_TOPIC` if a member reads the topic of `key`, or `NON_EMPTY_GROUP` if the members' subscriptions are opaque.
+ * Returns the tombstone that deletes one committed offset. Throws `GROUP_SUBSCRIBED_TO_TOPIC` if a member reads the offset's topic, or
+ * `NON_EMPTY_GROUP` if the members' subscriptions cannot be decoded.
  */
 export function deleteOffset(state: GroupState, key: PartitionKey, topics: TopicView): GroupRecord {
   const topicId = topicIdOf(key)
@@ -184,7 +186,10 @@ export function deleteOffset(state: GroupState, key: PartitionKey, topics: Topic
   return tombstone(state.group, key)
 }
 
-/** Throws `UNKNOWN_TOPIC`, `UNKNOWN_TOPIC_ID` or `UNKNOWN_PARTITION`. */
+/**
+ * Looks up the topic of a requested partition. Throws `UNKNOWN_TOPIC`, `UNKNOWN_TOPIC_ID` or `UNKNOWN_PARTITION` if the topic or the
+ * partition does not exist.
+ */
 export function knownTopic({ topic, topicId, partition }: NamedPartition, topics: TopicView): KnownTopic {
   const known = topicId === undefined ? topics.byName(topic) : topics.byId(topicId)
   if (known === undefined) {
@@ -245,7 +250,10 @@ function checkOwner(
   )
 }
 
-/** Applies Kafka's rule for member epochs, described at the top of this file. */
+/**
+ * Throws `STALE_MEMBER_EPOCH` unless a Kafka consumer may commit to the partition. With its current member epoch it may commit to any
+ * partition, and with an older epoch only to partitions that it has owned since that epoch.
+ */
 function checkKafkaOwner(
   { name, topicId }: KnownTopic,
   { partition }: { readonly partition: number },
@@ -277,14 +285,14 @@ function nextOffset(
   return { offset, leaderEpoch, metadata, commitTimeMs: nowMs, progressTimeMs, metadataVersion: topics.version, topic }
 }
 
-/** The first committed offset creates the group, as an empty group. */
+/** Returns the record that creates an empty group, if offsets are being committed to a group that does not exist yet. */
 function groupCreationRecords(state: GroupState, changeCount: number, nowMs: number): GroupRecord[] {
   return changeCount > 0 && state.epoch === 0 ? [{ kind: 'group', group: state.group, value: { epoch: 1, emptySinceMs: nowMs } }] : []
 }
 
 /**
- * Invalidates the member's assignment epochs for the reset partitions. The member restarts those that it keeps, and can no longer commit to
- * those that it is releasing.
+ * Invalidates the member's assignment epochs for the partitions whose offsets are reset. The member resumes its assigned partitions from
+ * the new offsets, and can no longer commit to revoked partitions.
  */
 function fence(draft: MembersDraft, member: Member, offsets: ReadonlyMap<PartitionKey, unknown>): void {
   const fenced = [...member.held].filter(([key]) => offsets.has(key))

@@ -17,7 +17,8 @@ export class ParkedHeartbeats {
   readonly #parked = new Map<string, Parked>()
 
   /**
-   * Resolves when the member's epoch changes, the member is removed or sends another heartbeat, `waitMs` has passed, or `signal` aborts.
+   * Parks a heartbeat. Resolves when the member's epoch changes, the member is removed or sends another heartbeat, `waitMs` has passed, or
+   * `signal` aborts.
    */
   park(memberId: string, memberEpoch: number, options: ParkOptions): Promise<void> {
     this.wake(memberId)

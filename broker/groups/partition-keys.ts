@@ -1,6 +1,6 @@
 /** A topic id and a partition number as one string, for use as a key in maps and sets. Pure. */
 
-/** `<topic id>/<partition>`. */
+/** Identifies a partition, in the form `<topic id>/<partition>`. */
 export type PartitionKey = string
 
 export const TOPIC_ID_LENGTH = 22

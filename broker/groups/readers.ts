@@ -6,7 +6,9 @@ import { type KnownTopic, subscribedTopics, type TopicView } from './topic-view.
 
 export interface Reader {
   readonly memberId: string
-  /** The subscribed topics. Undefined for a non-consumer protocol, whose subscription is opaque. */
+  /**
+   * The subscribed topics. Undefined in a classic group whose protocol type is not `consumer`, because its subscriptions cannot be decoded.
+   */
   readonly topics: readonly KnownTopic[] | undefined
   /** The partitions that the member owns. */
   readonly held: readonly PartitionKey[]

@@ -2,9 +2,9 @@
  * Computes the target assignment from the subscriptions (`computeTargets`), and moves the current assignment towards it (`reconcile`).
  * Pure.
  *
- * A partition is assigned only when it has no owner. If it is outside its owner's target, it is revoked first, and stays owned until the
- * member releases it or is removed. A partition therefore never has two owners, and a rebalance does not interrupt members whose partitions
- * stay.
+ * A partition is assigned only when it has no owner. A partition that is not in its owner's target is revoked first, and stays owned until
+ * the member releases it or is removed. A partition therefore never has two owners, and a rebalance does not interrupt members that keep
+ * their partitions.
  */
 import { assign, mostRequested } from './assignor.ts'
 import type { Subscriber } from './assignor-types.ts'
@@ -45,7 +45,7 @@ function revokeSurplus(draft: MembersDraft, member: Member): void {
   if (surplus.length === 0) return
   const held = new Map(member.held)
   for (const [key, { assigned }] of surplus) {
-    // An away member has no running process, so the partition is released immediately.
+    // A static member that has left temporarily has no running process, so the partition is released immediately.
     if (member.away) held.delete(key)
     else held.set(key, { assigned, revoked: draft.epoch })
   }
@@ -55,7 +55,8 @@ function revokeSurplus(draft: MembersDraft, member: Member): void {
 function assignAvailable(draft: MembersDraft, member: Member, owners: Map<PartitionKey, string>): void {
   const available = [...member.target].filter((key) => {
     const present = member.held.get(key)
-    // If a revoked partition returns to the member's target, the member may have stopped it already, so it gets a new epoch.
+    // A revoked partition that is back in the member's target is assigned again with a new epoch, because the member may already have
+    // stopped consuming it.
     return present === undefined ? !owners.has(key) : present.revoked !== 0
   })
   if (available.length === 0) return

@@ -2,14 +2,14 @@
  * Session and rebalance timeouts of members. Pure, with monotonic times. Sessions are kept only in memory, so a new coordinator restarts
  * all timeouts.
  *
- * Each timeout expires on the member before it expires here, so the member stops before its partitions are reassigned:
- * - The session timeout starts when the member sends a heartbeat; here, when the heartbeat arrives.
- * - The rebalance timeout starts when the member receives a revocation; here, when a heartbeat confirms it.
+ * Each timeout expires on the member before it expires on the coordinator, so the member stops before its partitions are reassigned:
+ * - The member starts the session timeout when it sends a heartbeat. The coordinator starts it when the heartbeat arrives.
+ * - The member starts the rebalance timeout when it receives a revocation. The coordinator starts it when a heartbeat confirms receipt.
  */
 import type { Member } from './group-state.ts'
 import type { PartitionKey } from './partition-keys.ts'
 
-/** A process that is waiting to take over an instance id retries at least this often. */
+/** A process that is waiting to take over a static member's instance id is expected to retry its join within this time. */
 const TAKEOVER_WINDOW_MS = 5000
 
 interface Session {
@@ -21,13 +21,13 @@ interface Session {
   /** The oldest revocation epoch among the partitions that the member has not released, or 0. */
   revokedEpoch: number
   /**
-   * When the rebalance timeout starts. By then the member has either received the revocation or dropped its partitions for lack of
-   * responses.
+   * When the rebalance timeout starts. By then the member has either received the revocation, or dropped its partitions because it received
+   * no heartbeat responses.
    */
   rebalanceStartMs: number
   /** When another process last tried to join with this member's instance id. */
   takeoverAttemptMs: number
-  /** Replaces the session timeout while the assignment is reserved for that process. */
+  /** The timeout that replaces the session timeout while the assignment is reserved for a process that is taking over the instance id. */
   graceMs: number | undefined
   /** The partitions that a Kafka consumer last reported, plus those sent to it since. Undefined until its first report. */
   possiblyOwned?: ReadonlySet<PartitionKey>
@@ -37,8 +37,8 @@ interface Session {
 export interface ExpiredMember {
   readonly memberId: string
   /**
-   * `silent`: session timeout. `slow`: rebalance timeout. `succeeded`: session timeout while another process is waiting for the instance
-   * id. These values appear in the `member.removed` log event.
+   * The reason, as it appears in the `member.removed` log event. `silent`: the session timeout expired. `slow`: the rebalance timeout
+   * expired. `succeeded`: the session timeout expired while another process was waiting to take over the instance id.
    */
   readonly why: 'silent' | 'slow' | 'succeeded'
 }
@@ -81,7 +81,8 @@ export class Sessions {
   ): void {
     const session = this.#sessions.get(memberId)
     if (session === undefined) return
-    // The member has not seen the revocation yet: it is rejoining, or it will receive the revocation in the response to this heartbeat.
+    // Postpone the rebalance timeout if the member has not seen the revocation yet: it is rejoining, or it will receive the revocation in
+    // the response to this heartbeat.
     if (epoch === 0 || epoch < session.revokedEpoch) session.rebalanceStartMs = nowMs + sessionTimeoutMs
     session.lastHeartbeatMs = nowMs
     session.knownEpoch = Math.max(session.knownEpoch, epoch)
@@ -108,7 +109,7 @@ export class Sessions {
     if (session !== undefined) session.takeoverAttemptMs = nowMs
   }
 
-  /** Extends the session briefly, so that the waiting process can take over the assignment. */
+  /** Extends the session briefly, so that the process that is waiting for this member's instance id can take over the assignment. */
   reserveForTakeover(memberId: string, nowMs: number): void {
     const session = this.#sessions.get(memberId)
     if (session === undefined) return
@@ -130,8 +131,8 @@ function expiryReason(member: Member, session: Session, nowMs: number): ExpiredM
     const hasSuccessor = !member.away && member.instanceId !== '' && nowMs - session.takeoverAttemptMs < TAKEOVER_WINDOW_MS
     return hasSuccessor ? 'succeeded' : 'silent'
   }
-  // The member may have released the partition in time, with the heartbeat that reports it delayed or lost. Within one more session
-  // timeout, another heartbeat arrives or the member has dropped its partitions.
+  // Allow one extra session timeout, because the member may have released the partition in time but its heartbeat may be delayed or lost.
+  // Within that time, either another heartbeat arrives or the member drops its partitions.
   const deadlineMs = session.rebalanceStartMs + member.rebalanceTimeoutMs + member.sessionTimeoutMs
   return session.revokedEpoch > 0 && nowMs >= deadlineMs ? 'slow' : undefined
 }

@@ -7,7 +7,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { invariant } from '../../runtime/invariant.ts'
 
-/** In characters. */
+/** The maximum length of a topic pattern, in characters. */
 export const PATTERN_LENGTH_MAX = 256
 
 /** The maximum number of instructions in a compiled pattern. At this size, a name of 249 characters is matched within a millisecond. */
@@ -28,15 +28,15 @@ interface Matcher {
 
 export class TopicPatterns {
   #engine: Engine | undefined
-  /** In LRU order, least recently used first. */
+  /** The compiled patterns, least recently used first. */
   readonly #matchers = new Map<string, Matcher>()
 
-  /** Must be awaited before `check` or `matches`. */
+  /** Loads the RE2 engine. Must be awaited before `check` or `matches`. */
   async load(): Promise<void> {
     this.#engine ??= (await import('re2js')).RE2JS
   }
 
-  /** Throws `INVALID_REGULAR_EXPRESSION`. */
+  /** Throws `INVALID_REGULAR_EXPRESSION` if the pattern is malformed or too large. */
   check(pattern: string): void {
     this.#matcher(pattern)
   }

@@ -11,7 +11,10 @@ export interface TopicView {
   readonly version: number
   byName(name: string): KnownTopic | undefined
   byId(topicId: string): KnownTopic | undefined
-  /** Topics whose whole name matches, without internal ones and those that the member is not authorized for. */
+  /**
+   * Returns the topics whose whole name matches the pattern. Omits internal topics, and topics that the member is not authorized to
+   * consume.
+   */
   matching(pattern: string, member: MemberIdentity): readonly KnownTopic[]
 }
 
@@ -26,7 +29,7 @@ export function filteredTopics(view: TopicView, isIncluded: (topic: string) => b
   }
 }
 
-/** The existing topics to which the member subscribes, each once. */
+/** The existing topics that the member subscribes to by name or by pattern, without duplicates. */
 export function subscribedTopics(member: Pick<Member, 'topics' | 'topicPattern'> & MemberIdentity, view: TopicView): KnownTopic[] {
   const { topics, topicPattern } = member
   const found = new Map<string, KnownTopic>()

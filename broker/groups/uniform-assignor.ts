@@ -17,7 +17,7 @@ import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './parti
 /** The partitions assigned to one member so far. */
 class Share {
   readonly memberId: string
-  /** By topic id. No array is empty. */
+  /** The member's partitions, by topic id. A topic without partitions has no entry. */
   readonly byTopic: Map<string, PartitionKey[]> = new Map()
   count = 0
 
@@ -46,7 +46,7 @@ class Share {
 
 type SharesByTopic = ReadonlyMap<string, readonly Share[]>
 
-/** The order of `subscribers` breaks ties. */
+/** Computes a balanced, sticky assignment. Ties between members are broken by the order of `subscribers`. */
 export function assignUniformly(subscribers: readonly Subscriber[], partitionCounts: ReadonlyMap<string, number>): Assignment {
   const shares = subscribers.map(({ memberId }) => new Share(memberId))
   const kept = keep(subscribers, shares, partitionCounts)
@@ -65,13 +65,13 @@ function keep(
   subscribers.forEach(({ topicIds, target }, index) => {
     for (const key of target) {
       const topicId = topicIdOf(key)
-      // Partition counts never shrink, so a partition exists as long as its topic does.
+      // Check only that the topic exists: partition counts never shrink, so the partition then exists too.
       if (!partitionCounts.has(topicId) || !topicIds.has(topicId) || kept.has(key)) continue
       kept.add(key)
       shares[index]?.add(key)
     }
   })
-  // As in Kafka, a member gives up its highest partitions first, regardless of the order in which it received them.
+  // Sort so that, as in Kafka, a member loses its highest-numbered partitions first, regardless of the order in which it received them.
   for (const { byTopic } of shares) for (const keys of byTopic.values()) keys.sort((a, b) => partitionOf(a) - partitionOf(b))
   return kept
 }
@@ -115,7 +115,7 @@ function leastLoaded(shares: readonly Share[]): Share {
 }
 
 function balance(shares: readonly Share[], subscribersByTopic: SharesByTopic): void {
-  /** Members that cannot pass on a partition in the current assignment. */
+  /** Members for which `shiftLoad` found no move in the current assignment. */
   const stuck = new Set<Share>()
   for (;;) {
     const loaded = shares.filter((share) => !stuck.has(share))
@@ -132,12 +132,15 @@ interface Step {
   readonly topicId: string
 }
 
-/** Moves one partition's worth of load from `share` to the least loaded reachable member, if that member has at least two fewer. */
+/**
+ * Takes one partition from `share` and gives one to the least loaded member that is reachable directly or through a chain of moves. Returns
+ * false, and moves nothing, unless that member has at least two partitions fewer.
+ */
 function shiftLoad(share: Share, subscribersByTopic: SharesByTopic): boolean {
   const steps = new Map<Share, Step | undefined>([[share, undefined]])
   const expanded = new Set<string>()
   let taker = share
-  // Breadth-first search: the map grows during iteration.
+  // Breadth-first search for the reachable members. Entries that are added to `steps` during the loop are visited too.
   for (const [giver] of steps) {
     if (giver.count < taker.count) taker = giver
     for (const topicId of giver.byTopic.keys()) {

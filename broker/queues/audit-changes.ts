@@ -17,7 +17,10 @@ export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly top
   },
 }
 
-/** One record for each page that resolves letters. The filter is not recorded, because it can hold a key. */
+/**
+ * Audits a redrive or drop of dead letters, with one audit record for each page that changed any. The filter is not recorded, because it
+ * can contain a record key.
+ */
 export const DEAD_LETTER_CHANGE: ChangeDescriber<PageRequest, Page> = {
   requested: ({ action, group, topic, isDryRun }) =>
     isDryRun ? undefined : { action: `${action}-dead-letters`, type: 'group', name: group, details: `of ${topic}` },
@@ -44,7 +47,7 @@ export const QUEUE_DELETION: ChangeDescriber<QueueName, void> = {
   requested: ({ group, topic }) => ({ action: 'delete-queue', type: 'group', name: group, details: `of ${topic}` }),
 }
 
-/** The change, marked as uncertain, if one of its parts failed but may have been applied. */
+/** Returns the change marked as uncertain if one of its parts failed but may still have been applied. Otherwise returns undefined. */
 function uncertain(change: Change, parts: readonly { readonly error: TidemarkError | undefined }[]): Change | undefined {
   return parts.map(({ error }) => error && afterFailure(change, error)).find((marked) => marked !== undefined)
 }

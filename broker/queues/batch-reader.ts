@@ -8,10 +8,10 @@ import type { ReadMemory } from '../limits/read-memory.ts'
 import { readLog } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
 
-/** Read-ahead stops after the batch that reaches this size. */
+/** A scan for new records stops after the batch that brings the bytes read to this limit. */
 const AHEAD_BYTES = 4 * 1024 * 1024
 
-/** Reading ahead includes the rest of the last batch, up to this many records. A compressed batch can hold millions. */
+/** A scan continues to the end of its last batch, but by at most this many extra records, because a compressed batch can hold millions. */
 const REST_RECORDS_MAX = 20_000
 
 export class BatchReader {
@@ -23,7 +23,10 @@ export class BatchReader {
     this.#partition = partition
   }
 
-  /** Returns the offsets of at least `count` records starting at `from`, or fewer at the high watermark or at `AHEAD_BYTES`. */
+  /**
+   * Returns the offsets of at least `count` records starting at `from`. Returns fewer if the scan reaches the high watermark or has read
+   * `AHEAD_BYTES`.
+   */
   async ahead(from: number, count: number): Promise<{ readonly upTo: number; readonly offsets: readonly number[] }> {
     const { log, highWatermark } = this.#partition
     const offsets: number[] = []
@@ -55,7 +58,10 @@ export class BatchReader {
     return found
   }
 
-  /** Appends the offsets of the records from `from` on, until there are `max`. Returns the offset at which the next read continues. */
+  /**
+   * Adds the offsets of the batch's records, starting at `from`, to `offsets` until that array has `max` entries. Returns the offset at
+   * which the next read continues.
+   */
   async #addOffsets(batch: Buffer, from: number, offsets: number[], max: number): Promise<number> {
     const endOffset = readLastOffset(batch) + 1
     let next = Math.max(from, readBaseOffset(batch))

@@ -10,7 +10,7 @@ export class CoordinatorView {
   #leaderEpoch = -1
   #status: QueueStatus | undefined
   #staleAtMs = Number.POSITIVE_INFINITY
-  /** The coordinator admitted none of the last scanned records, because the queue has too many unfinished jobs. */
+  /** True if the coordinator turned none of the last scanned records into jobs, because the queue has too many unfinished jobs. */
   #isAtLimit = false
 
   constructor(partition: Partition, clock: Clock) {
@@ -18,31 +18,37 @@ export class CoordinatorView {
     this.#clock = clock
   }
 
-  /** Undefined until the first round of the epoch has completed. */
+  /** The queue status from the coordinator's last response. Undefined until the first response in this leader epoch. */
   get status(): QueueStatus | undefined {
     return this.#status
   }
 
-  /** When (monotonic) jobs may become available without a request, for example because a lease or backoff expires. */
+  /** The monotonic time at which jobs may become available without any worker request, for example because a lease or backoff expires. */
   get staleAtMs(): number {
     return this.#staleAtMs
   }
 
-  /** False if the leader epoch has changed or the view was invalidated. The next round must then call `beginEpoch`. */
+  /**
+   * Whether this view belongs to the partition's current leader epoch and has not been invalidated. If false, call `beginEpoch` before the
+   * next coordinator request.
+   */
   get isCurrentEpoch(): boolean {
     return this.#partition.leaderEpoch === this.#leaderEpoch
   }
 
-  /** Whether the coordinator has accepted this leader epoch and reconciled its state with this log. Until then it leases no jobs. */
+  /**
+   * Whether the coordinator has accepted this leader epoch and reconciled the queue state with this node's log. Until then, the coordinator
+   * leases no jobs.
+   */
   get isLeaderAccepted(): boolean {
     const epoch = this.#status?.leaderEpoch
     return this.#status !== undefined && (epoch === undefined || epoch === this.#leaderEpoch)
   }
 
-  /** If false, a round would lease no jobs. */
+  /** Whether a request to the coordinator could lease any jobs now. */
   mayHaveJobs(isPaused: boolean): boolean {
-    // The first round runs even for a paused group. A new group that starts at the latest offset would otherwise miss the records written
-    // during the pause.
+    // Send the first coordinator request even if the group is paused, because it creates the queue. A new group that starts at the latest
+    // offset would otherwise miss the records written during the pause.
     if (this.#status === undefined || !this.isCurrentEpoch) return true
     if (isPaused) return false
     if (!this.isLeaderAccepted) return true
@@ -67,7 +73,8 @@ export class CoordinatorView {
   }
 
   update(status: QueueStatus, scanned: ScannedRange): void {
-    // A leader that was not accepted yet may have scanned from too high an offset, which says nothing about the limit.
+    // Infer the limit on unfinished jobs only if the coordinator had already accepted this leader. Before that, a lack of progress may only
+    // mean that the scan started at too high an offset.
     this.#isAtLimit = this.isLeaderAccepted && scanned.jobs.length > 0 && status.nextOffset <= scanned.from
     this.#status = status
     this.#staleAtMs = this.#clock.monotonic() + (status.nextChangeMs ?? Number.POSITIVE_INFINITY)

@@ -1,6 +1,6 @@
 /**
- * The queue coordinator: runs the rounds of the queues whose state this node stores, expires leases and backoffs, dead-letters jobs, and
- * removes the queues of deleted topics.
+ * The queue coordinator. For the queues whose state this node stores, it decides rounds (batches of worker requests), expires leases and
+ * backoffs, dead-letters jobs, and removes the queues of deleted topics.
  *
  * The state is stored in the shards of `__queue_state` (`../coordinator/shards.ts`). Workers send their requests to the partition leader
  * (`partition-queue.ts`), which calls the coordinator.
@@ -43,12 +43,12 @@ import { MIXED_ORDERING_WINDOW_MS, type QueueWarning, warningsOf } from './warni
 const RETRY_MS = 1000
 
 /**
- * The coordinator keeps a lease this much longer than it reports to the worker. This covers workers that count the lease from the arrival
- * of the response.
+ * The coordinator keeps a lease this much longer than the duration that it reports to the worker. The margin protects workers that start
+ * their lease timer only when the response arrives.
  */
 export const LEASE_GRACE_MS = 500
 
-/** Maximum number of queues whose dead letters are copied concurrently. Each needs memory for its records. */
+/** Maximum number of queues whose failed jobs are copied to dead-letter topics concurrently. Each copy holds its records in memory. */
 const CONCURRENT_COPIES_MAX = 8
 
 export type QueueShard = Shard<LiveQueue, QueueRecord>
@@ -65,7 +65,7 @@ export interface QueueSummary
 /** The queues that one node coordinates. */
 export interface QueueListing {
   readonly queues: readonly QueueSummary[]
-  /** The partitions of the state topic that the listing covers. Undefined if the node runs an earlier version. */
+  /** The partitions of `__queue_state` that the listing covers. Undefined if the responding node runs an earlier version. */
   readonly loadedShards: readonly number[] | undefined
 }
 
@@ -76,7 +76,10 @@ export interface RetentionReport {
   readonly atRiskOffset: number
   /** How long `atRiskOffset` stays valid unless it is reported again. */
   readonly validMs: number
-  /** If no worker has reached the partition yet, its queue is created at this offset. Undefined: it is not created. */
+  /**
+   * The offset at which to create the queue if no worker has requested jobs from this partition yet. If undefined, a missing queue is not
+   * created.
+   */
   readonly createAtOffset?: number | undefined
 }
 
@@ -93,7 +96,7 @@ export interface PeekResult {
   readonly jobs: readonly TrackedJob[]
   /** The first offset that has not been scanned. Undefined if the queue does not exist yet. */
   readonly nextOffset: number | undefined
-  /** See `QueueProgress`. */
+  /** How many partitions the topic had when the queue was created. Undefined if unknown. */
   readonly initialPartitionCount?: number | undefined
 }
 
@@ -143,8 +146,8 @@ export class QueueCoordinator {
   }
 
   /**
-   * Runs one round. Rejects with the errors of `Shards.shardOf`, with `UNKNOWN_TOPIC_ID`, or with `LIMIT_EXCEEDED` if a new queue would
-   * exceed the node's limit.
+   * Decides one round: a batch of worker requests from the partition leader. Rejects with the errors of `Shards.shardOf`, with
+   * `UNKNOWN_TOPIC_ID`, or with `LIMIT_EXCEEDED` if a new queue would exceed the node's limit.
    */
   async decide(topic: string, queueId: QueueId, request: RoundRequest): Promise<RoundResponse> {
     const key = queueKey(queueId)
@@ -183,7 +186,7 @@ export class QueueCoordinator {
   /** Lists the queues in the shards that this node has loaded. An undefined filter matches all queues. */
   list(group: string | undefined, topicId: string | undefined): QueueListing {
     const { view, settings } = this.#parts
-    // A partition whose log was opened after the last metadata change has no shard yet.
+    // Check leadership first, because a partition whose log was opened after the last metadata change has no shard yet.
     this.#shards.review()
     const shards = this.shards()
     const queues = shards.flatMap((shard) =>
@@ -200,7 +203,7 @@ export class QueueCoordinator {
     return { queues, loadedShards: shards.map(({ partition }) => partition) }
   }
 
-  /** The oldest tracked jobs. */
+  /** Returns up to `max` of the queue's oldest unfinished jobs, without leasing them. */
   async peek(queueId: QueueId, max: number): Promise<PeekResult> {
     const key = queueKey(queueId)
     const shard = await this.#shards.shardOf(key)
@@ -211,7 +214,8 @@ export class QueueCoordinator {
   }
 
   /**
-   * Runs `decide` on the state of a queue, and resolves when the result is committed. If it returns no records, the queue is not created.
+   * Runs `decide` on the state of a queue, and resolves when the result is committed. A missing queue is created only if `decide` returns
+   * records.
    */
   async change<Result>(
     topic: string,
@@ -228,7 +232,7 @@ export class QueueCoordinator {
     })
   }
 
-  /** Resolves with the number of waiting jobs that were discarded. */
+  /** Discards the waiting jobs of a queue, and resolves with their number. */
   purge(topic: string, queueId: QueueId, range: { readonly from: number; readonly upTo: number }): Promise<number> {
     return this.change(topic, queueId, (state, nowMs) => {
       const { records, purged } = purge(state, range, nowMs)
@@ -236,7 +240,9 @@ export class QueueCoordinator {
     })
   }
 
-  /** Restarts a queue at `offset`, or deletes it if that is undefined. Rejects with `NON_EMPTY_GROUP` while jobs are in progress. */
+  /**
+   * Restarts a queue at `offset`, or deletes the queue if `offset` is undefined. Rejects with `NON_EMPTY_GROUP` while jobs are in progress.
+   */
   async reset(topic: string, queueId: QueueId, offset: number | undefined): Promise<void> {
     const key = queueKey(queueId)
     const shard = await this.#shards.shardOf(key)
@@ -266,7 +272,10 @@ export class QueueCoordinator {
     this.#shards.close(reason)
   }
 
-  /** Every change that can expire jobs goes through here, so that `queue.jobs-expired` is always logged. */
+  /**
+   * Wraps `Shard.change` to log `queue.jobs-expired` when retention has deleted unfinished jobs. Every change that can count jobs as
+   * expired must use this method.
+   */
   #change<Result>(
     shard: QueueShard,
     key: string,
@@ -293,11 +302,14 @@ export class QueueCoordinator {
     return { ...queueId, topic: this.#parts.view.image.topicNamesById.get(queueId.topicId) }
   }
 
-  /** Waits for the topic's metadata. Otherwise the queue of a topic that this node does not know yet would be removed immediately. */
+  /**
+   * Ensures that this node's metadata has the topic, or throws `UNKNOWN_TOPIC_ID`. A queue for a topic that this node does not know yet
+   * would be removed immediately as an orphan.
+   */
   async #checkTopic(topic: string, { topicId, partition }: QueueId): Promise<void> {
     const { view, catchUp } = this.#parts
     const known = view.image.topics.get(topic)
-    // A new queue records the partition count, which has to include its own partition.
+    // The metadata must have the partition too, because a new queue stores the topic's partition count.
     if (known?.topicId === topicId && partition < known.partitions.length) return
     await catchUp.sync()
     if (view.image.topics.get(topic)?.topicId !== topicId)
@@ -318,8 +330,8 @@ export class QueueCoordinator {
   }
 
   /**
-   * The shard's time in milliseconds since 1970. It is anchored on first use and then follows the monotonic clock, so a wall clock
-   * correction neither shortens nor lengthens a lease.
+   * The shard's current time, in milliseconds since 1970. It is set from the wall clock on first use and then advances with the monotonic
+   * clock, so a wall clock correction neither shortens nor lengthens a lease.
    */
   #nowMs(shard: QueueShard): number {
     const { time, runtime } = this.#parts
@@ -413,7 +425,10 @@ function withLeaseGrace(call: WorkerCall): WorkerCall {
   }
 }
 
-/** Poll interval while dead jobs are being copied: finishing them can unblock later jobs with the same key at any time. */
+/**
+ * How often the partition leader polls the coordinator while failed jobs are being copied to the dead-letter topic. A copy can finish at
+ * any time, and may then unblock later jobs with the same key.
+ */
 const DEAD_POLL_MS = 200
 
 function queueStatus(state: QueueState, nowMs: number, { leases: leasesMax, unfinished }: QueueSettings): QueueStatus {

@@ -1,6 +1,8 @@
 /**
- * Copies failed jobs to the dead-letter topic, whichever nodes lead the partitions. A job is finished only when its copy is durable, so a
- * crash in between leaves a second copy with the same origin in its headers. `dead-letters/` lists, redrives and drops the copies.
+ * Copies failed jobs to the dead-letter topic. The source and destination partitions may be led by any node.
+ *
+ * A job is marked as finished only after its copy is durable. A crash between these steps therefore results in a second copy, with the same
+ * origin in its headers. `dead-letters/` lists, redrives and drops the copies.
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
@@ -31,7 +33,7 @@ export type DeadLettersDeps = Pick<NodeServices, 'catchUp' | 'controller' | 'rea
 /** How long to wait for another node. */
 const TIMEOUT_MS = 10_000
 
-/** Maximum size of a batch with more than one letter. */
+/** Maximum size of a batch that contains more than one dead letter. */
 const BATCH_BYTES = 512 * 1024
 
 /** Maximum number of jobs of one queue that are copied together. */
@@ -41,12 +43,15 @@ export interface DeadJob extends Pick<Job, 'attempts' | 'reason'> {
   readonly offset: number
 }
 
-/** The dead jobs of one queue. */
+/** The failed jobs of one queue that are waiting to be copied to the dead-letter topic. */
 export interface DeadJobs {
   readonly queueId: QueueId
-  /** The leader epoch stored with the queue. A record of a later epoch cannot be one of these jobs. Undefined: unknown. */
+  /**
+   * The partition's leader epoch as stored in the queue state, or undefined if unknown. A record that was written in a later epoch cannot
+   * be one of these jobs.
+   */
   readonly leaderEpoch: number | undefined
-  /** Sorted by offset. */
+  /** The jobs to copy, sorted by offset. */
   readonly jobs: readonly DeadJob[]
 }
 
@@ -57,7 +62,10 @@ export class DeadLetterWriter {
     this.#broker = broker
   }
 
-  /** Resolves when the copies are durable, with the offsets that were copied: the other records are no longer in the log. */
+  /**
+   * Copies the jobs' records to the dead-letter topic. Resolves with the copied offsets once the copies are durable. A job is skipped if
+   * its record is no longer in the log.
+   */
   async copy(dead: DeadJobs): Promise<ReadonlySet<number>> {
     const { group, topicId, partition } = dead.queueId
     const { view, time } = this.#broker
@@ -81,7 +89,7 @@ export class DeadLetterWriter {
       }
       builder.append(key, value, time.atMost(), headers)
       copied.add(offset)
-      // Write a large letter now, while its original still counts against the read memory budget.
+      // Write a large dead letter now, while its original record still counts against the read memory budget.
       if (builder.sizeBytes > bytesMax) {
         await this.#write(topic, partition, builder)
         builder = new BatchBuilder()
@@ -94,7 +102,7 @@ export class DeadLetterWriter {
   async #write({ name, topicId, config, partitions }: TopicMetadata, sourcePartition: number, builder: BatchBuilder): Promise<void> {
     const partition = sourcePartition % partitions.length
     const plain = builder.buildSync()
-    // The leader rejects an oversized batch with an error that names the limit.
+    // If compression cannot make the batch fit, send it anyway: the leader rejects it with an error that names the limit.
     const batch = (await compressToFit(plain, config.maxMessageBytes)) ?? plain
     await withNodeStamp(this.#broker, { topicId, partition }, builder.recordCount, (stamp) => {
       patchProducer(batch, 0, stamp)
@@ -109,7 +117,7 @@ export class DeadLetterWriter {
     for (const { offset } of jobs) {
       if (offset < readUpTo) continue
       const [batch] = (await this.#batchAt(source, queueId.partition, offset)).flatMap(splitBatches)
-      // A later epoch means that the partition lost the record and another one has its offset.
+      // A batch from a later leader epoch means that the partition lost the job's record, and that another record now has its offset.
       if (batch === undefined || readLeaderEpoch(batch) > (leaderEpoch ?? Number.POSITIVE_INFINITY)) continue
       for await (const records of recordPortions(this.#broker.readMemory, batch, { ...wanted, from: offset })) yield* records
       readUpTo = readLastOffset(batch) + 1
@@ -163,7 +171,7 @@ async function remoteBatchAt(node: RemoteNode, topic: string, partition: number,
   const entry = { ...fetchPartition(topic, partition, offset), maxBytes: 1 }
   const [result] = await node.fetch({ maxWaitMs: 0, minBytes: 0, maxBytes: 0, partitions: [entry] })
   if (result === undefined) throw new TidemarkError('INTERNAL', `the leader of ${topic}-${partition} returned no result`)
-  // The record was deleted or lost in an unclean election. The leader returns this error only when that is certain.
+  // The record was deleted, or lost in an unclean leader election. The leader returns this error only if the record is definitely gone.
   if (result.error?.code === 'OFFSET_OUT_OF_RANGE') return []
   if (result.error !== undefined) throw result.error
   if (offset >= result.highWatermark) throw notCommittedError(offset, result.highWatermark)

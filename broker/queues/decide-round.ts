@@ -1,4 +1,7 @@
-/** Decides a round: applies timeouts and settlements, admits scanned records and leases jobs. Pure: returns the state records to write. */
+/**
+ * Decides a round, which is a batch of worker requests: applies timeouts and settlements, turns newly scanned records into jobs, and leases
+ * jobs. Pure: returns the state records to write.
+ */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Draft } from './draft.ts'
 import { admit, expire, type IntakeLimits, refill } from './intake.ts'
@@ -20,11 +23,14 @@ export interface WorkerResult {
 
 export interface RoundResult {
   readonly records: readonly QueueRecord[]
-  /** One for each call, in order. */
+  /** One result for each worker request in the round, in order. */
   readonly results: readonly WorkerResult[]
 }
 
-/** Throws `FENCED_LEADER_EPOCH` if the queue has stored a later leader epoch: the sender's records may no longer be in the partition. */
+/**
+ * Decides one batch of worker requests. Throws `FENCED_LEADER_EPOCH` if the queue has stored a later leader epoch than the sender's,
+ * because the sender's records may no longer be in the partition.
+ */
 export function decideRound(state: QueueState, request: RoundRequest, context: RoundContext): RoundResult {
   const { leader, round } = request
   const last = state.progress?.round
@@ -51,7 +57,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   return { records: draft.records(), results }
 }
 
-/** Expires the leases and backoffs that are due, outside a round. */
+/** Expires the leases and backoffs that are due, without waiting for a worker request. */
 export function applyTimeouts(state: QueueState, nowMs: number): readonly QueueRecord[] {
   if ((state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) return []
   const draft = new Draft(state)
@@ -66,7 +72,7 @@ function toStoredResult({ errors, leased }: WorkerResult): Round['answers'][numb
   }
 }
 
-/** Rebuilds the results of a round whose response was lost. Omits the jobs whose leases have expired since. */
+/** Rebuilds the results for a retried round whose first response was lost. Omits the jobs whose leases have expired in the meantime. */
 function replayRound(state: QueueState, calls: readonly WorkerCall[], { answers }: Round): WorkerResult[] {
   return calls.map(({ worker, settlements }, at) => {
     const { lost, leased } = answers[at] ?? { lost: [], leased: [] }
@@ -80,7 +86,10 @@ function replayRound(state: QueueState, calls: readonly WorkerCall[], { answers 
   })
 }
 
-/** Reconciles the state with the log of a new leader. Returns false until that leader reports where the stored epoch ends in its log. */
+/**
+ * Reconciles the queue state with the log of a new partition leader. Returns false if the leader has not yet reported the offset at which
+ * the stored leader epoch ends in its log.
+ */
 function acceptLeader(draft: Draft, { epoch, inherited }: LeaderInfo): boolean {
   const { leaderEpoch } = draft
   if (leaderEpoch === undefined || leaderEpoch === epoch) return true

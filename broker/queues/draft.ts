@@ -26,7 +26,7 @@ export class Draft {
   readonly #blocks = new Map<number, (Job | undefined)[]>()
   /** Offsets that became ready in this draft. */
   readonly #fresh = new Set<number>()
-  /** By key: how many tracked jobs this draft has added or removed. */
+  /** For each key hash, the net number of unfinished jobs that this draft has added. Negative if it has removed jobs. */
   readonly #keyChanges = new Map<number, number>()
   readonly #epoch: number | undefined
   readonly #initialPartitionCount: number | undefined
@@ -35,14 +35,14 @@ export class Draft {
   #next: number
   #leaderEpoch: number | undefined
   #trackedCount: number
-  /** The last round that changed the state. */
+  /** The stored result of the last round (batch of worker requests) that changed the state. */
   round: Round | undefined
   intent: Buffer | undefined
   readonly totals: { -readonly [Name in keyof QueueTotals]: number }
-  /** By key. */
+  /** The backlog of each key that has more jobs than the queue tracks individually, by key hash. See `intake.ts`. */
   readonly backlogs: Map<number, KeyBacklog>
 
-  /** `epoch` is the epoch of the partition leader that reports the records. */
+  /** `epoch` is the leader epoch of the partition leader that scanned the new records, if any. */
   constructor(state: QueueState, origin: QueueOrigin = { offset: 0 }, epoch?: number) {
     const { progress } = state
     this.#state = state
@@ -72,7 +72,7 @@ export class Draft {
     return this.#leaderEpoch
   }
 
-  /** Unfinished jobs that have an entry in a block. */
+  /** The number of unfinished jobs that are tracked individually, which excludes the jobs in key backlogs. */
   get trackedCount(): number {
     return this.#trackedCount
   }
@@ -103,7 +103,7 @@ export class Draft {
     else this.#fresh.delete(offset)
   }
 
-  /** The jobs in a range of offsets, in no particular order. The caller may change them while it iterates. */
+  /** Iterates over the jobs in a range of offsets, in offset order. The caller may change jobs during the iteration. */
   *jobs(from = 0, upTo = Number.POSITIVE_INFINITY): Generator<readonly [offset: number, job: Job]> {
     for (const number of this.#blockNumbers(from, upTo))
       for (const [index, job] of this.#block(number).entries()) {
@@ -124,9 +124,11 @@ export class Draft {
   }
 
   /**
-   * Truncates the state after a failover: the leader of `epoch` has only the scanned records below `offset`, and later records in its log
-   * are new. A leased job whose record is lost is kept until its worker settles it or the lease expires. A new record at that offset gets a
-   * higher attempt number, so that a settlement of the lost record does not apply to it.
+   * Truncates the queue state after a partition failover. The new leader, of `epoch`, has the previously scanned records only below
+   * `offset`; any later records in its log are new.
+   *
+   * A leased job whose record was lost is kept until its worker settles it or the lease expires. A new record at the same offset gets a
+   * higher attempt number, so that a settlement for the lost record does not apply to it.
    */
   truncate(offset: number, epoch: number): void {
     this.#leaderEpoch = epoch
@@ -171,7 +173,10 @@ export class Draft {
     return this.#blocks.get(number) ?? this.#state.block(number)
   }
 
-  /** In ascending order. Costs no more than the smaller of the range and the number of blocks. */
+  /**
+   * The numbers of the blocks that may have jobs in an offset range, in ascending order. The cost is bounded by the size of the range or by
+   * the number of stored blocks, whichever is smaller.
+   */
   #blockNumbers(from: number, upTo: number): number[] {
     const [first, last] = [blockOf(from), blockOf(upTo - 1)]
     if (last - first < this.#state.blockCount) return Array.from({ length: Math.max(0, last - first + 1) }, (_, at) => first + at)
@@ -181,7 +186,7 @@ export class Draft {
 
   /** The offset of the oldest tracked job, or `limit` if there is none below it. */
   #firstJob(limit: number): number {
-    // Usually the start stays where it is or moves a short way.
+    // Check the nearby offsets first, because the start offset usually moves little or not at all.
     const near = Math.min(limit, this.#start + BLOCK_OFFSETS)
     for (let offset = this.#start; offset < near; offset++) if (this.job(offset) !== undefined) return offset
     const [first] = this.jobs(near, limit)
@@ -193,8 +198,8 @@ export class Draft {
   }
 
   /**
-   * Whether the job is the oldest of its key. `keys` collects the keys of older jobs in this draft. A job whose predecessor was finished in
-   * this draft waits for the next round.
+   * Whether the job is the oldest unfinished one with its key. Call it in offset order: `keys` accumulates the keys of the jobs checked so
+   * far. If a job's predecessor was finished in this draft, the job becomes available only after the draft is applied.
    */
   #isOldest(offset: number, keys: Set<number>): boolean {
     const key = this.job(offset)?.key ?? 0
@@ -211,7 +216,7 @@ function isAvailable(job: Job | undefined): boolean {
   return job?.state === 'ready' && job.timeMs === 0
 }
 
-/** Ignores the round, which is only written together with a change. */
+/** Whether the progress is unchanged. `round` is not compared, because it is stored only together with some other change. */
 function isSameProgress(a: QueueProgress, b: QueueProgress): boolean {
   return (
     a.startOffset === b.startOffset &&

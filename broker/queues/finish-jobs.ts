@@ -5,13 +5,13 @@ import { FINISHED_JOB, type Job, NO_TOTALS, type QueueRecord, type QueueState } 
 
 export interface FinishRequest {
   readonly logStartOffset: number
-  /** Offsets of committed records, in any order. They may be far ahead of `nextOffset`. */
+  /** The offsets of the jobs to finish, in any order. They must be committed records, and may be far ahead of the queue's `nextOffset`. */
   readonly offsets: readonly number[]
-  /** Replaces `intent` of the progress. */
+  /** The new value of `QueueProgress.intent`, which is stored in the same atomic change. */
   readonly intent: Buffer | undefined
 }
 
-/** Counts the jobs as completed, whether or not they were scanned or leased. Creates the queue if necessary. */
+/** Marks jobs as completed, even if they have not been scanned or leased yet. Creates the queue if necessary. */
 export function finishJobs(state: QueueState, { logStartOffset, offsets, intent }: FinishRequest): readonly QueueRecord[] {
   const draft = new Draft(state, { offset: logStartOffset })
   draft.intent = intent
@@ -30,11 +30,17 @@ export function finishJobs(state: QueueState, { logStartOffset, offsets, intent 
 
 export interface DeadJobResult extends Pick<Job, 'attempts' | 'timeMs'> {
   readonly offset: number
-  /** `deadLettered` if it was copied, otherwise why its record was no longer in the log. */
+  /**
+   * `deadLettered` if the job's record was copied to the dead-letter topic. Otherwise the reason why the record was no longer in the log:
+   * retention (`expired`) or compaction.
+   */
   readonly fate: 'deadLettered' | 'expired' | 'compacted'
 }
 
-/** Finishes dead jobs. Skips a job whose record was lost meanwhile and whose offset now belongs to another job. */
+/**
+ * Removes failed jobs from the queue after they were copied to the dead-letter topic, or found to be deleted. Skips an offset that now
+ * belongs to another job because the partition lost the original record.
+ */
 export function finishDead(state: QueueState, jobs: readonly DeadJobResult[], nowMs: number): readonly QueueRecord[] {
   if (state.isGone) return []
   const draft = new Draft(state)
@@ -49,7 +55,10 @@ export function finishDead(state: QueueState, jobs: readonly DeadJobResult[], no
   return draft.records()
 }
 
-/** Counts the jobs below the start of the log as expired. A queue that does not exist is created at `createAtOffset`, if that is given. */
+/**
+ * Counts the waiting jobs below the log start offset as expired. A queue that does not exist is created at `createAtOffset`, if that is
+ * given.
+ */
 export function expireJobs(
   state: QueueState,
   logStartOffset: number,
@@ -84,14 +93,20 @@ export function purge(
   return { records: draft.records(), purged }
 }
 
-/** Removes the queue. The progress record comes last, so that the records can be written in several batches. */
+/**
+ * Returns the tombstones that delete the queue. The progress record comes last, so that the queue still exists if only some batches of
+ * tombstones have been written.
+ */
 export function deleteState(state: QueueState): readonly QueueRecord[] {
   if (state.isGone) return []
   const blocks = [...state.blockNumbers()].map((block): QueueRecord => ({ kind: 'block', ...state.queueId, block, value: null }))
   return [...blocks, { kind: 'progress', ...state.queueId, value: null }]
 }
 
-/** Restarts the queue at `offset`, without tracked jobs and totals. The progress record comes last, as in `deleteState`. */
+/**
+ * Restarts the queue at `offset`, discarding its jobs and totals. As in `deleteState`, the progress record comes last, so that the records
+ * can be written in several batches.
+ */
 export function restart(state: QueueState, offset: number, partitionCount: number): readonly QueueRecord[] {
   const { progress, queueId } = state
   const initialPartitionCount = progress === undefined ? partitionCount : progress.initialPartitionCount

@@ -1,27 +1,32 @@
 /**
- * Keeps the state of a queue in step with the log: scanned records become jobs, and jobs whose records were deleted are counted. Pure.
+ * Keeps the state of a queue consistent with the log: scanned records become jobs, and jobs whose records were deleted are counted as
+ * expired or compacted. Pure.
  *
- * A queue tracks a bounded number of jobs. So that one key cannot use them all, the further jobs of a key that already has many go into a
- * backlog: only an offset and a count are stored, and the leader scans the log from that offset again when the key needs more jobs.
+ * A queue tracks a limited number of jobs individually. To keep one key from using up that limit, further jobs of a key that already has
+ * many go into the key's *backlog*. A backlog stores only an offset and a count. When the key needs more jobs, the leader scans the log
+ * again from that offset.
  */
 import type { Draft } from './draft.ts'
 import { type KeyBacklog, NEW_JOB, type QueueState } from './queue-state.ts'
 
-/** Maximum number of keys with a backlog in one queue. The progress record lists them, and is written with every change. */
+/**
+ * Maximum number of keys with a backlog in one queue. It is limited because the queue's progress record lists all backlogs, and is
+ * rewritten with every change.
+ */
 export const KEY_BACKLOGS_MAX = 250
 
 /** The records of a range of the log. Offsets that are not listed have no record. */
 export interface ScannedRange {
   readonly from: number
-  /** Exclusive. */
+  /** The end offset of the range (exclusive). */
   readonly upTo: number
   readonly jobs: readonly { readonly offset: number; readonly key: number }[]
 }
 
 export interface IntakeLimits {
-  /** The maximum number of tracked jobs. */
+  /** The maximum number of unfinished jobs that a queue tracks individually. */
   readonly unfinishedMax: number
-  /** False while a node of the cluster does not support backlogs. */
+  /** Whether key backlogs may be created. False while any node of the cluster runs a version without them. */
   readonly allowsBacklogs: boolean
 }
 
@@ -43,7 +48,9 @@ export function admit(draft: Draft, { from, upTo, jobs }: ScannedRange, limits: 
   draft.advanceTo(end)
 }
 
-/** Returns false if the limit of tracked jobs is reached. */
+/**
+ * Adds one scanned record to the queue, as a tracked job or to its key's backlog. Returns false if the limit of tracked jobs is reached.
+ */
 function admitOne(draft: Draft, offset: number, key: number, { unfinishedMax, allowsBacklogs }: IntakeLimits): boolean {
   const present = draft.job(offset)
   const backlog = draft.backlogs.get(key)
@@ -55,18 +62,27 @@ function admitOne(draft: Draft, offset: number, key: number, { unfinishedMax, al
   return true
 }
 
-/** Scanning twice has a cost, so backlogs are used only once half of the limit is taken. */
+/**
+ * Whether further jobs of this key should go into a backlog instead of being tracked individually. A backlog requires scanning the log
+ * twice, so none is created until the queue has reached half of `unfinishedMax`.
+ */
 function needsBacklog(draft: Draft, key: number, unfinishedMax: number): boolean {
   if (key === 0 || draft.trackedCount < unfinishedMax / 2 || draft.backlogs.size >= KEY_BACKLOGS_MAX) return false
   return draft.trackedCountOf(key) >= keyShare(unfinishedMax)
 }
 
-/** How many jobs of a key with a backlog are tracked. All such keys together fit into the second half of the limit. */
+/**
+ * How many jobs are tracked individually for a key that has a backlog. The value is chosen so that all such keys together use at most half
+ * of `unfinishedMax`.
+ */
 function keyShare(unfinishedMax: number): number {
   return Math.max(2, Math.floor(unfinishedMax / 2 / KEY_BACKLOGS_MAX))
 }
 
-/** If the offset already has a job, its record was lost in an unclean election. The attempt count continues: see `Draft.truncate`. */
+/**
+ * Creates a job for the record. If the offset already has a job, that job's record was lost in an unclean leader election. The new job then
+ * continues its attempt count: see `Draft.truncate`.
+ */
 function track(draft: Draft, offset: number, key: number): void {
   const attempts = draft.job(offset)?.attempts ?? 0
   draft.set(offset, attempts === 0 && key === 0 ? NEW_JOB : { ...NEW_JOB, attempts, key })
@@ -83,7 +99,10 @@ export function rescanOffset(state: QueueState, unfinishedMax: number): number |
   return low.length === 0 ? undefined : Math.min(...low.map(({ offset }) => offset))
 }
 
-/** Moves jobs out of all backlogs that begin within the range. The key with the fewest tracked jobs is refilled first. */
+/**
+ * Turns rescanned records into tracked jobs, for each key whose backlog begins within the rescanned range. The key with the fewest tracked
+ * jobs is refilled first.
+ */
 export function refill(draft: Draft, range: ScannedRange, unfinishedMax: number): void {
   const upTo = Math.min(range.upTo, draft.nextOffset)
   const byKey = Map.groupBy(range.jobs, ({ key }) => key)
@@ -98,7 +117,10 @@ export function refill(draft: Draft, range: ScannedRange, unfinishedMax: number)
   }
 }
 
-/** Jobs that are still counted when a backlog reaches the end of the scanned records were deleted from the log. */
+/**
+ * Stores a key's updated backlog, or removes the backlog if it is empty or has reached `nextOffset`. Any jobs that it still counts at that
+ * point were deleted from the log, and are added to the totals as expired or compacted.
+ */
 function moveBacklog(draft: Draft, backlog: KeyBacklog): void {
   if (backlog.count > 0 && backlog.offset < draft.nextOffset) draft.backlogs.set(backlog.key, backlog)
   else {
@@ -108,15 +130,16 @@ function moveBacklog(draft: Draft, backlog: KeyBacklog): void {
 }
 
 /**
- * Counts the waiting jobs below the log start offset as expired. A leased job stays, because its worker has the record and may still
- * acknowledge it. A dead job stays, because it may be being copied.
+ * Counts the waiting jobs below the log start offset as expired. A leased job is kept, because its worker has the record and may still
+ * acknowledge it. A dead job is kept, because its copy to the dead-letter topic may be in progress.
  */
 export function expire(draft: Draft, logStartOffset: number, nowMs: number): void {
   if (logStartOffset <= draft.startOffset) return
   const before = draft.totals.expired
   for (const [offset, job] of draft.jobs(draft.startOffset, logStartOffset)) {
     if (job.state === 'ready') draft.totals.expired++
-    // The range of unscanned records, counted below, includes its offset.
+    // A job that was finished before it was scanned has not expired. Subtract it, because the code below counts all unscanned offsets as
+    // expired.
     if (job.state === 'finished') draft.totals.expired--
     if (job.state === 'ready' || job.state === 'finished') draft.set(offset, undefined)
   }

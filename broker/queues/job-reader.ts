@@ -1,4 +1,7 @@
-/** The log reads of a round: scans for new jobs before the coordinator is called, and reads the records of leased jobs afterwards. */
+/**
+ * The log reads for a round (a batch of worker requests): scans for new jobs before the coordinator is called, and reads the records of
+ * leased jobs afterwards.
+ */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { murmur2 } from '../../protocol/partitioner.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
@@ -9,7 +12,10 @@ import type { JobRequest } from './job-request.ts'
 import { type FoundRecords, RecordReader } from './record-reader.ts'
 import type { QueueStatus, WorkerResponse } from './round.ts'
 
-/** With ordering by key, many records may be blocked by an unfinished job, so a scan covers at least this many to find others. */
+/**
+ * The minimum number of records per scan when jobs are ordered by key. Many records may be blocked by an unfinished job with the same key,
+ * so the scan has to look further to find deliverable ones.
+ */
 const ORDERED_SCAN_RECORDS = 1000
 
 export interface ScanDemand {
@@ -21,7 +27,7 @@ export interface ScanDemand {
 
 export interface LeasedRecords {
   readonly found: FoundRecords
-  /** For the requests with `takesBatches`, in offset order. */
+  /** The log batches that contain the jobs leased to requests with `takesBatches`, in offset order. */
   readonly batches: readonly Buffer[]
 }
 
@@ -29,7 +35,7 @@ export class JobReader {
   readonly #partition: Partition
   readonly #mayWaitForMemory: () => boolean
   readonly #records: RecordReader
-  /** A separate reader for key backlogs, which are at lower offsets than the records that `#records` caches. */
+  /** A separate reader for rescanning the backlogs of keys. Those records are at lower offsets than the ones that `#records` has cached. */
   readonly #rescanner: RecordReader
   readonly #batches: BatchReader
   #isShortOfMemory = false
@@ -42,12 +48,12 @@ export class JobReader {
     this.#batches = new BatchReader(partition, memory)
   }
 
-  /** Whether the last round leased jobs and had no read memory for any of them. */
+  /** True if the last `read` had leased jobs to read, but the memory budget allowed reading none of them. */
   get isShortOfMemory(): boolean {
     return this.#isShortOfMemory
   }
 
-  /** Scans as many new records as the requests need beyond the jobs that the coordinator has ready. */
+  /** Scans the log for new jobs: as many as the requests want, minus the jobs that the coordinator already has ready. */
   async scan(status: QueueStatus, { requests, wantedCount, hasMixedOrdering }: ScanDemand): Promise<ScannedRange> {
     const { nextOffset, hasMore, isFull, readyCount, hasBacklogs } = status
     const from = Math.max(nextOffset, this.#partition.log.logStartOffset)
@@ -70,7 +76,7 @@ export class JobReader {
   async rescan(offset: number): Promise<ScannedRange> {
     const start = Math.max(offset, this.#partition.log.logStartOffset)
     const { from, upTo, records } = await this.#rescanner.ahead(start, ORDERED_SCAN_RECORDS, this.#mayWaitForMemory())
-    // The other reader may have to wait for this memory.
+    // Allow the rescanner's cache to be evicted, because `#records` may be waiting for that memory.
     this.#rescanner.idle()
     return { from, upTo, jobs: records.map((record) => ({ offset: record.offset, key: hashOf(record.key) })) }
   }
@@ -109,8 +115,8 @@ export class JobReader {
   }
 
   /**
-   * The coordinator may redeliver a job that another leader scanned. If this node does not have the record yet, or never will because it is
-   * no longer the leader, the record must not be treated as deleted.
+   * Throws a retriable error if a leased offset is not below this node's high watermark. The coordinator may redeliver a job that another
+   * leader scanned. This node may not have that record yet, or may have lost leadership, and must not report the record as deleted.
    */
   #checkCommitted(offset: number): void {
     const { name, highWatermark } = this.#partition
@@ -120,7 +126,7 @@ export class JobReader {
   }
 }
 
-/** 0 is reserved for records without a key, which are not ordered. */
+/** Hashes a record key for ordering by key. 0 is reserved for records without a key, which are not ordered. */
 function hashOf(key: Buffer | null): number {
   return key === null ? 0 : murmur2(key) || 1
 }

@@ -8,9 +8,12 @@ export interface JobRequest extends WorkerCall {
   /** The deadline (monotonic) of the long poll. */
   readonly deadlineMs: number
   readonly isOrdered: boolean
-  /** If this request creates the queue, the existing records are skipped. */
+  /** If true and this request creates the queue, the queue starts at the end of the log and skips the existing records. */
   readonly fromEnd: boolean
-  /** The worker is stopping. Its long polls are completed first, because they would otherwise lease the jobs that it releases. */
+  /**
+   * True if the worker is shutting down. Its waiting long polls are ended first, because they would otherwise lease the jobs that it is
+   * releasing.
+   */
   readonly isLeaving?: boolean
   /** The worker receives whole batches from the log and extracts its records itself. */
   readonly takesBatches?: boolean
@@ -24,28 +27,28 @@ export interface DeliveredJob {
   readonly attempt: number
   readonly leaseMs: number
   readonly record: RecordView
-  /** The job may be crashing its workers, and is the only job in the response: see `attempts.ts`. */
+  /** True if the job is suspected of crashing workers. It is then the only job in the response: see `attempts.ts`. */
   readonly isSuspect: boolean
-  /** A retry would dead-letter the job. Undefined: unknown. */
+  /** True if this is the job's last attempt, so that a retry would dead-letter it. Undefined if unknown. */
   readonly isLast?: boolean | undefined
 }
 
 export interface JobResponse {
   readonly jobs: readonly DeliveredJob[]
-  /** With `takesBatches`, replaces `jobs`: the records in `batches` that are leased to the worker. */
+  /** The records in `batches` that are leased to the worker. Set instead of `jobs` if the request has `takesBatches`. */
   readonly leased?: readonly DecidedLease[]
   readonly batches?: readonly Buffer[]
   /** The size of the records. */
   readonly bytes: number
   /** Settlements that had no effect, because the worker no longer holds the lease. */
   readonly lost: readonly Settlement[]
-  /** How long the request waited on this node. The leases count from the end of that time. */
+  /** How long the request waited on this node. The jobs' lease durations start at the end of this wait. */
   readonly waitedMs: number
-  /** A problem with the configuration of the workers. */
+  /** A warning about misconfigured workers, such as workers that disagree on ordering by key. */
   readonly warning?: string | undefined
 }
 
-/** False for a call that only requests jobs. */
+/** Whether the call settles jobs or ends backoffs. False for a call that only requests jobs. */
 export function changesQueue({ settlements, retryNow }: WorkerCall): boolean {
   return settlements.length > 0 || retryNow === true
 }

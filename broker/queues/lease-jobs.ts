@@ -1,11 +1,11 @@
-/** Leases the available jobs of a queue to the workers of a round. Pure. */
+/** Leases the available jobs of a queue to a batch of worker requests. Pure. */
 import { isLastAttempt } from './attempts.ts'
 import type { Draft } from './draft.ts'
 import type { Job, QueueState } from './queue-state.ts'
 import type { LeaseRequest, WorkerCall } from './round.ts'
 
 export interface LeaseContext {
-  /** In milliseconds since 1970. */
+  /** The current time, in milliseconds since 1970. */
   readonly nowMs: number
   /** Maximum number of jobs that are leased at a time. */
   readonly leasesMax: number
@@ -19,7 +19,10 @@ export interface GrantedLease {
   readonly isLast: boolean
 }
 
-/** Returns the leases of each call. The oldest jobs go to the earliest call. A suspect is the only job in its response. */
+/**
+ * Returns the leases granted to each call. The oldest jobs go to the earliest call. A job that is suspected of crashing workers is the only
+ * job in its response.
+ */
 export function leaseJobs(
   state: QueueState,
   draft: Draft,
@@ -37,7 +40,7 @@ export function leaseJobs(
       const offset = offsets[at] as number
       const job = draft.job(offset) as Job
       if (leased.length > 0 && (job.isSuspect || leased[0]?.isSuspect === true)) break
-      // This runs for every job, so it avoids a spread and keeps the field order of `NEW_JOB`.
+      // For speed, avoid a spread and keep the field order of `NEW_JOB`. This code runs for every job.
       const held: Job = {
         state: 'leased',
         timeMs: nowMs + leaseMs,
@@ -58,7 +61,10 @@ export function leaseJobs(
   })
 }
 
-/** A worker that does not report starts is assumed to process one response at a time. */
+/**
+ * Decides whether an expiry of the new lease will count against the job: see `Job.isolation`. A worker that does not report when it starts
+ * a job is assumed to process one response at a time.
+ */
 function isolationOf({ isSuspect }: Job, { max, reportsStart }: LeaseRequest): Job['isolation'] {
   if (reportsStart === true) return isSuspect ? 'pending' : 'shared'
   return isSuspect || max === 1 ? 'alone' : 'shared'

@@ -19,7 +19,10 @@ export interface QueueFilter {
   readonly topicId?: string | undefined
 }
 
-/** The result is complete: while a coordinator is loading or down, this retries for `retryMs` and then rejects with a retriable error. */
+/**
+ * Lists the matching queues of the whole cluster. Never returns a partial list: while a coordinator is loading or down, it retries for
+ * `retryMs` and then rejects with a retriable error.
+ */
 export async function listQueues(broker: ListQueuesDeps, filter: QueueFilter, retryMs: number): Promise<QueueSummary[]> {
   await broker.catchUp.ensureTopics([broker.queues.coordinator.topic.name])
   return broker.router.retry(THIS_NODE, retryMs, () => listOnce(broker, filter))
@@ -36,7 +39,7 @@ async function listOnce({ router, queues: { coordinator } }: ListQueuesDeps, { g
       local: () => coordinator.list(group, topicId),
       remote: (node) => node.listQueues(group, topicId),
     })
-    // Right after a failover, two nodes may list the same shard.
+    // Check that the node listed exactly the shards that it leads. Right after a failover, two nodes may list the same shard.
     if (loadedShards !== undefined && loadedShards.toSorted((a, b) => a - b).join() !== led.map(({ partition }) => partition).join())
       throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `node ${nodeId} is still loading the queues that it coordinates`, {
         retryAfterMs: 50,

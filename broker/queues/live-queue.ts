@@ -10,9 +10,12 @@ export class LiveQueue implements Entity<QueueRecord> {
   /** After a failed write, the earliest time (monotonic) to retry. */
   retryAtMs = 0
   isCopyingDeadLetters = false
-  /** Reported by the partition leader: retention will soon delete the records below `offset`. Times use the shard's clock. */
+  /**
+   * The partition leader's latest report that retention will soon delete the records below `offset`. It is valid until `untilMs`, on the
+   * shard's clock.
+   */
   retentionRisk = { offset: 0, untilMs: 0 }
-  /** The ordering mismatch warning is shown until this time. */
+  /** Until this time, the queue shows a warning that its workers disagree on ordering by key. */
   mixedOrderingUntilMs = 0
 
   constructor(key: string) {

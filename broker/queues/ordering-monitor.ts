@@ -15,7 +15,10 @@ export class OrderingMonitor {
     return this.#clock.monotonic() - Math.min(ordered, unordered) < MIXED_ORDERING_WINDOW_MS
   }
 
-  /** Records a request for jobs that arrived at `nowMs` (monotonic). Returns true if it starts a mismatch. */
+  /**
+   * Records whether a request for jobs, received at `nowMs` (monotonic), asked for ordering by key. Returns true if the workers disagree on
+   * ordering now, but did not before this request.
+   */
   record(isOrdered: boolean, nowMs: number): boolean {
     const wasMixed = this.isMixed
     this.#lastRequestMs[isOrdered ? 'ordered' : 'unordered'] = nowMs

@@ -12,7 +12,10 @@ export interface PackedJobs extends Omit<JobResponse, 'lost' | 'waitedMs'> {
   readonly gone: readonly Settlement[]
 }
 
-/** `elapsedMs` is the part of the leases that has already passed. */
+/**
+ * Builds a worker's response from its leased jobs and their records, up to `maxBytes`. `elapsedMs` has already passed since the jobs were
+ * leased, and is subtracted from their lease durations.
+ */
 export function packRecords(
   leased: readonly DecidedLease[],
   { records, upTo }: FoundRecords,
@@ -37,7 +40,10 @@ export function packRecords(
   return { jobs, bytes, excess: [], gone }
 }
 
-/** `batches` must be in offset order, and may include batches for other workers. */
+/**
+ * Builds a worker's response from the whole log batches that contain its leased jobs, up to `maxBytes`. `batches` must be in offset order,
+ * and may include batches for other workers.
+ */
 export function packBatches(leased: readonly DecidedLease[], batches: readonly Buffer[], maxBytes: number): PackedJobs {
   const packed: DecidedLease[] = []
   const gone: Settlement[] = []
@@ -63,7 +69,7 @@ export function packBatches(leased: readonly DecidedLease[], batches: readonly B
   return { jobs: [], leased: packed, batches: included, bytes, excess: [], gone }
 }
 
-/** An estimate that includes the framing of the response message. */
+/** Estimates the size of a record in a response, including the message framing. */
 function encodedBytesOf({ key, value, headers }: RecordView): number {
   const headerBytes = headers.reduce((sum, [name, data]) => sum + name.length * 3 + (data?.length ?? 0) + 10, 0)
   return 50 + (key?.length ?? 0) + (value?.length ?? 0) + headerBytes

@@ -22,19 +22,25 @@ import { packBatches, packRecords } from './pack-jobs.ts'
 import { PendingCall, type ResponseCallback } from './pending-call.ts'
 import type { LeaseRequest, RoundRequest, RoundResponse, Settlement, WorkerResponse } from './round.ts'
 
-/** Maximum number of settlements, and of requested jobs, in one round. The last call may exceed it. */
+/**
+ * Maximum number of settlements, and of requested jobs, in one round (a batch of worker requests). The last request that is added may
+ * exceed the limit.
+ */
 const ROUND_MAX = 2000
 
 /** How long requests wait while the queue has no available coordinator, for example during a failover. */
 const COORDINATOR_WAIT_MS = 10_000
 
-/** Round ids are drawn at random from this range, so a collision with the previous round, from any leader, is very unlikely. */
+/**
+ * The range of the random id that serves as a coordinator request's idempotency key. It is large enough that a collision with the previous
+ * id, from any leader, is very unlikely.
+ */
 const ROUND_IDS = 2 ** 48
 
 /** Backoff after an error without `retryAfterMs`. */
 const RETRY_MS = 50
 
-/** Errors after which the result of the round is unknown, and a retry will soon reach a working coordinator. */
+/** Errors after which a coordinator request is retried. Its result is unknown, and a retry will soon reach a working coordinator. */
 const RETRIED_CODES: ReadonlySet<string> = new Set([
   'NOT_COORDINATOR',
   'COORDINATOR_NOT_AVAILABLE',
@@ -56,9 +62,9 @@ export interface PartitionQueueParts {
   readonly purgatory: Purgatory
   readonly deadlines: Deadlines
   readonly readMemory: ReadMemory
-  /** The initial value for `setPaused`. */
+  /** Whether the group is paused initially. `setPaused` reports later changes. */
   readonly isPaused: boolean
-  /** Sends a round to the queue's coordinator, on this or another node. */
+  /** Sends a batch of worker requests to the queue's coordinator, on this or another node. */
   readonly decide: (request: RoundRequest) => Promise<RoundResponse>
   /** Whether the queue is new and its partition was added after the group started. */
   readonly isAddedLater: () => Promise<boolean>
@@ -72,7 +78,7 @@ export class PartitionQueue {
   readonly #view: CoordinatorView
   readonly #reader: JobReader
   readonly #ordering: OrderingMonitor
-  /** In order of arrival. */
+  /** The pending worker requests, in order of arrival. */
   #calls: PendingCall[] = []
   /** The average size of the records in the last response that had any. */
   #recordBytes = 0
@@ -98,12 +104,12 @@ export class PartitionQueue {
     return this.#calls.length
   }
 
-  /** If false, a request for jobs would have to wait. */
+  /** Whether jobs may be available now. If false, a request for jobs would have to wait. */
   get mayHaveJobs(): boolean {
     return this.#view.mayHaveJobs(this.#isPaused)
   }
 
-  /** Calls `onResponse` once, unless the request is cancelled first. */
+  /** Queues a worker's request. Calls `onResponse` once, unless the request is cancelled first. */
   submit(request: JobRequest, onResponse: ResponseCallback): { cancel(): void } {
     const { clock, deadlines, log, mixedOrdering } = this.#parts
     this.usedMs = clock.monotonic()
@@ -114,7 +120,7 @@ export class PartitionQueue {
         if (other.request.worker === request.worker && !changesQueue(other.request)) other.complete(EMPTY_RESPONSE)
     const call = new PendingCall(request, this.usedMs, onResponse, () => this.#expire(call))
     this.#calls.push(call)
-    // Settlements must not wait for memory: their leases might expire.
+    // Interrupt any read that is waiting for memory, because the settled jobs' leases might expire during that wait.
     if (changesQueue(request)) this.#reader.stopWaiting()
     if (request.deadlineMs > this.usedMs) deadlines.add(call)
     void this.#runRounds()
@@ -133,14 +139,14 @@ export class PartitionQueue {
     this.#settle(worker, settlements)
   }
 
-  /** When the group resumes, the waiting requests are served immediately. */
+  /** Pauses or resumes delivery. When the group resumes, the waiting requests are served immediately. */
   setPaused(isPaused: boolean): void {
     if (isPaused === this.#isPaused) return
     this.#isPaused = isPaused
     void this.#runRounds()
   }
 
-  /** Makes the next round fetch the position of the queue from the coordinator. */
+  /** Discards the cached position of the queue, so that it is fetched from the coordinator again. */
   refresh(): void {
     this.#view.invalidate()
     void this.#runRounds()
@@ -153,7 +159,7 @@ export class PartitionQueue {
     this.dropRecords()
   }
 
-  /** Frees the cached records of a queue that is no longer used, at the latest when its rounds end. */
+  /** Frees the cached records of a queue that is no longer used. If requests are being processed, the records are freed afterwards. */
   dropRecords(): void {
     this.#cachesRecords = false
     if (!this.#isRunning) this.#releaseMemory()
@@ -164,7 +170,7 @@ export class PartitionQueue {
     else this.#reader.clear()
   }
 
-  /** A round waits for memory only while no settlement is pending. */
+  /** Whether a log read may wait for memory. It must not while a settlement is pending, or after the queue is closed. */
   get #mayWaitForMemory(): boolean {
     return !this.#isClosed && !this.#calls.some(({ isDone, request }) => !isDone && changesQueue(request))
   }
@@ -178,15 +184,16 @@ export class PartitionQueue {
     const call = { worker, settlements, wanted: NO_JOBS }
     this.submit({ ...call, maxBytes: 0, deadlineMs: 0, isOrdered: false, fromEnd: false, check: () => {} }, (response) => {
       if (!TidemarkError.is(response)) return
-      // Leadership has moved, and the new leader has no record of these jobs, so settle them directly with the coordinator.
+      // The settlement failed, typically because leadership has moved. The new leader does not know about these jobs, so settle them
+      // directly with the coordinator.
       const request = { calls: [call], scanned: { from: 0, upTo: 0, jobs: [] }, logStartOffset: 0 }
-      // If that fails too, the jobs are redelivered when their leases expire.
+      // If the coordinator request fails too, the jobs are redelivered when their leases expire.
       this.#parts.decide(request).catch(() => {})
     })
   }
 
   #expire(call: PendingCall): void {
-    // The round in progress may still lease jobs for the call.
+    // Do not time out the call yet, because the coordinator request in progress may still lease jobs for it.
     if (this.#isRunning) return
     call.complete(EMPTY_RESPONSE)
     this.#sweep()
@@ -216,7 +223,7 @@ export class PartitionQueue {
     try {
       while (this.#needsRound()) {
         await this.#runRound()
-        // Yield to the event loop. Calls that arrive meanwhile share the next round.
+        // Yield to the event loop, so that the calls that arrive meanwhile are batched into the next round.
         await new Promise<void>((resolve) => this.#parts.timers.nextTurn(resolve))
       }
     } finally {
@@ -231,7 +238,7 @@ export class PartitionQueue {
     const { partition, random } = this.#parts
     if (!this.#view.isCurrentEpoch) {
       this.#view.beginEpoch()
-      // The log may have been truncated while another node was the leader.
+      // Drop the cached records, because the log may have been truncated while another node was the leader.
       this.#reader.clear()
     }
     const calls = this.#selectCalls()
@@ -244,7 +251,7 @@ export class PartitionQueue {
       const { isLeaderAccepted } = this.#view
       const rescanned = await this.#rescan()
       const scanned = await this.#scan(requests)
-      // Check again, because the records may have been read in another epoch.
+      // Check leadership again, because the leader epoch may have changed while the records were being read.
       partition.checkLeadership(leader.epoch)
       const { response, sentMs } = await this.#callCoordinator(calls, {
         calls: requests.map((request) => ({ ...request, wanted: this.#withRestOfBatch(request, calls.length, scanned) })),
@@ -257,7 +264,8 @@ export class PartitionQueue {
         round: Math.floor(random.float() * ROUND_IDS),
       })
       this.#view.update(response, scanned)
-      // Until the leader is accepted, a round only establishes the position of the queue.
+      // Until the coordinator has accepted this leader's epoch, it leases no jobs and only reports the queue's position. Such a round does
+      // not count as a try.
       if (isLeaderAccepted) for (const call of calls) call.isTried = true
       await this.#deliver(calls, response.answers, sentMs)
     } catch (caught) {
@@ -268,9 +276,10 @@ export class PartitionQueue {
     this.#sweep()
   }
 
-  /** Selects the calls of the next round. Calls with settlements do not queue behind calls that only request jobs. */
+  /** Selects the calls for the next coordinator request. Calls with settlements do not queue behind calls that only request jobs. */
   #selectCalls(): PendingCall[] {
-    // A round with settlements cannot wait for memory, so without memory it would lease and release the same jobs in an endless loop.
+    // Do not lease jobs if memory is short and a settlement is pending. The log read could not wait for memory, so the same jobs would be
+    // leased and released in an endless loop.
     const mayLease = this.mayHaveJobs && (!this.#reader.isShortOfMemory || this.#mayWaitForMemory)
     let [settledCount, wantedCount] = [0, 0]
     const calls: PendingCall[] = []
@@ -310,23 +319,33 @@ export class PartitionQueue {
     return this.#reader.scan(status, { requests, wantedCount, hasMixedOrdering: this.#ordering.isMixed })
   }
 
-  /** An empty range for the first round, while the position of the queue is unknown. If the queue does not exist, it starts there. */
+  /**
+   * Returns the empty range that the first coordinator request reports as scanned, while the queue's position is still unknown. If the
+   * queue does not exist yet, it is created at this range's offset.
+   */
   async #initialRange(requests: readonly JobRequest[]): Promise<ScannedRange> {
     const { partition } = this.#parts
     const start = requests.some(({ fromEnd }) => fromEnd) ? partition.highWatermark : partition.log.logStartOffset
-    // Every record of a partition that was added later is a job, even one that retention has deleted: it counts as expired.
+    // Start at offset 0 in a partition that was added after the group started. All its records are jobs, and those that retention has
+    // already deleted count as expired.
     const from = start > 0 && (await this.#parts.isAddedLater()) ? 0 : start
     return { from, upTo: from, jobs: [] }
   }
 
-  /** Limits the request to about as many jobs as fit into `maxBytes`, judging by recent records, and to none while the group is paused. */
+  /**
+   * Limits the number of requested jobs to about as many as fit into `maxBytes`, based on the size of recent records. Requests no jobs
+   * while the group is paused.
+   */
   #leaseRequestOf({ wanted, maxBytes }: JobRequest): LeaseRequest {
     if (this.#isPaused) return { ...wanted, max: 0 }
     const fitting = this.#recordBytes === 0 ? wanted.max : Math.ceil(maxBytes / this.#recordBytes)
     return fitting < wanted.max ? { ...wanted, max: Math.max(1, fitting) } : wanted
   }
 
-  /** A `takesRest` request that is alone in its round may lease the whole scanned range, which ends at a batch boundary. */
+  /**
+   * Raises the job limit of a `takesRest` request to the whole scanned range, which ends at a batch boundary. This applies only if the
+   * request is the only one in its round.
+   */
   #withRestOfBatch(request: JobRequest, callCount: number, { jobs }: ScannedRange): LeaseRequest {
     const wanted = this.#leaseRequestOf(request)
     const isAlone = callCount === 1 && request.takesRest === true && wanted.max > 0
@@ -334,8 +353,8 @@ export class PartitionQueue {
   }
 
   /**
-   * Retries the identical request until it gets a response. Otherwise the jobs of a round whose response was lost would stay leased, unknown
-   * to their workers, until the leases expire. `sentMs` is the start of the successful attempt.
+   * Sends a round to the coordinator, and retries the identical request after transient errors. Without the retry, the jobs in a lost
+   * response would stay leased, unknown to their workers, until the leases expire. `sentMs` is the start of the successful attempt.
    */
   async #callCoordinator(
     calls: readonly PendingCall[],
@@ -351,7 +370,8 @@ export class PartitionQueue {
       } catch (caught) {
         const error = TidemarkError.from(caught)
         if (error.outcome === 'failed') for (const call of calls) call.sentCount--
-        // Count from the first failure, because a timed-out attempt may already have taken that long.
+        // Start the retry period at the first failure, because an attempt that timed out may already have taken longer than
+        // `COORDINATOR_WAIT_MS`.
         untilMs ??= clock.monotonic() + COORDINATOR_WAIT_MS
         if (!RETRIED_CODES.has(error.code) || clock.monotonic() > untilMs || this.#isClosed) throw error
         this.#onCoordinatorUnavailable(error)
@@ -372,7 +392,10 @@ export class PartitionQueue {
     }
   }
 
-  /** Sends the leased jobs, and releases those of calls that ended meanwhile. The lease times in `responses` count from `sentMs` or later. */
+  /**
+   * Sends the leased jobs to their workers, and releases the jobs of calls that have ended in the meantime. The leases in `responses`
+   * started no earlier than `sentMs`.
+   */
   async #deliver(calls: readonly PendingCall[], responses: readonly WorkerResponse[], sentMs: number): Promise<void> {
     const requests = calls.map(({ request }) => request)
     let records: LeasedRecords
@@ -407,7 +430,8 @@ export class PartitionQueue {
     if (this.#calls.length === 0) return
     const { partition, purgatory, clock, timers } = this.#parts
     try {
-      // Nothing was parked during the round, so a topic deletion or a failover in that time triggered no wake-up.
+      // Check leadership before parking. The queue was not parked while it processed requests, so it would have missed a topic deletion or
+      // a failover in that time.
       partition.checkLeadership(undefined)
       const deadlineMs = Math.max(...this.#calls.map(({ atMs }) => atMs))
       // New records do not wake a paused group, but a leader change or a revoked permission does.

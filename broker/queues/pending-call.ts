@@ -10,11 +10,14 @@ export class PendingCall implements Deadline {
   readonly arrivedMs: number
   readonly #onResponse: ResponseCallback
   readonly #onExpiry: () => void
-  /** The call was completed or cancelled. */
+  /** True once the call has been completed or cancelled. */
   isDone = false
-  /** The call was part of a round that could have leased jobs to it. */
+  /** True once the call has been part of a coordinator request that could have leased jobs to it. */
   isTried = false
-  /** Coordinator requests with this call that did not definitely fail. If there are any, its settlements may have been applied. */
+  /**
+   * The number of coordinator requests that included this call and did not definitely fail. If it is above 0, the call's settlements may
+   * have been applied.
+   */
   sentCount = 0
 
   constructor(request: JobRequest, arrivedMs: number, onResponse: ResponseCallback, onExpiry: () => void) {

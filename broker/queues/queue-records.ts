@@ -30,7 +30,7 @@ const STATES: Readonly<Record<StoredState, QueueRecordState>> = {
 
 const NAMES = Object.keys(STATES) as StoredState[]
 
-/** The bits of `flags` in a block. */
+/** The bits of a job's `flags` in the stored block format. */
 const SUSPECT = 1
 const ISOLATION_BITS: Readonly<Record<Job['isolation'], number>> = { shared: 0, pending: 2, alone: 4 }
 
@@ -44,7 +44,7 @@ export function parseQueueKey(key: string): QueueId {
   return { topicId, partition: Number(partition), group: key.slice(topicId.length + partition.length + 2) }
 }
 
-/** A null value is a tombstone. */
+/** Encodes a queue state record as a key and a value. A null value is a tombstone. */
 export function encodeRecord(record: QueueRecord): { readonly key: Buffer; readonly value: Buffer | null } {
   const { group, topicId, partition } = record
   const subject: QueueRecordKey['subject'] =
@@ -52,7 +52,7 @@ export function encodeRecord(record: QueueRecord): { readonly key: Buffer; reado
   return { key: asBuffer(QueueRecordKey.encode({ group, topicId, partition, subject }).finish()), value: valueOf(record) }
 }
 
-/** Throws `CORRUPT_LOG` if the record is malformed or of an unknown kind. */
+/** Decodes a record of `__queue_state`. Throws `CORRUPT_LOG` if the record is malformed or of an unknown kind. */
 export function decodeRecord(key: Buffer | null, value: Buffer | null): QueueRecord {
   try {
     const { subject, ...queueId } = QueueRecordKey.decode(key ?? Buffer.alloc(0))
@@ -72,7 +72,10 @@ function valueOf(record: QueueRecord): Buffer | null {
   return asBuffer(QueueBlockValue.encode(valueOfBlock(record.value)).finish())
 }
 
-/** A version without backlog support reads a `nextOffset` below the backlogs, so it redelivers some jobs but loses none. */
+/**
+ * Converts a queue's progress to its stored form. The stored `nextOffset` is lowered to the start of the oldest key backlog, and the real
+ * value goes into `scannedOffset`. An older version that ignores backlogs then redelivers some jobs, but loses none.
+ */
 function valueOfProgress({ round, backlogs, nextOffset, ...progress }: QueueProgress): QueueProgressValue {
   const answers = round?.answers.map(({ lost, leased }) => ({ lost: [...lost], leased: [...leased] })) ?? []
   return {

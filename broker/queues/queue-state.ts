@@ -12,7 +12,10 @@
  */
 import { TimeQueue } from './time-queue.ts'
 
-/** Offsets per block. Jobs that a worker leases and settles together usually fall into one or two blocks. */
+/**
+ * The number of consecutive offsets whose jobs are stored together in one state record, called a block. Jobs that a worker leases and
+ * settles together usually fall into one or two blocks.
+ */
 export const BLOCK_OFFSETS = 64
 
 /** Identifies the queue of a group on one partition. */
@@ -24,15 +27,19 @@ export interface QueueId {
 
 /** An unfinished record of the partition. */
 export interface Job {
-  /** `finished` marks a record at or beyond `nextOffset` that must not become a job: see `finishJobs`. */
+  /**
+   * The job's state. `dead` means that it is waiting to be dead-lettered. `finished` marks a record that was completed before it was
+   * scanned (at or beyond `nextOffset`), and must not become a job: see `finishJobs`.
+   */
   readonly state: 'ready' | 'leased' | 'dead' | 'finished'
   /** The delivery count. */
   readonly attempts: number
   /**
-   * Ready: the end of the backoff. Leased: the lease expiry. Dead: when it became dead. In milliseconds since 1970; 0 if not applicable.
+   * A time in milliseconds since 1970, or 0 if none applies. For a ready job it is the end of the retry backoff, for a leased job the lease
+   * expiry, and for a dead job the time of its final failure.
    */
   readonly timeMs: number
-  /** The hash of the record key. Only the oldest job of each key is delivered. 0: the job is not ordered. */
+  /** The hash of the record key, or 0 if the job is not ordered by key. Only the oldest unfinished job of each key is delivered. */
   readonly key: number
   /** The lease holder. Empty if the job is not leased. */
   readonly worker: string
@@ -42,11 +49,18 @@ export interface Job {
   readonly attemptsMax: number
   /** The failure reason of a dead job. */
   readonly reason: string
-  /** Leases that expired while the worker may have had other jobs: see `attempts.ts`. */
+  /**
+   * How many of the job's leases expired while the worker may also have been running other jobs. These expiries do not count as failed
+   * attempts: see `attempts.ts`.
+   */
   readonly excusedCount: number
-  /** The job may be crashing its workers, so it is delivered alone. */
+  /** True if the job is suspected of crashing workers, and is therefore delivered alone. */
   readonly isSuspect: boolean
-  /** Applies to the current lease. `pending`: the worker has not started the suspect yet. `alone`: an expiry counts against the job. */
+  /**
+   * How an expiry of the current lease is treated. `shared`: the worker may be running other jobs, so this job is not blamed. `pending`:
+   * the worker has not started this suspected job yet, so the job is just released. `alone`: the worker runs only this job, so the expiry
+   * counts as a failed attempt.
+   */
   readonly isolation: 'shared' | 'pending' | 'alone'
 }
 
@@ -67,23 +81,29 @@ export function isUnfinished(job: Job | undefined): job is Job & { readonly stat
   return job !== undefined && job.state !== 'finished'
 }
 
-/** The untracked jobs of one key: every record with that key from `offset` up to `nextOffset`. See `intake.ts`. */
+/**
+ * The jobs of one key that are counted but not tracked individually: every record with that key from `offset` up to the queue's
+ * `nextOffset`. See `intake.ts`.
+ */
 export interface KeyBacklog {
   readonly key: number
   readonly offset: number
   readonly count: number
-  /** The start of the log has passed `offset`, so `count` may include expired jobs. */
+  /** True if the log start offset has moved past the backlog's start, so that `count` may include jobs that retention has deleted. */
   readonly isTrimmed: boolean
 }
 
-/** Every finished job is counted once, as completed, dead-lettered, expired, compacted or purged. Times: ms since 1970, 0 for never. */
+/**
+ * Lifetime counters of a queue. Every finished job is counted once, as completed, dead-lettered, expired, compacted or purged. The times
+ * are in milliseconds since 1970, or 0 if the event has never occurred.
+ */
 export interface QueueTotals {
   readonly completed: number
   readonly deadLettered: number
   readonly expired: number
   readonly compacted: number
   readonly purged: number
-  /** Counts attempts, not jobs. */
+  /** The number of failed attempts. One job can be counted several times. */
   readonly failed: number
   readonly lastCompletedMs: number
   readonly lastDeadLetterMs: number
@@ -102,32 +122,40 @@ export const NO_TOTALS: QueueTotals = {
   lastExpiredMs: 0,
 }
 
-/** The jobs of a block, indexed by relative offset. An undefined entry is finished or, from `nextOffset` on, not scanned yet. */
+/**
+ * The jobs of `BLOCK_OFFSETS` consecutive offsets, indexed by relative offset. An undefined entry means that the job is finished or, at
+ * `nextOffset` and beyond, that the record has not been scanned yet.
+ */
 export type Block = readonly (Job | undefined)[]
 
 export interface QueueProgress {
   /** All records below this offset are finished. */
   readonly startOffset: number
   /**
-   * The first offset that has not been scanned. A leased job can be at or beyond it only if the partition has lost its record and its
-   * worker has not been notified yet.
+   * The first offset that has not been scanned for jobs. A leased job can be at or beyond this offset only if the partition has lost the
+   * job's record and its worker has not been notified yet.
    */
   readonly nextOffset: number
   /** The epoch of the partition leader that reported `nextOffset`. Undefined if unknown, as in the state of earlier versions. */
   readonly leaderEpoch?: number | undefined
-  /** The last round that changed the state, kept in case its response was lost. */
+  /**
+   * The result of the last round (batch of worker requests) that changed the state. It is kept to answer a retry if the response was lost.
+   */
   readonly round?: Round | undefined
   /** How many partitions the topic had when the queue was created. Undefined: unknown. */
   readonly initialPartitionCount?: number | undefined
   /** Whether the worker that created the queue requested to start at the latest offset. Undefined: unknown. */
   readonly fromEnd?: boolean | undefined
-  /** A write that the caller of `finishJobs` has begun and must complete after a failover. Opaque to the queue. */
+  /**
+   * Opaque data from the caller of `finishJobs`, such as a redrive journal. It describes a write that was started and must be completed
+   * after a failover.
+   */
   readonly intent?: Buffer | undefined
   readonly totals: QueueTotals
   readonly backlogs: readonly KeyBacklog[]
 }
 
-/** The stored result of a round, from which the response to a retry is rebuilt. */
+/** The stored result of a round (a batch of worker requests). The response to a retry is rebuilt from it. */
 export interface Round {
   /** The idempotency key that the partition leader chose. */
   readonly id: number
@@ -143,7 +171,7 @@ export type QueueRecord = QueueId &
 
 export interface QueueCounts {
   readonly ready: number
-  /** Waiting for a retry backoff to end. */
+  /** The number of jobs that are waiting for a retry backoff to end. */
   readonly delayed: number
   readonly leased: number
   readonly dead: number
@@ -171,7 +199,7 @@ export class QueueState {
     return this.#progress === undefined
   }
 
-  /** Undefined if the queue does not exist yet. */
+  /** The queue's offsets and totals. Undefined if the queue does not exist yet. */
   get progress(): QueueProgress | undefined {
     return this.#progress
   }
@@ -180,7 +208,7 @@ export class QueueState {
     return { ready: this.#readyCount, delayed: this.#delayedCount, leased: this.#leasedCount, dead: this.#dead.size }
   }
 
-  /** Unfinished jobs that have an entry in a block, which excludes the backlogs of keys. */
+  /** The number of unfinished jobs that are tracked individually, which excludes the jobs in key backlogs. */
   get trackedCount(): number {
     return this.#readyCount + this.#delayedCount + this.#leasedCount + this.#dead.size
   }
@@ -193,7 +221,10 @@ export class QueueState {
     return this.#offsetsByKey.get(key)?.length ?? 0
   }
 
-  /** Whether the record, if the log has one at that offset, still has to be processed. Does not consider the backlogs of keys. */
+  /**
+   * Whether the record at `offset`, if the log has one, still has to be processed. A record that is only counted in a key backlog is
+   * reported as finished.
+   */
   isUnfinished(offset: number): boolean {
     const job = this.job(offset)
     return job === undefined ? offset >= (this.#progress?.nextOffset ?? 0) : isUnfinished(job)
@@ -209,12 +240,12 @@ export class QueueState {
     return this.#timed.first((offset, timeMs) => this.#waitsUntil(offset, timeMs))?.order
   }
 
-  /** Undefined if the record is finished or not scanned yet. */
+  /** Returns the job at `offset`, or undefined if it is finished, in a key backlog, or not scanned yet. */
   job(offset: number): Job | undefined {
     return this.#blocks.get(blockOf(offset))?.[offset % BLOCK_OFFSETS]
   }
 
-  /** The oldest unfinished job with the key. */
+  /** The offset of the oldest unfinished job with this key hash. */
   oldestOfKey(key: number): number | undefined {
     return this.#offsetsByKey.get(key)?.[0]
   }
@@ -234,8 +265,8 @@ export class QueueState {
   }
 
   /**
-   * Returns the offsets of at most `max` deliverable jobs, oldest first. Each is the oldest of its key. They stay available until a state
-   * record changes them.
+   * Returns the offsets of at most `max` deliverable jobs, oldest first. With ordering by key, only the oldest job of each key is
+   * deliverable. This call does not lease the jobs: they stay available until a state record changes them.
    */
   available(max: number): number[] {
     const offsets: number[] = []
@@ -280,8 +311,8 @@ export class QueueState {
   }
 
   /**
-   * Whether a heap entry is still current. Checks the state too, because a job that becomes dead exactly at its lease expiry keeps the same
-   * `timeMs`.
+   * Whether an entry of `#timed` is still valid, meaning that the job's lease or backoff still ends at `timeMs`. The state is checked too,
+   * because a job that becomes dead exactly at its lease expiry keeps the same `timeMs`.
    */
   #waitsUntil(offset: number, timeMs: number): boolean {
     const job = this.job(offset)
@@ -323,12 +354,12 @@ export class QueueState {
   #addToKey(key: number, offset: number): void {
     const offsets = this.#offsetsByKey.get(key) ?? []
     this.#offsetsByKey.set(key, offsets)
-    // Jobs are added in offset order, except when the state log is replayed.
+    // Search from the end, because jobs are added in offset order except when the state log is replayed.
     const at = offsets.findLastIndex((other) => other < offset)
     offsets.splice(at + 1, 0, offset)
   }
 
-  /** Removing the oldest job of a key makes the next one deliverable. */
+  /** Removes a job from its key's list. If it was the key's oldest job, the next one becomes deliverable. */
   #removeFromKey(key: number, offset: number): void {
     const offsets = this.#offsetsByKey.get(key) ?? []
     const at = offsets.indexOf(offset)

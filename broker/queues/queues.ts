@@ -1,6 +1,6 @@
 /**
- * The queue subsystem of a node: the coordinator for the queue state that it stores, and a `PartitionQueue` for each group with workers on
- * a partition that it leads.
+ * The queue subsystem of a node. It has the coordinator for the queue state that this node stores. For each partition that this node leads,
+ * it also has one `PartitionQueue` per group with active workers.
  */
 import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -43,7 +43,7 @@ export class Queues {
   readonly #deadlines: Deadlines
   readonly #queues = new Map<string, { readonly group: string; readonly partition: Partition; readonly queue: PartitionQueue }>()
   readonly #unsubscribe: () => void
-  /** Runs only while there are queues. */
+  /** The timer that drops idle queues. It runs only while there are queues. */
   #idleTimer: Timer | undefined
 
   constructor(broker: QueuesDeps, { isUpToDate, graceMs }: { readonly isUpToDate: () => boolean; readonly graceMs: () => number }) {
@@ -96,8 +96,8 @@ export class Queues {
   }
 
   /**
-   * Drops the cached position of a queue around a reset or deletion, and returns the number of waiting requests. Throws unless this node
-   * leads the partition.
+   * Drops the cached position of a queue, which is needed when the queue is reset or deleted. Returns the number of waiting worker
+   * requests. Throws unless this node leads the partition.
    */
   refresh(topic: string, queueId: QueueId): number {
     this.#broker.partitions.find(topic, queueId.partition, queueId.topicId).checkLeadership(undefined)
@@ -127,7 +127,7 @@ export class Queues {
     this.coordinator.close(reason)
   }
 
-  /** The partition of the state topic whose leader coordinates the queue. Creates that topic if necessary. */
+  /** Returns the partition of `__queue_state` whose leader coordinates the queue. Creates that topic if necessary. */
   async coordinatorOf(queueId: QueueId): Promise<TopicPartition> {
     const { topic } = this.coordinator
     await topic.ensure()
@@ -144,14 +144,15 @@ export class Queues {
   }
 
   /**
-   * Whether the queue does not exist yet and its partition was added after the group started. The queue of partition 0 stores the original
-   * partition count.
+   * Whether the queue does not exist yet and its partition was added to the topic after the group started. The group's queue on partition 0
+   * stores the partition count at that start.
    */
   async #isAddedLater(queueId: QueueId): Promise<boolean> {
     if (queueId.partition === 0 || (await this.#peek(queueId)).nextOffset !== undefined) return false
     const { nextOffset, initialPartitionCount } = await this.#peek({ ...queueId, partition: 0 })
     if (initialPartitionCount !== undefined) return queueId.partition >= initialPartitionCount
-    // An earlier version created the queue of partition 0. Unless such a version is still running, the group started before the upgrade.
+    // Partition 0 has no stored partition count, so its queue is missing or was created by an earlier version. If that queue exists and all
+    // nodes are upgraded, the group started before the upgrade, and this partition counts as added later.
     return nextOffset !== undefined && allNodesSupport(this.#broker.view.image, 'queue-origin')
   }
 

@@ -1,8 +1,8 @@
 /**
  * Reads the records of one partition for its workers: the next records in the log, and individual records for redelivery.
  *
- * Records that were decoded ahead are cached, because workers lease only a few records of a batch at a time. The results count against the
- * node's read memory budget until `idle` or `close`. Only one call may be in progress at a time.
+ * Records that were decoded in advance are cached, because workers lease only a few records of a batch at a time. The returned records
+ * count against the node's read memory budget until `idle` or `close` is called. Only one call may be in progress at a time.
  */
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
@@ -13,17 +13,20 @@ import { READ_STEP_BYTES, readLog, verifyRead } from '../partitions/log-reads.ts
 import type { Partition } from '../partitions/partition.ts'
 import { type Decoded, decodeRecords, type Selection, WINDOW_BYTES } from '../records/decode-records.ts'
 
-/** All records between two offsets. Some offsets may have none. */
+/** All records between two offsets. Some offsets in the range may have no record, for example after compaction. */
 export interface RecordRange {
   readonly from: number
-  /** Exclusive. */
+  /** The end offset of the range (exclusive). */
   readonly upTo: number
   readonly records: readonly RecordView[]
 }
 
 export interface FoundRecords {
   readonly records: ReadonlyMap<number, RecordView>
-  /** Offsets from here on were not read, for lack of memory. A lower offset without a record was deleted. */
+  /**
+   * The offset at which reading stopped for lack of memory, or infinity if all offsets were read. If a requested offset below it is missing
+   * from `records`, that record was deleted.
+   */
   readonly upTo: number
 }
 
@@ -32,7 +35,7 @@ const EMPTY_RANGE: RecordRange = { from: 0, upTo: 0, records: [] }
 export class RecordReader {
   readonly #partition: Partition
   #cached: RecordRange = EMPTY_RANGE
-  /** The memory reserved for `#cached`, and for the other records that `at` has read. */
+  /** `#cacheLease` reserves memory for `#cached`. `#foundLease` reserves it for the other records that `at` has read. */
   readonly #cacheLease: ReadLease
   readonly #foundLease: ReadLease
   #waiting: AbortController | undefined
@@ -44,8 +47,8 @@ export class RecordReader {
   }
 
   /**
-   * Returns `count` records starting at `from`, or fewer at the high watermark or when memory runs out. With `mayWait` it waits for memory
-   * for the first record, and rejects with `BUSY` if none becomes available.
+   * Returns `count` records starting at `from`, or fewer if it reaches the high watermark or the memory budget. If `mayWait` is true and
+   * there is no memory even for the first record, waits for memory, and rejects with `BUSY` if none becomes available.
    */
   async ahead(from: number, count: number, mayWait: boolean): Promise<RecordRange> {
     const lease = this.#cacheLease
@@ -71,8 +74,8 @@ export class RecordReader {
   }
 
   /**
-   * Returns the records at `offsets`, which must be sorted. Reads about `maxBytes` in addition to the cached records. See `ahead` for
-   * `mayWait`.
+   * Returns the records at `offsets`, which must be sorted. Reads at most about `maxBytes` in addition to the cached records. If `mayWait`
+   * is true, waits for memory for the first record, as `ahead` does.
    */
   async at(offsets: readonly number[], maxBytes: number, mayWait: boolean): Promise<FoundRecords> {
     const lease = this.#foundLease
@@ -134,7 +137,7 @@ export class RecordReader {
     try {
       const batches = await readLog(log, selection.from, endOffset, stepBytes)
       const last = batches.at(-1)
-      // Compaction has removed all records from there on.
+      // Compaction has removed all records between `selection.from` and `endOffset`.
       if (last === undefined) return { records: [], nextOffset: Math.max(endOffset, selection.from + 1), stoppedAtMs: undefined }
       return await decodeRecords(lease, batches, selection).catch(async (error: unknown) => {
         if (TidemarkError.from(error).code === 'CORRUPT_BATCH') await verifyRead(log, selection.from, readLastOffset(last) + 1, stepBytes)
@@ -147,8 +150,8 @@ export class RecordReader {
 }
 
 /**
- * An error handler that ignores the error if the read has already found records (`count` > 0). The next read starts at the same position
- * and reports it.
+ * Returns an error handler that ignores the error if the read has already found records (`count` > 0). The next read starts at the failing
+ * position and reports the error.
  */
 function ignoreIfPartial(count: number): (error: unknown) => undefined {
   return (error) => {

@@ -12,9 +12,12 @@ export interface PurgedRange {
 export interface RemoteQueues {
   decideJobs(topic: string, queueId: QueueId, request: RoundRequest): Promise<RoundResponse>
   listQueues(group: string | undefined, topicId: string | undefined): Promise<QueueListing>
-  /** Deletes the queue if `offset` is undefined. */
+  /** Restarts the queue at `offset`, or deletes the queue if `offset` is undefined. */
   resetQueue(topic: string, queueId: QueueId, offset: number | undefined): Promise<void>
-  /** Sent to the partition leader: see `Queues.refresh`. */
+  /**
+   * Makes the partition leader drop its cached position of the queue. Unlike the other calls, it goes to the leader instead of the
+   * coordinator: see `Queues.refresh`.
+   */
   refreshQueue(topic: string, queueId: QueueId): Promise<number>
   reportRetention(queueId: QueueId, report: RetentionReport): Promise<void>
   peekQueue(queueId: QueueId, max: number): Promise<PeekResult>

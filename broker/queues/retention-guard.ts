@@ -1,6 +1,7 @@
 /**
- * Prevents retention from deleting unfinished jobs unnoticed. Runs on the partition leader with each retention check. It holds retention
- * back if the topic sets `retention.hold.unfinished`, warns otherwise, and reports deleted jobs to the coordinator.
+ * Ensures that retention does not delete unfinished jobs unnoticed. Runs on the partition leader with each retention check. If the topic
+ * sets `retention.hold.unfinished`, segments with unfinished jobs are kept; otherwise a warning is logged before they are deleted. Deleted
+ * jobs are reported to the coordinator.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
@@ -18,10 +19,10 @@ export interface RetentionGuardDeps extends ListQueuesDeps, Pick<NodeServices, '
   readonly queues: ListQueuesDeps['queues'] & { coordinatorOf(queueId: QueueId): Promise<TopicPartition> }
 }
 
-/** Jobs are at risk once they reach this fraction of a retention limit. */
+/** A job counts as at risk of deletion once its record has reached this fraction of the topic's time or size retention limit. */
 const RISK_SHARE = 0.75
 
-/** A warning stays valid for this many check intervals, so that it outlasts a late or failed check. */
+/** A warning about jobs at risk stays valid for this many retention check intervals, so that it outlasts a late or failed check. */
 const VALID_CHECKS = 3
 
 /** A condition that persists is logged again after this time. */
@@ -29,7 +30,7 @@ const LOG_AGAIN_MS = 3_600_000
 
 const TIMEOUT_MS = 5000
 
-/** By `partitionKey`. Undefined: some coordinator did not respond. */
+/** All queues of the cluster, by `partitionKey`. Undefined if a coordinator did not respond. */
 type QueuesByPartition = ReadonlyMap<string, readonly PartitionSummary[]> | undefined
 
 export class RetentionGuard {
@@ -38,7 +39,7 @@ export class RetentionGuard {
   readonly #reportedStart = new WeakMap<Partition, number>()
   /** When (monotonic) each condition was logged. */
   readonly #loggedMs = new Map<string, number>()
-  /** Fetched at most once per pass, and only if needed. */
+  /** The list of all queues. It is fetched at most once per retention pass, and only if needed. */
   #listed: Promise<QueuesByPartition> | undefined
 
   constructor(broker: RetentionGuardDeps) {
@@ -51,7 +52,7 @@ export class RetentionGuard {
     for (const [condition, ms] of this.#loggedMs) if (nowMs - ms > LOG_AGAIN_MS) this.#loggedMs.delete(condition)
   }
 
-  /** Returns how many segments were deleted. */
+  /** Applies retention to one partition, taking its unfinished jobs into account. Returns how many segments were deleted. */
   async applyRetention(partition: Partition): Promise<number> {
     const { log, highWatermark } = partition
     const atRiskOffset = await log.retentionOffset(highWatermark, RISK_SHARE)
@@ -60,7 +61,8 @@ export class RetentionGuard {
     const isHeld = log.config.holdsUnfinished
     this.#listed ??= this.#list()
     const listed = await this.#listed
-    // Leadership may have changed meanwhile, and a follower takes its log start offset from the leader.
+    // Stop if leadership changed while the queues were being listed. A follower does not apply retention itself: it takes its log start
+    // offset from the leader.
     if (!partition.isLeader || partition.log !== log) return 0
     const queues = listed?.get(partitionKey(partition)) ?? []
     if (!isHeld) for (const queue of queues) if (queue.startOffset < atRiskOffset) this.#warn(partition, queue)
@@ -87,7 +89,10 @@ export class RetentionGuard {
     }
   }
 
-  /** The offset of the oldest unfinished job. If there is no queue, or the queues are unknown, no record counts as finished. */
+  /**
+   * The offset up to which retention may delete: that of the oldest unfinished job. If the partition has no queue, or the queues could not
+   * be listed, nothing may be deleted.
+   */
   #holdOffset({ topic, partition, name, log }: Partition, queues: readonly PartitionSummary[] | undefined, atRiskOffset: number): number {
     const { group, startOffset = 0 } = queues?.toSorted((a, b) => a.startOffset - b.startOffset)[0] ?? {}
     const offset = Math.max(startOffset, log.logStartOffset)
@@ -108,7 +113,10 @@ export class RetentionGuard {
     return true
   }
 
-  /** Returns false on failure. The next check repeats the report. */
+  /**
+   * Sends the result of a retention check to the queue's coordinator. Returns false on failure, in which case the next check repeats the
+   * report.
+   */
   async #report({ group, topicId, partition }: PartitionSummary, report: RetentionReport): Promise<boolean> {
     const { router, queues } = this.#broker
     const queueId = { group, topicId, partition }

@@ -9,7 +9,9 @@ export type SettlementOutcome =
   | { readonly kind: 'reject'; readonly reason: string }
   /** Release a job that was not started. This does not count as an attempt. */
   | { readonly kind: 'return' }
-  /** Extend the lease. `isStart`: the worker is about to run this suspect, and runs no other job. */
+  /**
+   * Extend the lease. `isStart` reports that the worker is about to run this job alone, because the job is suspected of crashing workers.
+   */
   | { readonly kind: 'extend'; readonly leaseMs: number; readonly isStart?: boolean }
   /** Sent by the partition leader: the record is no longer in the log. */
   | { readonly kind: 'gone' }
@@ -27,7 +29,10 @@ export interface LeaseRequest {
   readonly leaseMs: number
   /** The number of failed attempts after which a job is dead-lettered. */
   readonly attemptsMax: number
-  /** The worker reports when it starts a suspect. Otherwise a suspect counts as started on delivery. */
+  /**
+   * True if the worker reports when it starts a job that is suspected of crashing workers. Otherwise such a job counts as started when it
+   * is delivered.
+   */
   readonly reportsStart?: boolean
 }
 
@@ -44,23 +49,26 @@ export interface WorkerCall {
 export interface LeaderInfo {
   readonly epoch: number
   /**
-   * The leader's log matches the log of this earlier epoch below `upTo`. That includes all committed records, unless an unclean election
-   * lost some. Undefined until the leader has learned which epoch the coordinator has stored.
+   * How much of an earlier leader epoch this leader has: its log matches that epoch's log below `upTo`. This includes all committed
+   * records, unless an unclean election lost some. Set only after the coordinator has reported that it has stored an earlier epoch.
    */
   readonly inherited?: { readonly epoch: number; readonly upTo: number } | undefined
 }
 
 /** Concurrent worker requests, which are decided together and share one commit. */
 export interface RoundRequest {
-  /** Undefined if the sender runs an earlier version, or only settles jobs and may no longer be the leader. */
+  /**
+   * The partition leader that sends this request. Undefined if the sender runs an earlier version, or if it only settles jobs and may no
+   * longer be the leader.
+   */
   readonly leader?: LeaderInfo | undefined
   readonly calls: readonly WorkerCall[]
   readonly scanned: ScannedRange
-  /** The records from the `rescanOffset` of the previous response on. */
+  /** The records that were scanned again to refill key backlogs, starting at the previous response's `rescanOffset`. */
   readonly rescanned?: ScannedRange | undefined
   /** The workers of the queue disagree on whether jobs are ordered by key. */
   readonly hasMixedOrdering?: boolean
-  /** A worker requests to start at the latest offset. Stored if the round creates the queue. */
+  /** True if a worker asked to start at the latest offset. The value is stored if this request creates the queue. */
   readonly fromEnd?: boolean | undefined
   readonly logStartOffset: number
   /** Idempotency key: a retry with the same id gets the same response. Omitted if the sender never retries. */
@@ -72,24 +80,29 @@ export interface DecidedLease {
   readonly attempt: number
   readonly leaseMs: number
   readonly isSuspect: boolean
-  /** A retry would dead-letter the job. Undefined if the coordinator runs an earlier version. */
+  /** True if this is the job's last attempt, so that a retry would dead-letter it. Undefined if the coordinator runs an earlier version. */
   readonly isLast?: boolean | undefined
 }
 
 /** The coordinator's response for one worker. */
 export interface WorkerResponse {
-  /** Indexes, within the call, of the settlements that had no effect. */
+  /** The indexes, in the worker's `settlements`, of those that had no effect because the worker no longer holds the lease. */
   readonly lost: readonly number[]
   readonly leased: readonly DecidedLease[]
 }
 
-/** The state of the queue after a round. The leader uses it to decide when to run the next round and what to scan. */
+/**
+ * The state of the queue after a batch of worker requests. The partition leader uses it to decide when to call the coordinator again and
+ * which records to scan.
+ */
 export interface QueueStatus {
   /** The first offset that has not been scanned. */
   readonly nextOffset: number
-  /** See `QueueProgress`. If it is not the epoch of the requesting leader, no jobs were leased. */
+  /**
+   * The partition leader epoch that is stored in the queue state. If it differs from the requesting leader's epoch, no jobs were leased.
+   */
   readonly leaderEpoch?: number | undefined
-  /** Waiting jobs, including those blocked by an earlier job with the same key. */
+  /** The number of waiting jobs, including those blocked by an earlier job with the same key. */
   readonly readyCount: number
   /** More jobs can be leased immediately. */
   readonly hasMore: boolean
@@ -97,13 +110,16 @@ export interface QueueStatus {
   readonly isFull: boolean
   /** Time until more jobs may become available without a request, for example because a lease expires. Undefined if no such event is due. */
   readonly nextChangeMs: number | undefined
-  /** Some keys have a backlog, so the leader must report the key of every record. */
+  /** True if some keys have a backlog of untracked jobs (see `intake.ts`). The leader must then report the key of every scanned record. */
   readonly hasBacklogs: boolean
-  /** The offset from which the leader must rescan the log to refill a backlog. Undefined if no rescan is needed. */
+  /**
+   * The offset from which the leader must scan the log again, so that the coordinator can take more jobs from a key's backlog. Undefined if
+   * no rescan is needed.
+   */
   readonly rescanOffset?: number | undefined
 }
 
 export interface RoundResponse extends QueueStatus {
-  /** One for each call, in order. */
+  /** One response for each worker request, in order. */
   readonly answers: readonly WorkerResponse[]
 }

@@ -30,7 +30,9 @@ export class TimeQueue {
     }
   }
 
-  /** Passes entries to `visit` in order while `shouldContinue` is true. Entries for which it returns `keep` stay in the heap. */
+  /**
+   * Passes entries to `visit` in sort order while `shouldContinue` returns true. An entry stays in the heap only if `visit` returns `keep`.
+   */
   take(shouldContinue: (order: number) => boolean, visit: (offset: number, order: number) => 'keep' | 'forget'): void {
     const kept: HeapEntry[] = []
     for (let first = this.#heap[0]; first !== undefined && shouldContinue(first.order); first = this.#heap[0]) {

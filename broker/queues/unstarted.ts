@@ -1,6 +1,6 @@
 /**
- * The partitions of a queue that no worker has requested yet. They have no state, but their records are waiting jobs, so stats and
- * retention must include them. Pure.
+ * The partitions of a queue from which no worker has requested jobs yet. They have no stored state, but their records are waiting jobs, so
+ * stats and retention must include them. Pure.
  */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
@@ -9,15 +9,20 @@ import { NO_TOTALS } from './queue-state.ts'
 
 export interface PartitionSummary extends QueueSummary {
   /**
-   * Set if the partition has no state. `added`: it was added after the group began, so every record that it ever had is a job.
-   * `earliest`: its jobs begin at the start of the log. `unknown`: that depends on the first worker.
+   * Set if the partition has no queue state yet, and says where its jobs begin. `added`: the partition was added after the group started,
+   * so every record that it ever had is a job. `earliest`: at the log start offset. `unknown`: the first worker's start position will
+   * decide.
    */
   readonly unstarted?: 'added' | 'earliest' | 'unknown'
 }
 
 const EMPTY = { ready: 0, delayed: 0, leased: 0, dead: 0, startOffset: 0, nextOffset: 0, totals: NO_TOTALS, warnings: [] }
 
-/** `queues` must be complete for each of its groups and topics. A group that starts at the latest offset has no jobs in its original partitions. */
+/**
+ * Returns empty summaries for the partitions that have no queue state yet. For each group and topic that it mentions, `queues` must list
+ * all partitions that do have state. If a group started at the latest offset, its original partitions are omitted, because they have no
+ * jobs.
+ */
 export function unstartedPartitions(image: MetadataImage, queues: readonly QueueSummary[]): PartitionSummary[] {
   return [...Map.groupBy(queues, ({ topicId, group }) => `${topicId} ${group}`).values()].flatMap((started) => {
     const { group, topicId } = started[0] as QueueSummary

@@ -1,4 +1,6 @@
-/** The conditions of a queue that need an operator's attention, as health, stats and the console show them. Pure. */
+/**
+ * Warnings about queue conditions that need an operator's attention. They appear in the health report, in stats and in the console. Pure.
+ */
 import { isoOf } from '../../protocol/times.ts'
 import type { QueueSettings } from '../config/node-config.ts'
 import type { LiveQueue } from './live-queue.ts'
@@ -6,7 +8,10 @@ import type { LiveQueue } from './live-queue.ts'
 /** How long the warning about expired jobs is shown. The totals keep the count permanently. */
 const EXPIRED_WARNING_MS = 24 * 3_600_000
 
-/** Requests with different orderings within this window are a mismatch. Longer than the library's long poll. */
+/**
+ * Workers count as disagreeing on ordering if both ordered and unordered requests arrive within this time. It is longer than the client
+ * library's long poll.
+ */
 export const MIXED_ORDERING_WINDOW_MS = 60_000
 
 export interface QueueWarning {

@@ -1,7 +1,7 @@
 /** A timer for a wall-clock time that tolerates clock adjustments. */
 import type { Timer, Timers } from '../../runtime/runtime.ts'
 
-/** Limits each wait, because the clock may be adjusted during it. */
+/** The maximum duration of one timer. Longer waits are split, because the wall clock may be adjusted while the timer runs. */
 const TIMER_MAX_MS = 60_000
 
 export class Alarm {
@@ -17,7 +17,7 @@ export class Alarm {
     this.#callback = callback
   }
 
-  /** Does nothing if the alarm is already set for the same or an earlier time. */
+  /** Sets the alarm for `atMs`, unless it is already set for the same or an earlier time. */
   set(atMs: number): void {
     if (this.#scheduled !== undefined && this.#scheduled.atMs <= atMs) return
     this.cancel()

@@ -4,7 +4,7 @@ import type { ChangeDescriber } from '../access/audit/audited.ts'
 import type { CancelDelayedRecordsRequest, CancelDelayedRecordsResponse } from './delayed-requests.ts'
 import type { ScheduleChange } from './recurring.ts'
 
-/** The key of a filter is record data, and is never recorded. */
+/** Audits the cancellation of delayed records. If the filter has a record key, the key is not recorded, because it is user data. */
 export const DELAYED_CANCELLATION: ChangeDescriber<CancelDelayedRecordsRequest, CancelDelayedRecordsResponse> = {
   requested: (request) =>
     request.dryRun ? undefined : { action: 'cancel-delayed', type: 'topic', name: request.topic, details: selectionOf(request) },
@@ -25,7 +25,7 @@ function selectionOf({ ids, filter = {}, all }: CancelDelayedRecordsRequest): st
   ].join(', ')
 }
 
-/** The key, value and headers of the scheduled record are never recorded. */
+/** Audits a change to a schedule. The key, value and headers of the scheduled record are never recorded. */
 export const SCHEDULE_CHANGE: ChangeDescriber<ScheduleChange, unknown> = {
   requested(change) {
     const { kind: action, name } = change

@@ -10,15 +10,18 @@ interface Timing {
 }
 
 /**
- * `Intl` maps each three-letter abbreviation to one zone, such as BST to Dhaka and EST to Panama. The abbreviations in this list have no
- * other meaning, so they are accepted.
+ * Time zone abbreviations that have only one meaning, and are therefore accepted. Others are rejected, because `Intl` maps each to one of
+ * its possible zones, such as BST to Dhaka and EST to Panama.
  */
 const UNIQUE_ABBREVIATIONS = ['GMT', 'UCT', 'CET', 'EET', 'MET', 'WET', 'HST', 'JST']
 
-/** The cron library reads any text with a colon as a single date. */
+/**
+ * An ISO 8601 date and time. This is the only accepted expression with a colon, because the cron library reads any text with a colon as a
+ * single date.
+ */
 const ISO_DATE_TIME = /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:?\d\d)?$/
 
-/** Throws `INVALID_SCHEDULE`. */
+/** Throws `INVALID_SCHEDULE` if the cron expression or the time zone is ambiguous. */
 export function checkUnambiguous(timing: Timing): void {
   const reason = ambiguityOf(timing)
   if (reason !== undefined) throw new TidemarkError('INVALID_SCHEDULE', reason, { outcome: 'failed' })
@@ -40,12 +43,13 @@ function cronProblem(cron: string): string | undefined {
   const fields = cron.split(/\s+/)
   if (!cron.includes('?') || fields.length < 5 || fields.length > 7) return undefined
   const [second = '', minute = '', hour = '', , month = '', weekday = '', year = ''] = fields.length === 5 ? ['0', ...fields] : fields
-  // EventBridge has no seconds and requires `?` in one day field, which is therefore read as the hour or the month here.
+  // Detect Amazon EventBridge expressions. They have six fields but no seconds, and `?` in one of the day fields. Our six-field format
+  // starts with seconds, so that `?` ends up in the hour or month field.
   if (fields.length === 6 && (hour === '?' || month === '?'))
     return 'is in the format of Amazon EventBridge, whose sixth field is the year. Here six fields begin with the second: remove the year, and write weekdays as names (MON-FRI)'
   if ([second, minute, hour, month, year].some((field) => field.includes('?')))
     return 'has "?" outside the day-of-month and day-of-week fields: use "*" or a value'
-  // Numbers after `#` and `/` are counts, not weekdays.
+  // Look for weekdays given as numbers. A number after `#` or `/` is a count, not a weekday.
   if (/(^|[,+-])\d/.test(weekday))
     return 'has "?" and a numeric weekday. In Quartz and EventBridge 1 is Sunday, here it is Monday: write weekdays as names (MON-FRI)'
   return undefined

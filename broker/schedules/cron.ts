@@ -1,10 +1,11 @@
 /**
  * Computes the run times of a cron expression. This file and the cron library are loaded on first use.
  *
- * An expression that matches every hour is an interval, and keeps running through a daylight-saving change. Any other expression specifies
- * local times: a skipped time runs when the clocks change, and a repeated time runs on its first occurrence. The library's `fixedTimeRule`
- * does not cover steps (`0 0-12/2 * * *`) or a gap that ends at midnight, so the library only enumerates local times, and this file
- * converts them.
+ * An expression that matches every hour is treated as an interval, and keeps running through a daylight-saving change. Any other expression
+ * specifies local times: a time that is skipped runs when the clocks change, and a time that occurs twice runs on its first occurrence.
+ *
+ * The library's own rule for this (`fixedTimeRule`) does not handle steps (`0 0-12/2 * * *`) or a skipped interval that ends at midnight.
+ * The library therefore only enumerates the local times, and this file converts them to instants.
  */
 import { Cron, CronPattern } from 'croner'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -41,7 +42,7 @@ function firstInstantAt(localMs: number, offsetAt: OffsetAt): number {
   const [before, after] = [offsetAt(localMs - DAY_MS), offsetAt(localMs + DAY_MS)]
   if (before === after) return localMs - before
   for (const offset of [before, after]) if (offsetAt(localMs - offset) === offset) return localMs - offset
-  // The local time is skipped. Search for the instant of the change.
+  // This local time does not exist, because a clock change skips it. Binary-search for the instant of that change.
   let [from, to] = [localMs - after, localMs - before]
   while (to - from > 1) {
     const middle = Math.floor((from + to) / 2)

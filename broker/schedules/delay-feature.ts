@@ -2,12 +2,15 @@
 import { allNodesSupport, checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 
-/** An older node chooses the shard of a forwarded request by its producer id, and rejects the request unless it leads that shard. */
+/**
+ * Whether the shard for a delayed record is chosen by its topic. This requires all nodes to be upgraded: an older node chooses the shard by
+ * producer id, and rejects a forwarded request unless it leads that shard.
+ */
 export function isPlacedByTopic(image: MetadataImage): boolean {
   return allNodesSupport(image, 'delayed-admin')
 }
 
-/** Throws `UPGRADE_REQUIRED` while a node cannot count, list or cancel the delayed records of its shards. */
+/** Throws `UPGRADE_REQUIRED` if any node runs a version that cannot count, list or cancel delayed records. */
 export function checkDelayedAdminSupported(image: MetadataImage): void {
   checkAllNodesSupport(image, 'delayed-admin')
 }

@@ -3,7 +3,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Position } from './due-index.ts'
 
 export interface DelayedId extends Position {
-  /** The partition of `__scheduled`. */
+  /** The partition of `__scheduled` that stores the record. */
   readonly shard: number
 }
 
@@ -11,7 +11,7 @@ export function formatId({ dueMs, shard, offset }: DelayedId): string {
   return `${dueMs}-${shard}-${offset}`
 }
 
-/** Throws `INVALID_REQUEST`. */
+/** Parses the id of a delayed record. Throws `INVALID_REQUEST` if it is malformed. */
 export function parseId(text: string): DelayedId {
   const match = /^(\d{1,15})-(\d{1,9})-(\d{1,15})$/.exec(text)
   if (match !== null) return { dueMs: Number(match[1]), shard: Number(match[2]), offset: Number(match[3]) }
@@ -19,12 +19,15 @@ export function parseId(text: string): DelayedId {
   throw new TidemarkError('INVALID_REQUEST', message, { outcome: 'failed' })
 }
 
-/** The order of a listing. */
+/** Compares ids in the order in which records are listed: by due time, then shard, then offset. */
 export function compareIds(a: DelayedId, b: DelayedId): number {
   return a.dueMs - b.dueMs || a.shard - b.shard || a.offset - b.offset
 }
 
-/** Converts the cursor `id` to a position in `shard`: the shard's records after that position are those that follow `id` in a listing. */
+/**
+ * Converts a listing cursor to a position in one shard's index. The shard's records after that position are exactly those that follow the
+ * cursor in the listing.
+ */
 export function positionIn(shard: number, id: DelayedId): Position {
   return shard === id.shard ? id : { dueMs: id.dueMs, offset: shard < id.shard ? Number.POSITIVE_INFINITY : -1 }
 }

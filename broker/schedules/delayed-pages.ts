@@ -4,7 +4,10 @@ import type { ListDelayedRecordsResponse, PendingRecord } from './delayed-reques
 
 const PAGE_BYTES_MAX = 1024 * 1024
 
-/** Covers the id, the times and the field tags of a record, and the field tags of a header. */
+/**
+ * Estimated encoding overhead in a response. For a record it covers the id, the times and the protobuf field tags; for a header, the field
+ * tags.
+ */
 const RECORD_OVERHEAD_BYTES = 96
 const HEADER_OVERHEAD_BYTES = 16
 
@@ -17,7 +20,7 @@ export class PageBuilder {
     this.#limit = limit
   }
 
-  /** Returns false if the record does not fit. The first record always fits. */
+  /** Adds a record to the page, or returns false if the page is full. The first record is added regardless of its size. */
   add(pending: PendingRecord): boolean {
     const { key, value, headers = [] } = pending.record ?? {}
     this.#bytes += RECORD_OVERHEAD_BYTES + (key?.length ?? 0) + (value?.length ?? 0)
@@ -33,7 +36,10 @@ export class PageBuilder {
   }
 }
 
-/** The merged page ends at the earliest cursor of a shard, because that shard's next record may precede the records of the others. */
+/**
+ * Merges one page from each shard into a single sorted page. The result ends at the earliest cursor that any shard returned, because that
+ * shard's next record may sort before the other shards' later records.
+ */
 export function mergePages(pages: readonly ListDelayedRecordsResponse[], limit: number): ListDelayedRecordsResponse {
   const cursors = pages.map(({ nextCursor }) => nextCursor).filter((cursor) => cursor !== '')
   const [nextCursor = ''] = cursors.sort((a, b) => compareIds(parseId(a), parseId(b)))

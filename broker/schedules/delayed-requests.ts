@@ -15,11 +15,11 @@ export interface DelayedRecordFilter {
 
 interface FilteredRequest extends TopicRequest {
   readonly filter: DelayedRecordFilter | undefined
-  /** If empty, starts at the first record. */
+  /** The `nextCursor` of the previous response, or empty to start at the first record. */
   readonly cursor: string
 }
 
-/** An empty `topic` selects all topics. */
+/** A request for the number of delayed records per topic. An empty `topic` selects all topics. */
 export type CountDelayedRecordsRequest = TopicRequest
 
 export interface DelayedRecordCount {
@@ -33,7 +33,7 @@ export interface CountDelayedRecordsResponse {
 }
 
 export interface ListDelayedRecordsRequest extends FilteredRequest {
-  /** 0 selects the default. */
+  /** The maximum number of records in the page. 0 selects the default. */
   readonly limit: number
 }
 
@@ -46,7 +46,7 @@ export interface PendingRecord {
 
 export interface ListDelayedRecordsResponse {
   readonly records: PendingRecord[]
-  /** Empty on the last page. */
+  /** The cursor for the next page. Empty on the last page. */
   readonly nextCursor: string
 }
 
@@ -59,7 +59,7 @@ export interface CancelDelayedRecordsRequest extends FilteredRequest {
 export interface CancelDelayedRecordsResponse {
   readonly cancelled: number
   readonly delivering: number
-  /** Empty if the cancellation is complete. */
+  /** The cursor with which to continue the cancellation in another request. Empty if it is complete. */
   readonly nextCursor: string
   readonly lowerBound: boolean
 }

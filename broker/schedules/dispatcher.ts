@@ -11,10 +11,13 @@ import type { Move } from './schedule-records.ts'
 /** The maximum number of records that are read and assigned together. */
 const DISPATCH_MAX = 1000
 
-/** When there are this many movers, the idle ones are dropped. */
+/** When there are this many `PartitionMover` instances, the idle ones are dropped. */
 const IDLE_MOVERS_MAX = 1000
 
-/** The retry interval for records that their topic rejects. Its settings may be changed to accept them. */
+/**
+ * The retry interval for records that their target topic rejects. They are retried because an operator may change the topic's settings to
+ * accept them.
+ */
 const REJECTED_RETRY_MS = 60_000
 
 /** The retry interval while the controller cannot confirm whether a topic exists. */
@@ -36,9 +39,12 @@ export class Dispatcher {
   readonly #alarm: Alarm
   readonly #movers = new Map<string, PartitionMover>()
   #rejected: Retry | undefined
-  /** Later records of these topics are held too, even if the topic has become known, so that they do not overtake. */
+  /**
+   * Records that are held back because their topic could not be looked up. Until the retry, later records of these topics are held too,
+   * even if the topic has become known, so that they are not delivered out of order.
+   */
   #held: (Retry & { readonly topicIds: Set<string> }) | undefined
-  /** Records whose retry is due. They are dispatched before any others. */
+  /** The offsets of records whose retry is due. They are dispatched before any others. */
   #retrying: number[] = []
   #isDispatching = false
   /** Round-robin counter for records without a key. */
@@ -57,7 +63,10 @@ export class Dispatcher {
     )
   }
 
-  /** Repeats the previous leader's unfinished moves before it starts new ones. */
+  /**
+   * Starts dispatching. `moves` are the batches that the previous leader began to deliver but did not finish. They are repeated before new
+   * batches for the same partition.
+   */
   start(moves: ReadonlyMap<number, Move>): void {
     for (const [offset, move] of moves) this.#mover(move.topicId, move.partition).resume(offset, move)
     this.wake()
@@ -110,7 +119,7 @@ export class Dispatcher {
   async #assign(records: readonly DueRecord[]): Promise<void> {
     const { view, catchUp } = this.#broker
     const roundRobin = ++this.#roundRobin
-    // The metadata of a new leader may not have the topic yet.
+    // Refresh the metadata if a topic is unknown, because a new shard leader may not have received the topic yet.
     const isCurrent = records.every(({ topicId }) => view.image.topicNamesById.has(topicId)) || (await catchUp.sync())
     const assigned = new Map<string, { readonly topicId: string; readonly partition: number; readonly offsets: number[] }>()
     for (const record of records) {
@@ -120,7 +129,7 @@ export class Dispatcher {
         this.#hold(record)
         continue
       }
-      // For a deleted topic the partition does not matter: the mover drops the records.
+      // For a deleted topic any partition number will do, because `PartitionMover` drops the records.
       const partition = topic === undefined ? 0 : partitionOf(topic, record, () => pickAvailablePartition(topic, roundRobin))
       const group = assigned.get(moverKey(topicId, partition))
       if (group === undefined) assigned.set(moverKey(topicId, partition), { topicId, partition, offsets: [offset] })

@@ -6,7 +6,7 @@
 /** Entries per chunk. */
 const CAPACITY = 256
 
-/** Numbers per entry: due time, offset and tag. */
+/** The number of array elements per entry: due time, offset and tag. */
 const STRIDE = 3
 
 /** Identifies a record in one partition of `__scheduled`, and defines the order of delivery. */
@@ -16,14 +16,14 @@ export interface Position {
 }
 
 export interface IndexEntry extends Position {
-  /** Any number that the owner of the index attaches to the record. */
+  /** An arbitrary number that the user of the index stores with the record. */
   readonly tag: number
 }
 
 export interface IndexRange {
-  /** Exclusive. */
+  /** The range starts after this position. */
   readonly after: Position
-  /** Exclusive. */
+  /** The range ends before this due time. */
   readonly beforeMs: number
 }
 
@@ -72,7 +72,7 @@ class Chunk {
 }
 
 export class DueIndex {
-  /** Invariant: no chunk is empty. */
+  /** The sorted chunks of entries. Invariant: no chunk is empty. */
   readonly #chunks: Chunk[] = []
   #size = 0
 
@@ -94,7 +94,8 @@ export class DueIndex {
       chunk.insert(at, entry)
       return
     }
-    // Records usually arrive in due order. Splitting the last chunk in half would then leave every chunk half empty.
+    // Split the full chunk in half, unless the entry goes at the very end of the index: then start a new chunk. Records usually arrive in
+    // due order, and always splitting in half would leave every chunk half empty.
     const split = at === CAPACITY && index === this.#chunks.length - 1 ? CAPACITY : CAPACITY / 2
     const next = new Chunk()
     next.takeTail(chunk, split)
@@ -147,12 +148,15 @@ export class DueIndex {
     return found
   }
 
-  /** The last chunk that begins at or before `position`, or else the first. */
+  /** The index of the last chunk that begins at or before `position`, or 0 if there is none. */
   #chunkOf(position: Position): number {
     return Math.max(0, countLeading(this.#chunks.length, (index) => (this.#chunks[index] as Chunk).compare(0, position) <= 0) - 1)
   }
 
-  /** Merges sparse neighbouring chunks, so that memory use stays proportional to the number of entries. */
+  /**
+   * Deletes `count` entries from a chunk. Then merges sparse neighbouring chunks, so that memory use stays proportional to the number of
+   * entries.
+   */
   #delete(index: number, at: number, count: number): void {
     const chunk = this.#chunks[index] as Chunk
     chunk.delete(at, count)
@@ -171,7 +175,10 @@ export class DueIndex {
   }
 }
 
-/** Binary search: the length of the prefix of `0 … length - 1` for which `holds` is true. */
+/**
+ * Returns how many indexes from 0 satisfy `predicate`, by binary search. The predicate must be true for a prefix of `0 … length - 1`, and
+ * false for the rest.
+ */
 function countLeading(length: number, predicate: (index: number) => boolean): number {
   let from = 0
   for (let to = length; from < to; ) {

@@ -24,7 +24,7 @@ import type { WaitingRecord } from './waiting-record.ts'
 
 export type PartitionMoverDeps = Pick<NodeServices, 'catchUp' | 'time'> & AppendDeps
 
-/** Limits of one move. */
+/** The maximum record count and size of one batch that is written to the target partition. */
 const RECORDS_MAX = 500
 const BATCH_BYTES_MAX = 1024 * 1024
 
@@ -32,7 +32,7 @@ const BATCH_BYTES_MAX = 1024 * 1024
 const BACKOFF_MIN_MS = 10
 const BACKOFF_MAX_MS = 1000
 
-/** These errors concern the producer and not the records, so a new producer id resolves them. */
+/** Errors that are caused by the producer state and not by the records. Retrying with a new producer id resolves them. */
 const PRODUCER_ERRORS: readonly ErrorCode[] = ['OUT_OF_ORDER_SEQUENCE', 'INVALID_PRODUCER_EPOCH']
 
 /** After these errors the batch was not appended, and retrying the same batch would fail again. */
@@ -49,22 +49,28 @@ export interface DueRecord extends WaitingRecord, Position {}
 
 export interface FirstRecords {
   readonly records: readonly DueRecord[]
-  /** The number of offsets that were read. */
+  /** How many of the requested offsets were read. It can exceed the length of `records`, which omits deleted records. */
   readonly count: number
 }
 
-/** The part of `ScheduleShard` that a mover uses. */
+/** The part of `ScheduleShard` that a `PartitionMover` uses. */
 export interface MoverHost {
   readonly isClosed: boolean
   /** The records at these offsets, in this order. Omits cancelled records that compaction has removed. */
   read(offsets: readonly number[]): Promise<DueRecord[]>
-  /** Like `read`, for as many of the first offsets as fit into a few MiB, and at least one. */
+  /** Like `read`, but reads only as many of the leading offsets as fit into a few MiB, and at least one. */
   readFirst(offsets: readonly number[]): Promise<FirstRecords>
-  /** False once the record is cancelled or the host is closed. */
+  /** Whether the record still has to be delivered. False once it is cancelled or the shard is closed. */
   isPending(record: Position): boolean
-  /** Resolves with the offset of the move when it is committed. Its records cannot be cancelled once this is called. */
+  /**
+   * Records the start of a move (one batch for the target partition) in `__scheduled`. Resolves with the entry's offset once it is
+   * committed. The move's records cannot be cancelled after this call.
+   */
   begin(move: Move): Promise<number>
-  /** Appends tombstones for the move and for `records`. Resolves when they are appended, without waiting for the commit. */
+  /**
+   * Ends a move by appending tombstones for its entry and for the delivered `records`. Resolves when they are appended, without waiting for
+   * the commit.
+   */
   end(moveOffset: number, records: readonly DueRecord[]): Promise<void>
   pause(ms: number): Promise<void>
 }
@@ -80,15 +86,18 @@ export class PartitionMover {
   readonly #topicId: string
   readonly #partition: number
   readonly #onRejected: (offset: number) => void
-  /** Moves that have begun but not ended, including those of a previous leader. */
+  /** Batches whose delivery has begun but not ended, including those of a previous leader. */
   readonly #openMoves: OpenMove[] = []
   #offsets: number[] = []
   #isRunning = false
   #producer: { readonly id: number; readonly sequence: number } | undefined
-  /** Drops to 1 after a rejection, to isolate the rejected record so that it does not block the others. */
+  /**
+   * The current record limit per batch. It drops to 1 after a batch is rejected, to isolate the offending record so that it does not block
+   * the others.
+   */
   #recordsMax = RECORDS_MAX
 
-  /** `onRejected` takes over a record that the topic rejects. */
+  /** `onRejected` is called with the offset of a record that the topic rejects. The caller is then responsible for retrying that record. */
   constructor(
     broker: PartitionMoverDeps,
     host: MoverHost,
@@ -122,7 +131,7 @@ export class PartitionMover {
     void this.#moveAll()
   }
 
-  /** Never rejects. */
+  /** Delivers batches until no records are left, retrying failures with backoff. Never rejects. */
   async #moveAll(): Promise<void> {
     for (let attempt = 0; !this.#host.isClosed && this.#openMoves.length + this.#offsets.length > 0; attempt++) {
       try {
@@ -158,7 +167,7 @@ export class PartitionMover {
     const offset = await this.#host.begin(move)
     this.#offsets = this.#offsets.slice(candidates.indexOf(offsets.at(-1) as number) + 1)
     this.#producer = { id: producer.id, sequence: sequenceAfter(producer.sequence, offsets.length) }
-    // From here on, the move is retried until it ends.
+    // Once the batch is in `#openMoves`, `#moveAll` retries it after any failure until it has ended.
     this.#openMoves.push({ offset, move })
     await this.#completeMove({ offset, move }, records)
     this.#openMoves.shift()
@@ -186,8 +195,8 @@ export class PartitionMover {
   }
 
   /**
-   * Ends a move whose batch was rejected, and requeues its records to be tried individually. A single record that the topic rejects goes to
-   * `onRejected`.
+   * Handles a batch that the target partition rejected: ends the move, and requeues its records to be tried one at a time. If the batch had
+   * a single record and the topic rejected that record, it is passed to `onRejected` instead.
    */
   async #abortMove(moveOffset: number, records: readonly DueRecord[], error: TidemarkError): Promise<void> {
     await this.#host.end(moveOffset, [])
@@ -204,7 +213,7 @@ export class PartitionMover {
     this.#broker.runtime.log.warn('schedule.refused', { topicId: this.#topicId, partition: this.#partition, code, error: message })
   }
 
-  /** Undefined if the topic was deleted. Rejects if this node cannot confirm the deletion with the controller. */
+  /** Returns the target topic, or undefined if it was deleted. Rejects if this node cannot confirm the deletion with the controller. */
   async #topic(): Promise<TopicMetadata | undefined> {
     const { view, catchUp } = this.#broker
     const find = (): TopicMetadata | undefined => topicById(view.image, this.#topicId)

@@ -13,16 +13,22 @@ import type { Move } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 import type { WaitingSummary } from './waiting-summary.ts'
 
-/** The tag of an index entry is `slot * KEY_HASHES + hash`: the slot of its topic and the hash of its key. */
+/**
+ * The number of possible key hashes. The tag of an index entry is `slot * KEY_HASHES + hash`, where `slot` identifies the record's topic
+ * and `hash` is the hash of its key.
+ */
 const KEY_HASHES = 2 ** 32
 
-/** A delay start that is further in the future than this came from a wrong clock. Later records are not postponed to stay after it. */
+/**
+ * The maximum clock skew that `inSendOrder` compensates for. If a record's delay starts further in the future than this, its time came from
+ * a wrong clock, and later records are not postponed to stay behind it.
+ */
 const CLOCK_SKEW_MAX_MS = 60_000
 
 export interface PendingCounts {
-  /** Not due yet. */
+  /** The number of records that are not due yet. */
   readonly waiting: number
-  /** Due, but not written to the topic yet. */
+  /** The number of records that are due, but have not been written to the topic yet. */
   readonly due: number
 }
 
@@ -38,10 +44,10 @@ interface TopicState {
 export class PendingRecords {
   readonly #waiting = new DueIndex()
   readonly #due = new DueIndex()
-  /** Only topics that have pending records. */
+  /** The state of each topic that has pending records, by topic id. */
   readonly #topics = new Map<string, TopicState>()
   readonly #slots: (TopicState | undefined)[] = []
-  /** The open moves, keyed by their offset. `#moving` holds the offsets of their records. */
+  /** The batches that are being delivered (moves), by the offset of their log entry. `#moving` holds the offsets of their records. */
   readonly #moves = new Map<number, Move>()
   readonly #moving = new Set<number>()
 
@@ -58,14 +64,14 @@ export class PendingRecords {
     return this.#waiting.firstMs
   }
 
-  /** Keyed by topic id. */
+  /** The number of pending records of each topic, by topic id. */
   get counts(): ReadonlyMap<string, PendingCounts> {
     return this.#topics
   }
 
   /**
-   * Postpones records of one topic so that no delay begins before that of a record appended earlier. Records with the same delay are then
-   * due in log order, whatever the network latency and the clock skew between nodes.
+   * Adjusts the due times of one topic's records so that records with the same delay become due in log order, regardless of network latency
+   * and clock skew between nodes. A record is postponed if its delay would otherwise start before that of a record appended earlier.
    */
   inSendOrder<Sent extends WaitingRecord & { readonly dueMs: number }>(records: readonly Sent[], nowMs: number): Sent[] {
     let latestMs = this.#topics.get(records[0]?.topicId ?? '')?.delayStartMs ?? 0
@@ -79,7 +85,7 @@ export class PendingRecords {
     })
   }
 
-  /** Counts a record that was appended to the log. Returns the entry to `add` when it is committed. */
+  /** Counts a record that was appended to the log, and returns its index entry. Pass the entry to `add` once the record is committed. */
   register({ topicId, key, delayStartMs }: WaitingSummary, dueMs: number, offset: number): IndexEntry {
     const topic = this.#topics.get(topicId) ?? this.#addTopic(topicId)
     topic.waiting++
@@ -91,7 +97,7 @@ export class PendingRecords {
     this.#waiting.add(entry)
   }
 
-  /** With `topicId`, the record must also belong to that topic. */
+  /** Whether the record at `position` is pending. If `topicId` is given, the record must also belong to that topic. */
   has(position: Position, topicId?: string): boolean {
     const entry = this.#due.get(position) ?? this.#waiting.get(position)
     return entry !== undefined && (topicId === undefined || this.#topicOf(entry).topicId === topicId)
@@ -101,7 +107,7 @@ export class PendingRecords {
     return this.#moving.has(offset)
   }
 
-  /** Does nothing for a record that is not pending. */
+  /** Removes a delivered or cancelled record from the index. Does nothing if the record is not pending. */
   remove(position: Position): void {
     const due = this.#due.remove(position)
     const entry = due ?? this.#waiting.remove(position)
@@ -131,7 +137,10 @@ export class PendingRecords {
     for (const position of delivered) this.remove(position)
   }
 
-  /** Takes over the open moves of the previous leader, after the log has been replayed. */
+  /**
+   * Takes over the batches that the previous leader was delivering, and marks their records as due. Call it after the log has been
+   * replayed.
+   */
   resumeMoves(moves: ReadonlyMap<number, Move>): void {
     for (const [offset, move] of moves) this.beginMove(offset, move)
     for (const entry of this.#waiting.find(WHOLE_INDEX, this.#moving.size, (_, offset) => this.#moving.has(offset))) {
@@ -140,7 +149,10 @@ export class PendingRecords {
     }
   }
 
-  /** The first records of a topic in the range. `key` is matched by its hash, so the caller has to compare the stored keys. */
+  /**
+   * Returns the positions of a topic's first `countMax` records in the range. `key` is matched only by its hash, so the caller must also
+   * compare the stored keys.
+   */
   find(topicId: string, range: IndexRange, key: Buffer | undefined, countMax: number): Position[] {
     const topic = this.#topics.get(topicId)
     if (topic === undefined) return []

@@ -11,7 +11,7 @@ import type { WaitingRecord } from './waiting-record.ts'
 export interface ScheduleDefinition {
   readonly name: string
   readonly topic: string
-  /** Undefined if the key selects the partition. */
+  /** The target partition. Undefined if the partition is chosen by the key. */
   readonly partition: number | undefined
   readonly key: Buffer | null
   readonly value: Buffer | null
@@ -20,11 +20,14 @@ export interface ScheduleDefinition {
   readonly zone: string
 }
 
-/** The user whose permissions a schedule writes with. See `ScheduleOwnerValue`. */
+/** The user whose permissions are used when the schedule writes its record. See `ScheduleOwnerValue`. */
 export interface ScheduleOwner {
   readonly principal: string
   readonly host: string
-  /** Empty, like the digest, if the cluster does not store the credential: a client certificate, an OIDC token, or none. */
+  /**
+   * The metadata key of the credential that the owner authenticated with. This field and `credentialDigest` are empty if the cluster does
+   * not store that credential, as with a client certificate, an OIDC token or an anonymous user.
+   */
   readonly credentialKey: string
   readonly credentialDigest: string
 }
@@ -37,7 +40,7 @@ export interface Schedule extends ScheduleDefinition {
   readonly lastMs: number | undefined
   /** The idempotency key of the last run-now request. */
   readonly changeId: number
-  /** Undefined if the schedule was created before all nodes supported owners. */
+  /** The user whose permissions the runs use. Undefined if the schedule was created before all nodes supported owners. */
   readonly owner: ScheduleOwner | undefined
 }
 
@@ -45,9 +48,9 @@ export interface Schedule extends ScheduleDefinition {
 export interface ScheduleDescription extends Omit<Schedule, 'changeId' | 'owner'> {
   /** The owner's principal. Empty if there is no owner. */
   readonly owner: string
-  /** The reason why runs are skipped. Empty if the schedule is not blocked. */
+  /** The reason why runs are being skipped, such as a missing permission of the owner. Empty if runs are allowed. */
   readonly blocked: string
-  /** Key, value and headers are omitted. */
+  /** True if the key, value and headers are omitted because the caller may not read the topic. */
   readonly isRecordHidden: boolean
 }
 
@@ -61,12 +64,15 @@ export type NextRun = (cron: string, zone: string, afterMs: number) => number | 
 
 /** The new state of a schedule. `runMs` is set if the transition also writes the record, and is the time of that run. */
 export interface ScheduleStep {
-  /** Undefined if the schedule is deleted. */
+  /** The schedule after the transition. Undefined if it is deleted. */
   readonly schedule: Schedule | undefined
   readonly runMs?: number
 }
 
-/** Returns undefined if the change has no effect, and throws if it is invalid. `caller` is undefined until all nodes support owners. */
+/**
+ * Applies a user's change to a schedule. Returns undefined if the change has no effect, and throws if it is invalid. `caller` is the
+ * requesting user, or undefined until all nodes support schedule owners.
+ */
 export function afterChange(
   current: Schedule | undefined,
   change: ScheduleChange,
@@ -95,13 +101,13 @@ export function afterChange(
   }
 }
 
-/** The transition for a run that is due. This one run also stands in for any later runs that were missed. */
+/** Returns the schedule's state after a run that is due. If several runs were missed, this one run replaces them all. */
 export function afterRun(current: Schedule, nowMs: number, nextRun: NextRun): ScheduleStep {
   const runMs = current.nextMs ?? nowMs
   return { schedule: { ...current, lastMs: runMs, nextMs: nextRun(current.cron, current.zone, Math.max(nowMs, runMs)) }, runMs }
 }
 
-/** The transition for a run that is due, but that the owner is not authorized to write. The run is not repeated later. */
+/** Returns the schedule's state after skipping a due run that the owner is not authorized to write. The run is not repeated later. */
 export function afterSkip(current: Schedule, nowMs: number, nextRun: NextRun): ScheduleStep {
   return { schedule: { ...current, nextMs: nextRun(current.cron, current.zone, Math.max(nowMs, current.nextMs ?? nowMs)) } }
 }
@@ -129,7 +135,8 @@ function created(
   nextRun: NextRun,
   caller: ScheduleOwner | undefined,
 ): ScheduleStep | undefined {
-  // An application may still create an ambiguous schedule that is already stored, as it does at every start.
+  // Reject ambiguous timing only for a new schedule. Applications create their schedules at every start, which must keep working for an
+  // ambiguous schedule that already exists.
   if (current === undefined) checkUnambiguous(definition)
   const nextMs = nextRun(definition.cron, definition.zone, nowMs)
   if (nextMs === undefined)
@@ -142,8 +149,8 @@ function created(
     )
   if (current === undefined) return { schedule: { ...definition, isPaused: false, nextMs, lastMs: undefined, changeId: 0, owner: caller } }
   const { isPaused: _paused, nextMs: _next, lastMs: _last, changeId: _change, owner, ...currentDefinition } = current
-  // An application that creates its schedules at startup thereby switches them to its current credential. It does not take over another
-  // user's schedule.
+  // Creating an identical schedule again makes the caller its owner, unless it belongs to another user. An application that creates its
+  // schedules at startup thereby switches them to its current credential.
   const mayAdopt = owner === undefined || owner.principal === ANONYMOUS || owner.principal === caller?.principal
   if (isDeepStrictEqual(currentDefinition, definition)) return mayAdopt ? adopted(current, caller) : undefined
   throw new TidemarkError('SCHEDULE_ALREADY_EXISTS', `schedule ${definition.name} already exists with different settings`, {

@@ -15,12 +15,15 @@ import type { Schedule, ScheduleChange, ScheduleDescription, ScheduleOwner } fro
 
 type Node = Pick<AccessServices, 'guard' | 'view'>
 
-/** An `Access` caches its denials, so a blocked schedule is audited once per ACL change and not once per run. */
+/**
+ * Caches the `Access` of each schedule owner. An `Access` remembers its denials, so a denied schedule is audited once per ACL change
+ * instead of once per run.
+ */
 const accesses = new WeakMap<ScheduleOwner, Access>()
 
 /**
- * The caller as an owner. Undefined while a node does not support owners: it would drop the owner as soon as it ran the schedule. Throws
- * `UPGRADE_REQUIRED` for an adoption in that case.
+ * Returns the caller's identity, to be stored as a schedule's owner. Returns undefined while any node does not support owners, because such
+ * a node would drop the owner when it ran the schedule. In that case, an `adopt` change throws `UPGRADE_REQUIRED`.
  */
 export function ownerFor({ view }: Node, { kind }: ScheduleChange, { principal, identity }: Access): ScheduleOwner | undefined {
   if (kind === 'adopt') checkAllNodesSupport(view.image, 'schedule-owners')
@@ -43,18 +46,21 @@ export function authorizeChange(access: Access, change: ScheduleChange, current:
   const alias = `the topic of schedule ${JSON.stringify(change.name)}`
   const refusal = current && indirectRefusal(access, 'write', current.topic, alias)
   if (refusal !== undefined) throw refusal
-  // The same error as for an existing schedule, so that it does not reveal which schedules exist.
+  // For a missing schedule, throw the same error as for an existing one, so that a caller without write permission cannot find out which
+  // schedules exist.
   if (current === undefined && !access.allowsSome('write', 'topic'))
     throw new TidemarkError('TOPIC_AUTHORIZATION_FAILED', `${access.principal} may not write ${alias}`, { outcome: 'failed' })
 }
 
-/** Whether a run that is due may be written. A missing permission is audited even while ACLs are not enforced. */
+/**
+ * Whether the schedule's owner is authorized to write a run that is due. A missing permission is audited even while ACLs are not enforced.
+ */
 export function authorizeRun(node: Node, schedule: Schedule): boolean {
   const { owner, topic } = schedule
   return owner === undefined || (!isRevoked(node, owner) && accessOf(node, owner).refusal('write', 'topic', topic) === undefined)
 }
 
-/** The reason why the schedule's runs are skipped. Undefined if it is not blocked. */
+/** The reason why the schedule's runs are skipped, or undefined if its owner is authorized to write them. */
 export function blockedReason(node: Node, { owner, topic }: Schedule): string | undefined {
   if (owner === undefined) return undefined
   if (isRevoked(node, owner)) return `its owner ${owner.principal} was deleted, or the password or token it was set up with was revoked`

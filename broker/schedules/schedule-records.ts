@@ -1,6 +1,6 @@
 /**
- * The record formats of `__scheduled`: delayed ("waiting") records, moves and schedules. The key of a delayed record or a move contains its
- * own offset, so its tombstone can be written without a key lookup. Pure.
+ * The record formats of `__scheduled`: delayed ("waiting") records, moves (batches that are being delivered) and schedules. The key of a
+ * delayed record or a move contains its own offset, so its tombstone can be written without a key lookup. Pure.
  *
  * ```
  * waiting   key = uint64 offset, uint64 due (ms since 1970)    value = WaitingRecordValue
@@ -8,7 +8,7 @@
  * schedule  key = eight bytes 0xff, name                       value = ScheduleValue
  * tombstone key of the entry to remove                         no value
  * ```
- * All big-endian. The bytes of a key must never change: compaction compares them.
+ * All integers are big-endian. The key encoding must never change, because compaction compares keys byte by byte.
  */
 import { asBuffer } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -23,10 +23,10 @@ import type { WaitingRecord } from './waiting-record.ts'
 const MOVE_KEY_BYTES = 8
 const WAITING_KEY_BYTES = 16
 
-/** Larger than any offset, so it cannot collide with the other keys. */
+/** The prefix of schedule keys. Read as an offset it is impossibly large, so it cannot collide with the other keys. */
 const SCHEDULE_PREFIX = Buffer.alloc(8, 0xff)
 
-/** The fields of a description that are computed for each response, and not stored with it. */
+/** Empty values for the fields of a `ScheduleDescription` that are computed for each response instead of being stored. */
 export const NO_STATUS = { owner: '', blocked: '', isRecordHidden: false } as const
 
 /** A batch of due records that is being written to a target partition, with the producer id and sequence that deduplicate it. */
@@ -60,7 +60,7 @@ export function waitingKey({ dueMs, offset }: Position): Buffer {
   return key
 }
 
-/** An undefined `schedule` produces a tombstone. */
+/** Encodes a schedule as a record of `__scheduled`. An undefined `schedule` produces a tombstone. */
 export function encodeSchedule(name: string, schedule: Schedule | undefined): EncodedRecord {
   const key = Buffer.concat([SCHEDULE_PREFIX, Buffer.from(name)])
   if (schedule === undefined) return { key, value: null }
@@ -79,7 +79,10 @@ export function moveKey(offset: number): Buffer {
   return key
 }
 
-/** Like the other decoders here, throws `CORRUPT_LOG` for data that no version of tidemark can have written. */
+/**
+ * Decodes the key of a `__scheduled` record. Like the other decoders in this file, throws `CORRUPT_LOG` for data that no version of
+ * tidemark can have written.
+ */
 export function decodeKey(key: Buffer | null): ScheduledKey {
   if (key !== null && key.length > SCHEDULE_PREFIX.length && key.subarray(0, SCHEDULE_PREFIX.length).equals(SCHEDULE_PREFIX))
     return { kind: 'schedule', name: key.toString('utf8', SCHEDULE_PREFIX.length) }
@@ -136,7 +139,7 @@ function corruptEntry(problem: string, cause?: unknown): TidemarkError {
   return new TidemarkError('CORRUPT_LOG', `a delayed record cannot be read: ${problem}`, { cause })
 }
 
-/** Offsets and times stay below 2^53. */
+/** Reads a big-endian uint64 as a number. This is exact, because offsets and times stay below 2^53. */
 function numberAt(buffer: Buffer, at: number): number {
   return buffer.readUInt32BE(at) * 0x1_0000_0000 + buffer.readUInt32BE(at + 4)
 }

@@ -1,4 +1,7 @@
-/** Rebuilds the state of a partition of `__scheduled` from its log: pending records, the open moves of the previous leader, and schedules. Pure. */
+/**
+ * Rebuilds the state of a partition of `__scheduled` from its log: the pending records, the batches that the previous leader was
+ * delivering, and the schedules. Pure.
+ */
 import { PendingRecords } from './pending-records.ts'
 import type { Schedule } from './recurring.ts'
 import { decodeKey, decodeMove, decodeSchedule, type Move } from './schedule-records.ts'
@@ -9,7 +12,7 @@ export class ScheduleReplay {
   readonly #moves = new Map<number, Move>()
   readonly #schedules = new Map<string, Schedule>()
 
-  /** Throws `CORRUPT_LOG`. */
+  /** Applies one record of the log. Throws `CORRUPT_LOG` if the record is malformed. */
   apply(key: Buffer | null, value: Buffer | null): void {
     const entry = decodeKey(key)
     if (entry.kind === 'schedule') {
@@ -22,7 +25,7 @@ export class ScheduleReplay {
     else this.#pending.add(this.#pending.register(summarizeWaiting(value), entry.dueMs, entry.offset))
   }
 
-  /** Call once, at the end of the log. */
+  /** Returns the rebuilt state. Call it once, after the last record has been applied. */
   finish(): { readonly pending: PendingRecords; readonly moves: ReadonlyMap<number, Move>; readonly schedules: Map<string, Schedule> } {
     this.#pending.resumeMoves(this.#moves)
     return { pending: this.#pending, moves: this.#moves, schedules: this.#schedules }

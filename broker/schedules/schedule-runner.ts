@@ -1,6 +1,6 @@
 /**
- * Runs the schedules of one partition of `__scheduled`. A run is stored as a delayed record that is already due, in the same batch as the
- * schedule's next run time, so a failure can neither lose nor duplicate it.
+ * Runs the schedules of one partition of `__scheduled`. Each run is stored as a delayed record that is already due. That record is written
+ * in the same batch as the schedule's next run time, so a failure can neither lose nor duplicate the run.
  *
  * Runs that were missed while the partition had no leader are replaced by a single run. A run that the owner is not authorized to write is
  * skipped.
@@ -28,7 +28,7 @@ import type { WaitingRecord } from './waiting-record.ts'
 
 export type ScheduleRunnerDeps = Pick<AccessServices, 'guard' | 'runtime' | 'view'>
 
-/** Per partition of `__scheduled`. */
+/** The maximum number of schedules per partition of `__scheduled`. */
 const SCHEDULES_MAX = 10_000
 
 /** Backoff before runs that could not be stored are retried. */
@@ -51,7 +51,7 @@ export class ScheduleRunner {
   readonly #host: RunnerHost
   readonly #alarm: Alarm
   #schedules = new Map<string, Schedule>()
-  /** The names of the schedules that were logged as blocked. */
+  /** The names of the schedules for which `schedule.blocked` has been logged, because their owner may not write. */
   readonly #blocked = new Set<string>()
   readonly #unsubscribe: () => void
   #isRunning = false
@@ -83,13 +83,13 @@ export class ScheduleRunner {
     this.#setAlarm()
   }
 
-  /** Throws while the log is being read. */
+  /** Describes the schedules of this partition. Throws while the log is being replayed, and after the shard is closed. */
   list(): Iterable<ScheduleDescription> {
     this.#host.checkActive()
     return this.#schedules.values().map((schedule) => describeSchedule(this.#broker, schedule))
   }
 
-  /** Resolves when the change is committed, with the new schedule, or undefined if it was deleted. */
+  /** Authorizes and applies a change. Resolves once it is committed, with the updated schedule, or with undefined if it was deleted. */
   async change(change: ScheduleChange, access: Access): Promise<ScheduleDescription | undefined> {
     const { nextRun } = await loadCron()
     this.#host.checkActive()
@@ -116,7 +116,7 @@ export class ScheduleRunner {
     this.#unsubscribe()
   }
 
-  /** Never rejects. */
+  /** Runs all schedules that are due, and sets the alarm for the next run. Never rejects. */
   async #runDue(): Promise<void> {
     if (this.#isRunning) return
     this.#isRunning = true
@@ -133,7 +133,10 @@ export class ScheduleRunner {
     this.#setAlarm(RETRY_MS)
   }
 
-  /** Async, so that a synchronous error for one schedule does not prevent the other runs. */
+  /**
+   * Runs one due schedule, or skips the run if the owner is not authorized. The method is async so that a synchronous error becomes a
+   * rejection, and does not prevent other schedules from running.
+   */
   async #run(schedule: Schedule, nowMs: number, nextRun: NextRun): Promise<void> {
     const { name, topic } = schedule
     if (this.#topicIdOf(schedule) === undefined) this.#broker.runtime.log.warn('schedule.no-topic', { schedule: name, topic })
@@ -141,7 +144,7 @@ export class ScheduleRunner {
     await this.#applyStep(name, transition(schedule, nowMs, nextRun))
   }
 
-  /** Resolves when the step is committed. */
+  /** Stores a schedule's new state together with its run, if any. Resolves when the write is committed. */
   async #applyStep(name: string, { schedule, runMs }: ScheduleStep): Promise<void> {
     const topicId = this.#topicIdOf(schedule)
     const run =
@@ -160,7 +163,7 @@ export class ScheduleRunner {
     await committed
   }
 
-  /** Logs when a schedule becomes blocked, and when that ends. */
+  /** Logs when a schedule's owner loses or regains the authorization to run it. */
   #logStatus(schedule: Schedule): void {
     const { log } = this.#broker.runtime
     const { name, topic, owner } = schedule

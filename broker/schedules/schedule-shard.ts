@@ -26,18 +26,18 @@ import type { WaitingRecord } from './waiting-record.ts'
 export type ScheduleShardDeps = Pick<NodeServices, 'readMemory'> & ScheduleRunnerDeps & PartitionMoverDeps
 
 /**
- * The maximum number of undelivered records per partition. Their index takes 240 MB if they arrive in due order, and about 350 MB in random
- * order.
+ * The maximum number of undelivered records per partition. At this limit the in-memory index takes 240 MB if the records arrive in due
+ * order, and about 350 MB in random order.
  */
 const PENDING_MAX = 10_000_000
 
 /**
- * Reading one record reads its whole batch, so batches are small. They must still be large enough that the log can deduplicate all batches
- * of one request.
+ * The maximum number of delayed records per batch in `__scheduled`. Batches are small because reading one record reads its whole batch. The
+ * log deduplicates only a producer's last few batches, so the limit must be high enough for one request to fit into those.
  */
 export const BATCH_RECORDS = 64
 
-/** Backoff between attempts to append the end of a move. */
+/** Backoff between attempts to append the tombstones for a delivered batch. */
 const END_BACKOFF_MS = 100
 
 export interface TimedRecord extends WaitingRecord {
@@ -50,12 +50,12 @@ export class ScheduleShard implements MoverHost, RunnerHost {
   /** Resolves when the log has been replayed, or with the error that prevented it. */
   readonly loaded: Promise<TidemarkError | undefined>
   readonly recurring: ScheduleRunner
-  /** The time in milliseconds since 1970. */
+  /** Returns the current time, in milliseconds since 1970. */
   readonly nowMs: () => number
   readonly #broker: ScheduleShardDeps
   readonly #onFailure: (error: TidemarkError) => void
   readonly #log: PartitionShardLog
-  /** Undefined while the log is being read, and after the shard is closed. */
+  /** The index of pending records, and their dispatcher. Undefined while the log is being replayed, and after the shard is closed. */
   #active: { readonly pending: PendingRecords; readonly dispatcher: Dispatcher } | undefined
   readonly #sleepers = new Set<() => void>()
   #closed: TidemarkError | undefined
@@ -79,12 +79,12 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     return this.#closed !== undefined
   }
 
-  /** Records that are not due yet. */
+  /** The number of records that are not due yet. */
   get waitingCount(): number {
     return this.#active?.pending.waitingCount ?? 0
   }
 
-  /** Records that are due and not written yet. */
+  /** The number of records that are due, but have not been written to their topic yet. */
   get dueCount(): number {
     return this.#active?.pending.dueCount ?? 0
   }
@@ -115,7 +115,8 @@ export class ScheduleShard implements MoverHost, RunnerHost {
           stamp,
         )
       } catch (error) {
-        // The earlier batches are in the log but would never be added to the index, so the log must be replayed.
+        // Reload the shard if earlier batches of this request were appended. They are in the log, but would otherwise never be added to the
+        // index.
         if (added.length > 0) this.#fail(TidemarkError.from(error))
         throw error
       }
@@ -127,7 +128,7 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     return dueTimes
   }
 
-  /** Throws a retriable error while the log is being read, and after the shard is closed. */
+  /** Returns the index of pending records. Throws a retriable error while the log is being replayed, and after the shard is closed. */
   checkActive(): PendingRecords {
     if (this.#closed !== undefined) throw this.#closed
     if (this.#active !== undefined) return this.#active.pending
@@ -150,9 +151,11 @@ export class ScheduleShard implements MoverHost, RunnerHost {
   }
 
   /**
-   * Cancels records that are pending and not part of a move. Cancellations and moves are decided synchronously and appended to the same
-   * log, so every later leader agrees on which came first. Resolves when all cancellations are committed, including those of an earlier
-   * attempt.
+   * Cancels records, which must be pending and not yet being delivered. Resolves when all cancellations are committed, including those of
+   * an earlier attempt.
+   *
+   * Cancellations and the start of a delivery are decided synchronously and appended to the same log, so every later leader agrees on which
+   * came first.
    */
   async cancel(records: readonly Position[]): Promise<void> {
     const pending = this.checkActive()
@@ -179,7 +182,7 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     return { records: this.#dueRecords(offsets.slice(0, count), records), count }
   }
 
-  /** Waits for read memory as long as necessary. */
+  /** Reads the records at `offsets` from the log, waiting for read memory as long as necessary. */
   async #find(offsets: readonly number[]): Promise<FoundRecords> {
     const reader = new RecordReader(this.partition, this.#broker.readMemory)
     for (;;) {
@@ -218,7 +221,7 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     const tombstones: EncodedRecord[] = [moveKey(moveOffset), ...records.map(waitingKey)].map((key) => ({ key, value: null }))
     while (!this.isClosed) {
       try {
-        // The commit is not awaited. If it fails, the move is repeated after the next replay.
+        // Do not wait for the tombstones to be committed. If the commit fails, the shard is reloaded and the batch's delivery is repeated.
         this.#committed(this.#log.append(tombstones)).catch(() => {})
         this.#active?.pending.endMove(moveOffset, records)
         return

@@ -31,7 +31,7 @@ export type SchedulesDeps = { readonly router: Router<RemoteSchedules> } & Pick<
 
 /** The schedule and delayed record operations of another node. */
 export interface RemoteSchedules {
-  /** Resolves with the due times. */
+  /** Stores delayed records, and resolves with their due times. */
   delayRecords(request: DelayRequest): Promise<number[]>
   countDelayedRecords(request: CountDelayedRecordsRequest): Promise<CountDelayedRecordsResponse>
   listDelayedRecords(request: ListDelayedRecordsRequest): Promise<ListDelayedRecordsResponse>
@@ -52,11 +52,11 @@ const FORWARD_TIMEOUT_MS = 12_000
 /** The memory overhead of a decoded record or header. */
 const OBJECT_BYTES = 256
 
-/** Records for one topic. */
+/** A request to store delayed records for one topic. */
 export interface DelayRequest {
   readonly topic: string
   readonly topicId: string
-  /** If undefined, retries are not deduplicated. */
+  /** The producer id and sequence number that deduplicate retries. If undefined, retries are not deduplicated. */
   readonly producer: ProducerStamp | undefined
   readonly records: readonly TimedRecord[]
 }
@@ -71,7 +71,10 @@ export class Schedules {
   readonly #broker: SchedulesDeps
   readonly #leadership: Leadership<ScheduleShard>
   readonly #clientBudget: ByteBudget
-  /** Separate, so that two nodes whose budgets are full of requests for each other still make progress. */
+  /**
+   * The memory budget for requests that other nodes have forwarded. It is separate from the client budget, so that two nodes whose budgets
+   * are full of requests for each other still make progress.
+   */
   readonly #forwardedBudget: ByteBudget
   #roundRobin = 0
 
@@ -110,8 +113,8 @@ export class Schedules {
   }
 
   /**
-   * Resolves with the due times of the records when they are committed, here or on the leader of their shard. Rejects with `BUSY` while too
-   * many bytes of delayed records are in flight.
+   * Stores delayed records on the leader of their shard, which may be this node. Resolves with their due times once they are committed.
+   * Rejects with `BUSY` while too many bytes of delayed records are in flight.
    */
   async store(request: DelayRequest, caller: Caller): Promise<number[]> {
     const budget = caller.isForwarded === true ? this.#forwardedBudget : this.#clientBudget
@@ -131,7 +134,7 @@ export class Schedules {
     }
   }
 
-  /** Resolves with the new schedule, or undefined if it was deleted. */
+  /** Applies a change on the leader of the schedule's shard. Resolves with the updated schedule, or with undefined if it was deleted. */
   async change(change: ScheduleChange, caller: Caller): Promise<ScheduleDescription | undefined> {
     await (change.kind === 'create' ? this.#leadership.ensureTopic() : this.shardCount())
     const partition = this.topic.partitionOf(change.name)?.number
@@ -160,7 +163,9 @@ export class Schedules {
     return this.topic.metadata?.partitions.length ?? 0
   }
 
-  /** Runs `call` on the leader of a partition of `__scheduled`. Retries through a failover, and while the leader loads the partition. */
+  /**
+   * Runs `call` on the leader of a partition of `__scheduled`. Retries during a failover, and while the leader is loading the partition.
+   */
   atShard<Result>(caller: Caller, partition: number, call: ShardCall<Result>): Promise<Result> {
     const { router } = this.#broker
     const local = (): Result | Promise<Result> => call.local(this.#shardOf(partition))
@@ -179,8 +184,8 @@ export class Schedules {
   }
 
   /**
-   * Each node returns the schedules of the partitions that it leads according to current metadata. The union is complete if no leader has
-   * changed between the first request and the last response.
+   * Lists the schedules of the whole cluster, by asking each node for the partitions that it leads. The combined result is complete only if
+   * no leader changed between the first request and the last response, so this throws a retriable error otherwise.
    */
   async #listAll(): Promise<readonly ScheduleDescription[]> {
     const { router } = this.#broker
@@ -207,8 +212,9 @@ export class Schedules {
   }
 
   /**
-   * All delayed records of a topic go to one shard, whose log defines their order and detects repeated requests. During a rolling upgrade
-   * the choice has to match that of older nodes: by producer id, or else any shard, preferably a local one.
+   * Chooses the shard that stores the records. All delayed records of a topic go to one shard, whose log defines their order and
+   * deduplicates retries. During a rolling upgrade the choice must match that of older nodes: by producer id if there is one, and otherwise
+   * any shard, preferably a local one.
    */
   #shardFor({ topic, producer }: DelayRequest): number {
     if (isPlacedByTopic(this.#broker.view.image)) return this.topic.partitionOf(topic)?.number ?? 0
@@ -240,7 +246,10 @@ export class Schedules {
   }
 }
 
-/** Until they are committed, records are in memory twice: in the request, and in a batch. */
+/**
+ * Estimates the memory that records use until they are committed. Their bytes count twice, because they are held both in the request and in
+ * a log batch.
+ */
 function memoryOf(records: readonly TimedRecord[]): number {
   return records.reduce(
     (sum, { key, value, headers }) => sum + 2 * BatchBuilder.sizeBoundBytes(key, value, headers) + OBJECT_BYTES * (1 + headers.length),

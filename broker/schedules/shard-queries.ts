@@ -11,11 +11,11 @@ import { BATCH_RECORDS, type ScheduleShard } from './schedule-shard.ts'
 const CANCEL_STEP_MAX = 5000
 
 export interface ShardQuery {
-  /** The partition of `__scheduled`. */
+  /** The partition of `__scheduled` to query. */
   readonly shard: number
   readonly topicId: string
   readonly filter: DelayedRecordFilter
-  /** If undefined, starts at the first record. */
+  /** The id after which the query continues. If undefined, it starts at the first record. */
   readonly cursor: DelayedId | undefined
 }
 
@@ -29,7 +29,7 @@ export async function listInShard(shard: ScheduleShard, query: ShardQuery, limit
   return { records: page.records, nextCursor }
 }
 
-/** Cancels the records at `ids`, or if there are none, the next records that match the query's filter. */
+/** Cancels the records at `ids`. If `ids` is empty, cancels the next records that match the query's filter. */
 export async function cancelInShard(
   shard: ScheduleShard,
   query: ShardQuery,
@@ -37,7 +37,7 @@ export async function cancelInShard(
   isDryRun: boolean,
 ): Promise<ShardCancellation> {
   const { positions, nextCursor } = ids.length > 0 ? { positions: ids, nextCursor: '' } : await findMatching(shard, query)
-  // There must be no `await` between this check and `cancel`: a move could begin in between.
+  // There must be no `await` between this check and `cancel`, because a record's delivery could start in between.
   const pending = shard.checkActive()
   const selected = positions.filter((position) => pending.has(position, query.topicId))
   const cancellable = selected.filter((position) => !pending.isMoving(position))
@@ -50,7 +50,10 @@ interface Found {
   readonly nextCursor: string
 }
 
-/** Searches the index only, so a candidate's key may differ from that of the filter. */
+/**
+ * Finds the records that may match the filter, using only the in-memory index. The index stores key hashes, so a candidate's actual key may
+ * differ from the filter's key.
+ */
 function findCandidates(shard: ScheduleShard, { shard: number, topicId, filter, cursor }: ShardQuery, countMax: number): Found {
   const start = { dueMs: filter.dueFromMs ?? 0, offset: -1 }
   const resumed = cursor === undefined ? start : positionIn(number, cursor)
@@ -69,7 +72,10 @@ async function findMatching(shard: ScheduleShard, query: ShardQuery): Promise<Fo
   return { positions, nextCursor: candidates.nextCursor }
 }
 
-/** Reads the records in the given order. Only neighbours in the log are read together, which bounds the memory for large records. */
+/**
+ * Reads the records in the given order, and yields those that have `key`, if one is given. Only records that are close together in the log
+ * are read at once, which limits memory use for large records.
+ */
 async function* readMatching(shard: ScheduleShard, positions: readonly Position[], key: Buffer | undefined): AsyncGenerator<DueRecord> {
   const offsets = positions.map(({ offset }) => offset)
   for (let from = 0, to = 0; from < offsets.length; from = to) {
@@ -79,7 +85,7 @@ async function* readMatching(shard: ScheduleShard, positions: readonly Position[
   }
 }
 
-/** Copies the bytes, so that a page does not keep whole batches in memory. */
+/** Converts a record for the response. Its bytes are copied, so that the response does not keep whole log batches in memory. */
 function toPendingRecord(shard: number, { dueMs, offset, partition, timestampMs, key, value, headers }: DueRecord): PendingRecord {
   const copy = (bytes: Buffer | null): Buffer | null => bytes && Buffer.from(bytes)
   const content = { timestampMs, key: copy(key), value: copy(value), headers: headers.map(([name, bytes]) => [name, copy(bytes)] as const) }

@@ -3,8 +3,8 @@ import type { RecordContent } from '../../protocol/record-message.ts'
 
 export interface WaitingRecord extends RecordContent {
   readonly topicId: string
-  /** Undefined if the key selects the partition. */
+  /** The target partition. Undefined if the partition is chosen by the key. */
   readonly partition: number | undefined
-  /** When the delay began. Undefined if the record was sent with a delivery time. */
+  /** When the delay began, in milliseconds since 1970. Undefined if the sender gave an absolute delivery time instead of a delay. */
   readonly delayStartMs?: number | undefined
 }

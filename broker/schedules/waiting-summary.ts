@@ -1,6 +1,6 @@
 /**
- * Reads the indexed fields of a `WaitingRecordValue` without decoding the rest. A new leader reads millions of these values, and the
- * generated decoder would take most of its loading time. Pure.
+ * Reads only the fields of a stored delayed record (`WaitingRecordValue`) that the in-memory index needs. A new leader reads millions of
+ * these values, and the generated protobuf decoder would take most of its loading time. Pure.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { WaitingRecord } from './waiting-record.ts'
@@ -10,13 +10,13 @@ export type WaitingSummary = Pick<WaitingRecord, 'topicId' | 'key' | 'delayStart
 const VARINT = 0
 const LENGTH_DELIMITED = 2
 
-/** Field numbers in `WaitingRecordValue` and in its `Record`. */
+/** Protobuf field numbers in `WaitingRecordValue` and in its nested `Record`. */
 const TOPIC_ID = 1
 const RECORD = 3
 const DELAY_START = 4
 const RECORD_KEY = 2
 
-/** Throws `CORRUPT_LOG`. */
+/** Extracts the topic id, key and delay start from a stored delayed record. Throws `CORRUPT_LOG` if it is malformed. */
 export function summarizeWaiting(value: Buffer): WaitingSummary {
   let topicId = ''
   let key: Buffer | null = null
@@ -34,7 +34,7 @@ export function summarizeWaiting(value: Buffer): WaitingSummary {
 /** Iterates over the fields of a protobuf message that has only varint and length-delimited fields. */
 class Fields {
   number = 0
-  /** The value of a varint field, or the length of another. */
+  /** The value of the current field if it is a varint, or its length if it is length-delimited. */
   varint = 0
   /** The bytes of a length-delimited field are between `start` and `position`. */
   start = 0

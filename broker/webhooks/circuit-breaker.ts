@@ -1,38 +1,51 @@
 /**
  * The circuit breaker of a webhook on one node. Pure: all times are passed in, from one monotonic clock.
  *
- * A status code does not show whether the record or the endpoint is at fault, so every failure counts the same. Consecutive failures open the
- * circuit. Only probes are sent then, and any success closes it. A probe is the record that is least likely to share a fault with those that
- * failed: one that has not been attempted, from the far end of the backlog.
+ * A status code does not show whether the record or the endpoint is at fault, so every failure counts the same. Consecutive failures open
+ * the circuit. While it is open, only single test requests (*probes*) are sent, and any success closes it. A probe sends the record that is
+ * least likely to have the same fault as those that failed: one of the newest in the backlog, preferably one that has not been attempted
+ * yet.
  *
- * This does not use a library such as `cockatiel`: its half-open probe is whichever call comes next. This breaker has to choose the record
- * to probe with, because a bad record looks like a failing endpoint.
+ * Libraries such as `cockatiel` are unsuitable, because their half-open probe is whichever call comes next. This breaker has to choose the
+ * record to probe with, because a bad record looks like a failing endpoint.
  */
 
-/** Consecutive failures that open the circuit, unless the concurrency is higher. */
+/**
+ * The number of consecutive failures that opens the circuit. If the webhook's concurrency is higher, the concurrency is the threshold
+ * instead.
+ */
 const FAILURES_MIN = 5
 
-/** A raised failure threshold applies for this long after the first failed request was sent. Slow failures must not delay a probe. */
+/**
+ * How long a raised failure threshold (see `#countFailure`) applies after the first failed request was sent. After that the normal
+ * threshold applies, so that slow failures do not keep the circuit closed for long.
+ */
 const RAISED_THRESHOLD_MS = 2000
 const THRESHOLD_DOUBLINGS_MAX = 6
 
 const BACKOFF_MIN_MS = 1000
 const BACKOFF_MAX_MS = 300_000
 
-/** The longest that a new record waits for a probe. Such a probe is cheap: it costs each record at most one attempt. */
+/**
+ * The maximum backoff between probes that use a record's first attempt. It is short because such a probe is cheap: it costs each record at
+ * most one attempt.
+ */
 const FRESH_BACKOFF_MAX_MS = 15_000
 
 /** Every nth probe uses a random record instead of the newest, in case the newest records are the bad ones. */
 const RANDOM_PROBE_EVERY = 3
 
-/** `fresh`: the first attempt of a record. `retry`: a later attempt. */
+/** The kind of record that a probe sends. `fresh`: a record that has not been attempted yet. `retry`: a record that has already failed. */
 export type ProbeKind = 'fresh' | 'retry'
 
-/** `regular`: sent in queue order. `bypass`: sent ahead of older records after a successful probe. */
+/**
+ * Why a request is sent. `regular`: the record is next in queue order. `bypass`: it is sent ahead of older records after a successful
+ * probe. The other values are probes.
+ */
 export type RequestKind = 'regular' | 'bypass' | ProbeKind
 
 export interface Candidate {
-  /** Starts at 1. */
+  /** The number of the attempt that sending this record would be, starting at 1. */
   readonly attempt: number
   readonly record: { readonly timestampMs: number }
 }
@@ -40,7 +53,10 @@ export interface Candidate {
 export interface Probe<Job> {
   readonly kind: ProbeKind
   readonly job: Job
-  /** Records to send next if the probe succeeds, newest first. Empty unless the head of the queue is known to fail. */
+  /**
+   * Records to send next if the probe succeeds, newest first. Empty unless an earlier probe has shown that the oldest records are at fault,
+   * not the endpoint.
+   */
   readonly bypass: readonly Job[]
 }
 
@@ -55,16 +71,22 @@ export class CircuitBreaker {
   readonly #backoffMaxMs: Readonly<Record<ProbeKind, number>>
   #failureCount = 0
   #failingSinceMs = 0
-  /** Probes that closed the circuit since a regular request last succeeded: evidence that the oldest records are at fault. */
+  /**
+   * The number of probes that have succeeded since the last successful in-order request. Each one suggests that the oldest records are at
+   * fault, not the endpoint.
+   */
   #falseAlarms = 0
   #probeCount = 0
   #heldUntilMs = Number.NEGATIVE_INFINITY
-  /** Undefined while the circuit is closed. Separate schedules, so that records that keep failing do not delay new ones. */
+  /**
+   * When the next probe of each kind may be sent. Undefined while the circuit is closed. First attempts and retries have separate backoffs,
+   * so that records that keep failing do not delay new ones.
+   */
   #probes: Record<ProbeKind, ProbeSchedule> | undefined
 
   constructor({ concurrency, attemptsMax }: { readonly concurrency: number; readonly attemptsMax: number }) {
     this.#threshold = Math.max(FAILURES_MIN, concurrency)
-    // With a single attempt, every failed probe dead-letters a record.
+    // If records get only one attempt, use the long backoff for first attempts too, because every failed probe dead-letters a record.
     this.#backoffMaxMs = { fresh: attemptsMax > 1 ? FRESH_BACKOFF_MAX_MS : BACKOFF_MAX_MS, retry: BACKOFF_MAX_MS }
   }
 
@@ -72,22 +94,28 @@ export class CircuitBreaker {
     return this.#probes !== undefined
   }
 
-  /** Time until the next request may be sent: a probe if the circuit is open. Infinite while a fresh probe is in flight. */
+  /**
+   * The time until the next request may be sent, which is a probe if the circuit is open. Infinite while a probe with a record's first
+   * attempt is in flight.
+   */
   waitMs(nowMs: number): number {
     const fresh = this.#probes?.fresh
     if (fresh?.isInFlight) return Number.POSITIVE_INFINITY
     return Math.max(0, this.#heldUntilMs - nowMs, (fresh?.dueMs ?? nowMs) - nowMs)
   }
 
-  /** The remaining backoff to show to operators: until the next fresh probe or, if that is due, until the next retry. */
+  /**
+   * The remaining backoff to show to operators. It is the first of these waits that has not ended: a pause that the endpoint requested, the
+   * backoff for probes with new records, and the backoff for probes with failed records.
+   */
   backoffMs(nowMs: number): number {
     const dueTimes = [this.#heldUntilMs, this.#probes?.fresh.dueMs, this.#probes?.retry.dueMs]
     return (dueTimes.find((dueMs) => dueMs !== undefined && dueMs > nowMs) ?? nowMs) - nowMs
   }
 
   /**
-   * Picks a probe, whose result the caller must report. `jobs` are in queue order, and `random` is in [0, 1). Returns undefined if no probe
-   * is due.
+   * Chooses the record for a probe, or returns undefined if no probe is due. The caller must report the probe's result. `jobs` are in queue
+   * order, and `random` is in [0, 1).
    */
   startProbe<Job extends Candidate>(jobs: readonly Job[], nowMs: number, random: number): Probe<Job> | undefined {
     const probes = this.#probes
@@ -116,24 +144,28 @@ export class CircuitBreaker {
 
   failed(kind: RequestKind, sentMs: number, nowMs: number): void {
     if (this.#probes === undefined) this.#countFailure(sentMs, nowMs)
-    // Other requests were already in flight when the circuit opened.
+    // While the circuit is open, only a failed probe increases the backoff. Any other failed request was already in flight when the circuit
+    // opened.
     else if (kind === 'fresh' || kind === 'retry') {
       const backoffMs = Math.min(this.#backoffMaxMs[kind], this.#probes[kind].backoffMs * 2)
       this.#probes[kind] = { backoffMs, dueMs: nowMs + backoffMs, isInFlight: false }
     }
   }
 
-  /** The request ended without evidence about the endpoint. */
+  /** Reports a request whose outcome says nothing about the endpoint's health, for example because its lease was lost. */
   cancelled(kind: RequestKind): void {
     if (this.#probes !== undefined && (kind === 'fresh' || kind === 'retry')) this.#probes[kind].isInFlight = false
   }
 
-  /** Suspends all requests, including probes, at the endpoint's request. */
+  /** Suspends all requests, including probes, because the endpoint asked for a delay. */
   hold(nowMs: number, durationMs: number): void {
     this.#heldUntilMs = Math.max(this.#heldUntilMs, nowMs + Math.min(BACKOFF_MAX_MS, durationMs))
   }
 
-  /** Each false alarm doubles the threshold, so that a long run of bad records takes few probes to get through. */
+  /**
+   * Counts a failure, and opens the circuit at the threshold. The threshold doubles each time a probe shows that the endpoint was healthy
+   * after all, so that a long run of bad records does not keep opening the circuit.
+   */
   #countFailure(sentMs: number, nowMs: number): void {
     if (this.#failureCount++ === 0) this.#failingSinceMs = sentMs
     const doublings = nowMs - this.#failingSinceMs < RAISED_THRESHOLD_MS ? Math.min(this.#falseAlarms, THRESHOLD_DOUBLINGS_MAX) : 0

@@ -1,8 +1,8 @@
 /**
  * Exact comparison of JSON numbers, without converting them to doubles or expanding their exponents.
  *
- * This does not use a library such as `big.js`: it stores the exponent as a double, so it finds `1e9007199254740993` equal to
- * `1e9007199254740992`. Filters need only equality, not arithmetic.
+ * Libraries such as `big.js` are unsuitable: `big.js` stores the exponent as a double, so it finds `1e9007199254740993` equal to
+ * `1e9007199254740992`. Webhook filters need only equality, not arithmetic.
  */
 
 const JSON_NUMBER = /^(-?)(0|[1-9]\d*)(?:\.(\d+))?(?:[eE]([+-]?)(\d+))?$/
@@ -20,7 +20,7 @@ export function canonicalDecimal(text: string, exponentDigitsMax: number): strin
   if (digits === '') return '0'
   const exponent = paddedExponent.replace(/^0+(?=\d)/, '')
   if (exponent.length > exponentDigitsMax) return undefined
-  // A loop, because /0+$/ takes quadratic time.
+  // Strip trailing zeros with a loop, because the regular expression /0+$/ takes quadratic time.
   let end = digits.length
   while (digits[end - 1] === '0') end--
   return `${sign}${digits.slice(0, end)}e${BigInt(exponentSign + exponent) + BigInt(digits.length - end - fraction.length)}`

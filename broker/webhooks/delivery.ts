@@ -30,33 +30,39 @@ export type DeliveryDeps = Pick<PartitionServices, 'connectionBudget' | 'control
 /** Duration of one long poll for records. */
 const LONG_POLL_MS = 30_000
 
-/** Records leased per request slot, so that the next record is ready when a request completes. */
+/**
+ * How many records are leased for each concurrent request that the webhook allows, so that the next record is ready when a request
+ * completes.
+ */
 const PREFETCH_PER_REQUEST = 3
 
 /** The most jobs or settlements that one queue request may carry. */
 const BATCH_MAX = 1000
 
-/** Backoff after a 410, long enough for the group's pause to reach all nodes. */
+/** Backoff after the endpoint responds with 410 Gone, which pauses the webhook. It is long enough for the pause to reach all nodes. */
 const GONE_BACKOFF_MS = 1000
 
 const LEASE_ERROR_BACKOFF_MS = 1000
 
-/** How often a delivery that holds records checks whether the node has read memory for more. */
+/** While read memory is too short to lease more records, the delivery checks again at this interval. */
 const MEMORY_CHECK_INTERVAL_MS = 100
 
-/** Largest batch leased while no record matches the filter. */
+/** The maximum number of records leased at once while the filter rejects all of them. Larger leases skip such records faster. */
 const FILTER_BATCH_MAX = 500
 
-/** Limits on how much of the backlog is scanned for a probe. */
+/** Limits on how much of the backlog is leased to choose a record for a circuit breaker probe. */
 const SCAN_RECORDS_MAX = 10_000
 const SCAN_BYTES_MAX = 32 * 1024 * 1024
 
-/** Minimum interval between two searches for a probe. Each record of the last search adds a millisecond. */
+/**
+ * Minimum interval between two scans of the backlog for a circuit breaker probe. One millisecond is added for each record that the last
+ * scan found.
+ */
 const SCAN_INTERVAL_MS = 500
 
 const GONE = 410
 
-/** With these statuses, `retry-after` applies to the endpoint and not only to the record. */
+/** HTTP statuses for which `retry-after` delays all requests to the endpoint, not only the retry of this record. */
 const THROTTLING: ReadonlySet<number> = new Set([429, 503])
 
 const PURPOSE = 'push subscriptions'
@@ -67,14 +73,14 @@ export interface WebhookProgress {
   readonly delivered: number
   readonly failed: number
   readonly passedOver: number
-  /** Records that exhausted their attempts and were dead-lettered. */
+  /** The number of records that exhausted their attempts and were dead-lettered. */
   readonly givenUp: number
   readonly underWay: number
-  /** The reason why this node is not delivering. Empty if it is. */
+  /** The error that keeps this node from leasing records. Empty if there is none. */
   readonly trouble: string
   /** End of the current backoff from a failing endpoint, in milliseconds since 1970; 0 if there is none. */
   readonly heldUntilMs: number
-  /** Newest first. */
+  /** The most recent requests, newest first. */
   readonly attempts: readonly WebhookAttempt[]
 }
 
@@ -82,7 +88,7 @@ export interface DeliveryOptions {
   readonly webhook: StoredSubscription
   /** The partitions that this node leads. */
   readonly partitions: readonly number[]
-  /** The delivery closes the endpoint when it finishes. */
+  /** The HTTP client for the webhook's URL. The delivery closes it when it finishes. */
   readonly endpoint: Endpoint
   readonly history: WebhookHistory
 }
@@ -94,9 +100,12 @@ export class Delivery {
   readonly #endpoint: Endpoint
   readonly #filter: Filter
   readonly #worker: Worker
-  /** Records are read with the permissions of the webhook's owner. */
+  /** The permissions of the webhook's owner, with which the records are read. */
   readonly #access: Access
-  /** Set if the owner has been deleted. An ACL for `*` may still allow the name, so the ACLs alone do not stop the delivery. */
+  /**
+   * The error that blocks delivery if the owner's user has been deleted. It needs a separate check, because a wildcard ACL may still allow
+   * the deleted user's name.
+   */
   readonly #ownerDeleted: TidemarkError | undefined
   readonly #closed = new AbortController()
   readonly #running: Promise<void>
@@ -109,15 +118,15 @@ export class Delivery {
   #waiting: { readonly job: ReceivedJob; readonly kind: RequestKind }[] = []
   /** Leased records that will be sent if the probe in flight succeeds. */
   #bypass: readonly ReceivedJob[] = []
-  /** Records that are leased and not settled yet. */
+  /** The number of records that are leased and not settled yet. */
   #leasedCount = 0
   /** The read memory charged for the leased records. */
   readonly #memory: ReadLease
   #inFlight = 0
   #leaseError = ''
-  /** Grows while no record matches the filter. */
+  /** The minimum number of records to lease next. It grows while the filter rejects all records, to skip them faster. */
   #filterBatch = 1
-  /** On the monotonic clock. */
+  /** The earliest monotonic time for the next scan of the backlog for a circuit breaker probe. */
   #nextScanMs = 0
   /** Resolvers of the pending `#sleep` calls. */
   readonly #sleepers = new Set<() => void>()
@@ -141,7 +150,7 @@ export class Delivery {
     const { clock, timers } = broker.runtime
     const submit = this.#submit.bind(this)
     this.#leases = new LeaseKeeper({ clock, timers, leaseMs: this.#leaseMs, extend: submit })
-    // A record that cannot be settled is redelivered when its lease expires.
+    // Ignore settlement errors: a record that cannot be settled is redelivered when its lease expires.
     this.#settler = new Settler(async (partition, settlements) => void (await submit(partition, settlements).catch(() => {})))
     this.#running = this.#run()
   }
@@ -178,13 +187,13 @@ export class Delivery {
 
   /** Resolves when all leased records are settled. Call `stop` first. */
   async finished(): Promise<void> {
-    // When the loop ends, it has released any records that it leased after `stop`.
+    // Wait for the main loop first. It may still lease records after `stop`, and releases them before it ends.
     await this.#running
     while (this.#leasedCount > 0) await this.#sleep(undefined)
     this.#endpoint.close()
   }
 
-  /** Never rejects. */
+  /** The main loop: leases and sends records, or sends probes while the circuit is open, until `stop` is called. Never rejects. */
   async #run(): Promise<void> {
     const { concurrency } = this.webhook
     const leasedMax = concurrency === 1 ? 1 : Math.min(BATCH_MAX, concurrency * PREFETCH_PER_REQUEST)
@@ -201,7 +210,9 @@ export class Delivery {
     }
   }
 
-  /** Prevents the records that wait for a slow endpoint from filling the node's read memory. */
+  /**
+   * Whether read memory allows leasing more records. This keeps records that wait for a slow endpoint from filling the node's read memory.
+   */
   get #hasMemory(): boolean {
     return !this.#memory.isCharged || this.#broker.readMemory.hasSpare()
   }
@@ -227,7 +238,10 @@ export class Delivery {
     if (probe !== undefined) void this.#send(probe.job, probe.kind)
   }
 
-  /** The queue delivers the oldest records first, so the only way to reach the newest is to lease all before them. */
+  /**
+   * Leases the backlog, up to the scan limits, so that the circuit breaker can choose a recent record as its probe. The queue delivers the
+   * oldest records first, so the only way to reach the newest is to lease all records before them.
+   */
   async #scan(): Promise<readonly ReceivedJob[]> {
     const found: ReceivedJob[] = []
     let [count, bytes] = [0, 0]
@@ -241,10 +255,11 @@ export class Delivery {
     return found
   }
 
-  /** Never rejects: after an error it backs off and returns no jobs. */
+  /** Leases up to `max` records, waiting up to `waitMs` for the first. Never rejects: after an error it backs off and returns no jobs. */
   async #lease(max: number, waitMs: number): Promise<readonly ReceivedJob[]> {
     const { attemptsMax, name } = this.webhook
-    // Not `fromEnd`: creating the webhook set the start positions, and partitions added later are read from their first record.
+    // `fromEnd` is false, because the start positions were already set when the webhook was created. Partitions that were added later must
+    // be read from their first record.
     const request = { max, leaseMs: this.#leaseMs, attemptsMax, isOrdered: true, fromEnd: false, partitions: this.partitions }
     try {
       if (this.#ownerDeleted !== undefined) throw this.#ownerDeleted
@@ -272,7 +287,10 @@ export class Delivery {
     return matching
   }
 
-  /** Records that were leased before a pause or a revocation must not be sent after it. */
+  /**
+   * Whether the webhook is still running, not paused and authorized. This is checked before sending, because records that were leased
+   * before a pause or a revoked permission must not be sent afterwards.
+   */
   get #maySend(): boolean {
     const { topic, group } = this.#worker
     if (this.#closed.signal.aborted || groupConfigOf(this.#broker.view.image, group).paused) return false
@@ -298,14 +316,15 @@ export class Delivery {
     this.#settle(jobs, { kind: 'return' })
   }
 
-  /** Never rejects. */
+  /** Sends one record, settles its job according to the response, and starts the next request. Never rejects. */
   async #send(job: ReceivedJob, kind: RequestKind): Promise<void> {
     this.#inFlight++
     const outcome = await this.#attempt(job, kind)
     this.#settle([job], outcome)
     this.#inFlight--
     if (kind === 'fresh') {
-      // `#sendNext` releases them if the circuit is still open.
+      // Queue the records that were leased together with the probe. If the probe failed and the circuit is still open, `#sendNext` releases
+      // them.
       this.#waiting.unshift(...this.#bypass.map((next) => ({ job: next, kind: 'bypass' as const })))
       this.#bypass = []
     }
@@ -328,7 +347,7 @@ export class Delivery {
         this.#breaker.hold(clock.monotonic(), GONE_BACKOFF_MS)
       } else if (status !== 0 || !leaseLost.aborted) return this.#outcomeOf(job, kind, result)
     }
-    // Neither a lost lease nor a 410 is the fault of the record.
+    // Release the job without counting an attempt, because neither a lost lease nor a 410 Gone response is the record's fault.
     this.#breaker.cancelled(kind)
     return { kind: 'return' }
   }
@@ -369,7 +388,8 @@ export class Delivery {
 
   /** Sends settlements or lease extensions to the queue. Resolves with those whose lease was lost. */
   async #submit(partition: number, settlements: readonly Settlement[]): Promise<readonly Settlement[]> {
-    // Uses the node's own permissions: a record that was sent or released must be settled even if the owner has just lost access.
+    // Use the node's own permissions, because a record that was sent or released must be settled even if the webhook's owner has just lost
+    // access.
     const context = nodeContext(this.#broker, PURPOSE)
     const lost: Settlement[] = []
     try {
@@ -383,7 +403,7 @@ export class Delivery {
     }
   }
 
-  /** Has the same effect as `tidemark webhook pause`. */
+  /** Pauses the webhook after its endpoint responded with 410 Gone. This has the same effect as `tidemark webhook pause`. */
   async #pauseGroup(): Promise<void> {
     const { name, url } = this.webhook
     const { log } = this.#broker.runtime

@@ -10,7 +10,7 @@ interface AllowlistEntry {
   /** A host name such as `hooks.internal`, or a suffix such as `.internal`. Undefined if the entry is a network. */
   readonly host: string | undefined
   readonly network: ReturnType<typeof ipaddr.parseCIDR> | undefined
-  /** Undefined matches any port. */
+  /** The allowed port. Undefined allows any port. */
   readonly port: string | undefined
 }
 
@@ -21,7 +21,7 @@ export class Destinations {
     this.#allowlist = allow.map(parseAllowlistEntry)
   }
 
-  /** Parses the URL. Throws `INVALID_REQUEST` if it is invalid, or is not allowed whatever its host name resolves to. */
+  /** Parses a webhook URL. Throws `INVALID_REQUEST` if the URL is invalid, or if it can be rejected without resolving its host name. */
   check(text: string): URL {
     const url = URL.parse(text)
     if (url === null || !/^https?:$/.test(url.protocol))
@@ -38,7 +38,7 @@ export class Destinations {
 
   /** Whether a connection for `url` is allowed, given the IP `address` that its host resolves to. */
   allows(url: URL, address: string): boolean {
-    // `process` converts IPv4-mapped IPv6 addresses to IPv4.
+    // `ipaddr.process` converts an IPv4-mapped IPv6 address to IPv4, so that the IPv4 rules apply to it.
     const parsed = ipaddr.process(address)
     const isListed = this.#entriesFor(url).some(({ network }) => network === undefined || isWithin(parsed, network))
     return isListed || (url.protocol === 'https:' && parsed.range() === 'unicast')
@@ -48,7 +48,7 @@ export class Destinations {
     return url.protocol === 'https:' || this.#entriesFor(url).length > 0
   }
 
-  /** The entries for the URL's port that match its host name or are networks. */
+  /** The allowlist entries that may apply to the URL: those that allow its port and either match its host name or specify a network. */
   #entriesFor(url: URL): readonly AllowlistEntry[] {
     const port = url.port || (url.protocol === 'https:' ? '443' : '80')
     const name = hostnameOf(url)

@@ -11,14 +11,17 @@ import type { Message } from './message.ts'
 /** How much of a response body is kept for error messages. */
 const TEXT_MAX_BYTES = 500
 
-/** A longer response body is abandoned, which closes the connection. */
+/** The maximum size of a response body that is read. Reading stops beyond it, which closes the connection. */
 const RESPONSE_MAX_BYTES = 64 * 1024
 
-/** Many servers close idle connections after 5 seconds or more. Closing earlier avoids reusing a connection that the server is closing. */
+/**
+ * How long an idle connection is kept open. Many servers close idle connections after 5 seconds or more, so closing earlier avoids reusing
+ * a connection that the server is closing.
+ */
 const IDLE_MS = 4000
 
 export interface PostResult {
-  /** 0 if there was no response. */
+  /** The HTTP status, or 0 if there was no response. */
   readonly status: number
   /** The reason for the failure. Empty if the request succeeded. */
   readonly problem: string
@@ -54,7 +57,8 @@ export class Endpoint {
   }
 
   /**
-   * Never rejects. Redirects are not followed. If `signal` aborts, the connection is closed and the abort reason is reported as `problem`.
+   * Sends one POST request, without following redirects. Never rejects: failures are reported in `problem`. If `signal` aborts, the
+   * connection is closed and `problem` is the abort reason.
    */
   async post(message: Message, signal?: AbortSignal): Promise<PostResult> {
     const { clock } = this.#options
@@ -70,7 +74,7 @@ export class Endpoint {
     try {
       return await this.#post(message, signal)
     } catch (error) {
-      // The receiver closed an idle connection just as it was reused.
+      // Retry once, but only if the receiver closed an idle connection just as it was being reused.
       if (!(error instanceof StaleConnection) || this.#isClosed) throw error
       return this.#post(message, signal)
     }
@@ -79,7 +83,8 @@ export class Endpoint {
   async #post({ headers, body }: Message, signal: AbortSignal | undefined): Promise<EndpointResponse> {
     signal?.throwIfAborted()
     const { destinations, timers, timeoutMs } = this.#options
-    // An IP literal is not resolved, so the check in `lookupFor` would not cover it.
+    // Check the URL against the allowlist here too. A host that is an IP address needs no DNS lookup, so the check in `lookupFor` would not
+    // run.
     const url = destinations.check(this.#options.url)
     const { request } = url.protocol === 'https:' ? https : http
     const { promise, resolve, reject } = Promise.withResolvers<EndpointResponse>()
@@ -133,7 +138,9 @@ function lookupFor(url: URL, destinations: Destinations): LookupFunction {
   }
 }
 
-/** Only the status determines success, so an error while reading the body is ignored. */
+/**
+ * Reads the status and the start of the response body. Only the status determines success, so an error while reading the body is ignored.
+ */
 async function readResponse(response: http.IncomingMessage): Promise<EndpointResponse> {
   const parts: Buffer[] = []
   let bytes = 0

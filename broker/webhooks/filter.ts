@@ -8,7 +8,10 @@ import { canonicalDecimal } from './decimal.ts'
 const CONDITIONS_MAX = 50
 const LENGTH_MAX = 1000
 
-/** A larger value is scanned instead of parsed, which is slower but does not build the document in memory. */
+/**
+ * The maximum size of a record value that is parsed with `JSON.parse`. A larger value is scanned instead, which is slower but does not
+ * build the document in memory.
+ */
 const PARSED_BYTES_MAX = 1024 * 1024
 
 type Content = Pick<RecordView, 'key' | 'value' | 'headers'>
@@ -17,18 +20,18 @@ type Content = Pick<RecordView, 'key' | 'value' | 'headers'>
 type Pattern = readonly string[]
 
 interface Condition {
-  /** `key`, `value`, `header.NAME` or `value.PATH`. */
+  /** The part of the record that the condition tests: `key`, `value`, `header.NAME` or `value.PATH`. */
   readonly field: string
   readonly pattern: Pattern
-  /** The canonical form of the pattern, if the pattern is a JSON number. */
+  /** If the pattern is a JSON number, its canonical form, so that `1.50` matches `1.5`. */
   readonly decimal: string | undefined
 }
 
 /** A value that conditions are tested against. */
 interface Candidate {
-  /** For a JSON number, its source text. */
+  /** The value as text. For a JSON number, this is its source text. */
   readonly text: string
-  /** The canonical form, if the value is a JSON number. */
+  /** If the value is a JSON number, its canonical form from `canonicalDecimal`. */
   readonly decimal?: string | undefined
 }
 
@@ -37,7 +40,7 @@ export class Filter {
   readonly #fields: readonly (readonly [field: string, conditions: readonly Condition[]])[]
   readonly #readsJson: boolean
 
-  /** Throws `INVALID_REQUEST`. */
+  /** Parses the filter conditions. Throws `INVALID_REQUEST` if one is invalid or there are too many. */
   constructor(conditions: readonly string[]) {
     if (conditions.length > CONDITIONS_MAX)
       throw invalidRequest(`the filter has ${conditions.length} conditions, at most ${CONDITIONS_MAX} are allowed`)
@@ -77,7 +80,10 @@ function parseCondition(text: string): Condition {
   return { field, pattern: operand.split('*'), decimal: decimalOf(operand) }
 }
 
-/** A number whose exponent is longer than a whole condition cannot equal the number in any condition. */
+/**
+ * The canonical form of a JSON number, or undefined for other text. Exponents are limited to `LENGTH_MAX` digits, because a number with a
+ * longer one cannot equal the number in any condition.
+ */
 function decimalOf(text: string): string | undefined {
   return canonicalDecimal(text, LENGTH_MAX)
 }
@@ -97,7 +103,7 @@ interface Fields {
   candidatesAt(path: readonly string[]): Iterable<Candidate>
 }
 
-/** Undefined if the value is not JSON. */
+/** Provides access to the JSON fields of a record value. Returns undefined if the value is not JSON. */
 function fieldsOf(value: Buffer | null): Fields | undefined {
   if (value === null || value.length <= PARSED_BYTES_MAX) return JsonFields.parse(value)
   if (!isJson(value)) return undefined
@@ -115,7 +121,10 @@ function fieldsOf(value: Buffer | null): Fields | undefined {
 class JsonFields {
   readonly #source: string
   readonly #parsed: unknown
-  /** The same structure with the source text in place of each number. Parsed only when a condition addresses a number. */
+  /**
+   * A second parse of the document, with each number replaced by its source text to preserve its precision. Created only when a condition
+   * tests a number.
+   */
   #quoted: unknown
 
   private constructor(source: string) {
@@ -123,7 +132,7 @@ class JsonFields {
     this.#parsed = JSON.parse(source)
   }
 
-  /** Undefined if the value is not JSON. */
+  /** Parses a record value. Returns undefined if it is not JSON. */
   static parse(value: Buffer | null): JsonFields | undefined {
     try {
       return value === null ? undefined : new JsonFields(value.toString())
@@ -153,7 +162,7 @@ function valuesAt(json: unknown, path: readonly string[]): readonly unknown[] {
   return Array.isArray(found) ? found : [found]
 }
 
-/** Does not backtrack, so the time is linear in the length of the text for any pattern. */
+/** Matches text against a wildcard pattern. It does not backtrack, so the time is linear in the length of the text for any pattern. */
 function matchesPattern(text: string, [first = '', ...others]: Pattern): boolean {
   const last = others.pop()
   if (last === undefined) return text === first

@@ -23,10 +23,10 @@ export class WebhookHistory {
   delivered = 0
   failed = 0
   deadLettered = 0
-  /** Records that did not match the filter. */
+  /** The number of records that did not match the filter. */
   filteredOut = 0
 
-  /** Newest first. */
+  /** The most recent requests, newest first. */
   get attempts(): readonly WebhookAttempt[] {
     return this.#attempts.toReversed()
   }

@@ -1,7 +1,9 @@
 /**
- * Extends the leases of the records that a webhook delivery holds. Leases are short and independent of the request timeout, so the next
- * partition leader gets the records soon after a failover. A lease that cannot be extended is declared lost before it expires at the
- * coordinator, which leaves time to abort its request before another node sends the record.
+ * Extends the leases of the records that a webhook delivery holds.
+ *
+ * Leases are short and independent of the request timeout, so that the next partition leader gets the records soon after a failover. If a
+ * lease cannot be extended, it is treated as lost shortly before it expires at the coordinator. That leaves time to abort the HTTP request
+ * before another node sends the same record.
  */
 import type { Clock, Timer, Timers } from '../../runtime/runtime.ts'
 import type { ReceivedJob } from '../queues/operations/jobs.ts'
@@ -11,14 +13,17 @@ const LEASE_MIN_MS = 5000
 const LEASE_MAX_MS = 30_000
 
 /**
- * Fractions of the lease duration: the check interval, the age at which a lease is extended, and how long before its expiry it counts as
- * lost.
+ * Timings as fractions of the lease duration. `CHECK_SHARE` is the interval between checks, and `EXTEND_SHARE` the age at which a lease is
+ * extended. A lease counts as lost when only `MARGIN_SHARE` remains.
  */
 const CHECK_SHARE = 1 / 20
 const EXTEND_SHARE = 1 / 6
 const MARGIN_SHARE = 1 / 10
 
-/** Long enough for a request in flight to survive a failover of the queue coordinator, which takes about one session timeout. */
+/**
+ * The lease duration for webhook records. It is long enough for a request in flight to survive a failover of the queue coordinator, which
+ * takes about one node session timeout.
+ */
 export function leaseDurationMs(sessionTimeoutMs: number): number {
   return Math.min(LEASE_MAX_MS, Math.max(LEASE_MIN_MS, 2 * sessionTimeoutMs))
 }
@@ -27,7 +32,7 @@ export interface LeaseKeeperParts {
   readonly clock: Clock
   readonly timers: Timers
   readonly leaseMs: number
-  /** Resolves with the extensions that the queue rejected. Rejects if the result is unknown. */
+  /** Sends lease extensions to the queue, and resolves with those that it rejected. Rejects if the result is unknown. */
   readonly extend: (partition: number, extensions: readonly Settlement[]) => Promise<readonly Settlement[]>
 }
 
@@ -41,14 +46,14 @@ interface Lease {
 export class LeaseKeeper {
   readonly #options: LeaseKeeperParts
   readonly #leases = new Map<ReceivedJob, Lease>()
-  /** Runs only while there are leases. */
+  /** The timer that checks the leases. It runs only while there are leases. */
   #timer: Timer | undefined
 
   constructor(options: LeaseKeeperParts) {
     this.#options = options
   }
 
-  /** Extends the leases of jobs that have just been received, until `release`. */
+  /** Starts extending the leases of jobs that have just been received. Each lease is extended until `release` is called for its job. */
   keep(jobs: readonly ReceivedJob[]): void {
     const { clock, timers, leaseMs } = this.#options
     const nowMs = clock.monotonic()
@@ -89,7 +94,7 @@ export class LeaseKeeper {
     for (const [, lease] of leases) lease.isExtending = true
     const outcome = { kind: 'extend', leaseMs } as const
     const extensions = leases.map(([{ record, attempt }]) => ({ offset: record.offset, attempt, outcome }))
-    // After an error, the next check tries again.
+    // Ignore errors, because the next check tries to extend the leases again.
     const refused = await extend(partition, extensions).catch(() => undefined)
     const refusedOffsets = new Set(refused?.map(({ offset }) => offset))
     for (const [job, lease] of leases) {

@@ -6,7 +6,10 @@ import { KEPT_HEADERS, verifiedHistory } from '../../protocol/dead-letters.ts'
 import { isJson } from '../records/json-check.ts'
 import { secondsOf, signaturesOf } from './signature.ts'
 
-/** Many servers reject requests with more than 8 or 16 KiB of headers. Record headers beyond this limit are omitted. */
+/**
+ * The maximum total size of the record headers in one request. Further record headers are omitted, because many servers reject requests
+ * with more than 8 or 16 KiB of headers.
+ */
 const RECORD_HEADERS_MAX_BYTES = 4096
 
 /** The record's topic and partition, and the attempt number. */
@@ -29,7 +32,7 @@ export function messageOf(webhook: StoredSubscription, record: RecordView, deliv
     ...(record.key === null
       ? {}
       : { 'tidemark-key': percentEncode(record.key.subarray(0, RECORD_HEADERS_MAX_BYTES)).slice(0, RECORD_HEADERS_MAX_BYTES) }),
-    // The body of a tombstone is empty, like that of an empty value.
+    // Mark a tombstone with a header, because its empty body looks the same as an empty value.
     ...(record.value === null && { 'tidemark-tombstone': 'true' }),
     'tidemark-topic': webhook.topic,
     'tidemark-partition': String(delivery.partition),
@@ -56,8 +59,8 @@ function signed(webhook: StoredSubscription, id: string, headers: Message['heade
 }
 
 /**
- * The partition and offset in `webhook-id`. They are the same for every attempt and after a redrive, so that a receiver can deduplicate. A
- * producer cannot influence them.
+ * The partition and offset for the `webhook-id` header. They stay the same for every attempt and after a redrive, so that a receiver can
+ * deduplicate requests. A producer cannot influence them.
  */
 function originalPositionOf(record: RecordView, { partition }: DeliveryAttempt): string {
   return verifiedHistory(record).first ?? `${partition}-${record.offset}`
@@ -79,7 +82,7 @@ function recordHeaders(headers: RecordView['headers']): Record<string, string> {
   const included: Record<string, string> = {}
   let bytes = 0
   for (const [name, value] of headers) {
-    // The redrive history is internal.
+    // Skip names that are invalid in HTTP, and the internal headers that hold the redrive history.
     if (!isHeaderName(name) || KEPT_HEADERS.includes(name)) continue
     const text = percentEncode(value?.subarray(0, RECORD_HEADERS_MAX_BYTES) ?? Buffer.alloc(0))
     bytes += name.length + text.length

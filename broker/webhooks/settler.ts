@@ -14,12 +14,12 @@ export class Settler {
   /** The next batch of each partition. A partition has an entry only while it has a request in flight. */
   readonly #nextBatches = new Map<number, Batch>()
 
-  /** `send` never rejects. */
+  /** `send` submits settlements to a partition's queue, and must never reject. */
   constructor(send: (partition: number, settlements: readonly Settlement[]) => Promise<void>) {
     this.#send = send
   }
 
-  /** Resolves when the request that carries these settlements has completed. */
+  /** Submits settlements, batched with others for the same partition. Resolves when the request that carries them has completed. */
   async settle(partition: number, settlements: readonly Settlement[]): Promise<void> {
     const nextBatch = this.#nextBatches.get(partition)
     if (nextBatch !== undefined) {

@@ -16,7 +16,7 @@ export function formatSecret(secret: Buffer): string {
   return PREFIX + secret.toString('base64')
 }
 
-/** Throws `INVALID_REQUEST`. The message does not include the secret. */
+/** Parses a signing secret from its text form. Throws `INVALID_REQUEST` if it is malformed; the message does not include the secret. */
 export function parseSecret(text: string): Buffer {
   const encoded = text.startsWith(PREFIX) ? text.slice(PREFIX.length) : undefined
   const secret = Buffer.from(encoded ?? '', 'base64')

@@ -25,9 +25,12 @@ export interface NamedProgress {
 export class Webhooks {
   readonly #broker: DeliveryDeps
   readonly #destinations: Destinations
-  /** Keyed by webhook name. */
+  /** The running deliveries, by webhook name. */
   readonly #deliveries = new Map<string, Delivery>()
-  /** Keyed by webhook name. A history survives webhook updates and leader changes. */
+  /**
+   * The counters and recent requests of each webhook, by name. They are kept when a delivery restarts after a webhook update or a leader
+   * change.
+   */
   readonly #histories = new Map<string, WebhookHistory>()
   /** Stopped deliveries that still have unsettled records. */
   readonly #draining = new Map<Delivery, Promise<void>>()
@@ -111,7 +114,7 @@ export class Webhooks {
       const endpoint = this.#endpointOf(webhook)
       this.#deliveries.set(name, new Delivery(this.#broker, { webhook, partitions, endpoint, history }))
     } catch (error) {
-      // A newer version may have accepted settings that this version does not support.
+      // Log the error and skip this webhook. A newer version may have accepted settings that this version does not support.
       log.warn('push.not-started', { subscription: name, error: TidemarkError.from(error) })
     }
   }

@@ -19,9 +19,9 @@ const METADATA_BYTES_MAX = 256 * 1024
 
 export interface JoinGroupRequest extends ClassicCaller {
   readonly group: string
-  /** Empty on the first join. */
+  /** The member id. Empty on the first join, before the coordinator has issued one. */
   readonly memberId: string
-  /** A new member must join again with the id that it is given (MEMBER_ID_REQUIRED). */
+  /** If true, a new member first receives only its member id (MEMBER_ID_REQUIRED), and must join again with that id. */
   readonly requiresKnownMemberId: boolean
   readonly sessionTimeoutMs: number
   readonly rebalanceTimeoutMs: number
@@ -33,7 +33,7 @@ export interface JoinGroupResult {
   readonly memberId: string
   /** The previous member id, if this join replaces a static member. */
   readonly replacedId: string | undefined
-  /** Undefined if the member was only given an id, and must join again with it. */
+  /** The JoinGroup response. Undefined if the member was only given a member id, and must join again with that id. */
   readonly joined: JoinResponse | undefined
 }
 
@@ -45,7 +45,7 @@ export interface SyncGroupRequest extends ClassicCaller {
   readonly assignments: ReadonlyMap<string, Buffer>
 }
 
-/** Resolves when the next generation starts. */
+/** Handles JoinGroup. Resolves when the next generation starts, unless the member must first join again with a newly issued id. */
 export async function joinGroup(context: RequestContext, broker: HeartbeatDeps, request: JoinGroupRequest): Promise<JoinGroupResult> {
   const { group, sessionTimeoutMs } = request
   const shard = await shardOf(context, broker, group)
@@ -61,7 +61,7 @@ export async function joinGroup(context: RequestContext, broker: HeartbeatDeps, 
   return { memberId, replacedId, joined: response && (await whenCommitted(shard, group, response)) }
 }
 
-/** Resolves when the generation's assignment is committed. */
+/** Handles SyncGroup. Resolves with the member's assignment once the generation's assignment is committed. */
 export async function syncGroup(context: RequestContext, broker: HeartbeatDeps, request: SyncGroupRequest): Promise<SyncResponse> {
   const { group } = request
   const shard = await shardOf(context, broker, group)
@@ -69,7 +69,7 @@ export async function syncGroup(context: RequestContext, broker: HeartbeatDeps, 
   return whenCommitted(shard, group, response)
 }
 
-/** Throws if the member must rejoin or is fenced. */
+/** Handles Heartbeat, which renews the member's session. Throws if the member must rejoin or is fenced. */
 export async function heartbeatGroup(
   context: RequestContext,
   broker: HeartbeatDeps,
@@ -82,7 +82,7 @@ export async function heartbeatGroup(
   })
 }
 
-/** Returns one result per member, in order: undefined on success, or the error. */
+/** Handles LeaveGroup. Returns one result per member, in request order: undefined on success, or the error. */
 export async function leaveGroup(
   context: RequestContext,
   broker: HeartbeatDeps,

@@ -21,7 +21,7 @@ import { checkKnown, GROUPS_PER_REQUEST_MAX, type GroupStateName, stateNameOf } 
 
 export interface MemberDescription {
   readonly memberId: string
-  /** Undefined unless the member is static. */
+  /** The instance id of a static member. Undefined for a dynamic member. */
   readonly instanceId: string | undefined
   readonly clientId: string
   /** The remote address of the member's connection. Undefined if this coordinator has not received a heartbeat from it yet. */
@@ -31,15 +31,15 @@ export interface MemberDescription {
   readonly topicPattern: string | undefined
   readonly assignor: string
   readonly assignment: readonly AssignedPartitions[]
-  /** The target assignment. Other members may still own some of it. */
+  /** The target assignment. Other members may still own some of these partitions. */
   readonly target: readonly AssignedPartitions[]
   /** Revoked partitions that the member has not released yet. */
   readonly revoking: readonly AssignedPartitions[]
   /** The number of target partitions that other members have not released yet. */
   readonly pendingCount: number
-  /** The target assignment is empty. */
+  /** True if the member's target assignment is empty. */
   readonly isIdle: boolean
-  /** A static member that has left temporarily. */
+  /** True for a static member that has left temporarily. */
   readonly isAway: boolean
   /** The rack that a Kafka consumer reported. */
   readonly rackId: string | undefined
@@ -47,7 +47,7 @@ export interface MemberDescription {
   readonly silentMs: number
   readonly sessionTimeoutMs: number
   readonly rebalanceTimeoutMs: number
-  /** The member is a Kafka consumer, and ignores a pause. */
+  /** True if the member is a Kafka consumer. Kafka consumers keep consuming while the group is paused. */
   readonly isKafka: boolean
   /** The opaque protocol metadata and assignment of a classic member. */
   readonly classic?: { readonly metadata: Buffer; readonly assignment: Buffer }
@@ -55,14 +55,14 @@ export interface MemberDescription {
 
 /** The committed offset and lag of a group in one partition. */
 export interface GroupPartition {
-  /** Undefined if the topic was deleted and the partition has no committed offset. */
+  /** The topic name. Undefined if the topic was deleted and the partition has no committed offset. */
   readonly topic: string | undefined
   readonly topicId: string
   readonly partition: number
   /** The partition's owner. */
   readonly memberId: string | undefined
   readonly committed: StoredOffset | undefined
-  /** An error if the request to the partition leader failed. Undefined if lag was not requested. */
+  /** The group's lag in this partition, or the error if the request to the partition leader failed. Undefined if lag was not requested. */
   readonly lag: PartitionLag | TidemarkError | undefined
 }
 
@@ -73,18 +73,18 @@ export interface GroupDescription {
   readonly type: GroupType
   /** The protocol type of a classic group. Undefined if the group has no classic members. */
   readonly protocolType: string | undefined
-  /** Undefined for an empty group. For a classic group, the protocol that its members selected. */
+  /** The group's assignor or, for a classic group, the protocol that its members selected. Undefined for an empty group. */
   readonly assignor: string | undefined
   readonly groupEpoch: number
-  /** Sorted by instance id, or by member id for dynamic members. */
+  /** The members, sorted by instance id (static members) or member id (dynamic members). */
   readonly members: readonly MemberDescription[]
   /** Partitions that are assigned or have a committed offset, sorted by topic and partition. */
   readonly partitions: readonly GroupPartition[]
-  /** Milliseconds since the Unix epoch. Undefined if the group has members or never had any. */
+  /** When the group became empty, in milliseconds since the Unix epoch. Undefined if the group has members. */
   readonly emptySinceMs: number | undefined
   /** The id of this node. */
   readonly coordinatorId: number
-  /** Kafka consumers ignore a pause. */
+  /** Whether delivery to the group is paused. Kafka consumers keep consuming regardless. */
   readonly isPaused: boolean
 }
 
@@ -109,7 +109,7 @@ export async function describeGroups(
 }
 
 interface Described {
-  /** Undefined if `description` has an error. */
+  /** The loaded group. Undefined if `description` has an error. */
   readonly live: LiveGroup | undefined
   readonly description: GroupDescription
 }
@@ -177,12 +177,12 @@ function redacted(description: GroupDescription, { state }: LiveGroup, { groups 
     return {
       ...member,
       topics: member.topics.filter(isVisible),
-      // A pattern can reveal the name of a topic that it matches.
+      // Hide the pattern if it matches a topic that the caller may not see, because the pattern can reveal that topic's name.
       topicPattern: isPatternShown ? member.topicPattern : undefined,
       assignment: member.assignment.filter(isShown),
       target: member.target.filter(isShown),
       revoking: member.revoking.filter(isShown),
-      // The opaque user data of a classic member can name any topic of the group.
+      // Include a classic member's opaque data only if the caller may see all topics of the group, because the data can name any of them.
       ...(classic !== undefined && isAllVisible && { classic }),
     }
   })

@@ -37,7 +37,7 @@ export interface GroupMetric {
 }
 
 export interface GroupMetrics {
-  /** Omits partitions whose leader did not respond. */
+  /** The lag of each group in each partition. Partitions whose leader did not respond are omitted. */
   readonly metrics: readonly GroupMetric[]
   readonly groupCount: number
   readonly memberCount: number

@@ -48,18 +48,18 @@ export const PARTITIONS_PER_REQUEST_MAX = 10_000
 export interface GroupCoordinator {
   readonly group: string
   readonly error: TidemarkError | undefined
-  /** Undefined on error. `partition` is the group's partition of `__consumer_offsets`. */
+  /** The coordinator node, or undefined on error. `partition` is the group's partition of `__consumer_offsets`. */
   readonly node: { readonly partition: number; readonly nodeId: number; readonly host: string; readonly port: number } | undefined
 }
 
-/** A commit whose offset may be the current start or end of the log. */
+/** An offset commit in which `earliest` and `latest` have not been resolved to log offsets yet. */
 export interface UnresolvedCommit extends Omit<PartitionCommit, 'offset'> {
   readonly offset: number | 'earliest' | 'latest'
 }
 
 export interface CommitOffsetsRequest {
   readonly group: string
-  /** Undefined for a commit by a non-member. */
+  /** The id of the committing member. Undefined for a commit by a non-member. */
   readonly memberId: string | undefined
   readonly instanceId: string | undefined
   /** A Kafka consumer's generation or member epoch. Negative if it has not joined. */
@@ -68,16 +68,19 @@ export interface CommitOffsetsRequest {
   readonly mayGoBack: boolean
 }
 
-/** `assignedEpoch` is the epoch in which the partition was assigned to the member. */
+/**
+ * A partition whose committed offset is requested. `assignedEpoch` is the epoch in which the partition was assigned to the requesting
+ * member.
+ */
 export type OffsetQuery = NamedPartition & { readonly assignedEpoch: number }
 
 export interface FetchOffsetsRequest {
   readonly group: string
-  /** Set by a member that is looking up its start offsets. Undefined for other callers. */
+  /** The id of the requesting member, if a member is looking up the offsets to start from. Undefined for other callers. */
   readonly memberId: string | undefined
   /** The member epoch of a Kafka consumer. */
   readonly memberEpoch?: number | undefined
-  /** Empty selects every partition with a committed offset. */
+  /** The partitions to look up. An empty list selects every partition with a committed offset. */
   readonly partitions: readonly OffsetQuery[]
 }
 
@@ -85,17 +88,17 @@ export type CommittedOffset = Pick<StoredOffset, 'offset' | 'leaderEpoch' | 'met
 
 export interface FetchOffsetsResult {
   readonly topic: string
-  /** Undefined if the partition has an error and the request had no topic id. */
+  /** The topic id. Undefined if the partition has an error and the request had no topic id. */
   readonly topicId: string | undefined
   readonly partition: number
   readonly error: TidemarkError | undefined
-  /** Undefined if no offset is committed. */
+  /** The committed offset, or undefined if the partition has none. */
   readonly committed: CommittedOffset | undefined
 }
 
 export interface CommittedOffsets {
   readonly partitions: readonly FetchOffsetsResult[]
-  /** The group version, for the `asOfVersion` of later requests. */
+  /** The group's current version. A later request can pass it as `asOfVersion` to fail if the group has changed in between. */
   readonly version: number | undefined
 }
 
@@ -132,7 +135,7 @@ export interface GroupResult {
 
 export interface TopicSelection {
   readonly topic: string
-  /** Empty selects all partitions. */
+  /** The partition numbers. An empty list selects all partitions of the topic. */
   readonly partitions: readonly number[]
 }
 
@@ -145,14 +148,14 @@ export interface DeleteOffsetsRequest {
 
 export interface DeletedOffset {
   readonly topic: string
-  /** Undefined if the result applies to the whole topic. */
+  /** The partition number. Undefined if the result applies to the whole topic. */
   readonly partition: number | undefined
   readonly error: TidemarkError | undefined
-  /** The offset that was committed, if any. */
+  /** The committed offset before the deletion, if any. */
   readonly offset: number | undefined
 }
 
-/** One result per group, in order. */
+/** Finds the coordinator node of each group. Returns one result per group, in request order. */
 export async function findCoordinators(
   context: RequestContext,
   broker: GroupsDeps,
@@ -184,7 +187,7 @@ export async function findCoordinators(
   })
 }
 
-/** One result per partition, in order. */
+/** Commits offsets for a group. Returns one result per partition, in request order. */
 export async function commitOffsets(
   { access }: RequestContext,
   broker: GroupsDeps,
@@ -205,8 +208,9 @@ export async function commitOffsets(
 }
 
 /**
- * Updates stale metadata before a partition is reported as unknown. This precedes `topicRefusal`, which has to resolve topic ids. Names that
- * the caller may not use are skipped, so that a failure does not reveal whether they exist.
+ * Refreshes stale metadata, so that an existing partition is not reported as unknown. Call it before `topicAuthorizationError`, which has
+ * to resolve topic ids. Topic names that the caller is not authorized for are skipped, so that a failure does not reveal whether they
+ * exist.
  */
 function refreshMetadataFor(
   { catchUp }: GroupsDeps,
@@ -217,7 +221,10 @@ function refreshMetadataFor(
   return catchUp.ensureAll(partitions.filter(({ topic, topicId }) => topicId !== undefined || access.allows(operation, 'topic', topic)))
 }
 
-/** Authorizes the topic of a partition. Its id takes precedence over the name in the request. */
+/**
+ * Returns an error if the caller may not perform `operation` on the partition's topic. The topic id in the request takes precedence over
+ * the name.
+ */
 function topicAuthorizationError(
   access: Access,
   operation: AclOperation,
@@ -237,7 +244,8 @@ async function commitAllowed(
   const partitions = await resolveOffsets(broker, requested)
   const shard = await broker.groups.shardOf(group)
   return shard.change(group, ({ state, classic }) => {
-    // As in Kafka, a consumer that assigns its own partitions may commit to an empty group under any member id. librdkafka invents one.
+    // As in Kafka, a consumer that assigns its own partitions may commit to an empty group under any member id. librdkafka sends a made-up
+    // id in that case.
     const isStandalone = (sender.generation ?? 0) < 0 && state.members.size + classic.members.size === 0
     const { memberId = '', instanceId = '', generation } = isStandalone ? {} : sender
     const isClassic = generation !== undefined && state.members.size === 0
@@ -279,7 +287,10 @@ async function resolveOffsets(broker: GroupsDeps, commits: readonly UnresolvedCo
   })
 }
 
-/** Returns offsets in request order, or sorted by topic and partition if the request lists none. */
+/**
+ * Returns a group's committed offsets, in request order. If the request lists no partitions, returns all offsets, sorted by topic and
+ * partition.
+ */
 export async function fetchOffsets(
   { access }: RequestContext,
   broker: GroupsDeps,
@@ -322,7 +333,7 @@ interface GroupDeletion {
   readonly asOfVersion: number | undefined
 }
 
-/** One result per group, in order. A group that was changed after its `asOfVersion` is not deleted. */
+/** Deletes groups, and returns one result per group, in request order. A group that has changed since its `asOfVersion` is not deleted. */
 export async function deleteGroups(context: RequestContext, broker: GroupsDeps, groups: readonly GroupDeletion[]): Promise<GroupResult[]> {
   broker.checkServing()
   checkCount('groups', groups.length, GROUPS_PER_REQUEST_MAX)
@@ -346,7 +357,7 @@ const deleteOneGroup = audited(
     let knownVersion = asOfVersion
     await shard.changeInPieces(group, (live) => {
       live.checkUnchanged(knownVersion)
-      // Check the version only for the first batch, because that batch changes it.
+      // Check the version only for the first batch of tombstones, because writing that batch changes the version.
       knownVersion = undefined
       live.classic.checkEmpty()
       return deleteGroup(live.state)
@@ -355,7 +366,7 @@ const deleteOneGroup = audited(
   GROUP_DELETION,
 )
 
-/** Returns one result per committed offset that was selected, and one per topic that failed as a whole. */
+/** Deletes committed offsets. Returns one result per selected offset, and one per topic that failed as a whole. */
 export const deleteOffsets = audited(deleteSelectedOffsets, OFFSET_DELETION)
 
 async function deleteSelectedOffsets(
@@ -403,7 +414,7 @@ async function deleteSelectedOffsets(
   })
 }
 
-/** Throws `GROUP_ID_NOT_FOUND`. */
+/** Throws `GROUP_ID_NOT_FOUND` if the group does not exist. */
 export function checkKnown<Known extends { readonly isGone: boolean }>(known: Known | undefined, group: string): asserts known is Known {
   if (known === undefined || known.isGone) throw new TidemarkError('GROUP_ID_NOT_FOUND', `no group named ${JSON.stringify(group)}`)
 }
@@ -449,7 +460,7 @@ function offsetResult(topic: string, key: PartitionKey, committed: StoredOffset 
   return { topic, topicId: topicIdOf(key), partition: partitionOf(key), error: undefined, committed }
 }
 
-/** Throws `UNKNOWN_MEMBER_ID` if `memberId` is set and not in the group. */
+/** Returns the member with this id, or undefined if no id is given. Throws `UNKNOWN_MEMBER_ID` if the member is not in the group. */
 function memberOf({ group, members }: GroupState, memberId: string | undefined): Member | undefined {
   if (memberId === undefined) return undefined
   const member = members.get(memberId)
@@ -457,7 +468,10 @@ function memberOf({ group, members }: GroupState, memberId: string | undefined):
   return member
 }
 
-/** If the epochs differ, either the member is out of date or this coordinator is deposed and may lack the latest commits. */
+/**
+ * Throws `STALE_MEMBER_EPOCH` if the request's epoch is not the member's. Either the member is out of date, or this coordinator has been
+ * deposed and may lack the latest commits.
+ */
 function checkEpoch(member: Member | undefined, memberEpoch: number): void {
   if (member === undefined || member.epoch === memberEpoch) return
   throw new TidemarkError('STALE_MEMBER_EPOCH', `member ${member.memberId} is at epoch ${member.epoch}, not ${memberEpoch}`)

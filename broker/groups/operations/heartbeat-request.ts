@@ -16,28 +16,28 @@ const OWNED_MAX = 100_000
 export interface HeartbeatRequest {
   readonly group: string
   readonly memberId: string
-  /** 0 to join. */
+  /** The member epoch, or 0 to join the group. */
   readonly memberEpoch: number
   readonly intent: Heartbeat['intent']
-  /** Undefined unless the member is static. */
+  /** The instance id of a static member. Undefined for a dynamic member. */
   readonly instanceId: string | undefined
   readonly clientId: string | undefined
   readonly topics: readonly string[]
   readonly topicPattern: string | undefined
-  /** Undefined selects `uniform`. */
+  /** The assignor that the member requests. Defaults to `uniform`. */
   readonly assignor: string | undefined
-  /** Undefined selects the node's default. */
+  /** The requested session timeout. Undefined selects the node's default. */
   readonly sessionTimeoutMs: number | undefined
   readonly rebalanceTimeoutMs: number | undefined
   /** The partitions that the member currently owns. */
   readonly owned: readonly { readonly topicId: string; readonly partitions: readonly number[] }[]
   /** How long the heartbeat may be parked until something changes for the member. 0 responds immediately. */
   readonly maxWaitMs: number
-  /** The pause state that the member last received. Undefined if the client does not support pausing. */
+  /** Whether the group was paused according to the member's last heartbeat response. Undefined if the client does not support pausing. */
   readonly lastPaused: boolean | undefined
 }
 
-/** Throws an error that names the invalid field. */
+/** Validates a heartbeat request and applies the node's defaults. Throws an error that names the invalid field. */
 export function parseHeartbeat(request: HeartbeatRequest, settings: GroupSettings): Heartbeat {
   const { memberId, memberEpoch, intent, instanceId = '', clientId = '', topicPattern = '' } = request
   if (memberId === '') throw new TidemarkError('INVALID_REQUEST', 'member_id is empty')

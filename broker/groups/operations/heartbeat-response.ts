@@ -25,16 +25,19 @@ export interface HeartbeatResult {
   readonly rebalanceTimeoutMs: number
   /** The member's complete assignment. */
   readonly assignment: readonly AssignedPartitions[]
-  /** The member's target assignment is empty. */
+  /** True if the member's target assignment is empty. */
   readonly isIdle: boolean
   /** The number of target partitions that other members have not released yet. */
   readonly pendingCount: number
   readonly unknownTopics: readonly string[]
-  /** The group is paused, so the member must not start new records. */
+  /** True if the group is paused. The member must then not start processing new records. */
   readonly isPaused: boolean
 }
 
-/** Throws `UNKNOWN_MEMBER_ID` if a member that wants to stay is no longer in the group. */
+/**
+ * Builds the heartbeat response for a member. Throws `UNKNOWN_MEMBER_ID` if the member is no longer in the group, unless the heartbeat is a
+ * leave request.
+ */
 export function heartbeatResponse(
   { state }: LiveGroup,
   beat: Heartbeat,

@@ -43,7 +43,10 @@ export function authorizeMember(
   for (const topic of topics) access.check('describe', 'topic', topic)
 }
 
-/** Does the asynchronous preparation for a heartbeat, and returns the group's shard. Throws `INVALID_REGULAR_EXPRESSION`. */
+/**
+ * Does the asynchronous preparation for a heartbeat, and returns the group's shard. Throws `INVALID_REGULAR_EXPRESSION` if the topic
+ * pattern is invalid.
+ */
 export async function prepareHeartbeat(
   { groups, catchUp }: HeartbeatDeps,
   group: string,

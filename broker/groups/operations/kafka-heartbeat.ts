@@ -23,7 +23,7 @@ const AWAITING_INTERVAL_MS = 500
 
 export interface KafkaHeartbeatRequest extends Omit<KafkaHeartbeat, 'memberId' | 'clientId' | 'assignor' | 'owned'> {
   readonly group: string
-  /** If undefined, the coordinator generates an id. */
+  /** The member id. If undefined, the coordinator generates one. */
   readonly memberId: string | undefined
   readonly assignor: string | undefined
   readonly owned: HeartbeatRequest['owned'] | undefined
@@ -54,7 +54,8 @@ export async function kafkaHeartbeat(
     const { consumerSessionTimeoutMs } = groupConfigOf(broker.view.image, group)
     const sessionTimeoutMs = consumerSessionTimeoutMs || broker.config.groups.sessionTimeoutMs
     const beat = completeHeartbeat(live.state, partial, sessionTimeoutMs, live.sessions.possiblyOwned(memberId))
-    // Most heartbeats omit the subscription. A member that has lost access to one of its topics must not keep its partitions.
+    // Authorize the stored subscription too, because most heartbeats omit the topics. A member that has lost access to one of its topics
+    // must not keep its partitions.
     if (intent === 'stay') authorizeMember(context, { group, topics: beat.topics })
     const { records, respond } = applyHeartbeat(context, broker, live, beat)
     return {
@@ -66,7 +67,8 @@ export async function kafkaHeartbeat(
         const hasNamesAndPattern = beat.topics.length > 0 && beat.topicPattern !== ''
         const sent = hasNamesAndPattern && memberEpoch === 0 ? namedTopicsFirst(assignment, beat.topics) : assignment
         const isAwaiting = pendingCount > 0 || sent.length < assignment.length
-        // The epoch does not show whether a member has received the second part of its assignment, so such members always get all of it.
+        // A member that subscribes both by name and by pattern receives its first assignment in two parts (see `namedTopicsFirst`). Its
+        // epoch does not show whether the second part has arrived, so the assignment is sent to it in every response.
         const mayBeNew = response.memberEpoch !== memberEpoch || isFullRequest(partial) || hasNamesAndPattern
         return {
           memberId,
@@ -80,8 +82,9 @@ export async function kafkaHeartbeat(
 }
 
 /**
- * The assignment in the join response of a member that subscribes both by name and by pattern. Kafka resolves patterns asynchronously, so
- * the client's first rebalance callback has only the named topics, and the matched ones follow in a second.
+ * Returns the assignment for the join response of a member that subscribes both by name and by pattern: only the named topics, if any are
+ * assigned. This imitates Kafka, which resolves patterns asynchronously. The client's first rebalance callback has the named topics, and a
+ * second callback adds the topics that match the pattern.
  */
 function namedTopicsFirst(assignment: readonly AssignedPartitions[], names: readonly string[]): readonly AssignedPartitions[] {
   const named = assignment.filter(({ topic }) => names.includes(topic))
@@ -126,7 +129,7 @@ function checkGroupType({ state, classic, isGone }: LiveGroup, { memberEpoch, in
   if (isGone && (memberEpoch !== 0 || intent !== 'stay')) throw new TidemarkError('GROUP_ID_NOT_FOUND', `no group named ${group}`)
 }
 
-/** A client sends all fields when it may have missed the last response. */
+/** Whether the heartbeat has all its fields set. A client sends such a heartbeat when it may have missed the last response. */
 function isFullRequest({ rebalanceTimeoutMs, topics, topicPattern, owned }: KafkaHeartbeat): boolean {
   return rebalanceTimeoutMs !== undefined && (topics ?? topicPattern) !== undefined && owned !== undefined
 }

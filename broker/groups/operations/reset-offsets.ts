@@ -26,12 +26,12 @@ const FETCH_OFFSETS_TIMEOUT_MS = 5000
 
 export type ResetTarget =
   | { readonly kind: 'earliest' | 'latest' }
-  /** The first record with this timestamp or a later one, or the end of the partition if there is none. */
+  /** Resets to the first record with this timestamp or a later one, or to the end of the partition if there is none. */
   | { readonly kind: 'timestamp'; readonly timestampMs: number }
-  /** Relative to the committed offset, or to the log start offset if there is none. Negative values move backwards. */
+  /** Moves by `by` records from the committed offset, or from the log start offset if none is committed. Negative values move backwards. */
   | { readonly kind: 'shift'; readonly by: number }
   | { readonly kind: 'offsets'; readonly partitions: readonly ExplicitOffset[] }
-  /** The committed offsets of another group. */
+  /** Copies the committed offsets of another group. */
   | { readonly kind: 'group'; readonly group: string }
 
 export interface ExplicitOffset {
@@ -42,7 +42,10 @@ export interface ExplicitOffset {
 
 export interface ResetOffsetsRequest {
   readonly group: string
-  /** Empty selects all partitions that are assigned or have a committed offset. Ignored if the target has explicit offsets. */
+  /**
+   * The partitions to reset. An empty list selects all partitions that are assigned or have a committed offset. Ignored if the target has
+   * explicit offsets.
+   */
   readonly topics: readonly TopicSelection[]
   readonly target: ResetTarget
   /** Computes the new offsets without applying them. */
@@ -53,30 +56,30 @@ export interface ResetOffsetsRequest {
 
 export interface ResetOffsetsResult {
   readonly topic: string
-  /** Undefined if the partition was rejected before the lookup, for example because it does not exist. */
+  /** The topic id. Undefined if the partition was rejected before its log offsets were looked up, for example because it does not exist. */
   readonly topicId: string | undefined
   readonly partition: number
   readonly error: TidemarkError | undefined
   readonly previousOffset: number | undefined
   /** The new committed offset. Undefined on error. */
   readonly offset: number | undefined
-  /** The target was outside the log, so `offset` is the start or the end of the log. */
+  /** True if the requested offset was outside the log, so that `offset` is the start or the end of the log instead. */
   readonly isClamped: boolean
-  /** The partition's owner, which the reset fences. */
+  /** The member that owns the partition, if any. The reset fences its earlier commits. */
   readonly memberId: string | undefined
 }
 
 interface PartitionToReset {
   readonly topic: string
   readonly key: PartitionKey
-  /** An offset from the request or from another group. Undefined if it is derived from the log. */
+  /** The new offset, if the request states it or it is copied from another group. Undefined if it must be derived from the log. */
   readonly explicit: number | undefined
 }
 
 /** A partition to reset, or the error result for one that cannot be reset. */
 type Selected = PartitionToReset | ResetOffsetsResult
 
-/** Returns one result per partition, sorted by topic and partition. */
+/** Resets a group's committed offsets. Returns one result per partition, sorted by topic and partition. */
 export async function resetOffsets(
   context: RequestContext,
   broker: ResetOffsetsDeps,
@@ -86,7 +89,7 @@ export async function resetOffsets(
   const { group, target } = request
   context.access.check('read', 'group', group)
   validateGroupId(group)
-  // With stale metadata, a reset of whole topics would skip their newest partitions.
+  // Refresh the metadata first. With stale metadata, a reset of whole topics would skip their newest partitions.
   await broker.catchUp.requireSync()
   const shard = await broker.groups.shardOf(group)
   shard.checkActive()
@@ -161,7 +164,10 @@ function selectNamed(topics: TopicView, selection: readonly TopicSelection[]): S
   })
 }
 
-/** Selects the group's partitions, omitting deleted topics. Throws `GROUP_ID_NOT_FOUND`. */
+/**
+ * Selects the partitions that the group owns or has offsets for, omitting deleted topics. Throws `GROUP_ID_NOT_FOUND` if the group does not
+ * exist.
+ */
 function selectKnown(topics: TopicView, state: GroupState | undefined, group: string): Selected[] {
   checkKnown(state, group)
   return partitionsOf(state, topics).flatMap((key) => {

@@ -1,8 +1,10 @@
 /**
- * The newest offset of each key in a compacted partition that this node leads, for deciding whether a dead letter is superseded.
+ * An index of the newest offset of each key in a compacted partition that this node leads. A redrive uses it to detect that a dead letter
+ * has been superseded by a newer record with the same key.
  *
- * An index reads the log once and then follows its end, so a redrive costs one pass and not one per letter. Its memory is bounded: it
- * covers the keys of a window of offsets, and records after the window only update those keys. A letter outside it starts a new window.
+ * An index reads the log once and then follows new records, so a redrive costs one pass over the log instead of one per dead letter. To
+ * bound its memory, an index holds only the keys of a range of offsets, its *window*. Records after the window only update those keys. A
+ * dead letter whose original is outside the window needs a new index.
  */
 import { KeyOffsets } from '../../../log/key-offsets.ts'
 import { readLastOffset } from '../../../protocol/batch-header.ts'
@@ -12,19 +14,22 @@ import { READ_STEP_BYTES } from '../../partitions/log-reads.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { decodablePortions, readLocalBatches } from '../../records/read-batches.ts'
 
-/** Keys per window, which take 30 bytes each. */
+/** The maximum number of keys in one index. Each takes 30 bytes. */
 const WINDOW_KEYS = 500_000
 
 /** The memory budget for all indexes of a node. The least recently used are dropped first. */
 const MEMORY_BYTES = 64 * 1024 * 1024
 
-/** How many full windows fit into that memory. */
+/** How many full indexes fit into `MEMORY_BYTES`. */
 export const WINDOWS_MAX = 4
 
-/** An index that is still being built is not dropped for another one within this time of its last use. Otherwise neither might finish. */
+/**
+ * An index that is still being built cannot be evicted within this time of its last use. Otherwise two indexes could keep evicting each
+ * other, and neither would finish.
+ */
 const BUILDING_MS = 5000
 
-/** An unused index is dropped after one to two of these periods. */
+/** An index is dropped after being unused for this time. The check runs at the same interval, so it can take twice as long. */
 const IDLE_MS = 10 * 60_000
 
 type IndexRuntime = Pick<Runtime, 'clock' | 'timers' | 'random'> & { readonly readMemory: ReadMemory }
@@ -35,12 +40,15 @@ export class KeyIndex {
   readonly #leaderEpoch: number
   readonly #keys: KeyOffsets
   readonly #from: number
-  /** The first record whose key did not fit. */
+  /** The end of the indexed range: the offset of the first record whose key did not fit into the index. */
   #windowEnd = Number.POSITIVE_INFINITY
   #next: number
   #isBuilt = false
 
-  /** The window includes `offset`. It starts earlier, because letters are only roughly in the order of their originals. */
+  /**
+   * Creates an index whose range includes `offset`. The range starts before `offset`, because dead letters are only roughly in the order of
+   * their original records.
+   */
   constructor(runtime: IndexRuntime, partition: Partition, offset: number, windowKeys: number) {
     this.#runtime = runtime
     this.#partition = partition
@@ -65,7 +73,7 @@ export class KeyIndex {
     return this.#next >= this.#partition.log.logEndOffset
   }
 
-  /** Also false after a leader change, which may have truncated the log. */
+  /** Whether `offset` is in the indexed range. Always false after a leader change, which may have truncated the log. */
   covers(offset: number): boolean {
     return offset >= this.#from && offset < this.#windowEnd && this.#partition.leaderEpoch === this.#leaderEpoch
   }
@@ -74,7 +82,10 @@ export class KeyIndex {
     return this.#keys.newestOf(key, 0, key.length)
   }
 
-  /** Reads to the end of the log. Returns false if `deadlineMs` (monotonic) passes first; the next call continues. */
+  /**
+   * Indexes the records up to the end of the log. Returns false if `deadlineMs` (monotonic) passes first; the next call then continues from
+   * there.
+   */
   async catchUp(deadlineMs: number): Promise<boolean> {
     const { clock, timers } = this.#runtime
     const { log } = this.#partition
@@ -95,7 +106,7 @@ export class KeyIndex {
   async #add(batch: Buffer): Promise<void> {
     for await (const records of decodablePortions(this.#runtime.readMemory, batch, { from: this.#next })) {
       for (const { key, offset } of records) {
-        // A concurrent call may have added the record meanwhile.
+        // Skip records without a key, and records that a concurrent call has already indexed.
         if (key === null || offset < this.#next) continue
         if (!this.#keys.put(key, 0, key.length, offset)) this.#windowEnd = Math.min(this.#windowEnd, offset)
         this.#next = offset + 1
@@ -113,9 +124,9 @@ interface UsedIndex {
 export class KeyIndexes {
   readonly #runtime: IndexRuntime
   readonly #windowKeys: number
-  /** Least recently used first. */
+  /** The index of each partition, least recently used first. */
   readonly #indexes = new Map<Partition, UsedIndex>()
-  /** Runs only while there are indexes. */
+  /** The timer that drops idle indexes. It runs only while there are indexes. */
   #sweep: Timer | undefined
 
   constructor(runtime: IndexRuntime, windowKeys: number = WINDOW_KEYS) {
@@ -124,7 +135,8 @@ export class KeyIndexes {
   }
 
   /**
-   * Returns an index whose window includes `offset`. It may not have caught up yet. Undefined if there is no memory for it at the moment.
+   * Returns an index whose range includes `offset`. The index may not have reached the end of the log yet. Returns undefined if a new index
+   * is needed but cannot be created now, because other indexes are still being built.
    */
   covering(partition: Partition, offset: number): KeyIndex | undefined {
     const nowMs = this.#runtime.clock.monotonic()

@@ -1,8 +1,9 @@
 /**
- * The letters of one queue in one partition of its dead-letter topic, on the coordinator of that partition.
+ * The dead letters of one queue in one partition of its dead-letter topic. Runs on the queue coordinator for that partition.
  *
- * A letter is resolved when it is finished in the queue state of (dead-letter topic, group, partition). Older clients lease and acknowledge
- * letters in the same state, so both agree. The intent of that state holds the `RedriveJournal`.
+ * A dead letter is *resolved* once it has been redriven or dropped. This is tracked by treating the dead-letter partition as a queue of the
+ * same group, in which a resolved letter is a finished job. Older clients lease and acknowledge dead letters through that same queue state,
+ * so they see the same result. The state's `intent` field stores the `RedriveJournal`.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { readLastOffset } from '../../../protocol/batch-header.ts'
@@ -25,11 +26,11 @@ export type LetterQueueDeps = Pick<NodeServices, 'readMemory'> & LogPositionsDep
 const SCANNED_OFFSETS_MAX = 10_000
 const SCANNED_BYTES_MAX = 8 * 1024 * 1024
 
-/** The number of recent requests whose retries are recognized. */
+/** How many recent requests the journal remembers, so that it can recognize their retries. */
 const RECEIPTS_MAX = 8
 
 export interface LetterQueueName {
-  /** The topic of the queue. */
+  /** The queue's source topic, as opposed to its dead-letter topic. */
   readonly topic: string
   readonly group: string
   readonly deadTopic: TopicMetadata
@@ -40,22 +41,22 @@ export interface ScanRequest {
   readonly from: number
   readonly upTo: number
   readonly maxLetters: number
-  /** The first letter may exceed it. */
+  /** Maximum total size of the returned dead letters. The first one is returned even if it is larger. */
   readonly maxBytes: number
   readonly isWanted: (letter: Letter) => boolean
 }
 
 export interface Scan {
-  /** The unresolved letters that match `isWanted`, in order. */
+  /** The dead letters that match `isWanted` and have not been redriven or dropped yet, in offset order. */
   readonly letters: readonly Letter[]
-  /** The offsets of all letters of the queue, whether they match or not. */
+  /** The offsets of all unresolved dead letters of this queue in the scanned range, whether or not they match `isWanted`. */
   readonly own: ReadonlySet<number>
   readonly from: number
   /** The first offset that was not scanned. */
   readonly upTo: number
 }
 
-/** A change of the queue state. */
+/** An atomic change to the queue state: the offsets to mark as finished, and the new redrive journal. */
 export interface Resolution {
   readonly offsets: readonly number[]
   readonly journal: RedriveJournal
@@ -74,7 +75,10 @@ export class LetterQueue {
     this.#state = state
   }
 
-  /** Rejects unless this node is the coordinator and has loaded the state. Creates nothing. */
+  /**
+   * Reads the current queue state and the log's offset range, without creating the queue. Rejects unless this node is the coordinator and
+   * has loaded the state.
+   */
   static async open(broker: LetterQueueDeps, name: LetterQueueName): Promise<LetterQueue> {
     const [state, log] = await Promise.all([
       broker.queues.coordinator.change(name.deadTopic.name, queueIdOf(name), (present) => ({ records: [], respond: () => present })),
@@ -124,7 +128,10 @@ export class LetterQueue {
     return { letters, own, from, upTo: next }
   }
 
-  /** Changes the state atomically. `decide` receives the current journal, and may throw. */
+  /**
+   * Marks offsets as finished and replaces the redrive journal, in one atomic change. `decide` receives the current journal, and may throw
+   * to abort.
+   */
   async commit(decide: (journal: RedriveJournal, isUnresolved: (offset: number) => boolean) => Resolution): Promise<void> {
     const { logStartOffset } = this.log
     this.#state = await this.#broker.queues.coordinator.change(this.name.deadTopic.name, queueIdOf(this.name), (state) => {
@@ -135,9 +142,11 @@ export class LetterQueue {
   }
 
   /**
-   * The scanned offsets that hold no letter of this queue and can be finished, assuming that `resolved` are. Otherwise they would keep the
-   * state from advancing. Other queues are not affected, because they have another group and so another state. Offsets after an unresolved
-   * letter are left for a later scan: marking them would only enlarge the state.
+   * Returns the scanned offsets that hold no dead letter of this queue, and that should be marked as finished along with `resolved`. Left
+   * unfinished, they would keep the queue's start offset from advancing.
+   *
+   * Marking them does not affect other groups, which have their own queue state. Offsets after an unresolved dead letter are left for a
+   * later scan, because marking them now would only enlarge the state.
    */
   strayOffsets({ own, from, upTo }: Scan, resolved: readonly number[]): number[] {
     const state = this.#state
@@ -157,13 +166,16 @@ export class LetterQueue {
     for await (const records of decodablePortions(this.#broker.readMemory, batch, { from, upTo })) yield* records
   }
 
-  /** The truncated dead-letter topic names of two topics can be equal. Those queues share a state if they have the same group. */
+  /**
+   * Whether the dead letters of `topic` are tracked in this queue state. Long topic names are truncated in the name of the dead-letter
+   * topic, so the queues of one group on two topics can share a dead-letter topic and its state.
+   */
   #canOwn(topic: string): boolean {
     return topic === this.name.topic || deadLetterTopics(topic, this.name.group).includes(this.name.deadTopic.name)
   }
 }
 
-/** How many letters earlier attempts of the request have resolved. */
+/** How many dead letters were already redriven or dropped by earlier attempts of the request. */
 export function resolvedBy({ receipts }: RedriveJournal, requestId: string): number {
   return receipts.find((receipt) => receipt.requestId === requestId)?.count ?? 0
 }

@@ -1,9 +1,9 @@
 /**
- * The part of a redrive that runs on the leader of the destination partition, which has the original records.
+ * The part of a redrive that runs on the leader of the destination partition, which has the dead letters' original records.
  *
- * In a compacted topic a letter may be redriven only if its original is still in the log and no later record has its key. The first
- * condition covers a key whose tombstone has been compacted away, because compaction removes the original before the tombstone. So the
- * original is always read after the key index has caught up.
+ * In a compacted topic, a dead letter may be redriven only if its original is still in the log and no later record has the same key. The
+ * first condition detects a deleted key even after its tombstone is gone, because compaction removes the original before the tombstone. For
+ * this to hold, the original is always read after the key index has reached the end of the log.
  */
 import { createHash } from 'node:crypto'
 import { readLastOffset } from '../../../protocol/batch-header.ts'
@@ -23,13 +23,13 @@ import { type KeyIndex, KeyIndexes } from './key-index.ts'
 
 export type OriginalsDeps = Pick<NodeServices, 'onStop' | 'readMemory'> & AppendDeps
 
-/** The operations of this file on another node. */
+/** The operations of `Originals` on another node. */
 export interface RemoteOriginals {
   inspectOriginals(request: InspectRequest): Promise<Inspection>
   appendRedriven(request: AppendRequest): Promise<void>
 }
 
-/** Time for reading the key index in one call, and again for reading the originals. */
+/** The time limit for updating the key index in one call. Reading the original records has a separate limit of the same length. */
 const STEP_MS = 1000
 
 /** How long the replicas may take to acknowledge a batch. */
@@ -47,16 +47,20 @@ export interface InspectRequest extends Destination {
 }
 
 export interface Original {
-  /** `unverifiable`: retention has deleted the offset, or it holds another record. */
+  /**
+   * The status of a dead letter's original record. `current`: it is still valid. `superseded`: a later record has the same key, or
+   * compaction has removed it. `unverifiable`: the offset is outside the log, for example because of retention, or holds a different
+   * record.
+   */
   readonly state: 'current' | 'superseded' | 'unverifiable'
-  /** Undefined: the original was not found. */
+  /** The position (`<partition>-<offset>`) of the record before its first redrive. Undefined if the original was not found. */
   readonly first?: string | undefined
   readonly redriven: number
 }
 
 export interface Inspection {
   readonly highWatermark: number
-  /** Results for the first claims, in order. The remaining claims need another call. */
+  /** One result per entry of the request's `claims`, in order. If the list is shorter, the remaining entries need another call. */
   readonly originals: readonly Original[]
 }
 
@@ -65,7 +69,7 @@ export interface AppendRequest extends Destination {
   readonly originOffsets: readonly number[]
 }
 
-/** Identifies the content of a record, which a dead letter shares with its original. */
+/** A hash of a record's key, value and application headers. A dead letter has the same hash as its original. */
 export function digestOf({ key, value, headers }: RecordView): Buffer {
   const parts = [key, value, ...applicationHeaders(headers).flatMap(([name, bytes]) => [Buffer.from(name), bytes])]
   const hash = createHash('sha256').update(`${parts.map((part) => part?.length ?? -1).join()};`)
@@ -110,7 +114,10 @@ export class Originals {
     return { highWatermark, originals }
   }
 
-  /** Resolves when the batch is committed. Rejects with `BUSY`, and writes nothing, if a key has changed since `inspect`. */
+  /**
+   * Appends a batch of redriven records, and resolves when it is committed. In a compacted topic, rejects with `BUSY` and writes nothing if
+   * one of the keys has been written since `inspect`.
+   */
   async append(context: RequestContext, request: AppendRequest): Promise<void> {
     const { topic, topicId, batch, originOffsets } = request
     try {
@@ -122,7 +129,7 @@ export class Originals {
         const keys = await this.#read(partition, originOffsets, Number.POSITIVE_INFINITY, ({ key }) => key && Buffer.from(key))
         const deadlineMs = this.#deadline()
         while (!index.isCurrent) if (!(await index.catchUp(deadlineMs))) throw keysChanged(request)
-        // Nothing is awaited between here and the append, so no producer can write in between.
+        // Nothing is awaited between this check and the append, so no producer can write one of the keys in between.
         for (const [offset, key] of keys) if (!key || !index.covers(offset) || index.newestOf(key) !== offset) throw keysChanged(request)
       }
     } catch (error) {
@@ -132,7 +139,10 @@ export class Originals {
     await produceLocally(context, this.#broker, { acks: 'all', timeoutMs: APPEND_TIMEOUT_MS, isFromNode: true, partitions })
   }
 
-  /** Returns an index that covers the first offset and has reached the end of the log, or undefined if that takes longer than `STEP_MS`. */
+  /**
+   * Returns a key index that covers the first offset and has reached the end of the log. Returns undefined if no index is available, or if
+   * catching up takes longer than `STEP_MS`.
+   */
   async #currentIndex(partition: Partition, [first = 0]: readonly number[]): Promise<KeyIndex | undefined> {
     const index = this.#indexes.covering(partition, first)
     if (index === undefined) await sleep(STEP_MS, this.#broker.runtime.timers, undefined)
@@ -140,7 +150,8 @@ export class Originals {
   }
 
   /**
-   * Reads the offsets in the given order until the deadline, but at least one. An offset maps to undefined if the log has no such record.
+   * Reads the records at `offsets` in the given order. Stops at the deadline, but reads at least one. An offset maps to undefined if the
+   * log has no such record.
    */
   async #read<Result>(
     partition: Partition,

@@ -1,9 +1,9 @@
-/** One page of a list, redrive or drop: its request, its result and its token. */
+/** Listing, redriving and dropping dead letters are paginated. This file defines the request, result and page token of one page. */
 import type { RecordView } from '../../../protocol/batch-reader.ts'
 import type { DeadLetterOrigin, SkipReason } from '../../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 
-/** Maximum number of letters in a page. */
+/** Maximum number of dead letters in a page. */
 export const PAGE_SIZE_MAX = 1000
 
 export interface LetterFilter {
@@ -15,17 +15,17 @@ export interface LetterFilter {
 
 export interface PageRequest {
   readonly action: 'list' | 'redrive' | 'drop'
-  /** The topic of the queue. */
+  /** The queue's source topic, as opposed to its dead-letter topic. */
   readonly topic: string
   readonly group: string
   readonly filter: LetterFilter
-  /** Empty for the first page. */
+  /** The token of the page to process, from an earlier response. Empty for the first page. */
   readonly pageToken: string
-  /** 0 means `PAGE_SIZE_MAX`. */
+  /** Maximum number of dead letters in this page. 0 selects `PAGE_SIZE_MAX`. */
   readonly pageSize: number
-  /** Always true for `list`. */
+  /** If true, nothing is changed. Always true for `list`. */
   readonly isDryRun: boolean
-  /** How much of each letter the page returns. */
+  /** How much of each dead letter the response includes: nothing, the record without its value and headers, or the full record. */
   readonly detail: 'none' | 'keys' | 'full'
   /** Idempotency key. Empty if the caller never retries. */
   readonly requestId: string
@@ -58,10 +58,10 @@ export interface SkippedLetter {
 export interface Page {
   readonly letters: readonly ListedLetter[]
   readonly count: number
-  /** Only for `list`. */
+  /** The number of dead letters in this page for each failure reason. Set only for `list`. */
   readonly reasons: readonly { readonly reason: string; readonly count: number }[]
   readonly skipped: readonly SkippedLetter[]
-  /** Empty after the last page. */
+  /** The token of the next page. Empty if this is the last page. */
   readonly nextPageToken: string
   readonly samePageToken: string
 }
@@ -74,9 +74,12 @@ export interface Cursor {
   readonly topicId: string
   readonly partition: number
   readonly offset: number
-  /** The high watermark at the first page of the partition. Letters that fail again arrive after it, so a redrive terminates. */
+  /**
+   * The offset at which paging through this partition ends: its high watermark when its first page was read. Redriven jobs that fail again
+   * are written after this offset, so a redrive always terminates.
+   */
   readonly endOffset?: number | undefined
-  /** An upper bound for the end of the page. */
+  /** If set, the page ends at or before this offset (exclusive). */
   readonly stopOffset?: number | undefined
 }
 

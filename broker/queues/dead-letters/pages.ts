@@ -1,4 +1,7 @@
-/** Runs pages on the coordinator of a dead-letter partition. Pages that change the same partition run one after the other. */
+/**
+ * Executes one page of a dead-letter list, redrive or drop request, on the coordinator of the dead-letter partition. Pages that change the
+ * same partition run one after the other.
+ */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -13,19 +16,21 @@ import { Redrive } from './redrive.ts'
 
 export type PagesDeps = PlanDeps & LetterQueueDeps
 
-/** Maximum number of running and waiting pages on one node. Each holds its letters in memory. */
+/** Maximum number of page requests that are running or queued on one node. Each holds its dead letters in memory. */
 const PAGES_MAX = 32
 
-/** Bytes of letters per page: well below the 4 MiB that any gRPC client accepts. */
+/** Maximum total size of the dead letters in one page. It is well below 4 MiB, the default message limit of gRPC clients. */
 const PAGE_BYTES = 2 * 1024 * 1024
 
-/** Even a small page scans this many letters, so that it gets past skipped ones. */
+/**
+ * A page scans up to this many dead letters even if its page size is smaller, so that it can advance past letters that have to be skipped.
+ */
 const LOOKAHEAD_MIN = 100
 
 export interface PageResult extends Pick<Page, 'letters' | 'count' | 'reasons' | 'skipped'> {
   /** Where the next page starts. */
   readonly upTo: number
-  /** See `Cursor`. */
+  /** The offset at which paging through this partition ends. See `Cursor.endOffset`. */
   readonly endOffset: number
 }
 
@@ -43,7 +48,7 @@ export class DeadLetterPages {
     this.originals = new Originals(broker)
   }
 
-  /** One instance per node, shared by its gRPC and HTTP listeners. */
+  /** Returns the node's only instance, which its gRPC and HTTP listeners share. */
   static of(broker: PagesDeps): DeadLetterPages {
     const pages = instances.get(broker) ?? new DeadLetterPages(broker)
     instances.set(broker, pages)
@@ -128,7 +133,8 @@ export class DeadLetterPages {
       if (offsets.length > 0) await queue.commit((journal) => ({ offsets, journal: withReceipt(journal, requestId, dropped.length) }))
     } catch (error) {
       if (!hasChanged) throw error
-      // A forwarding node would treat the original error as proof that nothing changed. The retry reports the original error.
+      // Some batches were already written, so report an indeterminate outcome. A forwarding node would take the original error as proof
+      // that nothing changed. If the cause persists, the retry reports the original error.
       const { message, retryAfterMs } = TidemarkError.from(error)
       throw new TidemarkError('UNAVAILABLE', `the page was redriven only in part: ${message}`, { retryAfterMs, outcome: 'indeterminate' })
     }

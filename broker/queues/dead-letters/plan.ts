@@ -1,4 +1,7 @@
-/** Decides what a page does with its letters: which it accepts, which it skips, and which batches a redrive writes. Changes nothing. */
+/**
+ * Plans one page of a dead-letter request: which dead letters to process, which to skip, and which batches a redrive writes. Planning
+ * changes nothing.
+ */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { BatchBuilder } from '../../../protocol/batch-builder.ts'
 import { compressToFit } from '../../../protocol/batch-rewrite.ts'
@@ -30,16 +33,16 @@ export interface PlanParts {
 }
 
 export interface AcceptedLetter extends Letter {
-  /** The verified history, unlike `origin.history`. */
+  /** The record's redrive history after verification. `origin.history` has the unverified values from the headers. */
   readonly history: RedriveHistory
 }
 
 export interface PlannedBatch {
   readonly partition: number
-  /** The high watermark of the partition before the batch is sent. */
+  /** The partition's high watermark before the batch is sent. Recovery after a crash searches for the batch from this offset. */
   readonly searchFrom: number
   readonly letters: readonly Letter[]
-  /** The producer id and sequence are not set yet. */
+  /** The encoded record batch. Its producer id and sequence number are not set yet. */
   readonly batch: Buffer
 }
 
@@ -47,7 +50,7 @@ export interface Plan {
   readonly accepted: AcceptedLetter[]
   readonly skipped: SkippedLetter[]
   readonly batches: PlannedBatch[]
-  /** The offset of the first letter that is left for the next page. Undefined: the plan covers all letters. */
+  /** The offset of the first dead letter that is left for the next page. Undefined if the plan covers all given dead letters. */
   cutOffset: number | undefined
 }
 
@@ -58,7 +61,10 @@ export interface PlanRequest {
   readonly isLeased: (letter: Letter) => boolean
 }
 
-/** For a list or a drop. `source` is undefined if the topic was deleted, or if the caller does not need the history of the letters. */
+/**
+ * Plans a page of a list or drop request. `source` is the queue's topic. It is undefined if the topic was deleted, or if the caller does
+ * not need the redrive history of the dead letters.
+ */
 export async function planSelection(parts: PlanParts, source: TopicMetadata | undefined, request: PlanRequest): Promise<Plan> {
   const plan: Plan = { accepted: [], skipped: [], batches: [], cutOffset: undefined }
   const needsOriginal = ({ record, origin }: Letter): boolean =>
@@ -114,7 +120,7 @@ interface OpenBatch {
   readonly searchFrom: number
   readonly letters: Letter[]
   readonly builder: BatchBuilder
-  /** Set if the batch's only record is too large uncompressed. */
+  /** The compressed batch. Set only if the batch has a single record that exceeds the size limit when uncompressed. */
   readonly compressed: Buffer | undefined
 }
 
@@ -156,12 +162,18 @@ class Packer {
 }
 
 interface Inspected {
-  /** Omits the letters that need no original, and those that the leaders did not reach within their time limit. */
+  /**
+   * The status of each dead letter's original record. Omits letters whose original is not needed, and those that the partition leader did
+   * not check within its time limit.
+   */
   readonly originals: ReadonlyMap<Letter, Original>
   readonly highWatermarks: ReadonlyMap<number, number>
 }
 
-/** Calls the leaders of the first few partitions that the letters came from. */
+/**
+ * Requests the status of the dead letters' original records from the leaders of their source partitions. Only the first few partitions are
+ * queried; the others are left for a later page.
+ */
 async function inspect(
   { broker, originals }: PlanParts,
   source: TopicMetadata,
@@ -188,11 +200,12 @@ async function inspect(
 }
 
 /**
- * The headers are trusted only in a letter that a node wrote. For other letters, the history comes from the original record, if it matches.
+ * Returns a dead letter's redrive history. Its headers are trusted only if a node wrote the letter. Otherwise the history comes from the
+ * original record, provided that the content matches.
  */
 function historyOf({ record, origin }: Letter, original: Original | undefined, source: TopicMetadata | undefined): RedriveHistory {
   if (record.isFromNode !== true) return original === undefined ? NO_HISTORY : { first: original.first, redriven: original.redriven }
-  // In a recreated topic, the same offset belongs to another record.
+  // If the topic was recreated, omit the record's first position, because that offset now belongs to another record.
   return origin.topicId === source?.topicId ? origin.history : { ...origin.history, first: undefined }
 }
 

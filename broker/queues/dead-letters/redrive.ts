@@ -1,14 +1,14 @@
 /**
- * Writes the batches of a redrive so that each letter is written once.
+ * Writes the batches of a redrive so that each dead letter is written exactly once.
  *
  * ```
- * begin    the letters, the producer id and the sequence of the batch are committed to the journal
+ * begin    the letters' offsets and the batch's producer id and sequence are committed to the journal
  * append   the batch is committed in the destination partition
- * resolve  the letters are finished and the journal entry is removed, in one change
+ * resolve  the letters are marked as finished and the journal entry is removed, in one change
  * ```
- * If a node fails in between, the next redrive or drop of the partition completes the entry first. It searches the destination for the
- * batch, because a partition forgets a producer after a day. If the batch is not there, it is sent again with the same producer id and
- * sequence, which the leader deduplicates against an attempt that is still in flight.
+ * If a node fails between these steps, the next redrive or drop on the partition first completes the journal entry. It searches the
+ * destination log for the batch, because a partition's producer state expires after a day. If the batch is not there, it is sent again with
+ * the same producer id and sequence, so that the leader can deduplicate it against an attempt that is still in flight.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
@@ -23,14 +23,15 @@ import { type LetterQueue, withReceipt } from './letter-queue.ts'
 import { APPEND_TIMEOUT_MS, type AppendRequest } from './originals.ts'
 import { type PlannedBatch, type PlanParts, planRedrive } from './plan.ts'
 
-/** How long one page searches for a pending batch. The next page continues. */
+/** How long one request searches the destination log for the batch of an interrupted redrive. The next request continues the search. */
 const SEARCH_MS = 2000
 
-/** The leader's additional time for checking keys and responding. */
+/** Added to the append timeout, to give the leader time to check keys and respond. */
 const RESPONSE_MS = 5000
 
 /**
- * Errors which mean that the destination has changed since the batch was planned, and does not contain it. The batch must be planned again.
+ * Errors which mean that the batch was not written because the destination has changed since the batch was planned. The batch must be
+ * planned again.
  */
 const OUTDATED: ReadonlySet<ErrorCode> = new Set(['RECORD_TOO_LARGE', 'OUT_OF_ORDER_SEQUENCE'])
 
@@ -43,7 +44,7 @@ export class Redrive {
     this.#queue = queue
   }
 
-  /** Writes the batch with the permissions of the caller, and resolves its letters. */
+  /** Writes the batch with the caller's permissions, and marks its dead letters as resolved. */
   async write(context: RequestContext, source: TopicMetadata, requestId: string, planned: PlannedBatch): Promise<void> {
     const { partition, searchFrom, letters } = planned
     const { topicId } = source
@@ -58,7 +59,8 @@ export class Redrive {
         appendError = error
         if (error !== undefined) throw error
       } catch (error) {
-        // The producer id and sequence may be in the journal, so the producer pool must not reuse them for another batch.
+        // Report an indeterminate outcome, so that the producer pool does not reuse this producer id and sequence for another batch. They
+        // may already be in the journal.
         throw withOutcome(TidemarkError.from(error), 'indeterminate')
       }
     }).catch((error: unknown) => {
@@ -66,7 +68,10 @@ export class Redrive {
     })
   }
 
-  /** Completes the pending batch of the journal, if there is one. Returns false if that needs another call. */
+  /**
+   * Completes the batch that an interrupted redrive left in the journal, if there is one. Returns false if another call is needed to finish
+   * it.
+   */
   async recover(): Promise<boolean> {
     const { pending } = this.#queue.journal
     if (pending === undefined) return true
@@ -78,7 +83,10 @@ export class Redrive {
     return count !== undefined
   }
 
-  /** Journals the batch, after checking that no other coordinator has changed its letters since it was planned. */
+  /**
+   * Stores the batch in the journal as pending. Throws `BUSY` if another batch is pending, or if another coordinator has resolved any of
+   * its dead letters since it was planned.
+   */
   #begin(pending: PendingRedrive): Promise<void> {
     return this.#queue.commit((journal, isUnresolved) => {
       if (journal.pending !== undefined || !pending.offsets.every(isUnresolved))
@@ -87,7 +95,10 @@ export class Redrive {
     })
   }
 
-  /** Resolves the first `count` letters of the batch. The others stay unresolved. */
+  /**
+   * Marks the batch's first `count` dead letters as resolved, and removes the batch from the journal. Its other dead letters stay
+   * unresolved.
+   */
   #resolve(pending: PendingRedrive, count: number): Promise<void> {
     return this.#queue.commit((journal) => {
       if (!isSameBatch(journal.pending, pending)) return { offsets: [], journal }
@@ -98,7 +109,10 @@ export class Redrive {
     })
   }
 
-  /** Resolves with the error if this attempt has certainly written nothing. Rejects if it may have. */
+  /**
+   * Appends the batch to the destination partition. Resolves with undefined on success, or with the error if nothing was written. Rejects
+   * if the outcome is unknown.
+   */
   async #append(
     context: RequestContext,
     source: TopicMetadata,
@@ -110,7 +124,7 @@ export class Redrive {
     const originOffsets = letters.map(({ origin }) => origin.offset)
     const request: AppendRequest = { topic: source.name, topicId, partition, batch, originOffsets }
     try {
-      // Without `isForwarded`: the page may have been forwarded, but this is a call of its own.
+      // Do not pass on `isForwarded` from the context: the page request may have been forwarded, but this append is a separate call.
       await broker.router.toLeader({ access: context.access, clientId: context.clientId }, request, {
         kind: 'write',
         permissions: [['write', 'topic', source.name]],
@@ -127,7 +141,8 @@ export class Redrive {
   }
 
   /**
-   * Returns how many letters of the batch the destination contains. If the search times out, it stores its position and returns undefined.
+   * Searches the destination partition for the pending batch. Returns the number of records in it, or 0 if it is not there. If the search
+   * times out, stores its position in the journal and returns undefined.
    */
   async #search(source: TopicMetadata, pending: PendingRedrive): Promise<number | undefined> {
     const { broker } = this.#parts
@@ -157,9 +172,10 @@ export class Redrive {
   }
 
   /**
-   * Resends the batch, or a prefix of it, and resolves with the number of letters written. Resolves with 0 if the batch cannot be rebuilt,
-   * for example because a key has changed, and with undefined if the leader needs more time. Uses the node's own permissions, because the
-   * batch was authorized before it was journaled.
+   * Resends the pending batch, or a prefix of it, and resolves with the number of dead letters written. Resolves with 0 if the batch cannot
+   * be rebuilt, for example because a key has changed, and with undefined if the leader needs more time.
+   *
+   * Uses the node's own permissions, because the batch was authorized before it was stored in the journal.
    */
   async #resend(source: TopicMetadata, pending: PendingRedrive): Promise<number | undefined> {
     const { offsets } = pending
@@ -181,7 +197,7 @@ export class Redrive {
     throw appendError
   }
 
-  /** Undefined if the topic was deleted. */
+  /** Returns the topic that the pending batch is written to, or undefined if the topic was deleted. */
   async #destinationOf({ topicId }: PendingRedrive): Promise<TopicMetadata | undefined> {
     const { view, catchUp } = this.#parts.broker
     if (topicById(view.image, topicId) === undefined && !(await catchUp.sync()))

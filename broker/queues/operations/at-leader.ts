@@ -1,6 +1,6 @@
 /**
- * Operations that only the leader of a partition can run, for clients that cannot follow a leader hint. Each is routed to the leader and
- * retried for the duration of a failover.
+ * Routes operations that only a partition's leader can run, on behalf of clients that cannot follow a redirect to the leader. Each
+ * operation is retried for as long as a failover takes.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { authorize, type Permission } from '../../access/access.ts'
@@ -35,7 +35,7 @@ export interface RemotePeek {
 /** Timeout of one attempt on another node. */
 const TIMEOUT_MS = 10_000
 
-/** An empty response within this time means that the leader ended the long poll itself. */
+/** A long poll that returns no jobs in less than this time was ended deliberately by the leader, and is not repeated. */
 const WAITED_MIN_MS = 1000
 
 export async function peekJobsAtLeader(context: RequestContext, broker: AtLeaderDeps, request: PeekRequest): Promise<readonly PeekedJob[]> {
@@ -62,7 +62,7 @@ export async function workAtLeader(context: RequestContext, broker: AtLeaderDeps
   const untilMs = startedMs + (isLongPoll ? Math.min(request.maxWaitMs, broker.config.limits.fetchMaxWaitMs) : 0)
   let sentMs = startedMs
   let response = await routeWork(context, broker, request)
-  // A forwarded request waits only briefly, so one long poll takes several of them.
+  // A long poll that is forwarded to another node waits only briefly, so repeat it until the client's wait time has passed.
   const hasWaited = (): boolean => clock.monotonic() - sentMs >= WAITED_MIN_MS
   while (response.jobs.length === 0 && hasWaited() && !context.signal.aborted && clock.monotonic() < untilMs) {
     sentMs = clock.monotonic()
@@ -73,7 +73,7 @@ export async function workAtLeader(context: RequestContext, broker: AtLeaderDeps
   return response
 }
 
-/** One result per entry, in order. */
+/** Looks up offsets on the partitions' leaders. Returns one result per entry, in request order. */
 export function listOffsetsAtLeaders(
   context: RequestContext,
   broker: AtLeaderDeps,
@@ -88,8 +88,8 @@ export function listOffsetsAtLeaders(
 }
 
 /**
- * Looks up the offsets on this node first, which also validates the request. Partitions with another leader get a retriable error there,
- * and are then forwarded.
+ * Looks up the offsets on this node first, which also validates the request. That lookup returns a retriable error for partitions that
+ * another node leads, and those are then forwarded to their leaders.
  */
 async function findOffsetsAtLeaders(
   context: RequestContext,
@@ -121,12 +121,15 @@ async function findOffsetsAtLeaders(
     const [left] = unresolved()
     if (left !== undefined) throw left.error
   }
-  // When the retries are exhausted, the results have the last error of each partition.
+  // Ignore the final rejection: when the retries are exhausted, `results` has the last error of each partition.
   await router.retry(context, router.failoverMs, attempt).catch(() => {})
   return results
 }
 
-/** A node that has no replica of a topic reports a partition that does not exist as an unknown topic. */
+/**
+ * Replaces `UNKNOWN_TOPIC` with `UNKNOWN_PARTITION` if the topic exists but the partition does not. The local lookup confuses the two on a
+ * node that has no replica of the topic.
+ */
 function withExactError({ view }: AtLeaderDeps, result: ListOffsetsResult): ListOffsetsResult {
   const { topic, partition, error } = result
   const known = view.image.topics.get(topic)?.partitions
@@ -138,7 +141,10 @@ function failedLookup({ topic, partition }: ListOffsetsPartition, error: Tidemar
   return { topic, partition, error, found: undefined, leaderEpoch: undefined }
 }
 
-/** Authorization comes first, so that an error does not reveal whether the topic exists. */
+/**
+ * Authorizes the caller, and then loads the topic's metadata and the queue subsystem. Authorization comes first, so that an error does not
+ * reveal whether the topic exists.
+ */
 async function prepareQueueCall(
   { access }: RequestContext,
   broker: AtLeaderDeps,

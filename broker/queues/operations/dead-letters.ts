@@ -47,7 +47,7 @@ export async function deadLetterPage(context: RequestContext, broker: DeadLetter
   }
   const cursor = start ?? { topicId: deadTopic.topicId, partition: 0, offset: 0 }
   const name = { topic, group, deadTopic, partition: cursor.partition }
-  // The router retries too, so there is always an idempotency key.
+  // Generate an idempotency key if the client sent none, because the router may retry the request too.
   const requestId = given.requestId || broker.runtime.random.bytes(12).toString('base64url')
   const request = { ...given, pageToken: encodeCursor(cursor), requestId }
   return broker.router.toLeader(context, await broker.queues.coordinatorOf(queueIdOf(name)), {
@@ -65,7 +65,7 @@ export async function deadLetterPage(context: RequestContext, broker: DeadLetter
   })
 }
 
-/** The permissions besides `read` on the dead-letter topic. */
+/** The permissions that the request needs in addition to `read` on the dead-letter topic. */
 function queuePermissions({ action, topic, group, isDryRun }: PageRequest): Permission[] {
   const onGroup: Permission = [action === 'list' ? 'describe' : 'read', 'group', group]
   return action === 'redrive' && !isDryRun ? [onGroup, ['write', 'topic', topic]] : [onGroup]
@@ -79,7 +79,10 @@ function validate({ topic, group, requestId, isDryRun, detail }: PageRequest): v
   if (!isDryRun && detail !== 'none') throw invalidRequest('include_letters requires dry_run')
 }
 
-/** The dead-letter topics of the queue that exist. The first page updates the metadata, because a topic may just have been created. */
+/**
+ * Returns the queue's existing dead-letter topics. For the first page, the metadata is refreshed first, because a topic may have just been
+ * created.
+ */
 async function findDeadTopics(
   { view, catchUp }: DeadLetterOperationDeps,
   { topic, group }: PageRequest,

@@ -15,7 +15,10 @@ export type DeleteAnyGroupDeps = GroupsDeps &
     readonly lazyShares: LazyCoordinator<ShareGroups>
   }
 
-/** Returns one result per distinct name. A name that both a consumer group and a share group have is rejected: see `deleteShareGroups`. */
+/**
+ * Deletes consumer groups and share groups, and returns one result per distinct name. A name that belongs to both a consumer group and a
+ * share group is rejected as ambiguous: see `deleteShareGroups`.
+ */
 export async function deleteGroupsOfAnyType(
   context: RequestContext,
   broker: DeleteAnyGroupDeps,
@@ -30,7 +33,7 @@ export async function deleteGroupsOfAnyType(
   return [...shareResults, ...(await deleteGroups(context, broker, others))]
 }
 
-/** Loads the share group and queue modules only if the cluster uses them. */
+/** Deletes those of `groups` that are share groups. Loads the share group and queue modules only if the cluster uses them. */
 async function deleteAnyShareGroups(
   context: RequestContext,
   broker: DeleteAnyGroupDeps,

@@ -32,7 +32,10 @@ export interface QueueDescription extends Pick<QueueSummary, 'totals' | 'warning
   readonly group: string
   readonly topic: string
   readonly partition: number
-  /** Set if the partition leader did not respond. `ready` then excludes the records that have not been scanned. */
+  /**
+   * The error, if the offset lookup on the partition leader failed. `ready` then counts only the records that the queue has already
+   * scanned.
+   */
   readonly error: TidemarkError | undefined
   readonly ready: number
   readonly delayed: number
@@ -42,13 +45,13 @@ export interface QueueDescription extends Pick<QueueSummary, 'totals' | 'warning
   /** The age of the oldest unfinished job, or 0 if there is none. */
   readonly oldestAgeMs: number
   readonly isPaused: boolean
-  /** False: no worker has requested jobs of this partition yet. */
+  /** Whether any worker has requested jobs from this partition yet. */
   readonly isStarted: boolean
 }
 
 /**
- * An empty name matches all queues that the caller is authorized to describe. Rejects with a retriable error while a coordinator is down or
- * loading.
+ * Describes the queues of a group on a topic, with one entry per partition. An empty `group` or `topic` matches all that the caller is
+ * authorized to describe. Rejects with a retriable error while a coordinator is down or loading.
  */
 export async function describeQueues(
   { access }: RequestContext,
@@ -68,7 +71,9 @@ export async function describeQueues(
   return (await describe(broker, allowed)).filter((queue) => isVisible(queue.topic))
 }
 
-/** Adds the offsets and timestamps from the partition leaders. Omits the queues of deleted topics. */
+/**
+ * Completes the coordinators' queue summaries with offsets and timestamps from the partition leaders. Omits the queues of deleted topics.
+ */
 export async function describe(broker: DescribeQueuesDeps, queues: readonly PartitionSummary[]): Promise<QueueDescription[]> {
   const { topicNamesById } = broker.view.image
   const named = queues.flatMap((queue) => {
@@ -111,7 +116,10 @@ export interface PeekedJob extends TrackedJob {
   readonly record: RecordView
 }
 
-/** Must run on the partition leader, which has the records. */
+/**
+ * Returns the oldest unfinished jobs of a queue with their records, without leasing them. Must run on the partition leader, which has the
+ * records.
+ */
 export async function peekJobs(
   context: RequestContext,
   broker: DescribeQueuesDeps,
@@ -151,7 +159,10 @@ export async function peekJobs(
   return peeked
 }
 
-/** The tracked jobs with their records, followed by the records from `nextOffset` on, as far as they fit into memory. */
+/**
+ * Reads the records of the coordinator's jobs, followed by the unscanned records from `nextOffset` on. Stops early if the read memory
+ * budget is exhausted.
+ */
 async function readJobs(reader: RecordReader, jobs: readonly TrackedJob[], nextOffset: number, max: number): Promise<PeekedJob[]> {
   const offsets = jobs.map(({ offset }) => offset).sort((a, b) => a - b)
   const { records, upTo } = await reader.at(offsets, PEEKED_BYTES, true)

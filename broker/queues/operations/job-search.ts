@@ -1,8 +1,9 @@
 /**
- * Leases jobs from whichever partitions of a topic have some, for one request of a worker that does not know the leaders.
+ * Serves one request of a worker that does not know the partition leaders, by leasing jobs from whichever partitions of the topic have
+ * some.
  *
- * A lease starts at the leader, not when the worker receives its response. So a slow or unresponsive leader must not delay jobs that other
- * partitions have already returned, and the worker is given the remaining lease time.
+ * A lease starts on the leader, before the worker receives the response. A slow or unresponsive leader must therefore not delay jobs that
+ * other partitions have already returned. The response reports the lease time that remains.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { memoryOf } from '../../../protocol/record-scanner.ts'
@@ -14,11 +15,14 @@ import type { DeliveredJob, JobResponse } from '../job-request.ts'
 /** If a partition has not responded within this time, the search continues with the next one. */
 const SLOW_MS = 250
 
-/** Leased jobs wait for those of other partitions for at most `HOLD_MAX_MS`, and for at most `HOLD_SHARE` of their lease. */
+/**
+ * How long leased jobs may be held back while other partitions are searched: at most `HOLD_MAX_MS`, and at most the fraction `HOLD_SHARE`
+ * of their lease.
+ */
 const HOLD_MAX_MS = 1000
 const HOLD_SHARE = 0.1
 
-/** The search ends once the jobs take this much memory. */
+/** The search ends once the collected jobs use this much memory. */
 const HELD_BYTES_MAX = 8 * 1024 * 1024
 
 export interface ReceivedJob extends DeliveredJob {
@@ -29,8 +33,8 @@ export interface ReceivedJob extends DeliveredJob {
 
 export interface JobSource {
   /**
-   * Sends one request to the leader. With `retry`, it is retried through a failover. `sentMs` (monotonic) is the start of the attempt that
-   * got the response.
+   * Requests jobs from the partition's leader. If `retry` is true, the request is retried during a failover. `sentMs` is the monotonic time
+   * at which the successful attempt was sent.
    */
   lease(partition: number, request: LeaseAttempt): Promise<{ readonly response: JobResponse; readonly sentMs: number }>
   /** Releases jobs that will not be delivered to the worker. Never rejects. */
@@ -60,7 +64,7 @@ export class JobSearch {
   readonly #ended = createDeferred<void>()
   #holdTimer: Timer | undefined
   #error: TidemarkError | undefined
-  /** Long polls in progress. */
+  /** The number of long polls in progress. */
   #pollCount = 0
 
   constructor(runtime: Pick<Runtime, 'clock' | 'timers'>, source: JobSource, max: number) {
@@ -73,7 +77,10 @@ export class JobSearch {
     return this.#over.signal.aborted
   }
 
-  /** Collects the jobs that are ready, and ends the search if there are any. Resolves with the partitions that could not respond. */
+  /**
+   * Requests jobs from each partition without long-polling, and ends the search if any were found. Resolves with the partitions that failed
+   * with a retriable error.
+   */
   async sweep(partitions: readonly number[]): Promise<readonly number[]> {
     const failed: number[] = []
     const requests: Promise<void>[] = []
@@ -90,7 +97,7 @@ export class JobSearch {
     return failed
   }
 
-  /** Long-polls a partition. The search ends with the first jobs or error, or when all polls are over. */
+  /** Long-polls one partition. The whole search ends as soon as any poll returns jobs or fails, or when all polls have timed out. */
   async poll(partition: number, untilMs: number): Promise<void> {
     this.#pollCount++
     try {
@@ -102,14 +109,17 @@ export class JobSearch {
     if (--this.#pollCount === 0 || this.#held.length > 0) this.end()
   }
 
-  /** Jobs that arrive from now on are released. */
+  /** Ends the search. Jobs that arrive afterwards are released. */
   end(): void {
     this.#holdTimer?.cancel()
     this.#over.abort()
     this.#ended.resolve()
   }
 
-  /** Resolves when the search is over, with the jobs whose lease has not expired. Rejects only if there are none. */
+  /**
+   * Resolves when the search has ended, with the collected jobs whose leases have not expired. If the search failed, rejects only if it
+   * collected no jobs.
+   */
   async result(): Promise<readonly ReceivedJob[]> {
     await this.#ended.promise
     const nowMs = this.#runtime.clock.monotonic()
@@ -119,14 +129,15 @@ export class JobSearch {
   }
 
   async #lease(partition: number, untilMs: number, retry: boolean): Promise<void> {
-    // The coordinator treats a request for one job as isolated, so request at least two unless the worker wants only one.
+    // Request at least two jobs, unless the worker wants only one. After a request for a single job, the coordinator assumes that the
+    // worker runs nothing else, and blames that job if its lease expires.
     const max = Math.max(this.#max - this.#held.length, Math.min(this.#max, 2))
     const { response, sentMs } = await this.#source.lease(partition, { max, untilMs, retry, signal: this.#over.signal })
     const nowMs = this.#runtime.clock.monotonic()
     const live = response.jobs
       .map((job) => ({ ...job, partition, warning: response.warning, expiresMs: sentMs + response.waitedMs + job.leaseMs }))
       .filter(({ expiresMs }) => expiresMs > nowMs)
-    // A suspect is the only job in its response, and must be the only one in the result.
+    // A job that is suspected of crashing workers must be delivered alone, so release the jobs collected so far.
     const isSuspect = !this.isOver && live[0]?.isSuspect === true
     if (isSuspect)
       for (const [from, jobs] of Map.groupBy(this.#held.splice(0), (job) => job.partition)) void this.#source.release(from, jobs)

@@ -28,8 +28,8 @@ export interface RemoteJobs {
 export type { ReceivedJob }
 
 /**
- * Maximum duration of a long poll on another node. The poll is not cancelled when jobs are found elsewhere, because a job in its response
- * would then be stuck until the lease expires. Any jobs that it still returns are released.
+ * Maximum duration of a long poll on another node. Such a poll is not cancelled when jobs are found elsewhere, because a job in its
+ * discarded response would stay leased until the lease expires. Instead, any jobs that the poll returns late are released.
  */
 const REMOTE_WAIT_MS = 2000
 
@@ -49,14 +49,17 @@ export interface ReceiveRequest {
   readonly fromEnd: boolean
   /** Ends the backoff of all delayed jobs. */
   readonly retryNow?: boolean
-  /** Default: all partitions. */
+  /** The partitions to lease jobs from. Defaults to all partitions. */
   readonly partitions?: readonly number[]
 }
 
 export interface SettleResult {
-  /** Settlements whose lease the worker no longer holds. */
+  /** Settlements that had no effect, because the worker no longer holds the lease. */
   readonly lost: readonly Settlement[]
-  /** An earlier attempt whose response was lost may have applied the `lost` settlements, which also ends a lease. */
+  /**
+   * True if the settlements in `lost` may have been applied after all, by an earlier attempt whose response was lost. That attempt would
+   * have ended their leases.
+   */
   readonly isIndeterminate: boolean
 }
 
@@ -104,8 +107,8 @@ export async function receiveJobs(
 }
 
 /**
- * Counts received jobs against the read memory budget while they are sent to the worker. Another node may have decoded them, so this node's
- * budget may be exhausted. In that case the jobs are released and `BUSY` is thrown.
+ * Reserves read memory for received jobs while they are being sent to the worker. The jobs may have been read by another node, so this
+ * node's budget may already be exhausted. In that case, releases the jobs and throws `BUSY`.
  */
 export function reserveJobs(broker: JobsDeps, worker: Worker, jobs: readonly ReceivedJob[]): ReadLease {
   const { readMemory } = broker
@@ -161,11 +164,13 @@ export async function retryNow(context: RequestContext, broker: JobsDeps, worker
   )
 }
 
-/** Creates the group's queues at the end of the log, unless they exist, so that the existing records are skipped. */
+/**
+ * Creates the group's missing queues at the end of the log, so that the existing records are skipped. Existing queues keep their position.
+ */
 export async function beginAtEnd(context: RequestContext, broker: JobsDeps, worker: Worker): Promise<void> {
   const wanted = { ...NO_JOBS, max: 1, isOrdered: true, fromEnd: true }
   const requests = (await partitionsOf(context, broker, worker)).map(async (partition) => {
-    // Runs as the node, because the request of a throttled caller would not reach the queue.
+    // Send the request with the node's own identity, because a throttled caller's request would not reach the queue.
     const { jobs } = await routeWork({ access: NODE_ACCESS, signal: context.signal }, broker, requestOf(worker, partition, wanted, 0))
     await releaseJobs(broker, worker, partition, jobs)
   })
@@ -192,8 +197,8 @@ function requestOf(worker: Worker, partition: number, wanted: ReceiveRequest, ma
 }
 
 /**
- * Releases jobs that no worker has seen, without counting an attempt. Runs as the node, because the caller's permission may have been
- * revoked.
+ * Releases jobs that were not delivered to the worker, without counting an attempt. Uses the node's own permissions, because the caller's
+ * may have been revoked.
  */
 export async function releaseJobs(broker: JobsDeps, worker: Worker, partition: number, jobs: readonly DeliveredJob[]): Promise<void> {
   if (jobs.length === 0) return
@@ -201,12 +206,14 @@ export async function releaseJobs(broker: JobsDeps, worker: Worker, partition: n
   await routeWork({ access: NODE_ACCESS }, broker, { ...requestOf(worker, partition, NO_JOBS, 0), settlements })
 }
 
-/** Sends one request to the leader of its partition, and retries it through a failover. */
+/** Sends one request to the leader of its partition, and retries it during a failover. */
 export function routeWork(caller: Caller, broker: JobsDeps, request: PartitionWorkRequest): Promise<JobResponse> {
   return route(caller, broker, request, () => request, { retryMs: broker.router.failoverMs })
 }
 
-/** `request` builds the request for each attempt. */
+/**
+ * Sends a worker's request to the partition leader, which may be this node. `request` is called to build the request anew for each attempt.
+ */
 function route(
   caller: Caller,
   broker: JobsDeps,
@@ -227,7 +234,7 @@ function route(
   })
 }
 
-/** The caller's signal cancels the request only if it has no settlements. */
+/** Runs a worker's request on this node. The caller's abort signal cancels the request only if it has no settlements. */
 function workLocally(caller: Caller, broker: JobsDeps, request: PartitionWorkRequest): Promise<JobResponse> {
   const signal = request.settlements.length === 0 ? caller.signal : undefined
   return new Promise((resolve, reject) => {

@@ -16,7 +16,10 @@ export interface ShareGroupSummary {
   readonly memberCount: number
 }
 
-/** The groups that have members on this node, or whose queues it coordinates. The union over all nodes is complete. */
+/**
+ * Lists the share groups for which this node coordinates the members or at least one queue. A client gets the full list by combining the
+ * results of all nodes.
+ */
 export function listShareGroups({ access }: RequestContext, { lazyShares, lazyQueues }: ListShareGroupsDeps): ShareGroupSummary[] {
   const counts = new Map<string, number>()
   for (const { group } of lazyQueues.present?.coordinator.list(undefined, undefined).queues ?? []) counts.set(group, 0)

@@ -40,7 +40,7 @@ export interface PartitionWorkRequest {
   readonly worker: string
   readonly settlements: readonly Settlement[]
   readonly maxJobs: number
-  /** For this and the next two fields, 0 selects the default. */
+  /** Maximum size of the response. For this field, `leaseMs` and `attemptsMax`, 0 selects the default. */
   readonly maxBytes: number
   readonly leaseMs: number
   readonly attemptsMax: number
@@ -49,9 +49,9 @@ export interface PartitionWorkRequest {
   readonly fromEnd: boolean
   /** Ends the backoff of all delayed jobs. */
   readonly retryNow: boolean
-  /** See `LeaseRequest`. */
+  /** True if the worker reports when it starts a job that is suspected of crashing workers. See `LeaseRequest`. */
   readonly reportsStart?: boolean
-  /** See `JobRequest`. */
+  /** True if the worker is shutting down, which ends its waiting long polls. See `JobRequest`. */
   readonly isLeaving?: boolean
 }
 
@@ -62,8 +62,8 @@ export interface PendingWork {
 }
 
 /**
- * Settles jobs and leases others. Calls `done` once, possibly before it returns. Throws if the request is invalid or unauthorized. The
- * bytes of the response are reserved in `memory`, and the caller must release them after sending it.
+ * Settles the jobs listed in the request, and leases new ones. Calls `done` once, possibly synchronously. Throws if the request is invalid
+ * or unauthorized. The bytes of the response are reserved in `memory`, and the caller must release them after sending the response.
  */
 export function work(
   caller: Caller,
@@ -89,7 +89,8 @@ export function work(
     if (isCancelled) return
     const nowMs = runtime.clock.monotonic()
     const quotaBytes = quotas.readableBytes(caller)
-    // Settlements never wait for the quota: a throttled request is applied, but gets no jobs.
+    // If the caller is over its quota, park the request, but only if it just asks for jobs. Settlements are applied without delay, and
+    // their response has no new jobs.
     if (quotaBytes === 0 && jobRequest.wanted.max > 0 && !changesQueue(jobRequest) && nowMs < jobRequest.deadlineMs) {
       quotas.recordThrottled()
       if (purgatory.isFull) return done(new TidemarkError('BUSY', 'too many requests are parked on this node', { retryAfterMs: 1000 }))
@@ -139,7 +140,7 @@ export function workPermissions({ group, topic }: Pick<PartitionWorkRequest, 'gr
   ]
 }
 
-/** Validates the request and applies the defaults. Throws `INVALID_REQUEST`. */
+/** Validates the request and applies the defaults. Throws `INVALID_REQUEST` for an invalid field. */
 function toJobRequest({ config, runtime }: QueueOperationDeps, request: PartitionWorkRequest): Omit<JobRequest, 'check'> {
   const { group, topic, worker, settlements, maxJobs, isOrdered, fromEnd, retryNow } = request
   validateGroupId(group)

@@ -25,7 +25,7 @@ const TIMEOUT_MS = 5000
 /** Maximum number of partitions that are changed concurrently. */
 const CONCURRENCY = 100
 
-/** An explicit offset needs only the bounds of the log, which every response includes. */
+/** The lookup that is used to validate an explicit offset. Only the log's start and end are needed, and every lookup returns those. */
 const LATEST: OffsetTarget = { kind: 'latest' }
 
 export interface QueueName {
@@ -34,7 +34,7 @@ export interface QueueName {
 }
 
 export interface ResetQueueRequest extends QueueName {
-  /** Empty means all partitions. */
+  /** The partitions to reset. An empty list selects all partitions. */
   readonly partitions: readonly number[]
   readonly target: OffsetTarget
   readonly isDryRun: boolean
@@ -58,13 +58,16 @@ export interface PartitionOutcome {
 /** A group's queue on one topic, which need not exist yet. */
 export interface FoundQueue extends QueueName {
   readonly topicId: string
-  /** One for each partition that has state. */
+  /** The queue's summary in each partition for which the coordinator has state. */
   readonly queues: readonly QueueSummary[]
   /** The permissions that the caller needs for each change. */
   readonly permissions: readonly Permission[]
 }
 
-/** Creates the queue if it does not exist. If some partitions fail, the outcome is indeterminate and the request can be repeated. */
+/**
+ * Moves a queue to the target position, creating the queue if it does not exist. If some partitions fail, the outcome is indeterminate and
+ * the request can be repeated.
+ */
 export async function resetQueue(context: RequestContext, broker: ResetQueuesDeps, request: ResetQueueRequest): Promise<QueuePosition[]> {
   const { topic, target } = request
   const found = await findQueue(context, broker, request, permissionsOf(request))
@@ -103,7 +106,7 @@ export async function deleteQueue(context: RequestContext, broker: ResetQueuesDe
 export async function checkDeletable(broker: ResetQueuesDeps, found: FoundQueue): Promise<void> {
   const { group, topic, topicId, queues } = found
   checkAllNodesSupport(broker.view.image, 'queue-reset')
-  // A worker would create the queue again, and process the whole topic once more.
+  // Refuse to delete a webhook's queue. The webhook would create it again, and deliver the whole topic once more.
   if (broker.view.image.pushes.get(group)?.topic === topic)
     throw new TidemarkError('INVALID_REQUEST', `the queue belongs to the webhook ${group}; delete the webhook first`, { outcome: 'failed' })
   checkIdle(found, queues)
@@ -112,7 +115,7 @@ export async function checkDeletable(broker: ResetQueuesDeps, found: FoundQueue)
   })
 }
 
-/** Call `checkDeletable` first. */
+/** Deletes the queue in every partition. Call `checkDeletable` first. */
 export function removeQueue(context: RequestContext, broker: ResetQueuesDeps, found: FoundQueue): Promise<void> {
   return changeEach(found.queues, ({ partition }) => change(context, broker, found, partition, undefined))
 }
@@ -135,7 +138,7 @@ export async function findQueue(
   validateGroupId(group)
   if (isInternalTopic(topic))
     throw new TidemarkError('INVALID_REQUEST', `topic ${topic} is internal and has no queues`, { outcome: 'failed' })
-  // With stale metadata, the newest partitions of the topic would be skipped.
+  // Refresh the metadata first. With stale metadata, the newest partitions of the topic would be skipped.
   await broker.catchUp.requireSync()
   const topicId = broker.view.image.topics.get(topic)?.topicId
   if (topicId === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
@@ -143,7 +146,10 @@ export async function findQueue(
   return { group, topic, topicId, permissions, queues: await listQueues(broker, { group, topicId }, broker.router.failoverMs) }
 }
 
-/** One result per target, in order: an error for an unknown partition or an offset out of range. Rejects if a leader does not respond. */
+/**
+ * Resolves reset targets to offsets. Returns one result per target, in order: the position, or an error for an unknown partition or an
+ * offset out of range. Rejects if a leader does not respond.
+ */
 export async function resolveTargets(
   context: RequestContext,
   broker: ResetQueuesDeps,
@@ -177,7 +183,10 @@ function partitionCountOf({ view }: ResetQueuesDeps, topic: string): number {
   return view.image.topics.get(topic)?.partitions.length ?? 0
 }
 
-/** Each coordinator checks again. Checking all partitions first avoids a failure after some of them were changed. */
+/**
+ * Throws `NON_EMPTY_GROUP` if any of the partitions has jobs in progress. Each coordinator repeats this check, but checking all partitions
+ * first avoids failing after some have already been changed.
+ */
 function checkIdle(name: QueueName, queues: readonly QueueSummary[]): void {
   const count = queues.reduce((sum, { leased, dead }) => sum + leased + dead, 0)
   if (count > 0) throw inUse(name, `has ${count} jobs in progress; stop its workers or pause the group, and let the jobs finish`)
@@ -210,7 +219,10 @@ async function change(
   })
 }
 
-/** Makes the partition leader drop its cached position. Resolves with the number of requests that are waiting there. */
+/**
+ * Makes the partition leader drop its cached position of the queue. Resolves with the number of worker requests that are waiting on the
+ * leader.
+ */
 function refresh({ router, queues }: ResetQueuesDeps, topic: string, queueId: QueueId): Promise<number> {
   return router.toLeader(
     THIS_NODE,

@@ -33,11 +33,14 @@ export type ShareAdminDeps = ResetQueuesDeps & { readonly groups: GroupCoordinat
 
 interface TopicOutcome {
   readonly topic: string
-  /** Undefined if the topic does not exist, or the caller may not see it. */
+  /** The topic id. Undefined if the topic does not exist, or the caller may not describe it. */
   readonly topicId: string | undefined
 }
 
-/** Sets start offsets, and creates the queues that do not exist. Retriable errors reject the whole request, which may be repeated. */
+/**
+ * Sets the start offsets of a share group, creating the queues that do not exist. A retriable error fails the whole request, which may then
+ * be repeated.
+ */
 export async function alterShareOffsets(
   context: RequestContext,
   broker: ShareAdminDeps,
@@ -94,10 +97,10 @@ export async function deleteShareOffsets(
 const deleteOneQueue = audited<RequestContext, ShareAdminDeps, QueueName, void>(deleteQueue, QUEUE_DELETION)
 
 /**
- * Deletes those of `groups` that are share groups. The other names get no result, and are left to the deletion of consumer groups.
+ * Deletes those of `groups` that are share groups. Other names get no result, and the caller then deletes them as consumer groups.
  *
- * A name that is also a consumer group is rejected. `kafka-share-groups.sh` and `kafka-consumer-groups.sh` send the same request, so either
- * choice could destroy offsets that the caller meant to keep.
+ * A name that belongs to both a share group and a consumer group is rejected. `kafka-share-groups.sh` and `kafka-consumer-groups.sh` send
+ * the same request, so deleting either group could destroy offsets that the user meant to keep.
  */
 export async function deleteShareGroups(
   context: RequestContext,
@@ -132,7 +135,7 @@ async function listByGroup(broker: ShareAdminDeps, group: string | undefined): P
   return Map.groupBy(queues, (queue) => queue.group)
 }
 
-/** Checks every queue before it deletes any, so that a failed check leaves the group intact. */
+/** Deletes all queues of a share group. Every queue is checked before any is deleted, so that a failed check leaves the group intact. */
 const deleteQueues = audited(
   async (
     context: RequestContext,
@@ -145,7 +148,7 @@ const deleteQueues = audited(
   GROUP_DELETION,
 )
 
-/** Leaves out the queues of deleted topics, which their coordinators remove. */
+/** Groups per-partition queue summaries by topic. Omits the queues of deleted topics, which their coordinators remove automatically. */
 function byTopic({ view }: ShareAdminDeps, group: string, summaries: readonly QueueSummary[]): FoundQueue[] {
   return [...Map.groupBy(summaries, ({ topicId }) => topicId)].flatMap(([topicId, queues]) => {
     const topic = view.image.topicNamesById.get(topicId)
@@ -153,7 +156,7 @@ function byTopic({ view }: ShareAdminDeps, group: string, summaries: readonly Qu
   })
 }
 
-/** Authorizes the caller, and throws `NOT_COORDINATOR` unless this node coordinates the group. */
+/** Authorizes the caller and returns the group's shard. Throws `NOT_COORDINATOR` unless this node coordinates the group. */
 async function coordinatorShard({ access }: RequestContext, broker: ShareAdminDeps, permission: Permission): Promise<GroupShard> {
   const [, , group] = permission
   broker.checkServing()
@@ -173,7 +176,8 @@ function checkNoMembers({ shares }: ShareAdminDeps, group: string, shard: GroupS
 function checkNoConsumerGroup({ runtime }: ShareAdminDeps, group: string, shard: GroupShard): void {
   if (shard.entities.get(group)?.isGone !== false) return
   const message = `a consumer group and a share group are both named ${group}; delete one with \`tidemark group delete\` or \`kafka-share-groups.sh --delete-offsets\``
-  // The response has no message field, and Kafka's clients point users to the broker log for this error code.
+  // Log the explanation too, because the DeleteGroups response has no message field. For this error code, Kafka's clients refer users to
+  // the broker log.
   runtime.log.warn('group.deletion-ambiguous', { group, message })
   throw new TidemarkError('INVALID_REQUEST', message, { outcome: 'failed' })
 }
@@ -191,7 +195,10 @@ function topicOutcome({ access }: RequestContext, { view }: ShareAdminDeps, topi
   return { topic, topicId: access.allows('describe', 'topic', topic) ? view.image.topics.get(topic)?.topicId : undefined }
 }
 
-/** Rethrows an error that a retry can fix: clients retry only on the error of the whole response. */
+/**
+ * Returns a non-retriable error, for use as the result of one topic. A retriable error is thrown instead, because Kafka clients retry only
+ * on a top-level error.
+ */
 function permanentError(caught: unknown): TidemarkError {
   const error = TidemarkError.from(caught)
   if (error.retriable) throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', error.message, { cause: error })

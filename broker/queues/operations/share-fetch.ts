@@ -31,14 +31,14 @@ export interface SharePartition {
   readonly topicId: string
   readonly partition: number
   readonly settlements: readonly Settlement[]
-  /** False if the request only settles records of this partition. */
+  /** Whether to lease new records from this partition. False if the request only settles records in it. */
   readonly isWanted: boolean
 }
 
 export interface ShareFetchRequest {
   readonly group: string
   readonly memberId: string
-  /** In order of priority, in case the limits do not allow records from all of them. */
+  /** The partitions, in order of priority. The order matters if the limits do not allow returning records from all of them. */
   readonly partitions: readonly SharePartition[]
   readonly maxRecords: number
   /** Allows exceeding `maxRecords` to include the rest of a batch. */
@@ -57,7 +57,7 @@ export interface ShareResult {
 }
 
 export interface ShareFetchResponse {
-  /** One for each partition, in order. */
+  /** One result for each requested partition, in order. */
   readonly results: readonly ShareResult[]
   /** The size of the batches. It stays reserved in the caller's `ResponseShare` until the caller releases it. */
   readonly bytes: number
@@ -75,7 +75,7 @@ export interface PendingShareFetch {
 
 const EMPTY_RESULT: ShareResult = { error: undefined, lost: [], leased: [], batches: [] }
 
-/** Throws if the caller is not authorized for the group, or an id is invalid. */
+/** Throws if the caller is not authorized for the group, or if the group id or member id is invalid. */
 export function checkShareMember({ access }: RequestContext, group: string, memberId: string): void {
   access.check('read', 'group', group)
   validateGroupId(group)
@@ -83,7 +83,7 @@ export function checkShareMember({ access }: RequestContext, group: string, memb
   checkLength('MemberId', memberId, MEMBER_ID_LENGTH_MAX)
 }
 
-/** Throws if the request is invalid or unauthorized. */
+/** Starts a ShareFetch request. Throws if the request is invalid or unauthorized. */
 export function shareFetch(
   context: RequestContext,
   broker: ShareFetchDeps,
@@ -162,7 +162,10 @@ class ShareFetch implements PendingShareFetch {
     await Promise.all(submitted)
   }
 
-  /** On failure, stores the error as the partition's result and returns undefined. */
+  /**
+   * Returns the queue for the request's partition at index `at`. On failure, stores the error as that partition's result and returns
+   * undefined.
+   */
   #queueOf(at: number): PartitionQueue | undefined {
     const { group, partitions } = this.#request
     const { topic, topicId, partition } = partitions[at] as SharePartition
@@ -209,7 +212,7 @@ class ShareFetch implements PendingShareFetch {
     )
   }
 
-  /** Resolves when a partition returns records or an error, or at the deadline. */
+  /** Long-polls the wanted partitions. Resolves when one of them returns records or an error, or at the deadline. */
   #wait(queues: PartitionQueues, wanted: readonly number[], limits: Omit<PartitionLimits, 'deadlineMs'>): Promise<void> {
     return new Promise<void>((resolve) => {
       const submitted: { cancel(): void }[] = []
@@ -252,13 +255,13 @@ class ShareFetch implements PendingShareFetch {
 interface PartitionLimits {
   readonly maxRecords: number
   readonly maxBytes: number
-  /** 0: do not wait. */
+  /** The monotonic deadline of the long poll, or 0 to respond without waiting. */
   readonly deadlineMs: number
 }
 
 const SETTLE_ONLY: PartitionLimits = { maxRecords: 0, maxBytes: 0, deadlineMs: 0 }
 
-/** Indexed like the partitions of the request. Undefined for a partition that has an error. */
+/** The queue of each requested partition, in request order. Undefined for a partition that has an error. */
 type PartitionQueues = readonly (PartitionQueue | undefined)[]
 
 function resultOf(response: JobResponse | TidemarkError, lost: readonly Settlement[]): ShareResult {

@@ -21,7 +21,7 @@ const ID_LENGTH_MAX = 255
 export interface ShareHeartbeatRequest {
   readonly group: string
   readonly memberId: string
-  /** 0 when the member joins. */
+  /** The member epoch, or 0 to join the group. */
   readonly memberEpoch: number
   readonly isLeaving: boolean
   /** For this field and the next, undefined means unchanged. */
@@ -54,9 +54,9 @@ export async function shareHeartbeat(
   // Update the metadata, so that a joining member is assigned topics that were just created.
   if (memberEpoch === 0 && !isLeaving) await broker.catchUp.sync()
   const shard = await broker.groups.shardOf(group)
-  // Wait until a new coordinator has loaded its log. Share group assignments are not stored in it.
+  // Respond only if the coordinator has loaded its log. Nothing is written, because share group assignments are kept only in memory.
   await shard.committed(group)
-  // Most heartbeats omit the subscription, but it must still be authorized.
+  // Most heartbeats omit the topics, so authorize the member's stored subscription instead.
   if (!isLeaving && topics === undefined)
     authorizeMember(context, { group, topics: broker.shares.find(group, shard)?.members.get(memberId)?.topics })
   const heartbeat = { memberId, memberEpoch, isLeaving, rackId, topics: topics && topicsOf(topics) }
@@ -82,7 +82,10 @@ export interface ShareGroupDescription {
   readonly members: readonly ShareMemberDescription[]
 }
 
-/** Returns one description per group, in order. A queue that only tidemark's own workers use is a group without members. */
+/**
+ * Returns one description per share group, in request order. A queue that only native tidemark workers use appears as a share group without
+ * members.
+ */
 export async function describeShareGroups(
   context: RequestContext,
   broker: ShareGroupOperationDeps,

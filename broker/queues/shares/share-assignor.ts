@@ -49,7 +49,7 @@ function assignTopic(partitions: readonly PartitionKey[], assignees: readonly As
   let next = 0
   for (const key of left) {
     while (next < assignees.length && hasFairShare(assignees[next] as Assignee)) next++
-    // If all subscribers already have their fair share, one of them gets the remaining partitions.
+    // If all subscribers already have their fair share, one of them gets the leftover partition.
     const assignee = assignees[next] ?? (assignees[left.size % assignees.length] as Assignee)
     assignee.partitions.add(key)
   }
@@ -62,7 +62,7 @@ function hasFairShare({ partitions, part }: Assignee): boolean {
   return partitions.size + ROUNDING >= part
 }
 
-/** Gives each member without a partition one of those that have the fewest members. */
+/** Gives each member that has no partition yet one to share, choosing among the partitions that have the fewest members. */
 function assignIdleMembers(assignees: readonly Assignee[]): void {
   const idle = assignees.filter(({ partitions, subscriber }) => partitions.size === 0 && subscriber.topics.length > 0)
   if (idle.length === 0) return

@@ -2,7 +2,8 @@
  * The membership of Kafka's share groups, kept in memory by the group coordinator.
  *
  * Members send their subscriptions and receive an assignment. Nothing else depends on the membership: leases are stored in the queue state
- * (`../queue-state.ts`), and other workers of the queue need no group. So a new coordinator starts without members, and they rejoin.
+ * (`../queue-state.ts`), and native workers use the queue without joining a group. A new coordinator can therefore start without members,
+ * and the members rejoin.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Clock, Runtime, Timer } from '../../../runtime/runtime.ts'
@@ -29,7 +30,7 @@ export interface ShareMember {
 }
 
 export interface ShareHeartbeat extends Pick<ShareMember, 'memberId' | 'clientId' | 'peer'> {
-  /** 0 when the member joins. */
+  /** The member epoch, or 0 to join the group. */
   readonly memberEpoch: number
   readonly isLeaving: boolean
   /** For this field and the next, undefined means unchanged. */
@@ -43,7 +44,7 @@ export class ShareGroups {
   readonly #runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
   readonly #config: Pick<NodeConfig, 'limits' | 'groups'>
   readonly #groups = new Map<string, ShareGroup>()
-  /** Runs only while there are groups. */
+  /** The timer that expires sessions. It runs only while there are groups. */
   #tick: Timer | undefined
 
   constructor(runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>, config: Pick<NodeConfig, 'limits' | 'groups'>) {
@@ -51,12 +52,15 @@ export class ShareGroups {
     this.#config = config
   }
 
-  /** Groups with members that this node coordinates. */
+  /** The share groups that this node coordinates and that have members. */
   all(): ShareGroup[] {
     return [...this.#groups.values()].filter(({ shard }) => shard.isActive)
   }
 
-  /** `shard` must be the group's current shard. Membership from an earlier shard instance is stale and ignored. */
+  /**
+   * Returns the share group, or undefined if it has no members. `shard` must be the group's current shard; members that joined under an
+   * earlier shard instance are stale and ignored.
+   */
   find(group: string, shard: GroupShard): ShareGroup | undefined {
     const known = this.#groups.get(group)
     return known?.shard === shard ? known : undefined
@@ -105,7 +109,7 @@ export class ShareGroups {
 export class ShareGroup {
   readonly group: string
   readonly shard: GroupShard
-  /** Incremented whenever the assignment changes. */
+  /** The group epoch, which is incremented whenever the assignment changes. */
   epoch = 0
   readonly members: Map<string, ShareMember> = new Map()
   readonly #clock: Clock

@@ -35,7 +35,10 @@ export class ShareSession {
 }
 
 export class ShareSessions {
-  /** `unwatch` removes the session's listener from its connection, which may open any number of sessions. */
+  /**
+   * The open sessions, by member and group. `unwatch` removes a session's abort listener from its connection. Without it, listeners would
+   * accumulate, because one connection may open any number of sessions.
+   */
   readonly #sessions = new Map<string, { readonly session: ShareSession; readonly unwatch: () => void }>()
 
   find(group: string, memberId: string): ShareSession | undefined {

@@ -1,6 +1,8 @@
 /**
- * Counts, lists and cancels delayed records. Every shard of `__scheduled` is queried: new records of a topic go to one shard, but the runs
- * of schedules and records accepted by older nodes may be in any. If a shard is unavailable, the request fails instead of omitting it.
+ * Counts, lists and cancels delayed records.
+ *
+ * Every shard of `__scheduled` is queried. A topic's new delayed records all go to one shard, but records that schedules wrote, or that
+ * older nodes accepted, may be in any shard. If a shard is unavailable, the request fails instead of returning a partial result.
  */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { SCHEDULED_TOPIC } from '../../../protocol/internal-topics.ts'
@@ -87,7 +89,10 @@ export async function listDelayedRecords(
   return mergePages(pages, limit)
 }
 
-/** Works through the shards in order, and returns a cursor at the first one that has more matching records than one step cancels. */
+/**
+ * Cancels delayed records, one shard after the other. If a shard has more matching records than one request may cancel, stops there and
+ * returns a cursor for the next request.
+ */
 export async function cancelDelayedRecords(
   context: RequestContext,
   broker: DelayedAdminDeps,
@@ -125,7 +130,10 @@ export async function cancelDelayedRecords(
   return total
 }
 
-/** Checks the permission before it looks the topic up, so that the error does not reveal whether the topic exists. */
+/**
+ * Authorizes the caller for the topic and returns its id. The permission is checked before the lookup, so that the error does not reveal
+ * whether the topic exists.
+ */
 async function authorized(
   { access }: RequestContext,
   broker: DelayedAdminDeps,
@@ -145,7 +153,7 @@ async function shardsOf(broker: DelayedAdminDeps, onlyShard: number | undefined)
   return [onlyShard]
 }
 
-/** Omits deleted topics, whose records stay in the shard until they are due. */
+/** Returns the shard's record counts per topic. Omits deleted topics, whose records stay in the shard until they are due. */
 function countsIn({ view }: DelayedAdminDeps, shard: ScheduleShard, onlyTopicId: string | undefined): DelayedRecordCount[] {
   return [...shard.checkActive().counts].flatMap(([topicId, { waiting, due }]) => {
     const topic = view.image.topicNamesById.get(topicId)
@@ -160,7 +168,10 @@ function checkedFilter(filter: DelayedRecordFilter = {}): DelayedRecordFilter {
   return filter
 }
 
-/** An empty selection is an error, so that a missing argument cannot cancel every record. */
+/**
+ * Throws unless the request selects records in exactly one way: by ids, by a filter, or with `all`. An empty selection is an error, so that
+ * a missing argument cannot cancel every record.
+ */
 function checkSelection({ ids, filter = {}, all }: CancelDelayedRecordsRequest): void {
   const hasFilter = Object.values(filter).some((value) => value !== undefined)
   if ([ids.length > 0, hasFilter, all].filter(Boolean).length !== 1)

@@ -20,27 +20,30 @@ export type DelayedRecordsDeps = Pick<AccessServices, 'catchUp' | 'checkServing'
 /** A record with its due time: a delay from now, or a time in milliseconds since 1970. */
 export interface DelayedRecord extends Omit<WaitingRecord, 'topicId' | 'delayStartMs'> {
   readonly due: { readonly afterMs: number } | { readonly atMs: number }
-  /** The delay that the application requested, if `due` was derived from it. Default: `afterMs`. */
+  /** The delay that the application originally requested, if `due` was computed from it. Defaults to `due.afterMs`. */
   readonly originalDelayMs?: number | undefined
 }
 
 export interface DelayRecordsRequest {
   readonly topic: string
-  /** If undefined, the topic is identified by name only. */
+  /** The expected topic id. If undefined, the topic is identified by name only. */
   readonly topicId: string | undefined
-  /** If undefined, retries are not deduplicated. */
+  /** The producer id and sequence number that deduplicate retries. If undefined, retries are not deduplicated. */
   readonly producer: ProducerStamp | undefined
   readonly records: readonly DelayedRecord[]
 }
 
-/** Resolves with the due times when the records are durable. If a record is invalid, rejects and stores none of them. */
+/**
+ * Stores records for later delivery, and resolves with their due times once they are durable. If any record is invalid, rejects and stores
+ * none of them.
+ */
 export async function delayRecords(context: RequestContext, broker: DelayedRecordsDeps, request: DelayRecordsRequest): Promise<number[]> {
   broker.checkServing()
   const { producer, records } = request
   context.access.check('write', 'topic', request.topic)
   if (records.length > DELAYED_RECORDS_MAX)
     throw invalidRequest(`${records.length} delayed records in one request, at most ${DELAYED_RECORDS_MAX} are allowed`, 'LIMIT_EXCEEDED')
-  // The forwarding node has already checked the quota.
+  // Skip the quota check for a forwarded request, because the forwarding node has already done it.
   const overQuota = context.isForwarded ? undefined : broker.quotas.refusal(context)
   if (overQuota !== undefined) throw overQuota
   await broker.catchUp.ensurePartitions(request.topic, records)
@@ -71,14 +74,14 @@ export async function delayRecords(context: RequestContext, broker: DelayedRecor
   return dueTimes
 }
 
-/** Throws if the topic does not exist or is internal. If `topicId` is defined, it must match. */
+/** Looks up the target topic. Throws if it does not exist, is internal, or has an id other than the given `topicId`. */
 export async function topicOf(
   { view, catchUp }: Pick<NodeServices, 'catchUp' | 'view'>,
   { topic, topicId }: Pick<DelayRecordsRequest, 'topic' | 'topicId'>,
 ): Promise<TopicMetadata> {
   if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal: only tidemark writes to it`)
   const known = view.image.topics.get(topic)
-  // This node's metadata may be stale.
+  // Refresh the metadata before reporting an error, because it may be stale.
   if (known === undefined || (topicId !== undefined && known.topicId !== topicId)) await catchUp.sync()
   const found = view.image.topics.get(topic)
   if (found === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic)}`, 'UNKNOWN_TOPIC')

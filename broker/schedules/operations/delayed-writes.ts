@@ -1,4 +1,4 @@
-/** Delays the records that a `TopicWriter` receives with a due time. */
+/** Stores records for delayed delivery when they are passed to a `TopicWriter` with a due time. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { DELAYED_RECORDS_MAX } from '../../../protocol/delays.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
@@ -7,7 +7,7 @@ import type { NewRecord, WrittenRecord } from '../../records/topic-writer.ts'
 import type { DelayedRecordsDeps } from './delayed-records.ts'
 import { delayRecords } from './delayed-records.ts'
 
-/** Resolves with one result per record, in order. */
+/** Stores records that have a due time. Resolves with one result per record, in order. */
 export async function writeDelayed(
   context: RequestContext,
   broker: DelayedRecordsDeps,
@@ -31,7 +31,10 @@ export async function writeDelayed(
   return results
 }
 
-/** An error without an outcome comes from validation on this node, so nothing was written. The router sets the outcome of all others. */
+/**
+ * Ensures that the error states whether the write may have happened. An error without an outcome comes from validation on this node, so it
+ * is marked as `failed`. The router has set the outcome of all other errors.
+ */
 function delayError(caught: unknown): TidemarkError {
   const error = TidemarkError.from(caught)
   return withOutcome(error, error.outcome ?? 'failed')

@@ -14,13 +14,16 @@ export type ScheduleOperationDeps = Pick<NodeServices, 'catchUp' | 'checkServing
   readonly lazySchedules: LazyCoordinator<Schedules>
 }
 
-/** The same rule as for topic names. */
+/** A valid schedule name. The rule is the same as for topic names. */
 const NAME = /^[a-zA-Z0-9._-]{1,249}$/
 
 const CRON_LENGTH_MAX = 1000
 const PREVIEW_RUNS_MAX = 5
 
-/** Creates or changes a schedule. Resolves when the change is durable, with the new schedule, or undefined if it was deleted. */
+/**
+ * Creates, changes or deletes a schedule. Resolves once the change is durable, with the updated schedule, or with undefined if it was
+ * deleted.
+ */
 export async function changeSchedule(
   context: RequestContext,
   broker: ScheduleOperationDeps,
@@ -30,7 +33,8 @@ export async function changeSchedule(
   const { access, isForwarded } = context
   const schedules = broker.lazySchedules.loaded
   const change = request.kind === 'create' ? { ...request, definition: await validated(context, broker, request.definition) } : request
-  // The leader authorizes the change. An older leader does not: it trusts the node that forwards the request.
+  // Normally the leader of the schedule's shard authorizes the change. During a rolling upgrade, authorize it here too, because an older
+  // leader trusts the node that forwards the request.
   if (change.kind !== 'create' && !isForwarded && !allNodesSupport(broker.view.image, 'schedule-owners')) {
     const current = (await schedules.list(false)).find(({ name }) => name === change.name)
     authorizeChange(access, change, current)
@@ -40,7 +44,7 @@ export async function changeSchedule(
   return changed && redacted(access, changed)
 }
 
-/** Sorted by name. */
+/** Lists the schedules whose topic the caller may describe, sorted by name. */
 export async function listSchedules(
   { access, isForwarded }: RequestContext,
   broker: ScheduleOperationDeps,
@@ -53,7 +57,10 @@ export async function listSchedules(
     .sort((a, b) => (a.name < b.name ? -1 : 1))
 }
 
-/** The next run times of a cron expression, at most five. Throws `INVALID_SCHEDULE`. */
+/**
+ * Returns the next run times of a cron expression, at most five. Throws `INVALID_SCHEDULE` if the expression or the time zone is invalid or
+ * ambiguous.
+ */
 export async function previewSchedule(
   { access }: RequestContext,
   broker: ScheduleOperationDeps,

@@ -49,7 +49,7 @@ const BACKOFF_MIN_MS = 10
 const BACKOFF_MAX_MS = 3_600_000
 const SECRET_BYTES = 32
 
-/** The worker id for queue requests that create or resume a webhook. It never leases jobs. */
+/** The worker id for the queue requests that are sent when a webhook is created or resumed. This worker never processes jobs. */
 const WORKER = 'push-begins'
 
 const PROGRESS_TIMEOUT_MS = 5000
@@ -58,13 +58,13 @@ const PROGRESS_TIMEOUT_MS = 5000
 const CHANGE_ATTEMPTS_MAX = 5
 
 export interface WebhookSettings {
-  /** Also the name of the queue's group. */
+  /** The webhook's name, which is also the group id of its queue. */
   readonly name: string
   readonly topic: string
   readonly url: string
   readonly filter: readonly string[]
   readonly headers: Readonly<Record<string, string>>
-  /** 0 selects the default, here and in the next three fields. */
+  /** The maximum number of concurrent requests per node. For this field and the next three, 0 selects the default. */
   readonly concurrency: number
   readonly attemptsMax: number
   readonly timeoutMs: number
@@ -73,13 +73,13 @@ export interface WebhookSettings {
 
 export interface CreateWebhookRequest {
   readonly subscription: WebhookSettings
-  /** If empty, the node generates a secret. */
+  /** The secret with which requests are signed. If empty, the node generates one. */
   readonly secret: string
-  /** Also deliver the existing records. */
+  /** If true, the topic's existing records are delivered too, not only new ones. */
   readonly fromStart: boolean
 }
 
-/** Undefined fields keep their values. */
+/** A change to a webhook's settings. Undefined fields keep their current values. */
 export interface UpdateWebhookRequest {
   readonly name: string
   readonly url?: string | undefined
@@ -90,13 +90,13 @@ export interface UpdateWebhookRequest {
   readonly attemptsMax?: number | undefined
   readonly timeoutMs?: number | undefined
   readonly backoffMs?: number | undefined
-  /** If empty, the secret is unchanged. */
+  /** A new signing secret. If empty, the secret is unchanged. */
   readonly newSecret: string
 }
 
 export interface CreatedWebhook {
   readonly subscription: WebhookSettings
-  /** Empty if an identical webhook already existed and the request did not contain its secret. */
+  /** The signing secret. Empty if an identical webhook already existed and the request did not contain its secret. */
   readonly secret: string
 }
 
@@ -109,7 +109,7 @@ export interface WebhookDescription {
   readonly nodes: readonly WebhookProgress[]
 }
 
-/** Resolves when the webhook is durable. Records that are produced after that are delivered. */
+/** Creates a webhook, and resolves when it is durable. All matching records that are produced after that are delivered. */
 export async function createWebhook(
   context: RequestContext,
   broker: WebhookOperationDeps,
@@ -141,7 +141,7 @@ export async function createWebhook(
       return { subscription: redact(existing), secret: given?.equals(existing.secret) ? formatSecret(given) : '' }
     throw new TidemarkError('SUBSCRIPTION_ALREADY_EXISTS', `webhook ${name} already exists with different settings`, { outcome: 'failed' })
   }
-  // If the group already has a queue on this topic, it keeps its position.
+  // Start the webhook's queue at the end of the log. If the group already has a queue on this topic, that queue keeps its position.
   if (!fromStart) await beginAtEnd(context, broker, { topic, group: name, worker: WORKER })
   const created = {
     ...settings,
@@ -172,7 +172,7 @@ export async function updateWebhook(
 export async function deleteWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<void> {
   broker.checkServing()
   await change(context, broker, name, () => undefined)
-  // The pause belonged to the deleted webhook. A new webhook with this name must not start paused.
+  // Clear the group's paused state, so that a new webhook with this name does not start paused.
   if (groupConfigOf(broker.view.image, name).paused) await setPaused(broker, name, false)
 }
 
@@ -182,7 +182,7 @@ export async function pauseWebhook(context: RequestContext, broker: WebhookOpera
   await setPaused(broker, name, true)
 }
 
-/** Also cancels retry backoffs and resets the circuit breakers. */
+/** Resumes a paused webhook. Also ends the retry backoffs of its records, and resets its circuit breaker on every node. */
 export async function resumeWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<void> {
   broker.checkServing()
   const { topic } = await authorizedWebhook(context, broker, name)
@@ -255,7 +255,8 @@ async function progressOf(
 }
 
 /**
- * Applies a change by compare-and-set, and recomputes it after a conflict. Resolves with the new webhook or, after a deletion, the old one.
+ * Changes a webhook by compare-and-set on the controller, and recomputes the change after a conflict. Resolves with the updated webhook or,
+ * after a deletion, with the deleted one.
  */
 async function change(
   context: RequestContext,
@@ -289,7 +290,7 @@ function topicAlias(webhook: string): string {
 }
 
 function updated(broker: WebhookOperationDeps, before: StoredSubscription, request: UpdateWebhookRequest): StoredSubscription {
-  // Headers may contain credentials, which must not be sent to a different origin.
+  // Drop the stored headers if the URL's origin changes, because they may contain credentials for the old origin.
   const isNewOrigin = request.url !== undefined && URL.parse(request.url)?.origin !== URL.parse(before.url)?.origin
   const headers = Object.entries({ ...(isNewOrigin ? {} : before.headers), ...request.headers }).filter(([, value]) => value !== '')
   const secret = request.newSecret === '' ? before.secret : parseSecret(request.newSecret)
@@ -303,7 +304,7 @@ function updated(broker: WebhookOperationDeps, before: StoredSubscription, reque
     attemptsMax: request.attemptsMax || before.attemptsMax,
     timeoutMs: request.timeoutMs || before.timeoutMs,
     backoffMs: request.backoffMs || before.backoffMs,
-    // A retried request must not rotate again: that would drop the previous secret, which receivers still use.
+    // Rotate only if the secret differs. If a retried request rotated again, it would drop the previous secret, which receivers still use.
     ...(secret.equals(before.secret) ? {} : { secret, formerSecret: before.secret, formerUntilMs }),
   }
 }
@@ -313,7 +314,7 @@ async function findWebhook(broker: WebhookOperationDeps, name: string): Promise<
   return broker.view.image.pushes.get(name)
 }
 
-/** A webhook exports records, so its creator must have permission to read them. */
+/** Requires `read` permission on the group and the topic, because a webhook exports the topic's records. */
 function checkPermissions({ access }: RequestContext, { name, topic }: { readonly name: string; readonly topic: string }): void {
   access.check('read', 'group', name)
   access.check('read', 'topic', topic)
@@ -347,7 +348,7 @@ function checkHeader(name: string, value: string): void {
     throw invalidRequest(`invalid value for the header ${name}: expected at most ${HEADER_LENGTH_MAX} printable ASCII characters`)
 }
 
-/** Omits the secrets and the header values. */
+/** Returns the webhook's settings without the secrets and the header values. */
 function redact(stored: StoredSubscription): WebhookSettings {
   const { name, topic, url, filter, headers, concurrency, attemptsMax, timeoutMs, backoffMs } = stored
   const hidden = Object.fromEntries(Object.keys(headers).map((header) => [header, '']))
