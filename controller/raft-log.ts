@@ -238,7 +238,7 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
   async #propose(propose: () => ProposeResult): Promise<number> {
     if (this.#end !== undefined) throw this.#end
     const result = this.#driver.input(propose)
-    // The driver stopped during this call.
+    // The result is undefined if the `RaftDriver` has stopped, for example after a fatal error.
     if (result === undefined) throw this.#end ?? new TidemarkError('SHUTTING_DOWN', undefined, { outcome: 'failed' })
     if (!result.ok) throw this.#proposalError(result.reason)
     return this.#proposals.add(result.index, result.term)

@@ -587,7 +587,7 @@ export const ERRORS = {
     grpc: GRPC.PERMISSION_DENIED,
     retriable: false,
     text: 'the principal is not authorized to use the transactional id',
-    help: 'Ask an administrator to add the ACL with the command in the message.',
+    help: 'Transactions are not supported yet, so Kafka producers with a `transactional.id` get this error. Remove that setting.',
   },
   UNKNOWN_USER: {
     number: 91,

@@ -82,7 +82,7 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     type: { kind: 'choice', values: ['murmur3', 'murmur2'] },
     defaultText: 'murmur3',
     fixed: true,
-    text: "The hash function that maps keys to partitions, used by all clients. murmur2 matches Kafka's Java client.",
+    text: "The hash function that maps keys to partitions. Kafka clients choose partitions themselves; murmur2 matches Kafka's Java client.",
   },
   durability: {
     field: 'durability',

@@ -1,6 +1,6 @@
 /**
- * The production `Runtime`. Only this file and the files that it imports use global time, timers, randomness and `node:fs`. Only the entry
- * points that assemble a node or client import these files.
+ * The production `Runtime`. `protocol/`, `log/`, `controller/`, `broker/` and `client/` get time, timers, randomness and files only through
+ * a `Runtime`. Only the entry points that assemble a node or client import this file.
  */
 import { nodeFiles } from './node-files.ts'
 import { randomBytes } from './random-bytes.ts'

@@ -13,11 +13,10 @@ export const UNIT = ['test/{architecture,broker,client,console,controller,log,pr
 
 /** The integration tests that `npm test` runs: each feature on real sockets, including secured three-node clusters and failover. */
 export const SMOKE = [
-  'test/integration/{topologies,produce-fetch,compaction,kafka-protocol,kafka-clients}.test.ts',
+  'test/integration/{topologies,produce-fetch,compaction,kafka-clients,kafka-groups,queue-dead-letters}.test.ts',
   'test/integration/auth/{cluster,relayed-identity}.test.ts',
   'test/integration/dead-letters/failover.test.ts',
-  'test/integration/http/records.test.ts',
-  'test/integration/queues/lifecycle.test.ts',
+  'test/integration/http/exact-json.test.ts',
   'test/integration/schedules/delayed-outages.test.ts',
   'test/integration/webhooks/message-identity.test.ts',
 ]
@@ -25,10 +24,11 @@ export const SMOKE = [
 export const SLOW_UNIT = [
   // These start many processes or take tens of seconds.
   'test/{cli,crash,docs,scripts}/**/*.test.ts',
-  'test/broker/groups/simulation.test.ts',
-  'test/broker/queues/work.test.ts',
+  'test/broker/{groups/simulation,partitions/replication/compacted-replicas,queues/work,transport/kafka/schema}.test.ts',
+  'test/client/group/{pausing,properties}.test.ts',
   'test/controller/{raft-stores,raft/kraft}.test.ts',
-  'test/log/compaction-crash.test.ts',
+  'test/log/{compaction-crash,compaction-model,flipped-bits,time-lookup-race}.test.ts',
+  'test/protocol/scatter-message.test.ts',
   'test/sim/scenarios/!(healthy|leaders).test.ts',
   // These use real delays or force a garbage collection.
   'test/broker/{partitions/waiting,transport/kafka/connection}.test.ts',

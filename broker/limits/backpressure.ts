@@ -11,7 +11,10 @@ import type { Clock, Log } from '../../runtime/runtime.ts'
 
 /** The fraction of the budget at which the node logs a warning, before it has to reject requests. */
 const WARN_AT = 0.7
-/** After a warning, usage must fall to this fraction of the budget before the next warning is logged. */
+/**
+ * A full budget has recovered once its usage falls to this fraction. The retry delay estimates the time until then, and no further warning
+ * is logged before then.
+ */
 const RECOVERED_AT = 0.5
 
 /** Bounds of the retry delay. A shorter delay would be pointless, and a longer one would leave the client idle. */

@@ -207,8 +207,9 @@ export class Partition implements LogListener, ParkingPlace {
   }
 
   /**
-   * Checks whether a follower's log starts after records that must still be retained. Returns undefined unless such records are known to be
-   * missing. In the result, `isCountedOn` is true if the controller may still treat the replica as having all committed records.
+   * Detects a follower whose log start offset is too high, so that it lacks records that must be retained. Returns undefined if the offset
+   * is acceptable or this cannot be determined. `isCountedOn` is true if the follower is in the ISR, a proposed ISR or the eligible leader
+   * replicas (ELR).
    */
   lacksBeginning({
     nodeId,

@@ -1,4 +1,7 @@
-/** Assigns the due records of one shard, in due order, to the `PartitionMover` of their target partition. */
+/**
+ * Dispatches the delayed records of one `__scheduled` partition as they become due, earliest first. Each record goes to the
+ * `PartitionMover` that writes to its target partition.
+ */
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { partitionOf, pickAvailablePartition } from '../records/new-records.ts'

@@ -48,7 +48,7 @@ export class Producer implements AsyncDisposable {
   readonly #recreated: RecreatedTopics
   readonly #blocked: BlockedSends
   readonly #sender: Sender
-  /** The condition that `ready` waits for, set when `enqueue` returns false. */
+  /** The topic metadata or buffer space that `enqueue` lacked when it last returned false. `ready` waits for it. */
   #enqueueCondition: EnqueueCondition = DEFAULT_CONDITION
   /** The first failure of an enqueued record since the last `flush`. */
   #firstFailure: TidemarkError | undefined

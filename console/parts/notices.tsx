@@ -23,7 +23,7 @@ export function ChangeProblem({ error }: { readonly error: Error | undefined }) 
   )
 }
 
-/** Lists what is missing from the data on the page. */
+/** Shows a warning if some of the page's data failed to load or was truncated. */
 export function Gaps() {
   const gaps = useGaps()
   if (gaps.length === 0) return null

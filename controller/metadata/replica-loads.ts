@@ -39,7 +39,10 @@ export class ReplicaLoads {
     return new Set(nodeIds.map((id) => this.#rackOf(id))).size
   }
 
-  /** Picks the node to replace `leaving` in `target`. It prefers rack diversity, then the lowest load. */
+  /**
+   * Picks a node to replace `leaving` in the replica list `target`. Prefers rack diversity, then the fewest preferred leaderships (if
+   * `leaving` is the preferred leader), then the fewest replicas.
+   */
   bestFor(nodes: readonly { readonly nodeId: number }[], target: readonly number[], leaving: number): number | undefined {
     const position = target.indexOf(leaving)
     const rank = (id: number): readonly [number, number, number] => [

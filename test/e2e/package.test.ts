@@ -57,7 +57,7 @@ describe('the packed package', () => {
 
   afterAll(() => directory?.[Symbol.asyncDispose]())
 
-  it('carries the built code, the contract and the papers, and nothing else', async () => {
+  it('contains only the built code, the .proto files and the documentation', async () => {
     const { stdout } = await runOk('tar', ['-tzf', tarball], { cwd: directory.path })
     const files = stdout
       .trim()
@@ -86,7 +86,7 @@ describe('the packed package', () => {
     for (const page of pages) expect(checkLinks(page, await readFile(join(installed, page), 'utf8'), isPacked)).toEqual([])
   })
 
-  it('brings every package that its code imports and asks for none that it does not', async () => {
+  it('declares exactly the dependencies that its code imports', async () => {
     const files = (await readdir(join(installed, 'dist'), { recursive: true })).filter((name) => /\.[mc]?js$/.test(name))
     const texts = await Promise.all(files.map((name) => readFile(join(installed, 'dist', name), 'utf8')))
     const sources = files.map((name, index) => parseSource(name, texts[index] ?? ''))
@@ -110,7 +110,7 @@ describe('the packed package', () => {
     expect([...new Set(packages)].sort()).toEqual(Object.keys({ ...dependencies, ...optionalDependencies }).sort())
   })
 
-  it('has a command that tells its version', async () => {
+  it('has a command that prints its version', async () => {
     const { stdout } = await runOk(join(directory.path, 'node_modules/.bin/tidemark'), ['version'], { cwd: directory.path, env })
     expect(stdout.trim()).toBe(VERSION)
   })
@@ -124,7 +124,7 @@ describe('the packed package', () => {
     expect((await fetch(new URL(script, address))).headers.get('content-type')).toContain('javascript')
   })
 
-  it('keeps the functions that a start has compiled, and V8 takes them at the next start', async () => {
+  it('caches compiled code, which V8 reuses at the next start', async () => {
     const cache = join(directory.path, 'compiled')
     const command = join(installed, 'dist/cli/tidemark.mjs')
     const options = { cwd: directory.path, env: { ...environmentWithNode(process.execPath), NODE_COMPILE_CACHE: cache } }
@@ -152,7 +152,7 @@ for (const file of process.argv.slice(2)) {
     expect(stdout).toBe('false\n'.repeat(files.length))
   })
 
-  it('says in one sentence that a Node is too old: the command, what is imported, and bundles of it', async (context) => {
+  it('reports an unsupported Node version in one sentence, from the command, the library and a bundle of it', async (context) => {
     expect(JSON.parse(await readFile(join(installed, 'package.json'), 'utf8')).engines.node).toBe('>=22.15')
     const old = await olderNode(22)
     if (old === undefined) return context.skip('needs a Node below 22 on the PATH')
@@ -225,7 +225,7 @@ await tm.producer().send(Orders, { key: 'a', value: { total: 'one' } })
     expect(stdout).toBe('')
   })
 
-  it('loads neither native code nor a line of the server with the client', async () => {
+  it('does not load native or server code with the client', async () => {
     await write(
       'loads.mjs',
       `import { registerHooks } from 'node:module'
@@ -266,7 +266,7 @@ await node.close()
     expect({ code, stdout, stderr }).toEqual({ code: 0, stdout: 'a hello 0n\n', stderr: '' })
   })
 
-  it('can be installed without native code, for clients and for nodes in memory; a node on disk says what it lacks', async () => {
+  it('works without native code for clients and in-memory nodes, and names the missing package for a node on disk', async () => {
     await using lean = await temporaryDirectory()
     await writeFile(join(lean.path, 'package.json'), JSON.stringify({ private: true, type: 'module' }))
     await runOk('npm', ['install', tarball, '--omit=optional', '--no-audit', '--no-fund'], { cwd: lean.path, env })
@@ -308,7 +308,7 @@ await startTidemark({ storage: 'disk' }).catch((error) => console.log(error.code
     expect(testResults.map(({ name, status }) => `${name} ${status}`).sort()).toEqual(files.map((file) => `${file} passed`).sort())
   })
 
-  it('has no fault that publint knows', async () => {
+  it('passes publint', async () => {
     expect(existsSync(installed)).toBe(true)
     const { code, stdout } = await run(process.execPath, [join(root, 'node_modules/publint/src/cli.js'), installed, '--strict'], {
       cwd: directory.path,

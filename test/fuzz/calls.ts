@@ -24,9 +24,10 @@ export const ALL_CALLS = [...contract]
   .filter(({ parent }) => parent.typeName.startsWith('tidemark.v1.'))
 
 /**
- * The methods whose responses are fuzzed against a client: those that applications call. Methods between nodes are excluded, because they
- * use the same generated decoders and nodes trust each other. Password methods are excluded because hashing takes real CPU time, which
- * virtual time does not model; `test/client/auth/session.test.ts` tests invalid responses to them.
+ * The methods for which the fuzzer sends malformed responses to a client. The `Schedules` and `Push` services are not covered yet. Methods
+ * between nodes are excluded, because they use the same generated decoders and nodes trust each other. Password methods are excluded
+ * because hashing takes real CPU time, which virtual time does not model; `test/client/auth/session.test.ts` tests invalid responses to
+ * them.
  */
 export const CLIENT_CALLS = ALL_CALLS.filter(
   ({ name, parent }) =>

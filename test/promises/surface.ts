@@ -1,4 +1,5 @@
 /** What programs, scripts and dashboards name: exports, commands with their options, settings, error codes. */
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import type * as Testing from '../../testing/index.ts'
@@ -19,7 +20,8 @@ export interface Surface {
 export async function surfaceOf(root: string): Promise<Surface> {
   const load = (path: string) => import(join(root, path))
   const { createProgram } = await load('cli/main.ts')
-  const { NODE_SETTINGS } = await load('broker/config/node-settings.ts')
+  const settings = ['broker/config/node-settings.ts', 'broker/node-settings.ts'].find((path) => existsSync(join(root, path)))
+  const { NODE_SETTINGS } = await load(settings as string)
   const { TOPIC_SETTINGS } = await load('protocol/topic-config.ts')
   const { ERRORS } = await load('protocol/errors.ts')
   const errors = Object.entries<{ readonly number: number }>(ERRORS).map(([code, { number }]) => [code, number])

@@ -69,7 +69,7 @@ export class SimSocket extends EventEmitter {
 
   resume(): this {
     this.#isPaused = false
-    for (let next = this.#unread.shift(); next !== undefined && !this.#isPaused; next = this.#unread.shift()) this.#read(next)
+    while (!this.#isPaused && this.#unread.length > 0) this.#read(this.#unread.shift() as Buffer)
     return this
   }
 

@@ -16,7 +16,7 @@ import type { PartitionMetadata } from '../../../controller/metadata/image.ts'
 
 /** A follower's position as of its last fetch. */
 interface Progress {
-  /** The node epoch of the fetch. */
+  /** The follower's node epoch (Kafka's broker epoch), as sent in its fetch request. */
   nodeEpoch: number
   /** The follower's log end offset. */
   fetchOffset: number

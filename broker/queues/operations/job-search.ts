@@ -97,7 +97,10 @@ export class JobSearch {
     return failed
   }
 
-  /** Long-polls one partition. The whole search ends as soon as any poll returns jobs or fails, or when all polls have timed out. */
+  /**
+   * Long-polls one partition for jobs. Polls of several partitions run concurrently, and the search ends when one of them returns jobs or
+   * fails, or when all have timed out.
+   */
   async poll(partition: number, untilMs: number): Promise<void> {
     this.#pollCount++
     try {

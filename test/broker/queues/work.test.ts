@@ -1,4 +1,4 @@
-/** For any worker behaviour and timing, each job is leased to at most one worker, and a completed job stays completed. */
+/** For any worker behaviour and timing, each job is leased to at most one worker at a time, and a completed job stays completed. */
 import { describe, expect, it } from 'vitest'
 import { applyTimeouts } from '../../../broker/queues/decide-round.ts'
 import type { SettlementOutcome } from '../../../broker/queues/round.ts'

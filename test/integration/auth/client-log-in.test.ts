@@ -46,7 +46,10 @@ it('a token that has expired or is from another cluster is rejected with the rea
   const [there] = await startGuarded(1)
   const admin = await clientAs(ADMIN, here === undefined ? [] : [here])
   const soon = await admin.admin.users.createToken('app', 'short', { expires: Date.now() + 500 })
-  await expect(connect(there?.address ?? '', { auth: { token: soon } })).rejects.toMatchObject({ ...REFUSED, message: expect.stringMatching(/another cluster/) })
+  await expect(connect(there?.address ?? '', { auth: { token: soon } })).rejects.toMatchObject({
+    ...REFUSED,
+    message: expect.stringMatching(/another cluster/),
+  })
   await expect
     .poll(() => connect(here?.address ?? '', { auth: { token: soon } }).catch(({ message }: Error) => message))
     .toMatch(/has expired/)

@@ -123,7 +123,10 @@ describe('a Kafka client', () => {
     expect(await alter([user, each], [set(1024), set(5, 'producer_byte_rate')])).toMatchObject({ errorCode: 0, entity: [user, each] })
     expect(await alter([user], [set(7)])).toMatchObject({ errorCode: 0 })
     expect(await alter([user], [set(8)], true)).toMatchObject({ errorCode: 0 })
-    expect(await alter([user], [set(8, 'request_percentage')])).toMatchObject({ errorCode: 42, errorMessage: expect.stringMatching(/unknown quota key "request/) })
+    expect(await alter([user], [set(8, 'request_percentage')])).toMatchObject({
+      errorCode: 42,
+      errorMessage: expect.stringMatching(/unknown quota key "request/),
+    })
     expect(await alter([user], [set(0.5)])).toMatchObject({
       errorCode: 42,
       errorMessage: expect.stringContaining('must be a positive integer'),

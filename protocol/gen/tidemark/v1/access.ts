@@ -61,7 +61,7 @@ export interface PlainPassword {
   password: string;
 }
 
-/** All fields are empty if authentication is disabled on the node. */
+/** The result of one authentication step. All fields are empty if authentication is disabled on the node. */
 export interface AuthenticateResponse {
   /** Identifies the exchange. Set after the first step of SCRAM. */
   exchangeId: Buffer;
@@ -77,7 +77,7 @@ export interface AuthenticateResponse {
 
 /** The users to describe. */
 export interface DescribeUsersRequest {
-  /** If empty, all users, sorted by name. */
+  /** The user names. If empty, all users are described, sorted by name. */
   users: string[];
 }
 
@@ -89,7 +89,7 @@ export interface DescribeUsersResponse {
 /** A user, without any secret. */
 export interface UserDescription {
   user: string;
-  /** UNKNOWN_USER, or absent. */
+  /** UNKNOWN_USER if the user does not exist. Absent otherwise. */
   error: ErrorDetail | undefined;
   passwords: PasswordDescription[];
   tokens: TokenDescription[];
@@ -106,9 +106,9 @@ export interface PasswordDescription {
 /** A token, without its secret. */
 export interface TokenDescription {
   name: string;
-  /** Milliseconds since the Unix epoch. */
+  /** When the token was created, in milliseconds since the Unix epoch. */
   createdMs: number;
-  /** Milliseconds since the Unix epoch; 0 if the token does not expire. */
+  /** When the token expires, in milliseconds since the Unix epoch. 0 if it does not expire. */
   expiresMs: number;
 }
 
@@ -123,14 +123,14 @@ export interface SaltedPassword {
   user: string;
   /** SCRAM-SHA-256 or SCRAM-SHA-512. */
   mechanism: string;
-  /** 4,096 to 100,000. */
+  /** The PBKDF2 iteration count, from 4,096 to 100,000. */
   iterations: number;
   salt: Buffer;
   /** `Hi(password, salt, iterations)` of RFC 5802. */
   saltedPassword: Buffer;
 }
 
-/** The password of a user for one mechanism. */
+/** Identifies a password to remove, by user and SCRAM mechanism. */
 export interface PasswordRemoval {
   user: string;
   mechanism: string;
@@ -163,7 +163,7 @@ export interface CreateTokenRequest {
   user: string;
   /** A descriptive name, unique among the user's tokens. */
   name: string;
-  /** Milliseconds since the Unix epoch; 0 for no expiry. */
+  /** When the token expires, in milliseconds since the Unix epoch. 0 for no expiry. */
   expiresMs: number;
 }
 
@@ -276,7 +276,7 @@ export interface CheckAccessResponse {
     | undefined;
   /** True if the principal is a superuser (`auth.admins`) on this node. */
   admin: boolean;
-  /** Why access is denied, where `rule` alone does not show it: for example, the rule is inherited by a dead-letter topic. */
+  /** Why access is denied, if `rule` alone does not explain it: for example, a dead-letter topic inherits the ACL from its source topic. */
   explanation?: string | undefined;
 }
 

@@ -101,7 +101,10 @@ export interface DescribeClusterResponse {
   nodes: NodeDescription[];
   /** Increases with every metadata change. */
   metadataVersion: number;
-  /** The feature level that a node must support to join the cluster. Unset in responses of older nodes. */
+  /**
+   * The cluster's feature level, comparable to Kafka's `metadata.version`. A node must support this level to join. Older nodes do not set
+   * this field.
+   */
   featureLevel?: number | undefined;
 }
 
@@ -144,14 +147,14 @@ export interface DescribeTopicsRequest {
   afterVersion: number;
   /** Maximum wait in milliseconds. 0 returns immediately. */
   maxWaitMs: number;
-  /** The names among `topics` to create if they are missing. Requires `auto_create_topics`. */
+  /** The names among `topics` to create if they are missing. Requires `auto_create_topics`, and permission to create the topic. */
   create: string[];
   /**
    * If true, the response includes all changes committed before the request, or fails with NOT_CONTROLLER if the node cannot confirm that.
    * If false, the response may be stale.
    */
   current: boolean;
-  /** With `create`: topics deleted after this metadata version are not recreated. */
+  /** Guards `create` against a delayed request: a topic that was deleted after this metadata version is not recreated. */
   asOfVersion?: number | undefined;
 }
 
@@ -171,7 +174,7 @@ export interface TopicDescription {
   error:
     | ErrorDetail
     | undefined;
-  /** 16 bytes. */
+  /** The topic id, 16 bytes. */
   topicId: Buffer;
   /** True for topics that tidemark manages itself. */
   internal: boolean;
@@ -194,7 +197,7 @@ export interface TopicDescription_ConfigsEntry {
 /** The leader and replicas of a partition. */
 export interface PartitionDescription {
   partition: number;
-  /** -1 if the partition has no leader. */
+  /** The node id of the leader, or -1 if the partition has no leader. */
   leader: number;
   leaderEpoch: number;
   replicas: number[];
@@ -213,16 +216,16 @@ export interface CreateTopicsRequest {
   topics: CreateTopic[];
   /** Validate the request without creating anything. */
   validateOnly: boolean;
-  /** See DeleteTopicsRequest. A topic deleted after this version is not recreated. */
+  /** Guards against a delayed request: a topic that was deleted after this metadata version is not recreated. */
   asOfVersion?: number | undefined;
 }
 
 /** One topic to create. */
 export interface CreateTopic {
   name: string;
-  /** 0: the cluster's default. */
+  /** The partition count. 0 selects the cluster's default. */
   partitions: number;
-  /** 0: the cluster's default. */
+  /** The replication factor. 0 selects the cluster's default. */
   replicas: number;
   configs: { [key: string]: string };
   /**
@@ -254,7 +257,7 @@ export interface CreateTopicResult {
   error:
     | ErrorDetail
     | undefined;
-  /** 16 bytes. */
+  /** The topic id, 16 bytes. */
   topicId: Buffer;
   partitions: number;
   replicas: number;
@@ -287,7 +290,7 @@ export interface GrowTopicsRequest {
   topics: GrowTopic[];
   /** Validate the request without changing anything. */
   validateOnly: boolean;
-  /** As in DeleteTopicsRequest. */
+  /** Optional precondition; 0 disables it. A topic that changed after this metadata version fails with INVALID_UPDATE_VERSION. */
   asOfVersion: number;
 }
 
@@ -337,11 +340,11 @@ export interface ConfigEntry {
   key: string;
   value: string;
   defaultValue: string;
-  /** topic, group, node, cluster, flag, environment, file or default. */
+  /** Where the value comes from: topic, group, node, cluster, flag, environment, file or default. */
   source: string;
   /** Description of the setting, including its unit and range. */
   text: string;
-  /** bytes, duration, integer, choice, list, boolean or string. */
+  /** The type of the value: bytes, duration, integer, choice, list, boolean or string. */
   type: string;
 }
 
@@ -350,7 +353,10 @@ export interface AlterConfigsRequest {
   resources: AlterConfig[];
   /** Validate the request without changing anything. */
   validateOnly: boolean;
-  /** As in DeleteTopicsRequest. */
+  /**
+   * Optional precondition; 0 disables it. The change fails with INVALID_UPDATE_VERSION if the topic or a cluster-wide setting changed after
+   * this metadata version. It is not checked for groups, or for a node's overrides.
+   */
   asOfVersion: number;
 }
 
@@ -407,7 +413,7 @@ export interface ElectLeadersRequest {
   type: ElectionType;
   /** If empty, all partitions that need an election. */
   topics: TopicPartitions[];
-  /** As in DeleteTopicsRequest, for each partition. */
+  /** Optional precondition: a partition that changed after this metadata version fails with INVALID_UPDATE_VERSION. */
   asOfVersion?: number | undefined;
 }
 
@@ -428,7 +434,7 @@ export interface ElectLeaderResult {
 /** Partition reassignments to start or cancel. */
 export interface ReassignRequest {
   partitions: ReassignPartition[];
-  /** As in DeleteTopicsRequest, for each partition. */
+  /** Optional precondition: a partition that changed after this metadata version fails with INVALID_UPDATE_VERSION. */
   asOfVersion?: number | undefined;
 }
 
@@ -436,7 +442,10 @@ export interface ReassignRequest {
 export interface ReassignPartition {
   topic: string;
   partition: number;
-  /** The first is the preferred leader. An empty list cancels the reassignment in progress and restores the original replicas. */
+  /**
+   * The node ids of the target replicas. The first is the preferred leader. An empty list cancels the reassignment in progress and restores
+   * the original replicas.
+   */
   replicas: number[];
   /**
    * Throttles replication to the new replicas until the reassignment ends. 0 removes the throttle. If unset, a reassignment in progress
@@ -484,7 +493,7 @@ export interface Reassignment {
 /** Nodes to drain, undrain or remove. */
 export interface AlterNodesRequest {
   nodes: AlterNode[];
-  /** As in DeleteTopicsRequest, for each node. */
+  /** Optional precondition: a node that changed after this metadata version fails with INVALID_UPDATE_VERSION. */
   asOfVersion?: number | undefined;
 }
 
@@ -492,7 +501,10 @@ export interface AlterNodesRequest {
 export interface AlterNode {
   nodeId: number;
   action: NodeAction;
-  /** Throttles the reassignments that drain or refill the node. 0 removes the throttle. If unset, repeating an action keeps its throttle. */
+  /**
+   * Limits the replication rate of the reassignments that move replicas off the node or back onto it. 0 removes the throttle. If unset when
+   * an action is repeated, the existing throttle is kept.
+   */
   throttleBytesPerSecond?: number | undefined;
 }
 
@@ -513,13 +525,13 @@ export interface DescribeQuorumRequest {
 
 /** The quorum according to the responding node. */
 export interface DescribeQuorumResponse {
-  /** -1 if there is no leader. */
+  /** The node id of the Raft leader, or -1 if there is no leader. */
   leaderId: number;
   term: number;
   /** Raft index up to which entries are committed. */
   committedIndex: number;
   members: QuorumMember[];
-  /** Nodes that follow the metadata log without being members. Empty unless the active controller responds. */
+  /** Nodes that replicate the metadata log without being quorum members. Empty unless the responding node is the active controller. */
   observers: QuorumObserver[];
 }
 
@@ -527,9 +539,9 @@ export interface DescribeQuorumResponse {
 export interface QuorumObserver {
   nodeId: number;
   directoryId: string;
-  /** Committed metadata batches that the node has not applied. */
+  /** The number of committed metadata batches that the node has not applied. */
   lag: number;
-  /** As in QuorumMember. */
+  /** Time since the leader's last contact with the node, and since the node last had the whole metadata log. See QuorumMember. */
   contactAgeMs?: number | undefined;
   caughtUpAgeMs?: number | undefined;
 }

@@ -16,15 +16,15 @@ export interface RaiseFeatureLevelRequest {
   level: number;
 }
 
-/** The cluster has the requested level or a higher one. */
+/** An empty response, which confirms that the cluster has the requested feature level or a higher one. */
 export interface RaiseFeatureLevelResponse {
 }
 
-/** Sent to the active controller, which confirms its leadership with a majority before it responds. */
+/** Requests the current metadata version. The active controller confirms its leadership with a majority before it responds. */
 export interface ReadMetadataVersionRequest {
 }
 
-/** A lower bound on the number of committed metadata batches. */
+/** The metadata version, which counts committed metadata batches. More batches may have been committed since it was read. */
 export interface ReadMetadataVersionResponse {
   metadataVersion: number;
 }
@@ -34,33 +34,40 @@ export interface RegisterNodeRequest {
   /** Empty if the node has not joined a cluster yet. The id of a different cluster fails with INCONSISTENT_CLUSTER_ID. */
   clusterId: string;
   nodeId: number;
-  /** Unique per process start. Fails with DUPLICATE_NODE while a process with the same node id and another directory has a live session. */
+  /**
+   * An id that is unique per process start. Registration fails with DUPLICATE_NODE while a process with the same node id and another data
+   * directory has a live session.
+   */
   incarnationId: string;
   /** Unique per data directory. */
   directoryId: string;
   host: string;
   port: number;
   rack: string;
-  /** The release, followed by the node's feature level as in `0.1.0+level.2`. A level below the cluster's fails with DATA_DIR_INVALID. */
+  /**
+   * The node's release and feature level, as in `0.1.0+level.2`. Registration fails with DATA_DIR_INVALID if the level is below the
+   * cluster's.
+   */
   version: string;
   roles: string[];
   /**
-   * The node epoch at the last clean shutdown, or 0 after an unclean shutdown. After an unclean shutdown the node leaves the ELR of
-   * partitions that may have lost records in the page cache, unless it has their last complete replica.
+   * The node epoch at the last clean shutdown, or 0 after an unclean shutdown. An unclean shutdown can lose records that were only in the
+   * page cache. The node is then removed from the eligible leader replicas (ELR) of the affected partitions, unless it has a partition's
+   * last complete replica.
    */
   cleanShutdownEpoch: number;
   /** Additional advertised addresses, as host:port. */
   alternatives: string[];
   /**
-   * The data directory's start count, including this start, or 0 if not tracked. A count that is not above the registered one fails with
-   * DATA_DIR_OUTDATED.
+   * How many times a node has started from this data directory, including this start, or 0 if not tracked. A count that is not above the
+   * registered one reveals an outdated copy of the directory, and fails with DATA_DIR_OUTDATED.
    */
   starts: number;
   /** The previous directory id, if this directory was found to be an outdated copy and got a new id. Otherwise empty. */
   imageOf: string;
 }
 
-/** The node epoch of this incarnation. */
+/** The result of a registration. `node_epoch` identifies this run of the node's process in later calls. */
 export interface RegisterNodeResponse {
   error: ErrorDetail | undefined;
   clusterId: string;
@@ -98,11 +105,14 @@ export interface NodeHeartbeatResponse {
   time: ClusterTime | undefined;
 }
 
-/** The median of a majority of the nodes' clocks, in milliseconds since the Unix epoch. One wrong clock does not affect it. */
+/**
+ * The cluster time: the median of the clocks of a majority of nodes, in milliseconds since the Unix epoch. One wrong clock does not affect
+ * it.
+ */
 export interface ClusterTime {
-  /** The lower bound. Age-based deletion uses this value. */
+  /** A lower bound on the current time. Age-based deletion uses this value. */
   atLeastMs: number;
-  /** The upper bound. It differs from at_least_ms only if the number of clocks is even and the middle two differ. */
+  /** An upper bound on the current time. It differs from at_least_ms only if the number of clocks is even and the middle two differ. */
   atMostMs: number;
   /** The number of nodes that have reported their clocks. */
   clockCount: number;
@@ -131,8 +141,8 @@ export interface AlterPartition {
 export interface ReplicaState {
   nodeId: number;
   /**
-   * The node epoch with which the replica fetched. A node that has restarted since is rejected. 0 skips the check, for a replica that is
-   * already in the ISR.
+   * The node epoch that the replica sent in its fetch. The change is rejected if that node has restarted since. 0 skips the check, for a
+   * replica that is already in the ISR.
    */
   nodeEpoch: number;
 }
@@ -160,8 +170,8 @@ export interface AlterPartitionResult {
 }
 
 /**
- * Reports replicas that are corrupt or have lost records. They leave the ISR and ELR and cannot lead until they have caught up with the
- * leader and rejoined the ISR.
+ * Reports replicas that are corrupt or have lost records. They are removed from the ISR and from the eligible leader replicas, and cannot
+ * lead until they have caught up with the leader and rejoined the ISR.
  */
 export interface DistrustReplicasRequest {
   clusterId: string;
@@ -179,8 +189,8 @@ export interface DistrustedReplica {
   /** The node that hosts the replica: the sender itself, or a follower of the sender. */
   replicaId: number;
   /**
-   * The sender's leader epoch. For the sender's own replica, the latest leader epoch that it has seen; the controller starts a later one if
-   * there is none yet.
+   * The sender's leader epoch. If the sender reports its own replica, this is the latest leader epoch that it has seen, and the controller
+   * starts a later epoch unless one already exists.
    */
   leaderEpoch: number;
 }
@@ -218,7 +228,7 @@ export interface AllocateProducerIdsResponse {
   nextProducerId: number;
 }
 
-/** The access records to store. */
+/** Changes to credentials, tokens, ACLs and quotas, to be stored in the metadata log. */
 export interface AlterAccessRequest {
   records: AccessRecord[];
   /** Users to delete, with all their credentials, tokens, ACLs and quotas. */
@@ -262,7 +272,7 @@ export interface FetchMetadataResponse {
   clusterId: string;
   /** The active controller's node id, or -1 if unknown. */
   controllerId: number;
-  /** Set if from_offset has been compacted. It replaces all of the node's metadata. */
+  /** A snapshot that replaces all of the node's metadata. Set if the log no longer contains from_offset because it was compacted. */
   snapshot:
     | MetadataSnapshot
     | undefined;
@@ -2627,7 +2637,7 @@ export const ControllerService = {
       Buffer.from(AlterPartitionsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AlterPartitionsResponse => AlterPartitionsResponse.decode(value),
   },
-  /** Removes corrupt or incomplete replicas from the ISR and ELR. */
+  /** Removes corrupt or incomplete replicas from the ISR and from the eligible leader replicas (ELR). */
   distrustReplicas: {
     path: "/tidemark.v1.Controller/DistrustReplicas" as const,
     requestStream: false as const,
@@ -2715,7 +2725,7 @@ export interface ControllerServer extends UntypedServiceImplementation {
   heartbeat: handleUnaryCall<NodeHeartbeatRequest, NodeHeartbeatResponse>;
   /** Changes the ISRs of partitions, at their leader's request. */
   alterPartitions: handleUnaryCall<AlterPartitionsRequest, AlterPartitionsResponse>;
-  /** Removes corrupt or incomplete replicas from the ISR and ELR. */
+  /** Removes corrupt or incomplete replicas from the ISR and from the eligible leader replicas (ELR). */
   distrustReplicas: handleUnaryCall<DistrustReplicasRequest, DistrustReplicasResponse>;
   /** Allocates a block of unused producer ids. */
   allocateProducerIds: handleUnaryCall<AllocateProducerIdsRequest, AllocateProducerIdsResponse>;

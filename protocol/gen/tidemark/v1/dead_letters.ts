@@ -63,15 +63,15 @@ export interface RedriveDeadLettersRequest {
   /** With dry_run: return the letters too. */
   includeLetters: boolean;
   /**
-   * Idempotency key of at most 64 characters, new for each page. A retry with the same key counts the letters of the earlier attempts
-   * towards count and page_size.
+   * Idempotency key of at most 64 characters. Use a new key for each page. On a retry with the same key, the letters that earlier attempts
+   * redrove are included in `count` and count towards `page_size`.
    */
   requestId: string;
 }
 
 /** The result of one page. */
 export interface RedriveDeadLettersResponse {
-  /** Only with include_letters. */
+  /** The letters that a dry run would redrive. Set only if the request had `include_letters`. */
   letters: DeadLetter[];
   /** Number of letters that were redriven. */
   count: number;
@@ -96,7 +96,7 @@ export interface DropDeadLettersRequest {
 
 /** The result of one page. */
 export interface DropDeadLettersResponse {
-  /** Only with include_letters. */
+  /** The letters that a dry run would drop. Set only if the request had `include_letters`. */
   letters: DeadLetter[];
   /** Number of letters that were dropped. */
   count: number;
@@ -122,7 +122,7 @@ export interface DeadLetter {
   originOffset: number;
   /** Delivery attempts before it was dead-lettered. */
   attempts: number;
-  /** The last failure. */
+  /** The reason for the last failed attempt. */
   reason: string;
   /** How many times the record has been redriven. */
   redriven: number;
@@ -134,11 +134,11 @@ export interface DeadLetterReasonCount {
   count: number;
 }
 
-/** A letter that matches the filter but stays unresolved. */
+/** A dead letter that matches the filter but was skipped, and therefore remains unresolved. */
 export interface SkippedDeadLetter {
   originPartition: number;
   originOffset: number;
-  /** One of exhausted, superseded, unverifiable, no-key, too-large, no-partition and leased. */
+  /** Why the letter was skipped: exhausted, superseded, unverifiable, no-key, too-large, no-partition or leased. See docs/dead-letters.md. */
   reason: string;
 }
 
@@ -1271,12 +1271,13 @@ export const SkippedDeadLetter: MessageFns<SkippedDeadLetter> = {
 /**
  * Lists, redrives and drops the dead letters of a queue, consumer group or webhook, one page per call. Any node serves these calls.
  *
- * Start with an empty page_token and repeat the call with next_page_token until that is empty. A page can be empty before the last one.
- * The pages cover the letters that each partition of the dead-letter topic had when its first page was requested.
+ * Start with an empty page_token and repeat the call with next_page_token until that is empty. A page can be empty before the last one. For
+ * each partition of the dead-letter topic, the pages include only the letters that existed when the first page of that partition was
+ * requested.
  */
 export type DeadLettersService = typeof DeadLettersService;
 export const DeadLettersService = {
-  /** Returns unresolved dead letters. Changes nothing. */
+  /** Returns the dead letters that are unresolved: neither redriven nor dropped. Changes nothing. */
   listDeadLetters: {
     path: "/tidemark.v1.DeadLetters/ListDeadLetters" as const,
     requestStream: false as const,
@@ -1315,7 +1316,7 @@ export const DeadLettersService = {
 } as const;
 
 export interface DeadLettersServer extends UntypedServiceImplementation {
-  /** Returns unresolved dead letters. Changes nothing. */
+  /** Returns the dead letters that are unresolved: neither redriven nor dropped. Changes nothing. */
   listDeadLetters: handleUnaryCall<ListDeadLettersRequest, ListDeadLettersResponse>;
   /** Writes dead letters to their original partition and marks them resolved. Each letter is written once. */
   redriveDeadLetters: handleUnaryCall<RedriveDeadLettersRequest, RedriveDeadLettersResponse>;

@@ -13,18 +13,18 @@ export interface GroupRecordKey {
   group: string;
   subject:
     | //
-    /** The group record. Always true. */
+    /** Marks the record that holds the state of the group as a whole. Always true if present. */
     { $case: "whole"; value: boolean }
     | //
-    /** The record of the member with this id. */
+    /** Marks the record that holds the state of the member with this id. */
     { $case: "memberId"; value: string }
     | //
-    /** The committed offset of one partition. */
+    /** Marks the record that holds the committed offset of this partition. */
     { $case: "offset"; value: OffsetKey }
     | undefined;
 }
 
-/** A partition. Its topic may have been deleted since. */
+/** Identifies the partition of a committed offset. The topic may have been deleted since the commit. */
 export interface OffsetKey {
   /** 22 characters of URL-safe base64. */
   topicId: string;
@@ -85,11 +85,11 @@ export interface MemberRecordValue {
   assignor: string;
   sessionTimeoutMs: number;
   rebalanceTimeoutMs: number;
-  /** The target assignment. Its epochs are 0. */
+  /** The target assignment: the partitions that the member should own after the rebalance. The epoch fields of these entries are 0. */
   target: HeldPartitions[];
   /** The partitions that the member owns, including revoked ones that it has not released yet. */
   held: HeldPartitions[];
-  /** A static member that has left temporarily. */
+  /** True for a static member that has left temporarily, for example to restart. */
   away: boolean;
   /** The member uses Kafka's consumer protocol (KIP-848). Version 0.1 treats it as a native member. */
   kafka: boolean;
@@ -99,11 +99,11 @@ export interface MemberRecordValue {
   principal?:
     | string
     | undefined;
-  /** The address from which that principal connects. */
+  /** The client address of `principal`, for ACLs that name a host. */
   host?: string | undefined;
 }
 
-/** Partitions of one topic with the same epochs. */
+/** A member's partitions of one topic that were assigned in the same epoch and, if revoked, revoked in the same epoch. */
 export interface HeldPartitions {
   /** 22 characters of URL-safe base64. */
   topicId: string;
@@ -119,7 +119,7 @@ export interface OffsetRecordValue {
   offset: number;
   leaderEpochPlusOne: number;
   metadata: string;
-  /** Milliseconds since the Unix epoch. */
+  /** When the offset was committed, in milliseconds since the Unix epoch. */
   commitTimeMs: number;
   /** When the offset last changed, in milliseconds since the Unix epoch. */
   progressTimeMs: number;

@@ -129,25 +129,25 @@ export interface FetchRequest {
    * MiB default limit of gRPC clients.
    */
   maxBytes: number;
-  /** Served in this order. */
+  /** The partitions to read. The node fills the response in this order. */
   partitions: FetchPartition[];
 }
 
 /** The fetch position in one partition. */
 export interface FetchPartition {
   topic: string;
-  /** See PartitionProduce. */
+  /** The optional 16-byte topic id. If set, and the topic was recreated under the same name, the fetch fails with UNKNOWN_TOPIC_ID. */
   topicId: Buffer;
   partition: number;
-  /** See PartitionProduce. */
+  /** The client's known leader epoch plus one. 0 skips the check. */
   leaderEpochPlusOne: number;
   /** The first offset to read. The first batch may start earlier; the client must skip those records. */
   offset: number;
   /** Maximum bytes for this partition. 0 means no per-partition limit. */
   maxBytes: number;
   /**
-   * The leader epoch, plus one, of the last batch read, which ended just before `offset`. The fetch fails with LOG_TRUNCATED if the log has
-   * since diverged there. 0 skips the check.
+   * The leader epoch of the last batch that the client read, plus one. That batch must end just before `offset`. The fetch fails with
+   * LOG_TRUNCATED if the leader's log has since diverged at that point. 0 skips the check.
    */
   lastEpochPlusOne: number;
   /** Set after receiving a corrupt batch at this offset. The leader then reads from disk and checks whether its stored copy is corrupt. */
@@ -186,7 +186,7 @@ export interface ListOffsetsRequest {
 export interface ListOffsetsPartition {
   topic: string;
   partition: number;
-  /** See PartitionProduce. */
+  /** The client's known leader epoch plus one. 0 skips the check. */
   leaderEpochPlusOne: number;
   target:
     | //
@@ -196,7 +196,10 @@ export interface ListOffsetsPartition {
     /** The first record with a timestamp at or after this one, in Unix milliseconds. */
     { $case: "timestampMs"; value: number }
     | //
-    /** The first record at or after this offset, used to get its timestamp. Nothing is found at the high watermark. */
+    /**
+     * Finds the first record at or after this offset, in order to get its timestamp. If the offset equals the high watermark, `found` is
+     * false.
+     */
     { $case: "atOffset"; value: number }
     | undefined;
 }
@@ -218,7 +221,7 @@ export interface PartitionOffset {
   /** False if there is no record at or after the requested timestamp or offset. */
   found: boolean;
   offset: number;
-  /** Timestamp of that record; 0 for earliest and latest. */
+  /** The timestamp of the record at `offset`, in Unix milliseconds. 0 if the request was for the earliest or latest offset. */
   timestampMs: number;
   leaderEpoch: number;
 }
@@ -285,7 +288,7 @@ export interface DiskUsage {
   freeBytes?:
     | number
     | undefined;
-  /** Capacity of that file system. Absent if the file system does not report it. */
+  /** Capacity of the file system of the node's data directory. Absent if the file system does not report it. */
   totalBytes?: number | undefined;
 }
 
@@ -294,8 +297,8 @@ export interface PartitionLogDescription {
   topic: string;
   partition: number;
   /**
-   * Absent if this node is the leader and knows the high watermark. Otherwise the reason why it does not; the other fields then describe
-   * the local replica.
+   * Set if this node is not the partition's leader, or has not established the high watermark yet. The other fields then describe the local
+   * replica.
    */
   error:
     | ErrorDetail
@@ -2341,8 +2344,8 @@ export const PartitionLogDescription: MessageFns<PartitionLogDescription> = {
 };
 
 /**
- * Produces and fetches records. Batches are transferred as opaque bytes in Apache Kafka's record batch v2 format. A node validates them but
- * never decodes the records.
+ * Produces and fetches records. Batches are transferred as opaque bytes in Apache Kafka's record batch v2 format. A node validates the
+ * batches, but does not re-encode their records.
  */
 export type LogService = typeof LogService;
 export const LogService = {

@@ -36,12 +36,12 @@ export interface MetadataBatch {
   records: MetadataRecord[];
 }
 
-/** The state after all batches below `version`, as records that rebuild the image from an empty one. */
+/** The metadata image at `version`, expressed as the records that rebuild it from an empty image. */
 export interface MetadataSnapshot {
   /** The number of batches that the snapshot covers. */
   version: number;
   records: MetadataRecord[];
-  /** Unset in snapshots written by older versions. */
+  /** The recently deleted topics. Unset in snapshots written by older versions. */
   removedTopics?:
     | RemovedTopics
     | undefined;
@@ -51,7 +51,7 @@ export interface MetadataSnapshot {
 
 /** Recently deleted topics, tracked so that a delayed create request does not recreate them. */
 export interface RemovedTopics {
-  /** Deletions up to this metadata version are no longer tracked. */
+  /** Topics deleted at or before this metadata version have been dropped from `topics`. */
   forgottenVersion: number;
   /** Oldest first. */
   topics: RemovedTopic[];
@@ -69,7 +69,7 @@ export interface ClusterRecord {
   featureLevel: number;
 }
 
-/** Raises the cluster's feature level. A node that does not support the level stops at this record. */
+/** Raises the cluster's feature level. A node that does not support the level stops when it reads this record. */
 export interface FeatureLevelRecord {
   level: number;
 }
@@ -84,7 +84,7 @@ export interface RegisterNodeRecord {
   host: string;
   port: number;
   rack: string;
-  /** The release, followed by the node's feature level as in `0.1.0+level.2`. Without that suffix the level is 1. */
+  /** The node's release and feature level, as in `0.1.0+level.2`. Without the `+level` suffix, the level is 1. */
   version: string;
   roles: string[];
   /** Identifies this incarnation. It is the metadata version that includes this record, so it is higher than every earlier node epoch. */
@@ -94,7 +94,10 @@ export interface RegisterNodeRecord {
    * other node.
    */
   alternatives: string[];
-  /** The data directory's start count at registration, or 0 if not tracked. */
+  /**
+   * How many times a node had started from this data directory at registration, or 0 if not tracked. Used to detect an outdated copy of the
+   * directory.
+   */
   starts: number;
 }
 
@@ -109,8 +112,8 @@ export interface NodeStateRecord {
   /** An operator is draining the node, so it gets no new replicas. Persists across node restarts. */
   draining: boolean;
   /**
-   * If the node's disk is full, the approximate number of bytes that must be freed. Such a node gets no new replicas, and leads only where
-   * no in-sync replica has free space.
+   * If the node's disk is full, the approximate number of bytes that must be freed. Such a node gets no new replicas, and leads a partition
+   * only if no in-sync replica of that partition has free space.
    */
   diskMissingBytes?:
     | number
@@ -119,7 +122,10 @@ export interface NodeStateRecord {
   changedVersion?:
     | number
     | undefined;
-  /** Throttle for the reassignments that drain or fill the node, in bytes per second. Unset means unlimited. Persists across node restarts. */
+  /**
+   * Throttle for the reassignments that move replicas off or onto the node, in bytes per second. Unset means unlimited. Persists across
+   * node restarts.
+   */
   moveThrottle?: number | undefined;
 }
 
@@ -154,7 +160,10 @@ export interface PartitionRecord {
   addingReplicas: number[];
   /** The replicas that a reassignment removes on completion. A subset of `replicas`. */
   removingReplicas: number[];
-  /** The previous leader while the partition has none, used for unclean elections. Otherwise, or if unknown, -1. */
+  /**
+   * While the partition has no leader, the node id of its previous leader, which unclean elections prefer. -1 if the partition has a leader
+   * or the previous one is unknown.
+   */
   lastKnownLeader: number;
   /** The metadata version of the partition's last change. Set only in snapshots. */
   changedVersion?:
@@ -177,14 +186,17 @@ export interface TopicConfigRecord {
     | string
     | undefined;
   /**
-   * A Kafka setting that is stored without effect, used instead of key and value. Nodes of version 0.1.0 stop at an unknown key, but treat
-   * this form as a no-op.
+   * A Kafka setting that tidemark stores but does not apply. These fields replace `key` and `value`, because nodes of version 0.1.0 stop at
+   * an unknown `key` but ignore this form.
    */
   keptKey?: string | undefined;
   keptValue?:
     | string
     | undefined;
-  /** A setting added with feature level 2 or later, used instead of the four fields above. Older nodes ignore the record. */
+  /**
+   * A setting that was introduced in feature level 2 or later. These fields replace `key`, `value`, `kept_key` and `kept_value`. Older
+   * nodes ignore the record.
+   */
   addedKey?: string | undefined;
   addedValue?:
     | string
@@ -197,7 +209,10 @@ export interface TopicConfigRecord {
   exactValue?:
     | string
     | undefined;
-  /** The value is the min.insync.replicas that the controller chose, not a setting of the topic. Older nodes treat it as a setting. */
+  /**
+   * True if the value is a min.insync.replicas default that the controller chose, and not one that a user set. Older nodes treat it as set
+   * by a user.
+   */
   implicit?: boolean | undefined;
 }
 
@@ -238,7 +253,7 @@ export interface StoredSubscription {
   backoffMs: number;
   /** The key for signing requests. */
   secret: Buffer;
-  /** The previous key, which remains valid until `former_until_ms`, in milliseconds since the Unix epoch. */
+  /** The previous signing key. Requests are also signed with it until `former_until_ms`, in milliseconds since the Unix epoch. */
   formerSecret: Buffer;
   formerUntilMs: number;
   /** The principal whose permissions are used to read records, and that principal's client address. */
@@ -291,9 +306,9 @@ export interface AccessToken {
   name: string;
   /** The SHA-256 of the token, so that reading the metadata does not reveal the token. */
   digest: Buffer;
-  /** In milliseconds since the Unix epoch. */
+  /** When the token was created, in milliseconds since the Unix epoch. */
   createdMs: number;
-  /** 0 if the token never expires. */
+  /** When the token expires, in milliseconds since the Unix epoch. 0 if it never expires. */
   expiresMs: number;
 }
 
@@ -316,12 +331,15 @@ export interface Acl {
 
 /** Rate limits for a user, a client id or both. Keyed by user and client id. */
 export interface Quota {
-  /** Unset matches any user. An empty string is the default for users without their own quota. */
+  /**
+   * The user that the quota applies to. If unset, the quota is not tied to a user. An empty string is the default for users without their
+   * own quota.
+   */
   user?: string | undefined;
   clientId?:
     | string
     | undefined;
-  /** Keyed by Kafka's names: producer_byte_rate and consumer_byte_rate. */
+  /** The limits in bytes per second, keyed by Kafka's names: producer_byte_rate and consumer_byte_rate. */
   limits: { [key: string]: number };
 }
 

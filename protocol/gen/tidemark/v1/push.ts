@@ -11,10 +11,10 @@ export const protobufFileName = "tidemark/v1/push.proto";
 
 /** The settings of a webhook. */
 export interface PushSubscription {
-  /** Also the name of the queue's group. */
+  /** The name of the webhook. It is also the group id of the queue that tracks the webhook's deliveries. */
   name: string;
   topic: string;
-  /** A public HTTPS URL, unless the nodes' `push.allow` setting lists its host or network. */
+  /** The URL that receives the records. It must be a public HTTPS URL, unless the nodes' `push.allow` setting lists its host or network. */
   url: string;
   /**
    * Conditions that a record must match, such as `header.type=order.*`, `key=c1` or `value.customer.country=DE`. `*` matches any text.
@@ -140,7 +140,7 @@ export interface PushProgress {
   underWay: number;
   /** The reason why this node is not delivering. Empty if it is. */
   trouble: string;
-  /** The end of the current backoff from a failing endpoint, in milliseconds since 1970. 0 if there is none. */
+  /** When this node ends its backoff from a failing endpoint and resumes sending, in milliseconds since 1970. 0 if it is not backing off. */
   heldUntilMs: number;
   /** The most recent requests, newest first. */
   attempts: PushAttempt[];
@@ -186,7 +186,7 @@ export interface TestSubscriptionRequest {
 
 /** The result of the test request. */
 export interface TestSubscriptionResponse {
-  /** `partition`, `offset` and `attempt` are not set. */
+  /** The outcome of the test request. Its `partition`, `offset` and `attempt` fields are not set, because no record was sent. */
   attempt: PushAttempt | undefined;
 }
 

@@ -11,7 +11,7 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/queue_coordinator.proto";
 
-/** One round: the requests of the workers, and the records that the leader has scanned. */
+/** One round: a batch of worker requests, and the offsets of the records that the partition leader has read from its log as candidate jobs. */
 export interface DecideJobsRequest {
   group: string;
   topic: string;
@@ -20,7 +20,10 @@ export interface DecideJobsRequest {
   partition: number;
   /** The worker requests of this round. They share one commit. */
   calls: WorkerCall[];
-  /** The scanned range, from seen_from to seen_up_to (exclusive). `offsets` lists the records that exist in it. */
+  /**
+   * The offset range that the leader has read from its log, from seen_from to seen_up_to (exclusive). `offsets` lists the records that
+   * exist in this range.
+   */
   seenFrom: number;
   seenUpTo: number;
   offsets: number[];
@@ -41,7 +44,7 @@ export interface DecideJobsRequest {
   round?:
     | number
     | undefined;
-  /** The records from `rescan_offset` of the previous response on. */
+  /** The records that the leader has read again, starting at the `rescan_offset` of the previous response. */
   rescanned:
     | RescannedRange
     | undefined;
@@ -51,10 +54,13 @@ export interface DecideJobsRequest {
   fromEnd?: boolean | undefined;
 }
 
-/** The records of a range that was scanned before, for the keys that have a backlog. */
+/**
+ * An offset range that the leader has read a second time, so that the coordinator can track more jobs of the keys that have a backlog (see
+ * QueueKeyBacklog).
+ */
 export interface RescannedRange {
   from: number;
-  /** Exclusive. */
+  /** The end of the range (exclusive). */
   upTo: number;
   offsets: number[];
   keys: number[];
@@ -71,13 +77,13 @@ export interface WorkerCall {
   reportsStart: boolean;
 }
 
-/** The result of a round, sent once it is committed. */
+/** The coordinator's result for a batch of worker requests, sent once the state change is committed. */
 export interface DecideJobsResponse {
-  /** One for each call, in order. */
+  /** One result for each entry of the request's `calls`, in the same order. */
   answers: WorkerAnswer[];
-  /** The first offset that has not been scanned. */
+  /** The first offset that the coordinator has not yet taken in as a job. The leader continues reading the log here. */
   nextOffset: number;
-  /** Waiting jobs, including those blocked by an earlier job with the same key. */
+  /** The number of waiting jobs, including those blocked by an earlier job with the same key. */
   ready: number;
   /** More jobs can be leased immediately. */
   hasMore: boolean;
@@ -94,15 +100,18 @@ export interface DecideJobsResponse {
   leaderEpoch?:
     | number
     | undefined;
-  /** Some keys have a backlog, so the leader must report the key of every record. */
+  /** True if some keys have a backlog (see QueueKeyBacklog). The leader must then report the key hash of every record. */
   hasBacklogs: boolean;
-  /** The offset from which the leader must rescan the log to refill a key backlog. Absent if no rescan is needed. */
+  /**
+   * The offset from which the leader must read the log again, so that the coordinator can track more jobs of a key with a backlog (see
+   * QueueKeyBacklog). Absent if that is not needed.
+   */
   rescanOffset?: number | undefined;
 }
 
 /** The result for one worker. */
 export interface WorkerAnswer {
-  /** Indexes, within the call, of the settlements that had no effect. */
+  /** The worker's settlements that had no effect because it no longer holds the lease, as indexes into `WorkerCall.settlements`. */
   lost: number[];
   leases: DecidedLease[];
 }
@@ -112,9 +121,9 @@ export interface DecidedLease {
   offset: number;
   attempt: number;
   leaseMs: number;
-  /** The job may be crashing its workers. It is the only job for its worker in this response. */
+  /** True if the job may be crashing its workers. The worker then gets no other job in this response. */
   isSuspect: boolean;
-  /** A retry would dead-letter the job. Absent in the responses of earlier versions. */
+  /** True if this is the job's last attempt, so that a failure dead-letters it. Earlier versions do not set this field. */
   isLast?: boolean | undefined;
 }
 
@@ -128,7 +137,7 @@ export interface ListQueueStatesRequest {
 /** The queues that the node coordinates. */
 export interface ListQueueStatesResponse {
   queues: QueueSummary[];
-  /** Absent in the responses of earlier versions. */
+  /** The partitions of `__queue_state` that this listing covers. Earlier versions do not set this field. */
   loaded: LoadedPartitions | undefined;
 }
 
@@ -193,7 +202,7 @@ export interface PurgeQueueStateRequest {
   topic: string;
   topicId: string;
   partition: number;
-  /** The end of the log (exclusive). */
+  /** Waiting jobs below this offset are discarded. The caller sets it to the end of the log. */
   upTo: number;
   logStartOffset: number;
 }
@@ -209,11 +218,11 @@ export interface ResetQueueStateRequest {
   topic: string;
   topicId: string;
   partition: number;
-  /** Absent: the queue is deleted. */
+  /** The offset at which the queue restarts. If absent, the queue is deleted. */
   offset?: number | undefined;
 }
 
-/** The change is committed. */
+/** An empty response, sent once the reset or deletion is committed. */
 export interface ResetQueueStateResponse {
 }
 
@@ -227,11 +236,14 @@ export interface ReportRetentionRequest {
   atRiskOffset: number;
   /** How long `at_risk_offset` stays valid unless it is reported again. */
   validMs: number;
-  /** If no worker has reached the partition yet, its queue is created at this offset. Absent: it is not created. */
+  /**
+   * If the partition has no queue state yet because no worker has requested jobs from it, the coordinator creates the state at this offset.
+   * If absent, no state is created.
+   */
   createAtOffset?: number | undefined;
 }
 
-/** Confirms that the expired jobs were counted. */
+/** An empty response, sent once the unfinished jobs below `log_start_offset` have been counted as expired. */
 export interface ReportRetentionResponse {
 }
 
@@ -243,7 +255,7 @@ export interface RefreshQueueRequest {
   partition: number;
 }
 
-/** The position is dropped. */
+/** Confirms that the partition leader has discarded its cached position of the queue. */
 export interface RefreshQueueResponse {
   /** The number of worker requests that are waiting for jobs. */
   waitingCount: number;
@@ -2471,7 +2483,7 @@ export const RefreshQueueResponse: MessageFns<RefreshQueueResponse> = {
 /** Inter-node service. A partition leader calls it on the queue's coordinator, the node that stores the queue state. */
 export type QueueCoordinatorService = typeof QueueCoordinatorService;
 export const QueueCoordinatorService = {
-  /** Runs one round: settles jobs and leases others. */
+  /** Processes one batch of worker requests (a round): settles the jobs that the workers report, and leases new jobs to them. */
   decide: {
     path: "/tidemark.v1.QueueCoordinator/Decide" as const,
     requestStream: false as const,
@@ -2493,7 +2505,7 @@ export const QueueCoordinatorService = {
       Buffer.from(ListQueueStatesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListQueueStatesResponse => ListQueueStatesResponse.decode(value),
   },
-  /** Returns the oldest tracked jobs. */
+  /** Returns the oldest unfinished jobs that the coordinator tracks for a queue. */
   peek: {
     path: "/tidemark.v1.QueueCoordinator/Peek" as const,
     requestStream: false as const,
@@ -2529,7 +2541,7 @@ export const QueueCoordinatorService = {
       Buffer.from(ResetQueueStateResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ResetQueueStateResponse => ResetQueueStateResponse.decode(value),
   },
-  /** Reports what retention has deleted, and whether it is about to delete unfinished jobs. */
+  /** Reports the log start offset, and the offset below which retention will soon delete records. */
   reportRetention: {
     path: "/tidemark.v1.QueueCoordinator/ReportRetention" as const,
     requestStream: false as const,
@@ -2541,7 +2553,10 @@ export const QueueCoordinatorService = {
       Buffer.from(ReportRetentionResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ReportRetentionResponse => ReportRetentionResponse.decode(value),
   },
-  /** Sent to the leader of the partition, not to the coordinator: drops the position that the leader has cached. */
+  /**
+   * Makes a partition leader discard its cached position of a queue. Unlike the other calls, it is sent to the leader, not to the
+   * coordinator.
+   */
   refresh: {
     path: "/tidemark.v1.QueueCoordinator/Refresh" as const,
     requestStream: false as const,
@@ -2555,19 +2570,22 @@ export const QueueCoordinatorService = {
 } as const;
 
 export interface QueueCoordinatorServer extends UntypedServiceImplementation {
-  /** Runs one round: settles jobs and leases others. */
+  /** Processes one batch of worker requests (a round): settles the jobs that the workers report, and leases new jobs to them. */
   decide: handleUnaryCall<DecideJobsRequest, DecideJobsResponse>;
   /** Lists the queues that the node coordinates. */
   list: handleUnaryCall<ListQueueStatesRequest, ListQueueStatesResponse>;
-  /** Returns the oldest tracked jobs. */
+  /** Returns the oldest unfinished jobs that the coordinator tracks for a queue. */
   peek: handleUnaryCall<PeekQueueStateRequest, PeekQueueStateResponse>;
   /** Discards all waiting jobs below an offset. */
   purge: handleUnaryCall<PurgeQueueStateRequest, PurgeQueueStateResponse>;
   /** Restarts a queue at an offset, or deletes it. */
   reset: handleUnaryCall<ResetQueueStateRequest, ResetQueueStateResponse>;
-  /** Reports what retention has deleted, and whether it is about to delete unfinished jobs. */
+  /** Reports the log start offset, and the offset below which retention will soon delete records. */
   reportRetention: handleUnaryCall<ReportRetentionRequest, ReportRetentionResponse>;
-  /** Sent to the leader of the partition, not to the coordinator: drops the position that the leader has cached. */
+  /**
+   * Makes a partition leader discard its cached position of a queue. Unlike the other calls, it is sent to the leader, not to the
+   * coordinator.
+   */
   refresh: handleUnaryCall<RefreshQueueRequest, RefreshQueueResponse>;
 }
 

@@ -28,7 +28,10 @@ export namespace QueueRecordState {
   export type DEAD = typeof QueueRecordState.DEAD;
 }
 
-/** Identifies the progress of a queue in one partition, or one of its blocks. */
+/**
+ * The key of a queue state record. It identifies either a queue's progress in one partition, or one block of that queue: the jobs in a
+ * range of 64 offsets.
+ */
 export interface QueueRecordKey {
   group: string;
   /** 22 characters of URL-safe base64. */
@@ -36,10 +39,10 @@ export interface QueueRecordKey {
   partition: number;
   subject:
     | //
-    /** The value is the progress of the queue. Always true. */
+    /** Marks the record whose value is a QueueProgressValue. Always true if present. */
     { $case: "whole"; value: boolean }
     | //
-    /** The value is the block with this number. */
+    /** Marks the record whose value is the QueueBlockValue with this block number. */
     { $case: "block"; value: number }
     | undefined;
 }
@@ -48,22 +51,25 @@ export interface QueueRecordKey {
 export interface QueueProgressValue {
   /** All records below this offset are finished. */
   startOffset: number;
-  /** No record from this offset on has been scanned or leased. */
+  /** The first offset that has not been taken in as a job. No record from this offset on has been leased. */
   nextOffset: number;
   /** The epoch of the partition leader that reported `next_offset`. Absent if unknown, as in records of earlier versions. */
   leaderEpoch?:
     | number
     | undefined;
-  /** The result of the last round, kept in case the response was lost and the leader retries. Absent if there is nothing to replay. */
+  /**
+   * The result of the last batch of worker requests. It is returned again if the partition leader retries after a lost response. Absent if
+   * there is nothing to replay.
+   */
   round:
     | QueueRound
     | undefined;
-  /** Absent in the records of versions that keep no totals. */
+  /** The counts of job outcomes. Absent in records written by versions that keep no totals. */
   totals: QueueTotals | undefined;
   backlogs: QueueKeyBacklog[];
   /**
-   * The end of the scanned records; present only if there are backlogs. `next_offset` is then the lowest backlog offset, so that a version
-   * without backlog support loses none of their jobs.
+   * The first offset that has not been read from the log. Present only if `backlogs` is not empty. `next_offset` then holds the lowest
+   * backlog offset, so that a version without backlog support loses no jobs.
    */
   scannedOffset?:
     | number
@@ -72,7 +78,7 @@ export interface QueueProgressValue {
   initialPartitionCount?:
     | number
     | undefined;
-  /** A redrive that has started and must be completed after a failover. */
+  /** An encoded RedriveJournal, which records a redrive in progress so that a new coordinator can complete it after a failover. */
   intent?:
     | Buffer
     | undefined;
@@ -87,25 +93,28 @@ export interface QueueTotals {
   expired: number;
   compacted: number;
   purged: number;
-  /** Counts attempts, not jobs. */
+  /** The number of failed attempts. One job can fail several times. */
   failed: number;
-  /** This and the next two: in milliseconds since 1970; 0: never. */
+  /** When a job last completed, was dead-lettered, or expired (this field and the next two), in milliseconds since 1970. 0 means never. */
   lastCompletedMs: number;
   lastDeadLetterMs: number;
   lastExpiredMs: number;
 }
 
-/** The unfinished jobs of one key that have no entry in a block: all scanned records with that key from `offset` on. */
+/**
+ * The backlog of a key that has too many unfinished jobs to track individually. It represents the `count` records with that key from
+ * `offset` on that have been read from the log but have no entry in a block.
+ */
 export interface QueueKeyBacklog {
   /** The hash of the key. */
   key: number;
   offset: number;
   count: number;
-  /** The start of the log has passed `offset`, so `count` may include expired jobs. */
+  /** True if the log start offset has advanced past `offset`, so `count` may include jobs whose records were deleted. */
   isTrimmed: boolean;
 }
 
-/** The result of one round of worker requests. */
+/** The result of one round: a batch of worker requests that share one commit. */
 export interface QueueRound {
   /** The idempotency key that the partition leader chose. */
   id: number;
@@ -115,22 +124,25 @@ export interface QueueRound {
 
 /** The result for one worker. */
 export interface QueueRoundAnswer {
-  /** Indexes, within the call, of the settlements that had no effect. */
+  /** The worker's settlements that had no effect because it no longer held the lease, as indexes into its list of settlements. */
   lost: number[];
   /** Offsets of the jobs that were leased. */
   leased: number[];
 }
 
-/** The jobs of one block, as parallel lists: the n-th entry of each list belongs to the n-th entry of `offsets`. */
+/** The jobs in one block of 64 offsets, as parallel lists: the n-th entry of each list belongs to the n-th entry of `offsets`. */
 export interface QueueBlockValue {
-  /** The offsets of the unfinished jobs, relative to the start of the block. Scanned records that are not listed are finished. */
+  /**
+   * The offsets of the unfinished jobs, relative to the start of the block. A record that the queue has taken in and that is not listed
+   * here is finished.
+   */
   offsets: number[];
   states: QueueRecordState[];
   /** The delivery count. */
   attempts: number[];
   /**
-   * READY: the end of the backoff. LEASED: the lease expiry. DEAD: when the job became dead. In milliseconds since 1970; 0 if not
-   * applicable.
+   * A time for each job, in milliseconds since 1970, or 0 if not applicable. Its meaning depends on the job's state: the end of the backoff
+   * (READY), the lease expiry (LEASED), or when the job became dead (DEAD).
    */
   timesMs: number[];
   /** Key hashes for ordering by key; 0 for a record without a key. Empty if jobs are not ordered by key. */
@@ -144,7 +156,7 @@ export interface QueueBlockValue {
   reasons: { [key: number]: string };
   /** The lease duration. Empty if no job is leased. */
   leasesMs: number[];
-  /** Omitted if it would contain only zeros, as in most blocks. */
+  /** Rarely used job fields. Omitted if they would all be zero, as in most blocks. */
   extras: QueueBlockExtras | undefined;
 }
 
@@ -153,13 +165,19 @@ export interface QueueBlockValue_ReasonsEntry {
   value: string;
 }
 
-/** The rarely used parts of a block. The first two lists have one entry for each of its `offsets`. */
+/** The rarely used fields of a QueueBlockValue. `excused_counts` and `flags` have one entry for each of the block's `offsets`. */
 export interface QueueBlockExtras {
-  /** Leases that expired while the worker may have had other jobs. */
+  /**
+   * For each job, the number of leases that expired while the worker may have been running other jobs. These expiries do not use up the
+   * job's attempts.
+   */
   excusedCounts: number[];
-  /** Bit flags. 1: the job is delivered alone. 2: its worker has not started it yet. 4: an expiry of the lease counts against it. */
+  /**
+   * Bit flags for each job. 1: the job is suspected of crashing workers and is delivered alone. 2: its worker has not started it yet. 4: a
+   * lease expiry counts as a failed attempt.
+   */
   flags: number[];
-  /** Offsets, from the start of the block, of records that were finished before they were scanned. */
+  /** Offsets, relative to the start of the block, of records that were marked finished before the queue had taken them in as jobs. */
   finished: number[];
 }
 

@@ -77,11 +77,11 @@ export interface WorkRequest {
   /** Ends the backoff of all delayed jobs, so that any worker can lease them immediately. */
   retryNow: boolean;
   /**
-   * The worker runs a job that is marked `suspect` alone, and first extends its lease with `start`. Until then an expiry of that lease is
-   * not an attempt. False: a suspect counts as started when it is delivered.
+   * True if the worker runs each `suspect` job alone, and first reports the start in an EXTEND settlement with `start` set. If the lease
+   * expires before that report, it does not count as an attempt. If false, a suspect job counts as started when it is delivered.
    */
   reportsStart: boolean;
-  /** The worker is stopping. Its waiting requests for this partition are completed first, without jobs. */
+  /** True if the worker is stopping. The node first completes the worker's parked requests for this partition, without leasing jobs to them. */
   leaving: boolean;
 }
 
@@ -95,9 +95,9 @@ export interface Settlement {
   afterMs: number;
   /** RETRY, REJECT: a human-readable failure reason. */
   reason: string;
-  /** EXTEND: the worker is about to run this suspect, and runs no other job. */
+  /** With EXTEND: reports that the worker is about to run this `suspect` job, and is running no other job. */
   start: boolean;
-  /** DONE, between nodes: the job was not delivered because its record is no longer in the log. */
+  /** With DONE: the job was not delivered because its record is no longer in the log. Used only between nodes. */
   recordGone: boolean;
 }
 
@@ -110,11 +110,11 @@ export interface WorkResponse {
   /** Settlements that had no effect because the worker no longer holds the lease. This includes a repeated settlement of a finished job. */
   lost: LostJob[];
   /**
-   * Time between the arrival of the request and this response. A worker should count its leases from its own send time plus this value,
-   * which is safe however long the response was in transit.
+   * Time between the arrival of the request and this response. A worker should treat its leases as starting at the time it sent the request
+   * plus this value. That is never later than their real start, regardless of network delays.
    */
   waitedMs: number;
-  /** A problem with the configuration of the workers, for the application's log. Empty: none. */
+  /** A warning about the configuration of the workers, for the application to log. Empty if there is none. */
   warning: string;
 }
 
@@ -136,7 +136,7 @@ export interface LeasedJob {
 
 /** A record as its producer wrote it. */
 export interface Record {
-  /** Milliseconds since 1970. 0 if negative_timestamp_ms is set. */
+  /** The timestamp of the record, in milliseconds since 1970. 0 if negative_timestamp_ms is set. */
   timestampMs: number;
   key?: Buffer | undefined;
   value?: Buffer | undefined;
@@ -215,7 +215,7 @@ export interface QueueDescription {
 export interface QueueWarning {
   /** QUEUE_RETENTION_RISK, QUEUE_JOBS_EXPIRED, QUEUE_LIMIT_REACHED or QUEUE_ORDERING_MISMATCH. */
   code: string;
-  /** Names the group and the partition, and says what to do. */
+  /** A human-readable message that names the group and the partition, and describes the remedy. */
   message: string;
 }
 
@@ -286,7 +286,7 @@ export interface ResetQueueRequest {
     /** The first record whose timestamp is at least this, in milliseconds since 1970, or the end of the log if there is none. */
     { $case: "timestampMs"; value: number }
     | //
-    /** Must be within the log. */
+    /** The offset to restart at, which must be within the log. */
     { $case: "offset"; value: number }
     | undefined;
   /** Return the offsets without changing the queue. */

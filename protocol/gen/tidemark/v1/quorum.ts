@@ -60,7 +60,7 @@ export namespace QuorumChangeType {
   export type REMOVE = typeof QuorumChangeType.REMOVE;
 }
 
-/** Ends a stream. */
+/** The empty response with which the receiver closes a `Send` stream. */
 export interface QuorumSendResponse {
 }
 
@@ -89,7 +89,10 @@ export interface QuorumMessage {
   snapshotBytes: number;
   /** The directory id that the sender expects the receiver to have. Empty if unknown. */
   toDirectoryId: string;
-  /** The start count of the sender's data directory. Together with incarnation_id, it reveals an outdated copy of the directory. */
+  /**
+   * How many times the sender has started from its data directory. The receiver uses it with incarnation_id to detect an outdated copy of
+   * that directory.
+   */
   starts: number;
   incarnationId: string;
   /** The sender's address, which the receiver's log may not contain yet. Empty if the sender does not know it. */
@@ -117,7 +120,7 @@ export interface QuorumChange {
   voter: VoterDescription | undefined;
 }
 
-/** The state at an entry, which replaces all entries up to that one. */
+/** A Raft snapshot: the membership and metadata as of the entry at `index`. It replaces all entries up to that one. */
 export interface QuorumSnapshot {
   index: number;
   term: number;
@@ -769,8 +772,8 @@ export const QuorumSnapshot: MessageFns<QuorumSnapshot> = {
 export type QuorumService = typeof QuorumService;
 export const QuorumService = {
   /**
-   * Each direction has its own stream: the caller sends, and the callee only closes it. Messages may be lost, but are not reordered within
-   * a stream.
+   * Streams Raft messages from the caller to the callee. The callee sends nothing on this stream, and opens its own for the other
+   * direction. Messages may be lost, but are not reordered within a stream.
    */
   send: {
     path: "/tidemark.v1.Quorum/Send" as const,
@@ -785,8 +788,8 @@ export const QuorumService = {
 
 export interface QuorumServer extends UntypedServiceImplementation {
   /**
-   * Each direction has its own stream: the caller sends, and the callee only closes it. Messages may be lost, but are not reordered within
-   * a stream.
+   * Streams Raft messages from the caller to the callee. The callee sends nothing on this stream, and opens its own for the other
+   * direction. Messages may be lost, but are not reordered within a stream.
    */
   send: handleClientStreamingCall<QuorumMessage, QuorumSendResponse>;
 }

@@ -27,7 +27,10 @@ export interface DescribeQuotasResponse {
 
 /** A quota and its limits. If several quotas match a caller, the most specific one applies: user and client id, then user, then client id. */
 export interface QuotaDescription {
-  /** Unset: the quota is not tied to a user. Empty string: the default for each user without its own quota. */
+  /**
+   * The user that the quota applies to. If unset, the quota is not tied to a user. An empty string is the default for each user without its
+   * own quota.
+   */
   user?:
     | string
     | undefined;
@@ -54,14 +57,14 @@ export interface AlterQuotasRequest {
 
 /** The changes to one quota, applied atomically. */
 export interface AlterQuota {
-  /** As in QuotaDescription. At least one of user and client_id must be set. */
+  /** `user` and `client_id` identify the quota, as in QuotaDescription. At least one of them must be set. */
   user?: string | undefined;
   clientId?:
     | string
     | undefined;
   /** Limits to set. Other limits stay unchanged. */
   set: { [key: string]: number };
-  /** Limits to remove. A quota is deleted with its last limit. */
+  /** Limits to remove. Removing the last limit deletes the quota. */
   reset: string[];
 }
 

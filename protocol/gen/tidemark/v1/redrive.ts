@@ -10,7 +10,7 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/redrive.proto";
 
-/** The original records of some dead letters, all in one partition. */
+/** Requests a comparison of dead letters with their original records, which must all be in one partition. */
 export interface InspectOriginalsRequest {
   topic: string;
   /** 22 characters of URL-safe base64. */
@@ -31,13 +31,13 @@ export interface ClaimedOriginal {
 /** The result of the comparison. */
 export interface InspectOriginalsResponse {
   highWatermark: number;
-  /** For the first claims, in order: as many as the leader could check within its time limit. */
+  /** One result per entry of `claims`, in order. The list ends early if the leader reached its time limit. */
   originals: InspectedOriginal[];
 }
 
-/** The state of the record at the offset of a claim. */
+/** The result of comparing one dead letter with its original record. */
 export interface InspectedOriginal {
-  /** One of current, superseded and unverifiable. */
+  /** `current`; `superseded` if the key has a newer record; or `unverifiable` if the original was deleted or does not match the letter. */
   state: string;
   /** `partition-offset` of the record when it was first dead-lettered. Absent if the original was not found. */
   first?:
@@ -58,7 +58,7 @@ export interface AppendRedrivenRequest {
   originOffsets: number[];
 }
 
-/** Without an error, the batch is committed. */
+/** The result of the append. If `error` is absent, the batch is committed. */
 export interface AppendRedrivenResponse {
   error:
     | ErrorDetail
@@ -67,20 +67,20 @@ export interface AppendRedrivenResponse {
   notWritten: boolean;
 }
 
-/** Stored as the intent of the queue state of a dead-letter partition. */
+/** The progress of redrives from one dead-letter partition, kept for recovery after a failover. Stored in `QueueProgressValue.intent`. */
 export interface RedriveJournal {
-  /** A batch that may or may not have been written. */
+  /** The batch that is being redriven. It may or may not have been written to its destination. */
   pending:
     | PendingRedrive
     | undefined;
-  /** The latest requests that resolved letters, oldest first. */
+  /** The most recent requests that redrove or dropped letters, oldest first. Used to respond to their retries. */
   receipts: RedriveReceipt[];
 }
 
 /** A batch of redriven records, stored before it is sent. */
 export interface PendingRedrive {
   requestId: string;
-  /** The destination. */
+  /** `topic_id` and `partition` identify the partition that the batch is written to. */
   topicId: string;
   partition: number;
   producerId: number;
@@ -91,7 +91,7 @@ export interface PendingRedrive {
   offsets: number[];
 }
 
-/** How many letters a request has resolved. */
+/** How many dead letters the request with this idempotency key has redriven or dropped. */
 export interface RedriveReceipt {
   requestId: string;
   count: number;
@@ -876,7 +876,10 @@ export const RedriveReceipt: MessageFns<RedriveReceipt> = {
   },
 };
 
-/** Inter-node service. The coordinator of a dead-letter queue calls it on the leader of the partition that the letters came from. */
+/**
+ * Inter-node service for redriving dead letters. The coordinator of a dead-letter partition calls it on the leader of the partition that
+ * holds the original records.
+ */
 export type RedriveService = typeof RedriveService;
 export const RedriveService = {
   /** Compares dead letters with their original records. */

@@ -16,7 +16,10 @@ export interface ReplicaFetchRequest {
   /** cluster_id and node_id identify the follower. */
   clusterId: string;
   nodeId: number;
-  /** The follower's node epoch. A fetch from before a restart is no evidence of the replica's current contents. */
+  /**
+   * The follower's node epoch, which changes when it restarts. It lets the leader recognize a fetch from before a restart, which may report
+   * records that the replica no longer has.
+   */
   nodeEpoch: number;
   maxWaitMs: number;
   minBytes: number;
@@ -42,8 +45,8 @@ export interface ReplicaFetchPartition {
   /** The previous fetch at this offset returned corrupt data. The leader rereads the data from disk and verifies its checksums. */
   suspect: boolean;
   /**
-   * Set while the follower throttles this replica: the byte limit for all throttled partitions of the response together, which may be 0.
-   * The leader ignores it for a replica that the high watermark waits for.
+   * The byte limit that all throttled partitions of the response share, which may be 0. Set only while the follower throttles this replica.
+   * The leader ignores the limit if the high watermark depends on this replica.
    */
   throttledMaxBytes?: number | undefined;
 }
@@ -64,8 +67,9 @@ export interface ReplicaFetchResult {
   highWatermark: number;
   logStartOffset: number;
   /**
-   * Set if the follower's log is not a prefix of the leader's: the leader's largest epoch up to the follower's last epoch, and its end
-   * offset. The follower truncates to that offset or to its own end of that epoch, whichever is lower, and fetches again.
+   * Set if the follower's log has diverged from the leader's. It holds the leader's largest epoch that does not exceed the follower's last
+   * epoch, and the end offset of that epoch. The follower truncates to that offset or to its own end of that epoch, whichever is lower, and
+   * fetches again.
    */
   diverging:
     | EpochEnd
@@ -75,20 +79,20 @@ export interface ReplicaFetchResult {
   /** Below this offset, compaction may have left gaps in the leader's log. */
   sparseBelow: number;
   /**
-   * Every replica has reported that it has fsynced all records below this offset. Compaction keeps tombstones at or above it, because a
-   * replica that has been down for long would otherwise keep the deleted records.
+   * Every replica has reported that it has fsynced all records below this offset. Compaction keeps the tombstones at or above this offset.
+   * Otherwise a replica that was down for a long time would miss them and keep the deleted records.
    */
   replicatedBelow: number;
   /**
-   * When records with already old timestamps were last appended to the segment of these batches. Retention is measured from this time, so
-   * that they are kept as long as other records. Unset if that has not happened.
+   * The last time that records with old timestamps, such as mirrored history, were appended to the segment that holds these batches.
+   * Retention counts from this time, so that such records get the full retention period. Unset if the segment has no such records.
    */
   lateAppendMs?: number | undefined;
 }
 
 /** An epoch and the offset at which it ends. */
 export interface EpochEnd {
-  /** -1 if the leader has no records of that epoch or an earlier one. */
+  /** The leader epoch. -1 if the leader has no records of the follower's last epoch or an earlier one. */
   epoch: number;
   endOffset: number;
 }
@@ -744,7 +748,10 @@ export const EpochEnd: MessageFns<EpochEnd> = {
 /** Replication: followers fetch records from the leaders of their partitions. Only nodes may call this service. */
 export type ReplicaService = typeof ReplicaService;
 export const ReplicaService = {
-  /** A long poll. Several requests can be in flight on one stream, and responses are matched by correlation id. */
+  /**
+   * Fetches records for a follower, with long polling. Several requests can be in flight on one stream, and responses are matched by
+   * correlation id.
+   */
   fetch: {
     path: "/tidemark.v1.Replica/Fetch" as const,
     requestStream: true as const,
@@ -758,7 +765,10 @@ export const ReplicaService = {
 } as const;
 
 export interface ReplicaServer extends UntypedServiceImplementation {
-  /** A long poll. Several requests can be in flight on one stream, and responses are matched by correlation id. */
+  /**
+   * Fetches records for a follower, with long polling. Several requests can be in flight on one stream, and responses are matched by
+   * correlation id.
+   */
   fetch: handleBidiStreamingCall<ReplicaFetchRequest, ReplicaFetchResponse>;
 }
 

@@ -18,7 +18,10 @@ export interface WaitingRecordValue {
   record:
     | Record
     | undefined;
-  /** When the record's delay began, in milliseconds since 1970. Absent: it was sent with a delivery time. */
+  /**
+   * When the record's delay began, in milliseconds since 1970. Absent if the record was sent with an absolute delivery time instead of a
+   * delay.
+   */
   delayStartMs?: number | undefined;
 }
 
@@ -41,7 +44,7 @@ export interface ScheduleValue {
   schedule:
     | Schedule
     | undefined;
-  /** The idempotency key of the last run-now request. */
+  /** The idempotency key of the last SCHEDULE_ACTION_RUN_NOW request. */
   changeId: number;
   /** Absent: the schedule has no owner. */
   owner: ScheduleOwnerValue | undefined;
@@ -53,9 +56,12 @@ export interface ScheduleOwnerValue {
   principal: string;
   /** The IP address that the owner connected from, for ACLs that name a host. */
   host: string;
-  /** The metadata key of the password or token that the owner authenticated with. Empty: the cluster does not store the credential. */
+  /**
+   * The key of the metadata entry for the password or token that the owner authenticated with. Empty if the cluster does not store that
+   * credential.
+   */
   credentialKey: string;
-  /** A digest of that metadata entry, which changes when the credential is replaced. */
+  /** A digest of the credential's metadata entry. It changes when the credential is replaced. */
   credentialDigest: string;
 }
 

@@ -38,7 +38,7 @@ export namespace ScheduleAction {
 /** Delayed records for one topic. They are stored atomically. */
 export interface DelayRecordsRequest {
   topic: string;
-  /** 16 bytes. If empty, the topic is identified by name only. */
+  /** The topic id, 16 bytes. If empty, the topic is identified by name only. */
   topicId: Buffer;
   /** From InitProducer. A retry with the same producer id and sequence is deduplicated. If absent, retries are not deduplicated. */
   producerId?:
@@ -59,15 +59,16 @@ export interface DelayedRecord {
   partition?: number | undefined;
   due:
     | //
-    /** Counted from the arrival of the request. */
+    /** The delay in milliseconds, counted from the arrival of the request. */
     { $case: "delayMs"; value: number }
     | //
-    /** In milliseconds since 1970. */
+    /** The due time, in milliseconds since 1970. */
     { $case: "deliverAtMs"; value: number }
     | undefined;
   /**
-   * The delay that the application requested, if `due` was derived from it, for example by subtracting the time spent in a send buffer.
-   * Default: `delay_ms`. The node postpones the record as far as needed to keep it after earlier records with the same delay.
+   * The delay that the application requested, if the client adjusted it to compute `due`, for example by subtracting the time spent in a
+   * send buffer. Default: `delay_ms`. Records with the same original delay stay in order: the node postpones a record if it would overtake
+   * an earlier one.
    */
   originalDelayMs?: number | undefined;
 }
@@ -121,28 +122,28 @@ export interface ListDelayedRecordsRequest {
   filter:
     | DelayedRecordFilter
     | undefined;
-  /** The maximum number of records in the page, up to 1000. 0: 100. A page also ends at 1 MiB, unless its only record is larger. */
+  /** The maximum number of records in the page, up to 1000. 0 selects 100. A page also ends at 1 MiB, unless its only record is larger. */
   limit: number;
   /** The `next_cursor` of the previous page, or the id of the record to continue after. Empty: the first page. */
   cursor: string;
-  /** See CountDelayedRecordsRequest. */
+  /** Restricts the request to one partition of `__scheduled`. Nodes set it when they forward a request. */
   shard?: number | undefined;
 }
 
 /** One page of delayed records. */
 export interface ListDelayedRecordsResponse {
   records: PendingRecord[];
-  /** Empty: this is the last page. Otherwise more records may follow, even if this page is not full. */
+  /** The `cursor` for the next page, or empty on the last page. If it is not empty, more records may follow even if this page is not full. */
   nextCursor: string;
 }
 
 /** A delayed record that has not been delivered yet. */
 export interface PendingRecord {
-  /** Opaque. It stays valid across restarts and failovers. */
+  /** An opaque id of the delayed record. It stays valid across restarts and failovers. */
   id: string;
-  /** In milliseconds since 1970. */
+  /** The due time, in milliseconds since 1970. */
   dueMs: number;
-  /** Absent: the key selects the partition when the record is due. */
+  /** The target partition. If absent, the key selects the partition when the record is due. */
   partition?: number | undefined;
   record: Record | undefined;
 }
@@ -150,7 +151,10 @@ export interface PendingRecord {
 /** Selects the records to cancel, with exactly one of `ids`, a non-empty `filter`, and `all`. */
 export interface CancelDelayedRecordsRequest {
   topic: string;
-  /** At most 1000. Ids of records that were already delivered or cancelled, or that belong to another topic, are not counted. */
+  /**
+   * The ids of the records to cancel, at most 1000. Records that were already delivered or cancelled, or that belong to another topic, are
+   * not counted in the response.
+   */
   ids: string[];
   filter:
     | DelayedRecordFilter
@@ -161,7 +165,7 @@ export interface CancelDelayedRecordsRequest {
   dryRun: boolean;
   /** The `next_cursor` of the previous response. Empty: the first request. */
   cursor: string;
-  /** See CountDelayedRecordsRequest. */
+  /** Restricts the request to one partition of `__scheduled`. Nodes set it when they forward a request. */
   shard?: number | undefined;
 }
 
@@ -171,9 +175,12 @@ export interface CancelDelayedRecordsResponse {
   cancelled: number;
   /** Selected records that could not be cancelled because their delivery had begun. */
   delivering: number;
-  /** Not empty: more records may match. Repeat the request with this cursor. */
+  /** If not empty, more records may match: repeat the request with this cursor. */
   nextCursor: string;
-  /** `cancelled` may be too low: it omits the records of an attempt whose response was lost, for example in a failover. */
+  /**
+   * True if `cancelled` may be too low, because it omits the records cancelled by an attempt whose response was lost, for example in a
+   * failover.
+   */
   lowerBound: boolean;
 }
 
@@ -203,11 +210,11 @@ export interface Schedule {
     | number
     | undefined;
   /**
-   * The principal whose permissions the schedule writes with, such as User:billing. Empty: the schedule was created before all nodes
-   * supported owners, and writes without a permission check until it is adopted.
+   * The principal whose permissions the schedule writes with, such as User:billing. Empty if the schedule was created before all nodes
+   * supported owners. Such a schedule writes without a permission check until SCHEDULE_ACTION_ADOPT gives it an owner.
    */
   owner: string;
-  /** Why the schedule skips its runs: the owner's permission or credential was revoked. Empty: it is not blocked. */
+  /** Why the schedule is skipping its runs: the owner's permission or credential was revoked. Empty if the schedule is not blocked. */
   blocked: string;
   /** `record` is omitted because the caller may not read the topic. */
   recordHidden: boolean;
@@ -215,7 +222,7 @@ export interface Schedule {
 
 /** The schedule to create. */
 export interface CreateScheduleRequest {
-  /** `paused` and the fields after it are ignored. The caller becomes the owner. */
+  /** The new schedule. Its `paused` field and all later fields are ignored. The caller becomes the owner. */
   schedule: Schedule | undefined;
 }
 
@@ -233,7 +240,7 @@ export interface PreviewScheduleRequest {
 
 /** The next run times. */
 export interface PreviewScheduleResponse {
-  /** At most five, in milliseconds since 1970. */
+  /** At most five run times, in milliseconds since 1970. */
   timesMs: number[];
 }
 
@@ -2054,7 +2061,7 @@ export const SchedulesService = {
       Buffer.from(ListSchedulesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListSchedulesResponse => ListSchedulesResponse.decode(value),
   },
-  /** Pauses, resumes, adopts or deletes a schedule, or writes its record now. */
+  /** Pauses, resumes or deletes a schedule, makes the caller its owner, or writes its record now. */
   changeSchedule: {
     path: "/tidemark.v1.Schedules/ChangeSchedule" as const,
     requestStream: false as const,
@@ -2123,7 +2130,7 @@ export interface SchedulesServer extends UntypedServiceImplementation {
   createSchedule: handleUnaryCall<CreateScheduleRequest, CreateScheduleResponse>;
   /** Lists the schedules of all topics that the caller may describe, sorted by name. */
   listSchedules: handleUnaryCall<ListSchedulesRequest, ListSchedulesResponse>;
-  /** Pauses, resumes, adopts or deletes a schedule, or writes its record now. */
+  /** Pauses, resumes or deletes a schedule, makes the caller its owner, or writes its record now. */
   changeSchedule: handleUnaryCall<ChangeScheduleRequest, ChangeScheduleResponse>;
   /** Returns the next run times of a cron expression, without creating a schedule. */
   previewSchedule: handleUnaryCall<PreviewScheduleRequest, PreviewScheduleResponse>;

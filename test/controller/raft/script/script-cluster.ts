@@ -45,7 +45,7 @@ export class ScriptCluster {
     this.#cut.clear()
   }
 
-  /** Pauses or resumes the driver of a node. */
+  /** Pauses or resumes the automatic processing of a node's Raft output (`Ready`). A paused node still receives messages. */
   stop(id: number, isStopped: boolean): void {
     this.#of(id).isStopped = isStopped
   }

@@ -14,12 +14,12 @@ export interface ServerReflectionRequest {
   messageRequest:
     | { $case: "fileByFilename"; value: string }
     | //
-    /** The full name of a service, method, message, field or enum. */
+    /** Requests the file that declares this symbol: the full name of a service, method, message, field or enum. */
     { $case: "fileContainingSymbol"; value: string }
     | { $case: "fileContainingExtension"; value: ExtensionRequest }
     | { $case: "allExtensionNumbersOfType"; value: string }
     | //
-    /** The value is ignored. */
+    /** Requests the list of services. The value of the string is ignored. */
     { $case: "listServices"; value: string }
     | undefined;
 }
