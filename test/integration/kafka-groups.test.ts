@@ -132,6 +132,8 @@ describe('a coordinator that stops', () => {
     const { coordinatorId } = await tm.admin.groups.describe('g')
     await nodes.find(({ nodeId }) => nodeId === coordinatorId)?.stop()
     await write(tm, 'c', 'd')
-    await expect.poll(() => [...one.seen, ...two.seen].toSorted()).toEqual(['a', 'b', 'c', 'd'])
+    // A record that is consumed during the failover may be delivered again if its commit fails. Committed records must not be.
+    await expect.poll(() => new Set([...one.seen, ...two.seen])).toEqual(new Set(['a', 'b', 'c', 'd']))
+    expect([...one.seen, ...two.seen].filter((value) => value < 'c').toSorted()).toEqual(['a', 'b'])
   })
 })
