@@ -58,7 +58,7 @@ export function addQueueDead(queue: Command): void {
 
 function withFilterOptions(command: Command): Command {
   return command
-    .requiredOption('-g, --group <group>', 'the group or webhook that dead-lettered the records')
+    .requiredOption('-g, --group <group>', 'the group or webhook that dead-lettered the records (required)')
     .option('--reason <text>', 'only letters whose failure reason contains this text')
     .option('--key <key>', 'only letters with this key')
     .option('--since <time>', 'only records dead-lettered since this time, such as -2h or 2026-01-31')

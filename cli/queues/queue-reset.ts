@@ -19,15 +19,15 @@ export function addQueueReset(queue: Command): void {
   queue
     .command('reset <topic>')
     .description('restart a queue at another position; every record from that position on becomes a new job')
-    .requiredOption('-g, --group <group>', 'the worker group')
-    .requiredOption('--to <target>', 'earliest, latest, @time or an offset')
+    .requiredOption('-g, --group <group>', 'the worker group (required)')
+    .requiredOption('--to <target>', 'earliest, latest, an offset, or a time such as @-1h')
     .option('-p, --partition <number>', 'only this partition; may be repeated', collect, [] as readonly string[])
     .option('--dry-run', 'show the new offsets and change nothing')
     .action((topic: string, flags: ResetFlags, command: Command) => reset(topic, flags, command.optsWithGlobals()))
   queue
     .command('delete <topic>')
     .description('delete the state of a queue, keeping its records and dead letters')
-    .requiredOption('-g, --group <group>', 'the worker group')
+    .requiredOption('-g, --group <group>', 'the worker group (required)')
     .action((topic: string, { group }: { group: string }, command: Command) => remove({ topic, group }, command.optsWithGlobals()))
 }
 

@@ -33,7 +33,7 @@ export function addQueueWork(queue: Command): void {
     .description(
       'run a command for each job: `work emails -g mailers -- ./send.sh`; exit status 0 acknowledges, 65 dead-letters, others retry',
     )
-    .requiredOption('-g, --group <group>', 'the worker group')
+    .requiredOption('-g, --group <group>', 'the worker group (required)')
     .option('-c, --concurrency <count>', 'maximum number of commands that run concurrently', '1')
     .option('--attempts <count>', 'failed attempts after which a job is dead-lettered', '5')
     .option('--backoff <duration>', 'delay before the first retry; doubles with each attempt', '10s')

@@ -27,24 +27,24 @@ export function addQueue(program: Command): void {
   queue
     .command('stats <topic>')
     .description('show job counts, totals and warnings for each partition')
-    .requiredOption('-g, --group <group>', 'the worker group')
+    .requiredOption('-g, --group <group>', 'the worker group (required)')
     .action((topic: string, { group }: { group: string }, command: Command) => stats(topic, group, command.optsWithGlobals()))
   queue
     .command('peek <topic>')
     .description('show the oldest unfinished jobs without leasing them')
-    .requiredOption('-g, --group <group>', 'the worker group')
+    .requiredOption('-g, --group <group>', 'the worker group (required)')
     .option('-p, --partition <number>', 'the partition to show', '0')
     .option('-n, --num <count>', 'maximum number of jobs', '10')
     .action((topic: string, flags: PeekFlags, command: Command) => peek(topic, flags, command.optsWithGlobals()))
   queue
     .command('retry <topic>')
-    .description('retry delayed jobs now, without waiting for their backoff')
-    .requiredOption('-g, --group <group>', 'the worker group')
+    .description('end the backoff of all jobs that are waiting for a retry')
+    .requiredOption('-g, --group <group>', 'the worker group (required)')
     .action((topic: string, { group }: { group: string }, command: Command) => retry(topic, group, command.optsWithGlobals()))
   queue
     .command('purge <topic>')
     .description('discard all waiting jobs; leased jobs are not affected')
-    .requiredOption('-g, --group <group>', 'the worker group')
+    .requiredOption('-g, --group <group>', 'the worker group (required)')
     .action((topic: string, { group }: { group: string }, command: Command) => purge(topic, group, command.optsWithGlobals()))
   addQueueReset(queue)
   addQueueWork(queue)
@@ -92,7 +92,7 @@ function noteWarnings(partitions: readonly QueueDescription[], { output }: Globa
 }
 
 function noQueueMessage(topic: string, group: string): string {
-  return `group ${group} has no queue on topic ${topic}: no worker has requested a job yet`
+  return `group ${group} has no queue on topic ${topic}: it was deleted, or no worker has requested a job yet`
 }
 
 /** Sums the partitions into one row: formatted for a table, or as raw numbers for the other formats. */

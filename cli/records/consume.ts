@@ -29,7 +29,10 @@ export function addConsume(program: Command): void {
   program
     .command('consume <topics...>')
     .description('print the records of topics and wait for new ones')
-    .option('--offset <range>', 'start position or range: start, end, 5, +5, -5, 5:10, @time, @time:time (default: end, or start with -e)')
+    .option(
+      '--offset <range>',
+      'start position or range: start, end, 5 (an offset), +5 (after the start), -5 (before the end), 5:10, @-1h (a time), @time:time (default: end, or start with -e)',
+    )
     .option('-r, --regex', 'treat the topic arguments as regular expressions')
     .option('-p, --partitions <numbers>', 'read only these partitions, separated by commas')
     .option(

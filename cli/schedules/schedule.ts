@@ -32,7 +32,7 @@ export function addSchedule(program: Command): void {
     .command('create <name>')
     .description('create a schedule; succeeds if an identical one exists')
     .requiredOption(
-      '--cron <line>',
+      '--cron <expression>',
       "cron expression (minute, hour, day of month, month, day of week), such as '0 3 * * *' for 03:00 every day; or @hourly, @daily, etc.",
     )
     .option('--zone <zone>', 'the time zone of the cron expression, such as Europe/Berlin (default: UTC)')
