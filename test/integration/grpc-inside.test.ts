@@ -8,10 +8,10 @@ import { startTidemark } from '../../testing/index.ts'
 import { ProxiedNode } from './proxied-node.ts'
 
 vi.mock('../../protocol/grpc-inside.ts', () => ({
-  tellConnections: vi.fn<() => boolean>(() => false),
+  observeConnections: vi.fn<() => boolean>(() => false),
   http2StreamOf: vi.fn<() => undefined>(),
-  serverCallInside: vi.fn<() => undefined>(),
-  receivingCallInside: vi.fn<() => undefined>(),
+  serverCallInternals: vi.fn<() => undefined>(),
+  receivingCallInternals: vi.fn<() => undefined>(),
   http2OptionsOf: vi.fn<() => undefined>(),
   http2ServersOf: vi.fn<() => []>(() => []),
 }))

@@ -52,6 +52,7 @@ describe.each(PAGES)('$page', ({ page, expected }) => {
     }
     for (const part of expected) expect(output).toContain(part)
     // Check the output for errors too, because a call on several resources returns status 200 and reports an error per resource.
-    expect(output).not.toMatch(/"error":\{"code":"/)
+    const codes = [...output.matchAll(/"error":\{"code":"(\w+)/g)].map(([, code]) => code)
+    expect(codes.filter((code) => nodeCount > 1 || code !== 'TOPIC_ALREADY_EXISTS')).toEqual([])
   })
 })

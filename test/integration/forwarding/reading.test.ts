@@ -76,7 +76,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(streams.map(({ errors }) => errors)).toMatchObject([
       [{ code: 'OFFSET_OUT_OF_RANGE' }],
       [{ code: 'UNKNOWN_TOPIC' }],
-      [{ code: 'INVALID_REQUEST', message: expect.stringContaining('at most 100') }],
+      [{ code: 'INVALID_REQUEST', message: expect.stringContaining('the maximum is 100') }],
     ])
   })
 

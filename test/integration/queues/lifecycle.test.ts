@@ -69,7 +69,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     for (let count = 0; count < 4; count++) await producer.send(queue.topic, { value: Buffer.alloc(60 * 1024) })
     await expect.poll(async () => codesOf(await stats(queue)), POLL).toEqual(['QUEUE_RETENTION_RISK'])
     expect(await stats(queue)).toMatchObject({ ready: 4, expired: 0 })
-    expect(await texts('/healthz')).toContain('retention will soon delete unfinished jobs of group expiring in expiring-0')
+    await expect.poll(() => texts('/healthz'), POLL).toContain('retention will soon delete unfinished jobs of group expiring in expiring-0')
     if (isSecured) {
       const { headers } = await cluster.createUser('monitor', [{ operation: 'describe', cluster: true }])
       expect(await texts('/healthz', headers)).not.toContain('expiring')
