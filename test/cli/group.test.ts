@@ -165,7 +165,7 @@ describe('group', () => {
     const done = await cli(['group', 'reset', 'movers', '--to', '-3', '--yes'])
     expect(done).toMatchObject({
       code: 0,
-      stderr: expect.stringMatching(/^undo: \S+tidemark --bootstrap \S+ group reset movers --to moved:/) as unknown,
+      stderr: expect.stringMatching(/^undo: \S*tidemark --bootstrap \S+ group reset movers --to moved:/) as unknown,
     })
     expect(await committed()).not.toEqual(before)
     const undo = /^undo: \S+ (.*)$/m.exec(done.stderr)?.[1]?.split(' ') ?? []

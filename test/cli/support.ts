@@ -1,10 +1,7 @@
 /** Runs the CLI in a separate process, as users do. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
-import { fileURLToPath } from 'node:url'
-
-const ENTRY = join(dirname(dirname(dirname(fileURLToPath(import.meta.url)))), 'cli/tidemark.mjs')
+import { PROGRAM } from '../support/program.ts'
 
 /** Environment that hides the developer's own saved contexts. */
 export const NO_CONTEXTS: Readonly<Record<string, string>> = { XDG_CONFIG_HOME: '/nonexistent', APPDATA: '/nonexistent' }
@@ -26,7 +23,7 @@ export interface CliOptions {
 /** Starts a command. It does not inherit tidemark, npm or test runner settings from the environment. */
 export function startCli(args: readonly string[], { cwd = tmpdir(), env = {}, stdout }: CliOptions = {}): ChildProcess {
   const inherited = Object.entries(process.env).filter(([name]) => !/^(TIDEMARK_|npm_|NODE_OPTIONS|VITEST)/.test(name))
-  return spawn(process.execPath, [ENTRY, ...args], {
+  return spawn(process.execPath, [PROGRAM, ...args], {
     cwd,
     env: { ...Object.fromEntries(inherited), ...env },
     stdio: ['pipe', stdout ?? 'pipe', 'pipe'],

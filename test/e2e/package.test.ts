@@ -310,9 +310,13 @@ await startTidemark({ storage: 'disk' }).catch((error) => console.log(error.code
 
   it('passes publint', async () => {
     expect(existsSync(installed)).toBe(true)
-    const { code, stdout } = await run(process.execPath, [join(root, 'node_modules/publint/src/cli.js'), installed, '--strict'], {
-      cwd: directory.path,
-    })
+    const { code, stdout } = await run(
+      process.execPath,
+      [join(root, 'node_modules/publint/src/cli.js'), installed, '--strict', '--pack', 'false'],
+      {
+        cwd: directory.path,
+      },
+    )
     expect(stdout).toContain('All good!')
     expect(code).toBe(0)
   })

@@ -3,8 +3,7 @@ import { once } from 'node:events'
 import net from 'node:net'
 import { join } from 'node:path'
 import { StartedProcess } from './started-process.ts'
-
-const ENTRY = join(import.meta.dirname, '../../cli/tidemark.mjs')
+import { PROGRAM } from './program.ts'
 
 /** Default timeout for a node to become ready. */
 const READY_TIMEOUT_MS = 120_000
@@ -35,13 +34,13 @@ export class NodeProcess extends StartedProcess {
     this.port = port
     this.host = host
     this.environment = environment
-    this.#arguments = [ENTRY, 'serve', '--listen', `${host}:${port}`, '--data-dir', dataDir, ...extra]
+    this.#arguments = [PROGRAM, 'serve', '--listen', `${host}:${port}`, '--data-dir', dataDir, ...extra]
   }
 
   /** Creates a node that gets all settings, including its listen address, from the environment. Does not start it. */
   static fromEnvironment(port: number, environment: Readonly<Record<string, string>>): NodeProcess {
     const node = new NodeProcess(port, '', [], environment)
-    node.#arguments = [ENTRY, 'serve']
+    node.#arguments = [PROGRAM, 'serve']
     return node
   }
 

@@ -17,6 +17,8 @@ const { values, positionals } = flagsOf({
     seeds: { type: 'string', default: '200' },
     /** Number of parallel processes. */
     jobs: { type: 'string', default: '2' },
+    /** Skips the run on the unmodified code. For `.ci/run`, whose other steps run the same tests and seeds. */
+    'skip-baseline': { type: 'boolean', default: false },
     /** Writes each result to docs/mutants.json as soon as it is available. */
     publish: { type: 'boolean', default: false },
   },
@@ -32,7 +34,7 @@ const selected = MUTANTS.filter(({ id }) => positionals.length === 0 || position
 const commit = values.publish ? commitThatRuns() : ''
 
 const startedMs = performance.now()
-if (!(await baselinePasses())) process.exit(1)
+if (!values['skip-baseline'] && !(await baselinePasses())) process.exit(1)
 const notKilled: string[] = []
 await inParallel(selected, async (mutant) => {
   const mutantStartedMs = performance.now()
