@@ -1,17 +1,26 @@
-/** How to type the commands that this program suggests. */
+/** Builds the `tidemark` invocation used in commands that the CLI suggests to the user. */
 import { existsSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { BOOTSTRAP_DEFAULT } from './context.ts'
-import { currentAddresses } from './contexts.ts'
+import { BOOTSTRAP_DEFAULT } from './connection/connect.ts'
+import { currentAddresses } from './connection/contexts.ts'
 
-/** Includes the addresses of the cluster when a command without them would reach another one, or might in another terminal. */
+/**
+ * The path of the CLI's entry point, for starting nodes as child processes. It is resolved in this top-level file because the build
+ * flattens the subfolders of `cli/` into one directory.
+ */
+export const PROGRAM = fileURLToPath(new URL('./tidemark.mjs', import.meta.url))
+
+/**
+ * Returns the command prefix for reaching the cluster at `addresses`. Includes `--bootstrap` unless that cluster is the default even in
+ * another terminal, which may have different environment variables.
+ */
 export function commandFor(addresses: string): string {
-  const isUsual = process.env.TIDEMARK_BOOTSTRAP === undefined && addresses === (currentAddresses() ?? BOOTSTRAP_DEFAULT)
-  return isUsual ? commandName() : `${commandName()} --bootstrap ${addresses}`
+  const isDefault = process.env.TIDEMARK_BOOTSTRAP === undefined && addresses === (currentAddresses() ?? BOOTSTRAP_DEFAULT)
+  return isDefault ? commandName() : `${commandName()} --bootstrap ${addresses}`
 }
 
-/** The launcher of a clone, if there is one in this directory. Otherwise the installed command. */
+/** The relative path of the launcher script when running from a clone; otherwise the name of the installed command. */
 export function commandName(): string {
   const root = dirname(dirname(fileURLToPath(import.meta.url)))
   if (existsSync(join(root, 'scripts/run.mjs'))) {

@@ -1,4 +1,7 @@
-/** Loads grpc-js in the only moment in which there is a `require` for it. Whoever imports it later gets the same. */
+/**
+ * Loads grpc-js while the temporary global `require` from `runtime/node-prerequisites.ts` is defined, and then removes that global. Later
+ * imports of grpc-js use the module cache.
+ */
 import { dropRequire } from '../runtime/node-prerequisites.ts'
 import '@grpc/grpc-js'
 

@@ -1,4 +1,4 @@
-/** When the leader of the metadata log last heard from each follower, and when each was last caught up. Kept in memory only. */
+/** Tracks, on the metadata log's leader, each follower's last contact time and last caught-up time. Kept in memory only. */
 import type { Clock } from '../runtime/runtime.ts'
 import type { FollowerAges } from './requests.ts'
 
@@ -17,15 +17,18 @@ export class FollowerTimes {
     this.#clock = clock
   }
 
-  /** A follower that has reached the log end of its previous contact was caught up at that time, even if the log has grown since. */
-  heard(nodeId: number, position: number, leaderEnd: number): void {
+  /**
+   * Records a follower's position and the leader's log end. A follower that has reached the log end recorded at its previous contact counts
+   * as caught up as of that contact, even if the log has grown since.
+   */
+  recordContact(nodeId: number, position: number, leaderEnd: number): void {
     const atMs = this.#clock.monotonic()
     const previous = this.#contacts.get(nodeId)
     const earlierMs = previous !== undefined && position >= previous.leaderEnd ? previous.atMs : previous?.caughtUpAtMs
     this.#contacts.set(nodeId, { atMs, position, leaderEnd, caughtUpAtMs: position >= leaderEnd ? atMs : earlierMs })
   }
 
-  /** Undefined if the follower has not been heard from. */
+  /** Returns the follower's last reported log position, or undefined if there has been no contact with it. */
   positionOf(nodeId: number): number | undefined {
     return this.#contacts.get(nodeId)?.position
   }

@@ -1,6 +1,6 @@
-/** The steps that snappy and LZ4 share: copying literals, and repeating earlier bytes of the output. */
+/** Copy routines shared by the snappy and LZ4 decompressors: literals and back-references. */
 
-/** Up to this length a loop is quicker than a call into the runtime. */
+/** Copies up to this length use a byte loop, which is faster than calling `set` or `copyWithin`. */
 const LOOP_BYTES = 32
 
 /** Copies `length` bytes of `input` from `from` to `at`. The caller has checked both ranges. */
@@ -10,8 +10,8 @@ export function literalCopy(output: Uint8Array, at: number, input: Uint8Array, f
 }
 
 /**
- * Writes `length` bytes at `at` that repeat those `distance` bytes back. The two may overlap, which repeats a pattern.
- * The caller has checked that `1 ≤ distance ≤ at` and that `output` has room.
+ * Copies a back-reference: writes `length` bytes at `at`, taken from `distance` bytes earlier in `output`. If the ranges overlap, the
+ * pattern repeats. The caller has checked that `1 ≤ distance ≤ at` and that `output` has room.
  */
 export function repeatCopy(output: Uint8Array, at: number, distance: number, length: number): void {
   const from = at - distance
@@ -19,7 +19,7 @@ export function repeatCopy(output: Uint8Array, at: number, distance: number, len
     for (let index = 0; index < length; index++) output[at + index] = output[from + index] as number
     return
   }
-  // Each round repeats the whole pattern so far. That is a whole number of distances, so the pattern stays in step.
+  // Each iteration copies everything written so far. That is a multiple of `distance`, so the pattern stays aligned.
   for (let done = 0; done < length; ) {
     const count = Math.min(distance + done, length - done)
     output.copyWithin(at + done, from, from + count)

@@ -1,20 +1,20 @@
 /**
- * Writes what pages have from tables and measurements: errors.md and configuration.md as a whole, and the figures in README.md,
- * performance.md and reliability.md. `--check` fails instead when they differ.
+ * Generates documentation from source tables and measurements: all of errors.md and configuration.md, and the marked blocks in other pages.
+ * With `--check`, fails if a page is out of date instead of writing it.
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { GRPC_RIGHTS, KAFKA_RIGHTS, type Right } from '../broker/access/call-rights.ts'
-import { environmentName } from '../broker/config.ts'
-import { NODE_SETTINGS } from '../broker/node-settings.ts'
+import { GRPC_PERMISSIONS, HTTP_PERMISSIONS, KAFKA_PERMISSIONS, type RequiredPermission } from '../broker/access/required-permissions.ts'
+import { environmentName } from '../broker/config/config.ts'
+import { NODE_SETTINGS } from '../broker/config/node-settings.ts'
 import { APIS } from '../broker/transport/kafka/apis.ts'
 import { type AllowedType, allowedValues } from '../protocol/allowed-values.ts'
 import { brokerNameOf, CLUSTER_SETTINGS } from '../protocol/cluster-config.ts'
 import { ERRORS } from '../protocol/errors.ts'
 import { KEPT_SETTINGS } from '../protocol/kept-settings.ts'
 import { TOPIC_SETTINGS } from '../protocol/topic-config.ts'
-import { type Figures, type PublishedFigures, publishedFigures, sumOfFigures, textOfFigures } from './figures.ts'
-import { CLIENTS } from './kafka-clients/clients.ts'
+import { type Figures, type PublishedFigures, publishedFigures, sumOfFigures, textOfFigures } from '../test/support/figures.ts'
+import { CLIENTS } from '../test/kafka-clients/clients.ts'
 import { headline, nodeTable, publishedPeers, publishedQueues } from './performance-tables.ts'
 
 const root = dirname(import.meta.dirname)
@@ -26,9 +26,9 @@ const pages: Readonly<Record<string, string>> = {
   'docs/performance.md': withBlock(
     'docs/performance.md',
     'figures',
-    `${nodeTable()}\n\nBeside other servers. ${publishedPeers()}\n\nQueues. ${publishedQueues()}`,
+    `${nodeTable()}\n\n### Comparison with other servers\n\n${publishedPeers()}\n\n### Queue comparison\n\n${publishedQueues()}`,
   ),
-  'docs/security.md': withBlock('docs/security.md', 'rights', rightsTable()),
+  'docs/security.md': withBlock('docs/security.md', 'permissions', permissionsTable()),
   'docs/reliability.md': withBlock('docs/reliability.md', 'figures', figuresOfLongRuns()),
 }
 
@@ -36,12 +36,12 @@ for (const [name, text] of Object.entries(pages)) {
   const path = join(root, name)
   if (!process.argv.includes('--check')) writeFileSync(path, text)
   else if (!existsSync(path) || readFileSync(path, 'utf8') !== text) {
-    console.error(`${name} is not what the tables say. Run \`node scripts/run.mjs scripts/gen-docs.ts\` and commit the result.`)
+    console.error(`${name} is out of date. Run \`node scripts/run.mjs scripts/gen-docs.ts\` and commit the result.`)
     process.exitCode = 1
   }
 }
 
-/** Puts `text` between the marks `<!-- name -->` and `<!-- /name -->` of a page that people write. */
+/** Replaces the text between the markers `<!-- name -->` and `<!-- /name -->` in a handwritten page. */
 function withBlock(path: string, name: string, text: string, page = readFileSync(join(root, path), 'utf8')): string {
   const [begin, end] = [`<!-- ${name} -->\n`, `<!-- /${name} -->`]
   const [from, to] = [page.indexOf(begin), page.indexOf(end)]
@@ -54,19 +54,21 @@ function kafkaTable(): string {
   return ['| key | API | versions |', '|---|---|---|', ...rows].join('\n')
 }
 
-/** Calls that need the same rights share a row. */
-function rightsTable(): string {
-  const textOf = (rights: readonly Right[]): string =>
-    rights.length === 0
+/** Generates the table of the permissions that each call requires. Calls that need the same permissions share a row. */
+function permissionsTable(): string {
+  const textOf = (permissions: readonly RequiredPermission[]): string =>
+    permissions.length === 0
       ? 'none'
-      : rights.map(({ operation, type }) => `\`${operation}\` ${type}`).join(rights.some(({ or }) => or !== undefined) ? ' or ' : ' and ')
-  const callsOf = (table: Readonly<Record<string, readonly Right[]>>) =>
-    Map.groupBy(Object.keys(table), (call) => textOf(table[call] as readonly Right[]))
-  const [ours, kafkas] = [callsOf(GRPC_RIGHTS), callsOf(KAFKA_RIGHTS)]
-  const rows = [...new Set([...ours.keys(), ...kafkas.keys()])]
+      : permissions
+          .map(({ operation, type }) => `\`${operation}\` ${type}`)
+          .join(permissions.some(({ or }) => or !== undefined) ? ' or ' : ' and ')
+  const callsOf = (table: Readonly<Record<string, readonly RequiredPermission[]>>) =>
+    Map.groupBy(Object.keys(table), (call) => textOf(table[call] as readonly RequiredPermission[]))
+  const columns = [GRPC_PERMISSIONS, KAFKA_PERMISSIONS, HTTP_PERMISSIONS].map(callsOf)
+  const rows = [...new Set(columns.flatMap((column) => [...column.keys()]))]
     .sort()
-    .map((rights) => `| ${rights} | ${ours.get(rights)?.join(', ') ?? ''} | ${kafkas.get(rights)?.join(', ') ?? ''} |`)
-  return ['| right | gRPC | Kafka |', '|---|---|---|', ...rows].join('\n')
+    .map((permissions) => `| ${permissions} | ${columns.map((column) => column.get(permissions)?.join(', ') ?? '').join(' | ')} |`)
+  return ['| permission | gRPC | Kafka | HTTP |', '|---|---|---|---|', ...rows].join('\n')
 }
 
 function clientList(): string {
@@ -76,16 +78,21 @@ function clientList(): string {
 
 function errorsPage(): string {
   const sections = Object.entries(ERRORS).map(([code, { number, retriable, text, help }]) =>
-    [`## ${code}`, '', `${capital(text)}. ${help}`, '', `Number ${number}${retriable ? ', retriable' : ''}.`, ''].join('\n'),
+    [`## ${code}`, '', `${capitalize(text)}. ${help}`, '', `Number ${number}${retriable ? ', retriable' : ''}.`, ''].join('\n'),
   )
   return [
     '# Errors',
     '',
-    'Every failure carries one of these codes, in the client library as `TidemarkError.code`, on the wire as `ErrorDetail.code`, on the command line',
-    'in brackets. Codes never change their meaning; messages are for people. *Retriable* means that the same request may succeed later; the client retries',
-    'it by itself until its deadline. A failed send also has an `outcome`: `failed` (certainly not written) or `indeterminate` (nobody knows).',
+    'Every error has one of these codes. It appears as `TidemarkError.code` in the client library, as `ErrorDetail.code` in the gRPC API, and in',
+    'brackets in CLI messages. Match on the code, whose meaning never changes, rather than on the message.',
     '',
-    'This page is made from `protocol/errors.ts` by `scripts/gen-docs.ts`.',
+    '*Retriable* means that the same request may succeed later. The client library retries such errors until its deadline.',
+    '',
+    'A failed send also has an `outcome`: `failed` (the record was definitely not written) or `indeterminate` (it may have been written).',
+    '',
+    'Each code also has a stable number. Numbers below 1000 are those of the same errors in Kafka.',
+    '',
+    'This page is generated from `protocol/errors.ts` by `scripts/gen-docs.ts`.',
     '',
     ...sections,
   ].join('\n')
@@ -98,21 +105,27 @@ function configurationPage(): string {
   )
   const topicRows = Object.entries(TOPIC_SETTINGS).map(
     ([key, { type, defaultText, text, fixed }]) =>
-      `| \`${key}\` | ${range(type)} | \`${defaultText}\` | ${text}${fixed ? ' Fixed once the topic exists.' : ''} |`,
+      `| \`${key}\` | ${range(type)} | \`${defaultText}\` | ${text}${fixed ? ' Cannot be changed after the topic is created.' : ''} |`,
   )
   return [
     '# Configuration',
     '',
-    'A node takes each setting from the first of these that has it: a flag, the environment, the file, the default. The first settings below have flags of',
-    'their own (`--listen`, `--data-dir`); `--set key=value` is for any. The file is YAML, `--config FILE` or `./tidemark.yaml`, and dotted keys may be',
-    'nested. `tidemark config print` shows every value and where it comes from. An unknown key is an error; an unknown variable `TIDEMARK_…` is not, because',
-    'what runs containers sets some of its own.',
+    'This page lists the [node settings](#node-settings), the [topic settings](#settings-of-a-topic) and their [cluster-wide defaults](#cluster-wide-defaults).',
+    'A node reads each setting from these sources, in order of precedence:',
     '',
-    'Sizes take `B KB MB GB KiB MiB GiB`, durations `ms s m h d w`.',
+    '1. Flags. Common settings have their own flag (`--listen`, `--data-dir`), and `--set key=value` works for all of them.',
+    '2. Environment variables, such as `TIDEMARK_DATA_DIR`.',
+    '3. A YAML file: `--config FILE`, or `./tidemark.yaml` by default. Dotted keys can be nested.',
+    '4. The built-in default.',
     '',
-    'This page is made from `broker/node-settings.ts` and `protocol/topic-config.ts` by `scripts/gen-docs.ts`.',
+    '`tidemark config print` shows the value and source of each setting. An unknown key is an error. An unknown `TIDEMARK_…` variable is ignored,',
+    'because container platforms set such variables themselves.',
     '',
-    '## Settings of a node',
+    'Size units are `B KB MB GB KiB MiB GiB`. Duration units are `ms s m h d w`.',
+    '',
+    'This page is generated from `broker/config/node-settings.ts` and `protocol/topic-config.ts` by `scripts/gen-docs.ts`.',
+    '',
+    '## Node settings',
     '',
     '| key | values | default | environment | meaning |',
     '|---|---|---|---|---|',
@@ -120,7 +133,7 @@ function configurationPage(): string {
     '',
     '## Settings of a topic',
     '',
-    'Given when the topic is created (`tidemark topic create NAME -c key=value`) or changed later (`tidemark topic alter`).',
+    'Set these when you create a topic (`tidemark topic create NAME -c key=value`), or change them later with `tidemark topic alter`.',
     '',
     '| key | values | default | meaning |',
     '|---|---|---|---|',
@@ -139,8 +152,8 @@ function clusterDefaultsSection(): string[] {
   return [
     '## Cluster-wide defaults',
     '',
-    'A topic takes each setting from the first of these that has it: the topic itself, the cluster-wide default, the built-in default above.',
-    'A change applies at once to existing topics too, so **a shorter default retention deletes records**. The CLI asks first.',
+    "A topic's own setting takes precedence over the cluster-wide default, which takes precedence over the built-in default above.",
+    'A change also applies immediately to existing topics, so **a shorter default retention deletes records**. The CLI prompts for confirmation.',
     '`tidemark topic config NAME` shows the effective value and the source of each setting.',
     '',
     '```sh',
@@ -149,28 +162,29 @@ function clusterDefaultsSection(): string[] {
     'kafka-configs.sh --bootstrap-server 127.0.0.1:9092 --alter --entity-type brokers --entity-default --add-config log.retention.ms=-1',
     '```',
     '',
-    'The library has `admin.alterClusterConfigs({ set, reset })` and `admin.describeClusterConfigs()`. They need `alter-configs` and',
+    'In the client library, use `admin.alterClusterConfigs({ set, reset })` and `admin.describeClusterConfigs()`. They require `alter-configs` and',
     '`describe-configs` on the cluster, and changes are audited. The first change raises the [feature level](compatibility.md#feature-levels)',
     'to 3, after which older nodes cannot join.',
     '',
     '- Internal topics ignore the defaults. [Dead-letter topics](dead-letters.md#the-dead-letter-topic), meaning all topics named',
-    '  `<topic>.<group>.dead`, take only `min.insync.replicas` and a `retention.ms` above 7 days.',
+    '  `<topic>.<group>.dead`, inherit only two defaults: `min.insync.replicas`, and `retention.ms` if it is longer than 7 days.',
     '- `partitioner` applies only to new topics. Topics created by Kafka clients get `murmur2` unless the request names a partitioner.',
-    '- A default `min.insync.replicas` replaces the implicit 2 of topics with three replicas. Topics created by earlier versions have that 2 as',
-    '  their own setting. To make one follow the default, run `tidemark topic alter NAME --reset min.insync.replicas`. Without a default, the',
-    '  reset leaves it at 2.',
-    '- Defaults are the same on all nodes, so a value for one broker (`--entity-name`) is refused. The exceptions are stored and ignored:',
-    "  Kafka's tuning settings, such as `num.io.threads`, and a `log.cleanup.policy` that includes the cluster's policy.",
+    '- A cluster-wide `min.insync.replicas` overrides the built-in default of 2 for topics with three or more replicas. Earlier versions stored',
+    "  that 2 as the topic's own setting. To make such a topic use the cluster-wide default, run",
+    '  `tidemark topic alter NAME --reset min.insync.replicas`. If there is no cluster-wide default, the value stays 2.',
+    '- Defaults are the same on all nodes, so a value for one broker (`kafka-configs.sh --entity-name`) is rejected. Two kinds of per-broker',
+    "  value are accepted and stored, but have no effect: Kafka's tuning settings, such as `num.io.threads`, and a `log.cleanup.policy` that",
+    '  includes the cluster-wide policy.',
     '',
-    'These settings are changed in the same way. The rates can also be set for one node, with `--node ID`.',
+    '`tidemark cluster config` also changes the following settings. The rates can also be set for one node with `--node ID`.',
     '',
     '| key | meaning |',
     '|---|---|',
     ...Object.entries(CLUSTER_SETTINGS).map(([key, { text }]) => `| \`${key}\` | ${text} |`),
     '',
-    "Kafka's tools show the defaults under their broker names. Both names are accepted everywhere.",
+    "Kafka's tools show the defaults under the names of Kafka's broker settings. Both names are accepted everywhere.",
     '',
-    '| topic setting | broker name |',
+    '| topic setting | Kafka broker setting |',
     '|---|---|',
     ...names,
     '',
@@ -183,21 +197,21 @@ function kafkaSettingsSection(): string[] {
   return [
     '## Kafka topic settings',
     '',
-    "The topic settings of Apache Kafka 3 and 4 are accepted with Kafka's ranges and syntax, and are described as given. The",
-    '[ranges above](#settings-of-a-topic) are those of the effective value: a value that Kafka accepts outside a range acts as the nearest',
-    'limit. For example, `max.message.bytes=104857600` acts as 64 MiB, `segment.bytes=1024` as 64 KiB, and `segment.ms=1` as 100 ms. Errors name',
+    "The topic settings of Apache Kafka 3 and 4 are accepted with Kafka's ranges and syntax, and are reported back unchanged. If Kafka",
+    'accepts a value that is outside the [range above](#settings-of-a-topic), the effective value is the nearest limit of that range.',
+    'For example, `max.message.bytes=104857600` acts as 64 MiB, `segment.bytes=1024` as 64 KiB, and `segment.ms=1` as 100 ms. Errors name',
     'the effective limit. As in Kafka, a request above `limits.request_bytes` closes the connection.',
     '',
-    'Short times take effect at the next `retention_check` or `compaction_check`: `retention.ms=0` deletes committed records then.',
+    'Very short durations take effect at the next `retention_check` or `compaction_check`. With `retention.ms=0`, that check deletes all committed records.',
     '',
     'As in Kafka 4, the effective `min.insync.replicas` is at most the number of replicas. That number includes replicas that a reassignment is',
-    'adding, so moving a partition with fewer replicas than the setting blocks its writes until the new replicas are in sync.',
+    'adding, so reassigning a partition with fewer replicas than the setting blocks its writes until the new replicas are in sync.',
     '',
     '| key | behaviour |',
     '|---|---|',
     ...kept.flatMap(([key, { note }]) => (note === undefined ? [] : [`| \`${key}\` | ${note.replace(' * ', ' `*` ')} |`])),
     '',
-    `These are stored and have no effect: ${tuning.join(', ')}.`,
+    `These settings are stored but have no effect: ${tuning.join(', ')}.`,
     '',
   ]
 }
@@ -209,21 +223,21 @@ function figuresOfLongRuns(): string {
     .filter(([suite]) => !suite.startsWith('fuzz-'))
     .flatMap(([suite, runs]) => {
       const rowsOfRuns = runs.map(({ figures, commit, date }) => `| ${suite} | ${textOfFigures(figures)} | \`${commit}\`, ${date} |`)
-      return runs.length < 2 ? rowsOfRuns : [...rowsOfRuns, `| ${suite}, together | ${textOfFigures(sumOfRuns(runs))} | |`]
+      return runs.length < 2 ? rowsOfRuns : [...rowsOfRuns, `| ${suite}, total | ${textOfFigures(sumOfRuns(runs))} | |`]
     })
   const fuzzing = [
     rowOfFuzzing('fuzzing, decoders', runsOf(/^fuzz-(?!whole-)/)),
     rowOfFuzzing('fuzzing, whole nodes, clients and partitions', runsOf(/^fuzz-whole-/)),
   ]
-  return ['| suite | checked | code |', '|---|---|---|', ...rows, ...fuzzing].join('\n')
+  return ['| suite | checked | commit |', '|---|---|---|', ...rows, ...fuzzing].join('\n')
 }
 
-/** One row for the half a hundred targets: their sum, and the least that any of them has. */
+/** Summarizes many fuzz targets in one row: the totals, and the lowest execution count of any target. */
 function rowOfFuzzing(suite: string, targets: readonly (readonly PublishedFigures[])[]): string {
   const { executions = 0, found = 0 } = sumOfRuns(targets.flat())
   const least = Math.min(...targets.map((runs) => sumOfRuns(runs)['executions'] ?? 0))
   const checked = textOfFigures({ targets: targets.length, executions, found })
-  return `| ${suite} | ${checked}; at least ${least.toLocaleString('en')} executions of each | each target's in [figures.json](figures.json) |`
+  return `| ${suite} | ${checked}; at least ${least.toLocaleString('en')} executions per target | per target in \`docs/figures.json\` |`
 }
 
 function sumOfRuns(runs: readonly PublishedFigures[]): Figures {
@@ -235,6 +249,6 @@ function range(type: AllowedType): string {
   return [...(bounds === undefined ? [] : [bounds]), ...words.map((word) => `\`${word}\``)].join(', ')
 }
 
-function capital(text: string): string {
+function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1)
 }

@@ -1,19 +1,22 @@
 /**
- * Log-ins by tokens of a company's identity provider (OpenID Connect). Loaded by the first such token.
+ * Authentication with OIDC tokens. Loaded when the first such token arrives.
  *
- * The provider is the one that the settings name: nothing in a token says where keys are fetched from, or how it is signed.
+ * The issuer comes from the node's settings. A token cannot choose where keys are fetched from, or an algorithm outside `ALGORITHMS`.
  */
-import { decodeProtectedHeader, errors, type JWTPayload, jwtVerify, type JWTVerifyGetKey } from 'jose'
+import { decodeProtectedHeader, errors, type JWTPayload, type JWTVerifyGetKey, jwtVerify } from 'jose'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { OidcSettings } from '../config.ts'
+import type { OidcSettings } from '../config/node-config.ts'
 import type { Login } from './access-control.ts'
 import { outdatedToken } from './outdated-token.ts'
 import { ProviderKeys, type ProviderRuntime } from './provider-keys.ts'
 
-/** Those with a public key. With a shared one everybody who can check a token could make one. */
+/** Asymmetric algorithms only. With a shared key, any party that can verify a token could also forge one. */
 const ALGORITHMS = ['RS256', 'RS384', 'RS512', 'PS256', 'PS384', 'PS512', 'ES256', 'ES384', 'ES512', 'EdDSA', 'Ed25519']
 
-/** How far the provider's clock may be ahead of the cluster's (`nbf`). Expiry is exact. */
+/**
+ * How far the OIDC provider's clock may be ahead of the cluster's when the not-before claim (`nbf`) is checked. The expiry time is checked
+ * without tolerance.
+ */
 const CLOCK_TOLERANCE_S = 30
 
 const EXPIRED = 'the OIDC token has expired'
@@ -23,20 +26,23 @@ export class IdentityProvider {
   readonly #now: () => number
   readonly #keys: ProviderKeys
 
-  /** `now`: in milliseconds since 1970. */
+  /** `now` returns milliseconds since the Unix epoch. */
   constructor(settings: OidcSettings, now: () => number, runtime: ProviderRuntime) {
     this.#settings = settings
     this.#now = now
     this.#keys = new ProviderKeys(settings.issuer, runtime)
   }
 
-  /** Rejects with `UNAUTHENTICATED`, and with `UNAVAILABLE` if the provider is down and the token's key is not cached. */
+  /**
+   * Verifies an OIDC token and returns its login. Rejects with `UNAUTHENTICATED` for an invalid token, or with `UNAVAILABLE` if the
+   * provider is down and the token's signing key is not cached.
+   */
   async check(token: string): Promise<Login> {
     const { audience, userClaim } = this.#settings
     const payload = await this.#verify(token).catch((error: unknown) => {
       throw refusalOf(error)
     })
-    // Access tokens of Amazon Cognito have no `aud`.
+    // Amazon Cognito access tokens have no `aud` claim, so their `client_id` is compared with the audience instead.
     const claim = payload.aud === undefined && payload.client_id !== undefined ? 'client_id' : 'aud'
     if (![payload[claim]].flat().includes(audience)) throw refused(`its ${claim} claim does not match auth.oidc_audience`)
     const user = payload[userClaim]
@@ -50,7 +56,7 @@ export class IdentityProvider {
     try {
       return await this.#verifyWith(token, async (...header) => (await this.#keys.current())(...header))
     } catch (error) {
-      // Without a key id, a new key looks like a wrong signature.
+      // The provider may have rotated its keys. If the token has no key id, a new signing key shows up as a failed signature check.
       const mayBeNewKey =
         error instanceof errors.JWKSNoMatchingKey ||
         (error instanceof errors.JWSSignatureVerificationFailed && decodeProtectedHeader(token).kid === undefined)
@@ -84,16 +90,16 @@ export class IdentityProvider {
   }
 }
 
-/** Names the problem without quoting the token. */
+/** Converts a token verification failure to the error for the client. The message names the problem without quoting the token. */
 function refusalOf(error: unknown): TidemarkError {
   if (TidemarkError.is(error)) return error
   if (error instanceof errors.JWTExpired) return outdatedToken(EXPIRED)
   if (error instanceof errors.JWTClaimValidationFailed) return refused(`its ${error.claim} claim is missing or not valid for this cluster`)
   if (error instanceof errors.JOSEError) return refused('it is not signed by the provider')
-  // For example an RSA key that is too short.
+  // Any other error is a problem with the provider's key, for example an RSA key that is too short.
   return refused(`the provider's key is unusable: ${(error as Error).message}`)
 }
 
-function refused(why: string): TidemarkError {
-  return new TidemarkError('UNAUTHENTICATED', `the OIDC token is rejected: ${why}`, { outcome: 'failed' })
+function refused(reason: string): TidemarkError {
+  return new TidemarkError('UNAUTHENTICATED', `the OIDC token is rejected: ${reason}`, { outcome: 'failed' })
 }

@@ -9,7 +9,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { NODE_PROOF_HEADER } from '../../protocol/forwarding.ts'
 import type { Dial } from '../../protocol/grpc-dial.ts'
 import type { Files } from '../../runtime/runtime.ts'
-import type { AuthSettings } from '../config.ts'
+import type { AuthSettings } from '../config/node-config.ts'
 import { readSecretFile } from './secret-file.ts'
 import type { SessionKeys } from './session-token.ts'
 
@@ -18,10 +18,13 @@ const { InterceptingCall, status } = grpc
 const LENGTH_MIN = 16
 
 export class NodeSecret {
-  /** What a node shows to others. */
+  /** The value, derived from the cluster secret, that this node sends to authenticate itself to other nodes. */
   readonly proof: string
   readonly sessionKeys: SessionKeys
-  /** Digests of the accepted proofs. */
+  /**
+   * Digests of the proofs that this node accepts from other nodes: one for the cluster secret, and one for the secondary secret if it is
+   * set.
+   */
   readonly #accepted: readonly Buffer[]
 
   constructor(secret: string, secondary?: string) {
@@ -31,7 +34,10 @@ export class NodeSecret {
     this.#accepted = [secret, ...others].map((one) => digestOf(proofOf(one)))
   }
 
-  /** Rejects with `INVALID_CONFIG`. */
+  /**
+   * Reads the cluster secret and the optional secondary secret. Rejects with `INVALID_CONFIG` if a file is unreadable or invalid, or a
+   * secret is too short.
+   */
   static async read({ clusterSecretFile, secondaryClusterSecretFile }: AuthSettings, files: Files): Promise<NodeSecret> {
     const secret = await readSecret('auth.cluster_secret_file', clusterSecretFile, files)
     if (secondaryClusterSecretFile === '') return new NodeSecret(secret)
@@ -43,21 +49,24 @@ export class NodeSecret {
     return this.#accepted.some((accepted) => timingSafeEqual(digest, accepted))
   }
 
-  /** Dials as `dial` does, and shows the proof with every call. `refused` is told of nodes that do not take it. */
+  /**
+   * Wraps `dial` so that every call to another node carries this node's proof of the cluster secret. `refused` is called with the address
+   * of a node that rejects the proof.
+   */
   dial(dial: Dial, refused: (address: string) => void): Dial {
     return (address, options, clock) => {
       const interceptors: grpc.Interceptor[] = [
         (call, next) =>
           new InterceptingCall(
             next(call),
-            this.#showing(() => refused(address)),
+            this.#proofRequester(() => refused(address)),
           ),
       ]
       return dial(address, { ...options, interceptors } as grpc.ClientOptions, clock)
     }
   }
 
-  #showing(refused: () => void): grpc.Requester {
+  #proofRequester(refused: () => void): grpc.Requester {
     return {
       start: (metadata, _listener, next) => {
         metadata.set(NODE_PROOF_HEADER, this.proof)
@@ -77,7 +86,7 @@ async function readSecret(setting: string, path: string, files: Files): Promise<
   if (secret.length < LENGTH_MIN)
     throw new TidemarkError(
       'INVALID_CONFIG',
-      `the secret in ${path} has ${secret.length} characters, and needs ${LENGTH_MIN}: others could guess it`,
+      `the cluster secret in ${path} is too short: it has ${secret.length} characters, and at least ${LENGTH_MIN} are required`,
     )
   return secret
 }
@@ -86,7 +95,10 @@ function proofOf(secret: string): string {
   return createHmac('sha256', secret).update('tidemark node').digest('base64url')
 }
 
-/** Independent of the proof, which crosses the network. */
+/**
+ * Derives the key that signs session tokens. It must be independent of the value from `proofOf`, because that value is sent over the
+ * network.
+ */
 function sessionKeyOf(secret: string): Buffer {
   return createHmac('sha256', secret).update('tidemark session key').digest()
 }

@@ -1,44 +1,45 @@
-/** What a shard needs of a log, and how a partition that this node leads provides it. */
+/** The log interface of a shard, and its implementation on a partition that this node leads. */
 import { BatchBuilder, NO_PRODUCER, type ProducerStamp } from '../../protocol/batch-builder.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
-import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
+import { readRecords } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
-import type { Reached } from '../offset-waiters.ts'
-import type { Partition } from '../partition.ts'
+import { readLog, verifyRead } from '../partitions/log-reads.ts'
+import type { Reached } from '../partitions/offset-waiters.ts'
+import type { Partition } from '../partitions/partition.ts'
 
-/** How long a change may take to be committed. After that its author is told that the outcome is unknown. */
+/** How long to wait for a change to be committed. After that, the request fails with an unknown outcome. */
 const COMMIT_TIMEOUT_MS = 10_000
 
-/** How many bytes are read at once when a shard reads its log. */
+/** The read size during replay. */
 const REPLAY_STEP_BYTES = 1024 * 1024
 
-/** How often to check whether the records that were read are committed. */
+/** The delay before checking again whether the replayed records are committed. */
 const RETRY_MS = 100
 
-/** Room for the parts of a batch that are not records. */
-const BATCH_SPARE_BYTES = 1024
+/** Bytes added to a batch's estimated size to cover the batch header. */
+const BATCH_OVERHEAD_BYTES = 1024
 
 export interface EncodedRecord {
   readonly key: Buffer
-  /** Null: what the key names does not exist any more. */
+  /** The record value. Null is a tombstone, which deletes the key. */
   readonly value: Buffer | null
 }
 
 export interface ShardLog {
-  /** Writes all of `records` in one batch, and returns the offset behind them. Throws a `TidemarkError`, and then writes nothing. */
+  /** Appends `records` as one batch, and returns the offset after the last one. If it throws (a `TidemarkError`), nothing was written. */
   append(records: readonly EncodedRecord[]): number
   /**
-   * Calls `reached` once: when everything below `offset` is committed, or with an error when the outcome is unknown. That may be before it
-   * returns.
+   * Calls `reached` once, possibly synchronously: without an error when all offsets below `offset` are committed, or with an error if the
+   * outcome is unknown.
    */
   whenCommitted(offset: number, reached: Reached): void
   /**
-   * Calls `apply` for each record, in order. Resolves with the offset behind the last one when all are committed. Rejects when the log
-   * cannot be read, or loses some of these records meanwhile. Stops early when `isOver` returns true.
+   * Reads the log from its start and calls `apply` for each record. Once all these records are committed, resolves with the offset after
+   * the last one. Rejects if the log cannot be read, or if replayed records are rolled back. Stops early when `shouldStop` returns true.
    */
-  replay(apply: (key: Buffer | null, value: Buffer | null) => void, isOver: () => boolean): Promise<number>
+  replay(apply: (key: Buffer | null, value: Buffer | null) => void, shouldStop: () => boolean): Promise<number>
 }
 
 export class PartitionShardLog implements ShardLog {
@@ -54,7 +55,10 @@ export class PartitionShardLog implements ShardLog {
     this.#leaderEpoch = partition.leaderEpoch
   }
 
-  /** A batch that the log has already, by its `producer`, is not written again: then the offset is the one behind the first copy. */
+  /**
+   * Appends `records` as one batch, and returns the offset after the last one. If the producer id and sequence number in `producer` show
+   * that the batch is a duplicate, writes nothing and returns the offset after the original batch.
+   */
   append(records: readonly EncodedRecord[], producer: ProducerStamp = NO_PRODUCER): number {
     const partition = this.#partition
     partition.checkLeadership(this.#leaderEpoch)
@@ -67,18 +71,17 @@ export class PartitionShardLog implements ShardLog {
     this.#partition.when('committed', offset, this.#runtime.clock.monotonic() + COMMIT_TIMEOUT_MS, reached)
   }
 
-  async replay(apply: (key: Buffer | null, value: Buffer | null) => void, isOver: () => boolean): Promise<number> {
+  async replay(apply: (key: Buffer | null, value: Buffer | null) => void, shouldStop: () => boolean): Promise<number> {
     const { log } = this.#partition
-    // Nobody else writes to this log. So its present end includes everything, also records of the former leader that were not committed
-    // then.
+    // The shard is the only writer, so the current log end offset covers everything, including records that the previous leader had not
+    // committed.
     const endOffset = log.logEndOffset
-    for (let offset = log.logStartOffset; offset < endOffset && !isOver(); ) {
-      const batches = (await log.read(offset, REPLAY_STEP_BYTES, endOffset)).flatMap(splitBatches)
+    for (let offset = log.logStartOffset; offset < endOffset && !shouldStop(); ) {
+      const batches = await readLog(log, offset, endOffset, REPLAY_STEP_BYTES)
       if (batches.length === 0) break
       for (const batch of batches) {
         const records = await readRecords(batch).catch(async (error: unknown) => {
-          // Reading again with checksums makes the log find the damage. This replica is then given up, so that a sound one leads.
-          await log.read(offset, REPLAY_STEP_BYTES, endOffset, true)
+          await verifyRead(log, offset, endOffset, REPLAY_STEP_BYTES)
           throw error
         })
         for (const record of records) apply(record.key, record.value)
@@ -86,10 +89,11 @@ export class PartitionShardLog implements ShardLog {
       }
       await new Promise<void>((resolve) => this.#runtime.timers.nextTurn(resolve))
     }
-    // Nothing is committed while too few replicas are in sync.
-    while (!isOver() && !(await this.#isCommitted(endOffset))) {
-      // As when the disk is full: some applied records are not in the log, and never will be.
-      if (log.logEndOffset < endOffset) throw new TidemarkError('STORAGE_FAILED', 'some records were taken back while they were read')
+    // Wait until the replayed records are committed, which cannot happen while the ISR is too small.
+    while (!shouldStop() && !(await this.#isCommitted(endOffset))) {
+      // Records that were already replayed have been rolled back, for example because the disk is full.
+      if (log.logEndOffset < endOffset)
+        throw new TidemarkError('STORAGE_FAILED', 'records were rolled back while the log was being replayed')
     }
     return endOffset
   }
@@ -106,15 +110,11 @@ export class PartitionShardLog implements ShardLog {
 
   #batchOf(records: readonly EncodedRecord[], producer: ProducerStamp): Buffer {
     const { maxMessageBytes } = this.#partition.config
-    const bytes = records.reduce((sum, { key, value }) => sum + BatchBuilder.sizeBoundBytes(key, value), BATCH_SPARE_BYTES)
+    const bytes = records.reduce((sum, { key, value }) => sum + BatchBuilder.sizeBoundBytes(key, value), BATCH_OVERHEAD_BYTES)
     if (bytes > maxMessageBytes) {
-      throw new TidemarkError(
-        'LIMIT_EXCEEDED',
-        `a change of ${bytes} bytes is too large to be made at once, at most ${maxMessageBytes} are`,
-        {
-          outcome: 'failed',
-        },
-      )
+      throw new TidemarkError('LIMIT_EXCEEDED', `the change needs a batch of ${bytes} bytes, at most ${maxMessageBytes} are allowed`, {
+        outcome: 'failed',
+      })
     }
     const builder = new BatchBuilder(bytes)
     const nowMs = this.#time.atMost()

@@ -1,23 +1,17 @@
 /**
- * Reads whole batches of one partition for workers that pick their records themselves, as Kafka's do. Looks at headers only, save where
- * records are missing from a batch.
+ * Reads whole batches of one partition for workers that extract their records themselves, as Kafka's share consumers do. Parses only the
+ * batch headers, unless compaction has removed records from a batch.
  */
 import { readBaseOffset, readLastOffset, readLastOffsetDelta, readRecordCount } from '../../protocol/batch-header.ts'
-import { splitBatches } from '../../protocol/batch-reader.ts'
 import { scanBatch } from '../../protocol/record-scanner.ts'
-import type { Partition } from '../partition.ts'
-import type { ReadMemory } from '../read-memory.ts'
-import type { DecidedAnswer } from './coordinator.ts'
-import type { Packed } from './partition-queue.ts'
-import type { Settlement } from './work.ts'
+import type { ReadMemory } from '../limits/read-memory.ts'
+import { readLog } from '../partitions/log-reads.ts'
+import type { Partition } from '../partitions/partition.ts'
 
-/** How many bytes are read from the log at once. */
-const STEP_BYTES = 256 * 1024
-
-/** Reading ahead ends behind the batch with which so many bytes are reached. */
+/** A scan for new records stops after the batch that brings the bytes read to this limit. */
 const AHEAD_BYTES = 4 * 1024 * 1024
 
-/** Reading ahead includes the rest of the last batch, up to this many records. A compressed batch can hold millions. */
+/** A scan continues to the end of its last batch, but by at most this many extra records, because a compressed batch can hold millions. */
 const REST_RECORDS_MAX = 20_000
 
 export class BatchReader {
@@ -29,14 +23,17 @@ export class BatchReader {
     this.#partition = partition
   }
 
-  /** Offsets of at least `count` records from `from` on, or of as many as are committed, or as may be read at once. */
+  /**
+   * Returns the offsets of at least `count` records starting at `from`. Returns fewer if the scan reaches the high watermark or has read
+   * `AHEAD_BYTES`.
+   */
   async ahead(from: number, count: number): Promise<{ readonly upTo: number; readonly offsets: readonly number[] }> {
     const { log, highWatermark } = this.#partition
     const offsets: number[] = []
     let upTo = from
     for (let readBytes = 0; offsets.length < count && upTo < highWatermark && readBytes < AHEAD_BYTES; ) {
-      const batches = (await log.read(upTo, STEP_BYTES, highWatermark)).flatMap(splitBatches)
-      // Nothing is left of what was there.
+      const batches = await readLog(log, upTo, highWatermark)
+      // All remaining committed records were deleted.
       if (batches.length === 0) upTo = highWatermark
       for (const batch of batches) {
         if (offsets.length >= count) break
@@ -47,22 +44,24 @@ export class BatchReader {
     return { upTo, offsets }
   }
 
-  /** The batches in which the records are that are still there. `offsets` are in order. */
+  /** Returns the batches that contain the given offsets, skipping deleted ones. `offsets` must be sorted. */
   async at(offsets: readonly number[]): Promise<readonly Buffer[]> {
     const { log, highWatermark } = this.#partition
     const found: Buffer[] = []
     let read: readonly Buffer[] = []
     for (const offset of offsets) {
       if (offset < log.logStartOffset || (found.length > 0 && readLastOffset(found.at(-1) as Buffer) >= offset)) continue
-      if (read.length === 0 || readLastOffset(read.at(-1) as Buffer) < offset)
-        read = (await log.read(offset, STEP_BYTES, highWatermark)).flatMap(splitBatches)
+      if (read.length === 0 || readLastOffset(read.at(-1) as Buffer) < offset) read = await readLog(log, offset, highWatermark)
       const batch = read.find((one) => readLastOffset(one) >= offset)
       if (batch !== undefined && readBaseOffset(batch) <= offset) found.push(batch)
     }
     return found
   }
 
-  /** Appends the offsets of the records from `from` on, until there are `max`. Returns the offset at which the next read continues. */
+  /**
+   * Adds the offsets of the batch's records, starting at `from`, to `offsets` until that array has `max` entries. Returns the offset at
+   * which the next read continues.
+   */
   async #addOffsets(batch: Buffer, from: number, offsets: number[], max: number): Promise<number> {
     const endOffset = readLastOffset(batch) + 1
     let next = Math.max(from, readBaseOffset(batch))
@@ -78,30 +77,4 @@ export class BatchReader {
     }
     return (await scanBatch(batch, { select }, this.#memory.scannerOptions)) ? endOffset : next
   }
-}
-
-/** `batches`: in order, among them those that have the records. */
-export function packBatches(leased: DecidedAnswer['leased'], batches: readonly Buffer[], maxBytes: number): Packed {
-  const own: DecidedAnswer['leased'][number][] = []
-  const gone: Settlement[] = []
-  const taken: Buffer[] = []
-  let bytes = 0
-  let next = 0
-  for (const [at, job] of leased.entries()) {
-    const { offset, attempt } = job
-    while (next < batches.length && readLastOffset(batches[next] as Buffer) < offset) next++
-    const batch = batches[next]
-    if (batch === undefined || readBaseOffset(batch) > offset) {
-      gone.push({ offset, attempt, outcome: { kind: 'gone' } })
-      continue
-    }
-    if (taken.at(-1) !== batch) {
-      if (taken.length > 0 && bytes + batch.length > maxBytes)
-        return { jobs: [], leased: own, batches: taken, bytes, tooMany: leased.slice(at), gone }
-      taken.push(batch)
-      bytes += batch.length
-    }
-    own.push(job)
-  }
-  return { jobs: [], leased: own, batches: taken, bytes, tooMany: [], gone }
 }

@@ -1,6 +1,8 @@
 /**
- * Copies failed jobs to the dead-letter topic, whichever nodes lead the partitions. A job is finished only when its copy is durable, so a
- * crash in between leaves a second copy with the same origin in its headers. `../dead-letters/` lists, redrives and drops the copies.
+ * Copies failed jobs to the dead-letter topic. The source and destination partitions may be led by any node.
+ *
+ * A job is marked as finished only after its copy is durable. A crash between these steps therefore results in a second copy, with the same
+ * origin in its headers. `dead-letters/` lists, redrives and drops the copies.
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
@@ -16,51 +18,61 @@ import {
   verifiedHistory,
 } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Broker } from '../broker.ts'
-import { fetchPartition } from '../operations/fetch.ts'
+import type { NodeServices } from '../membership/services.ts'
+import { readLog } from '../partitions/log-reads.ts'
+import type { AppendDeps } from '../records/append.ts'
 import { withNodeStamp, writeAsNode } from '../records/append.ts'
-import { recordPortions } from '../records/read-batches.ts'
+import { fetchPartition } from '../records/operations/fetch.ts'
+import { recordPortions, requireLeaderPartition } from '../records/read-batches.ts'
 import type { RemoteNode } from '../records/remote-node.ts'
 import { THIS_NODE } from '../records/router.ts'
-import type { Job, QueuePlace } from './queue-state.ts'
+import type { Job, QueueId } from './queue-state.ts'
+
+export type DeadLettersDeps = Pick<NodeServices, 'catchUp' | 'controller' | 'readMemory' | 'time'> & AppendDeps
 
 /** How long to wait for another node. */
 const TIMEOUT_MS = 10_000
 
-/** Maximum size of a batch with more than one letter. */
+/** Maximum size of a batch that contains more than one dead letter. */
 const BATCH_BYTES = 512 * 1024
 
-/** Dead letters of one queue that are copied together. */
+/** Maximum number of jobs of one queue that are copied together. */
 export const LETTERS_MAX = 500
 
 export interface DeadJob extends Pick<Job, 'attempts' | 'reason'> {
   readonly offset: number
 }
 
-/** Jobs that were given up, of one queue. */
+/** The failed jobs of one queue that are waiting to be copied to the dead-letter topic. */
 export interface DeadJobs {
-  readonly place: QueuePlace
-  /** No record that was a job by now is of a later leader epoch. Undefined: unknown. */
+  readonly queueId: QueueId
+  /**
+   * The partition's leader epoch as stored in the queue state, or undefined if unknown. A record that was written in a later epoch cannot
+   * be one of these jobs.
+   */
   readonly leaderEpoch: number | undefined
-  /** In order. */
+  /** The jobs to copy, sorted by offset. */
   readonly jobs: readonly DeadJob[]
 }
 
-export class DeadLetters {
-  readonly #broker: Broker
+export class DeadLetterWriter {
+  readonly #broker: DeadLettersDeps
 
-  constructor(broker: Broker) {
+  constructor(broker: DeadLettersDeps) {
     this.#broker = broker
   }
 
-  /** Resolves when the copies are durable, with the offsets that were copied: the other records are no longer in the log. */
-  async bury(dead: DeadJobs): Promise<ReadonlySet<number>> {
-    const { group, topicId, partition } = dead.place
+  /**
+   * Copies the jobs' records to the dead-letter topic. Resolves with the copied offsets once the copies are durable. A job is skipped if
+   * its record is no longer in the log.
+   */
+  async copy(dead: DeadJobs): Promise<ReadonlySet<number>> {
+    const { group, topicId, partition } = dead.queueId
     const { view, time } = this.#broker
     const source = topicById(view.image, topicId)
-    // It was deleted, and its records with it.
+    // The topic was deleted together with its records.
     if (source === undefined) return new Set()
-    const place = { topic: source.name, topicId, partition, group }
+    const origin = { topic: source.name, topicId, partition, group }
     const jobs = new Map(dead.jobs.map((job) => [job.offset, job]))
     const copied = new Set<number>()
     let topic: TopicMetadata | undefined
@@ -69,7 +81,7 @@ export class DeadLetters {
       topic ??= await this.#topicFor(source, group)
       const { offset, key, value, timestampMs } = record
       const { attempts, reason } = jobs.get(offset) as DeadJob
-      const headers = deadHeaders(record.headers, { ...place, offset, attempts, reason, timestampMs }, verifiedHistory(record))
+      const headers = deadHeaders(record.headers, { ...origin, offset, attempts, reason, timestampMs }, verifiedHistory(record))
       const bytesMax = Math.min(BATCH_BYTES, topic.config.maxMessageBytes)
       if (builder.recordCount > 0 && builder.sizeBytes + BatchBuilder.sizeBoundBytes(key, value, headers) > bytesMax) {
         await this.#write(topic, partition, builder)
@@ -77,7 +89,7 @@ export class DeadLetters {
       }
       builder.append(key, value, time.atMost(), headers)
       copied.add(offset)
-      // A large letter is written while its original still counts in the read memory.
+      // Write a large dead letter now, while its original record still counts against the read memory budget.
       if (builder.sizeBytes > bytesMax) {
         await this.#write(topic, partition, builder)
         builder = new BatchBuilder()
@@ -90,7 +102,7 @@ export class DeadLetters {
   async #write({ name, topicId, config, partitions }: TopicMetadata, sourcePartition: number, builder: BatchBuilder): Promise<void> {
     const partition = sourcePartition % partitions.length
     const plain = builder.buildSync()
-    // The leader refuses a batch that does not fit, with an error that names the limit.
+    // If compression cannot make the batch fit, send it anyway: the leader rejects it with an error that names the limit.
     const batch = (await compressToFit(plain, config.maxMessageBytes)) ?? plain
     await withNodeStamp(this.#broker, { topicId, partition }, builder.recordCount, (stamp) => {
       patchProducer(batch, 0, stamp)
@@ -98,21 +110,24 @@ export class DeadLetters {
     })
   }
 
-  /** Those of the records that are still there, in order. */
-  async *#read(source: TopicMetadata, { place, leaderEpoch, jobs }: DeadJobs): AsyncGenerator<RecordView> {
+  /** Yields the jobs' records that are still in the log, in order. */
+  async *#read(source: TopicMetadata, { queueId, leaderEpoch, jobs }: DeadJobs): AsyncGenerator<RecordView> {
     const wanted = { offsets: new Set(jobs.map(({ offset }) => offset)), upTo: (jobs.at(-1)?.offset ?? 0) + 1 }
     let readUpTo = 0
     for (const { offset } of jobs) {
       if (offset < readUpTo) continue
-      const [batch] = (await this.#batchAt(source, place.partition, offset)).flatMap(splitBatches)
-      // With a later epoch, the partition has lost the record, and another one is in its place.
+      const [batch] = (await this.#batchAt(source, queueId.partition, offset)).flatMap(splitBatches)
+      // A batch from a later leader epoch means that the partition lost the job's record, and that another record now has its offset.
       if (batch === undefined || readLeaderEpoch(batch) > (leaderEpoch ?? Number.POSITIVE_INFINITY)) continue
       for await (const records of recordPortions(this.#broker.readMemory, batch, { ...wanted, from: offset })) yield* records
       readUpTo = readLastOffset(batch) + 1
     }
   }
 
-  /** The batch with the record, or behind it when that was deleted. Throws when the leader does not know yet that the record is committed. */
+  /**
+   * Reads the batch that contains the record, or the next batch if the record was deleted. Throws if the leader's high watermark has not
+   * passed the record yet.
+   */
   #batchAt(source: TopicMetadata, partition: number, offset: number): Promise<readonly Buffer[]> {
     return this.#broker.router.toLeader(
       THIS_NODE,
@@ -127,12 +142,10 @@ export class DeadLetters {
   }
 
   async #localBatchAt(source: TopicMetadata, partition: number, offset: number): Promise<readonly Buffer[]> {
-    const present = this.#broker.partitions.find(source.name, partition, source.topicId)
-    present.checkLeadership(undefined)
-    present.checkWatermarkKnown()
+    const present = requireLeaderPartition(this.#broker, { topic: source.name, topicId: source.topicId, partition })
     if (offset < present.log.logStartOffset) return []
-    if (offset >= present.highWatermark) throw notReached(offset, present.highWatermark)
-    return present.log.read(offset, 1, present.highWatermark)
+    if (offset >= present.highWatermark) throw notCommittedError(offset, present.highWatermark)
+    return readLog(present.log, offset, present.highWatermark, 1)
   }
 
   async #topicFor(source: TopicMetadata, group: string): Promise<TopicMetadata> {
@@ -142,14 +155,15 @@ export class DeadLetters {
     if (known !== undefined) return known
     const name = await createDeadLetterTopic(names, async (wanted) => {
       const request = { topics: [{ name: wanted, ...deadLetterTopicOptions(source) }], validateOnly: false }
-      const error = (await controller.ask('createTopics', request)).topics[0]?.error
+      const error = (await controller.send('createTopics', request)).topics[0]?.error
       if (error !== undefined) throw error
     })
-    await catchUp.present()
+    await catchUp.sync()
     await partitions.opened([name])
-    const made = view.image.topics.get(name)
-    if (made === undefined) throw new TidemarkError('LEADER_NOT_AVAILABLE', `topic ${name} was created, but this node does not know it yet`)
-    return made
+    const created = view.image.topics.get(name)
+    if (created === undefined)
+      throw new TidemarkError('LEADER_NOT_AVAILABLE', `topic ${name} was created, but its metadata has not reached this node yet`)
+    return created
   }
 }
 
@@ -157,13 +171,16 @@ async function remoteBatchAt(node: RemoteNode, topic: string, partition: number,
   const entry = { ...fetchPartition(topic, partition, offset), maxBytes: 1 }
   const [result] = await node.fetch({ maxWaitMs: 0, minBytes: 0, maxBytes: 0, partitions: [entry] })
   if (result === undefined) throw new TidemarkError('INTERNAL', `the leader of ${topic}-${partition} returned no result`)
-  // It was deleted, or an unclean election has lost it: the leader makes sure of that.
+  // The record was deleted, or lost in an unclean leader election. The leader returns this error only if the record is definitely gone.
   if (result.error?.code === 'OFFSET_OUT_OF_RANGE') return []
   if (result.error !== undefined) throw result.error
-  if (offset >= result.highWatermark) throw notReached(offset, result.highWatermark)
+  if (offset >= result.highWatermark) throw notCommittedError(offset, result.highWatermark)
   return result.batches
 }
 
-function notReached(offset: number, highWatermark: number): TidemarkError {
-  return new TidemarkError('OFFSET_NOT_AVAILABLE', `record ${offset} was given up, and its leader has only those below ${highWatermark}`)
+function notCommittedError(offset: number, highWatermark: number): TidemarkError {
+  return new TidemarkError(
+    'OFFSET_NOT_AVAILABLE',
+    `cannot dead-letter record ${offset} yet: the high watermark of its leader is ${highWatermark}`,
+  )
 }

@@ -1,7 +1,7 @@
-/** The state of a queue while one decision changes it. Copies the blocks that it changes, and yields the records to write. Pure. */
+/** A copy-on-write view of a queue's state while one decision changes it. `records` returns the changes to write. Pure. */
 import {
-  type Block,
   BLOCK_OFFSETS,
+  type Block,
   blockOf,
   isUnfinished,
   type Job,
@@ -14,7 +14,7 @@ import {
   type Round,
 } from './queue-state.ts'
 
-/** Applies only if the queue does not exist yet. */
+/** The initial position of a queue. Used only if the queue does not exist yet. */
 export interface QueueOrigin {
   readonly offset: number
   readonly partitionCount?: number | undefined
@@ -26,7 +26,7 @@ export class Draft {
   readonly #blocks = new Map<number, (Job | undefined)[]>()
   /** Offsets that became ready in this draft. */
   readonly #fresh = new Set<number>()
-  /** By key: how many tracked jobs this draft has added or removed. */
+  /** For each key hash, the net number of unfinished jobs that this draft has added. Negative if it has removed jobs. */
   readonly #keyChanges = new Map<number, number>()
   readonly #epoch: number | undefined
   readonly #initialPartitionCount: number | undefined
@@ -35,14 +35,14 @@ export class Draft {
   #next: number
   #leaderEpoch: number | undefined
   #trackedCount: number
-  /** The last request that changed something. */
+  /** The stored result of the last round (batch of worker requests) that changed the state. */
   round: Round | undefined
   intent: Buffer | undefined
   readonly totals: { -readonly [Name in keyof QueueTotals]: number }
-  /** By key. */
+  /** The backlog of each key that has more jobs than the queue tracks individually, by key hash. See `intake.ts`. */
   readonly backlogs: Map<number, KeyBacklog>
 
-  /** `epoch`: of the partition leader that reports the records. */
+  /** `epoch` is the leader epoch of the partition leader that scanned the new records, if any. */
   constructor(state: QueueState, origin: QueueOrigin = { offset: 0 }, epoch?: number) {
     const { progress } = state
     this.#state = state
@@ -67,12 +67,12 @@ export class Draft {
     return this.#next
   }
 
-  /** Of the leader that reported the records below `nextOffset`. */
+  /** The epoch of the leader that reported the records below `nextOffset`. */
   get leaderEpoch(): number | undefined {
     return this.#leaderEpoch
   }
 
-  /** Unfinished jobs that have an entry in a block. */
+  /** The number of unfinished jobs that are tracked individually, which excludes the jobs in key backlogs. */
   get trackedCount(): number {
     return this.#trackedCount
   }
@@ -99,36 +99,38 @@ export class Draft {
       this.#countKey(before, -1)
       this.#countKey(job, 1)
     }
-    if (isFree(job)) this.#fresh.add(offset)
+    if (isAvailable(job)) this.#fresh.add(offset)
     else this.#fresh.delete(offset)
   }
 
-  /** The jobs in a range of offsets, in no particular order. The caller may change them while it iterates. */
+  /** Iterates over the jobs in a range of offsets, in offset order. The caller may change jobs during the iteration. */
   *jobs(from = 0, upTo = Number.POSITIVE_INFINITY): Generator<readonly [offset: number, job: Job]> {
     for (const number of this.#blockNumbers(from, upTo))
-      for (const [place, job] of this.#block(number).entries()) {
-        const offset = number * BLOCK_OFFSETS + place
+      for (const [index, job] of this.#block(number).entries()) {
+        const offset = number * BLOCK_OFFSETS + index
         if (job !== undefined && offset >= from && offset < upTo) yield [offset, job]
       }
   }
 
-  /** A worker has leased the job, and the partition has lost its record. */
+  /** Whether the partition has lost the record of this leased job (see `truncate`). */
   isLost(offset: number): boolean {
     return offset >= this.#next
   }
 
-  /** Everything below `offset` has been scanned. */
+  /** Marks all offsets below `offset` as scanned. */
   advanceTo(offset: number): void {
     this.#next = offset
     this.#leaderEpoch = this.#epoch
   }
 
   /**
-   * The leader of `epoch` has only those scanned records that are below `offset`; what follows them in its log is new. A leased job whose
-   * record is lost is kept until its worker settles it or the lease expires. A new record at that offset gets a higher attempt number, so
-   * that a settlement of the lost record does not apply to it.
+   * Truncates the queue state after a partition failover. The new leader, of `epoch`, has the previously scanned records only below
+   * `offset`; any later records in its log are new.
+   *
+   * A leased job whose record was lost is kept until its worker settles it or the lease expires. A new record at the same offset gets a
+   * higher attempt number, so that a settlement for the lost record does not apply to it.
    */
-  cut(offset: number, epoch: number): void {
+  truncate(offset: number, epoch: number): void {
     this.#leaderEpoch = epoch
     if (offset >= this.#next) return
     for (const [at, job] of this.jobs(offset)) if (job.state !== 'leased') this.set(at, undefined)
@@ -139,14 +141,14 @@ export class Draft {
 
   /** The offsets of at most `max` jobs that can be leased, the oldest first. */
   available(max: number): number[] {
-    const known = this.#state.available(max).filter((offset) => isFree(this.job(offset)))
+    const known = this.#state.available(max).filter((offset) => isAvailable(this.job(offset)))
     const keys = new Set<number>()
     const fresh = [...this.#fresh].sort((a, b) => a - b).filter((offset) => this.#isOldest(offset, keys))
     return [...new Set([...known, ...fresh])].sort((a, b) => a - b).slice(0, max)
   }
 
   records(): QueueRecord[] {
-    const { place, progress } = this.#state
+    const { queueId, progress } = this.#state
     const backlogs = [...this.backlogs.values()]
     const value: QueueProgress = {
       startOffset: this.#firstJob(Math.min(this.#next, ...backlogs.map(({ offset }) => offset))),
@@ -162,16 +164,19 @@ export class Draft {
     const isSame = progress !== undefined && isSameProgress(progress, value)
     if (this.#blocks.size === 0 && isSame) return []
     const blocks = [...this.#blocks].map(
-      ([block, jobs]): QueueRecord => ({ kind: 'block', ...place, block, value: jobs.some((job) => job !== undefined) ? jobs : null }),
+      ([block, jobs]): QueueRecord => ({ kind: 'block', ...queueId, block, value: jobs.some((job) => job !== undefined) ? jobs : null }),
     )
-    return isSame && value.round === progress.round ? blocks : [...blocks, { kind: 'progress', ...place, value }]
+    return isSame && value.round === progress.round ? blocks : [...blocks, { kind: 'progress', ...queueId, value }]
   }
 
   #block(number: number): Block {
     return this.#blocks.get(number) ?? this.#state.block(number)
   }
 
-  /** In ascending order. Costs no more than the smaller of the range and the number of blocks. */
+  /**
+   * The numbers of the blocks that may have jobs in an offset range, in ascending order. The cost is bounded by the size of the range or by
+   * the number of stored blocks, whichever is smaller.
+   */
   #blockNumbers(from: number, upTo: number): number[] {
     const [first, last] = [blockOf(from), blockOf(upTo - 1)]
     if (last - first < this.#state.blockCount) return Array.from({ length: Math.max(0, last - first + 1) }, (_, at) => first + at)
@@ -181,7 +186,7 @@ export class Draft {
 
   /** The offset of the oldest tracked job, or `limit` if there is none below it. */
   #firstJob(limit: number): number {
-    // Usually the start stays where it is or moves a short way.
+    // Check the nearby offsets first, because the start offset usually moves little or not at all.
     const near = Math.min(limit, this.#start + BLOCK_OFFSETS)
     for (let offset = this.#start; offset < near; offset++) if (this.job(offset) !== undefined) return offset
     const [first] = this.jobs(near, limit)
@@ -192,7 +197,10 @@ export class Draft {
     if (job !== undefined && job.key !== 0) this.#keyChanges.set(job.key, (this.#keyChanges.get(job.key) ?? 0) + by)
   }
 
-  /** `keys`: of the older jobs in this draft. A job whose predecessor was finished in this draft waits for the next request. */
+  /**
+   * Whether the job is the oldest unfinished one with its key. Call it in offset order: `keys` accumulates the keys of the jobs checked so
+   * far. If a job's predecessor was finished in this draft, the job becomes available only after the draft is applied.
+   */
   #isOldest(offset: number, keys: Set<number>): boolean {
     const key = this.job(offset)?.key ?? 0
     if (key === 0) return true
@@ -204,11 +212,11 @@ export class Draft {
   }
 }
 
-function isFree(job: Job | undefined): boolean {
+function isAvailable(job: Job | undefined): boolean {
   return job?.state === 'ready' && job.timeMs === 0
 }
 
-/** Ignores the round, which is only written together with a change. */
+/** Whether the progress is unchanged. `round` is not compared, because it is stored only together with some other change. */
 function isSameProgress(a: QueueProgress, b: QueueProgress): boolean {
   return (
     a.startOffset === b.startOffset &&

@@ -1,23 +1,25 @@
-/** A queue as the shards keep it: its recorded state, and nothing else. */
+/** A queue as an entity of a shard: its replicated state, and the coordinator's in-memory status for it. */
 import type { Entity, EntityKind } from '../coordinator/shard.ts'
-import { decodeRecord, encodeRecord, placeOfKey, queueKey } from './queue-records.ts'
+import { decodeRecord, encodeRecord, parseQueueKey, queueKey } from './queue-records.ts'
 import { type QueueRecord, QueueState } from './queue-state.ts'
 
 export class LiveQueue implements Entity<QueueRecord> {
   readonly state: QueueState
   writtenOffset = 0
   changedOffset = 0
-  /** What could not be written is not decided again before this (monotonic). */
+  /** After a failed write, the earliest time (monotonic) to retry. */
   retryAtMs = 0
-  /** Dead letters are being copied. */
-  isSettingAside = false
-  /** Reported by the leader of the partition: retention will soon delete the records below `offset`. Times are those of the shard. */
+  isCopyingDeadLetters = false
+  /**
+   * The partition leader's latest report that retention will soon delete the records below `offset`. It is valid until `untilMs`, on the
+   * shard's clock.
+   */
   retentionRisk = { offset: 0, untilMs: 0 }
-  /** Until then the workers count as disagreeing on ordering. */
+  /** Until this time, the queue shows a warning that its workers disagree on ordering by key. */
   mixedOrderingUntilMs = 0
 
   constructor(key: string) {
-    this.state = new QueueState(placeOfKey(key))
+    this.state = new QueueState(parseQueueKey(key))
   }
 
   get isGone(): boolean {
@@ -28,11 +30,11 @@ export class LiveQueue implements Entity<QueueRecord> {
     this.state.apply(record)
   }
 
-  /** Leases go by the time in the records. */
+  /** Nothing to do: lease expiry times are stored in the records. */
   changed(): void {}
 
-  /** Workers wait at the leader of their partition, which asks again. */
-  dismiss(): void {}
+  /** Nothing to do: worker requests wait at the partition leader, which retries. */
+  abortRequests(): void {}
 }
 
 export const QUEUES: EntityKind<LiveQueue, QueueRecord> = {

@@ -1,4 +1,4 @@
-/** The records of queues as keys and values of `__queue_state`. Pure. */
+/** Encodes and decodes the records of `__queue_state`. Pure. */
 import { asBuffer } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {
@@ -9,13 +9,13 @@ import {
   QueueRecordState,
 } from '../../protocol/gen/tidemark/v1/queue_records.ts'
 import {
-  type Block,
   BLOCK_OFFSETS,
+  type Block,
   FINISHED_JOB,
   isUnfinished,
   type Job,
   NO_TOTALS,
-  type QueuePlace,
+  type QueueId,
   type QueueProgress,
   type QueueRecord,
 } from './queue-state.ts'
@@ -30,21 +30,21 @@ const STATES: Readonly<Record<StoredState, QueueRecordState>> = {
 
 const NAMES = Object.keys(STATES) as StoredState[]
 
-/** The bits of `flags` in a block. */
+/** The bits of a job's `flags` in the stored block format. */
 const SUSPECT = 1
 const ISOLATION_BITS: Readonly<Record<Job['isolation'], number>> = { shared: 0, pending: 2, alone: 4 }
 
-/** Stands for a queue among others: its group and partition. */
-export function queueKey({ group, topicId, partition }: QueuePlace): string {
+/** The key of a queue in maps and shards. */
+export function queueKey({ group, topicId, partition }: QueueId): string {
   return `${topicId} ${partition} ${group}`
 }
 
-export function placeOfKey(key: string): QueuePlace {
+export function parseQueueKey(key: string): QueueId {
   const [topicId = '', partition = ''] = key.split(' ', 2)
   return { topicId, partition: Number(partition), group: key.slice(topicId.length + partition.length + 2) }
 }
 
-/** A null value: what the key names is gone. */
+/** Encodes a queue state record as a key and a value. A null value is a tombstone. */
 export function encodeRecord(record: QueueRecord): { readonly key: Buffer; readonly value: Buffer | null } {
   const { group, topicId, partition } = record
   const subject: QueueRecordKey['subject'] =
@@ -52,17 +52,18 @@ export function encodeRecord(record: QueueRecord): { readonly key: Buffer; reado
   return { key: asBuffer(QueueRecordKey.encode({ group, topicId, partition, subject }).finish()), value: valueOf(record) }
 }
 
-/** Throws `CORRUPT_LOG` for what no version of this code can have written. */
+/** Decodes a record of `__queue_state`. Throws `CORRUPT_LOG` if the record is malformed or of an unknown kind. */
 export function decodeRecord(key: Buffer | null, value: Buffer | null): QueueRecord {
   try {
-    const { subject, ...place } = QueueRecordKey.decode(key ?? Buffer.alloc(0))
-    if (subject?.$case === 'whole') return { kind: 'progress', ...place, value: value && progressOfValue(QueueProgressValue.decode(value)) }
+    const { subject, ...queueId } = QueueRecordKey.decode(key ?? Buffer.alloc(0))
+    if (subject?.$case === 'whole')
+      return { kind: 'progress', ...queueId, value: value && progressOfValue(QueueProgressValue.decode(value)) }
     if (subject?.$case === 'block')
-      return { kind: 'block', ...place, block: subject.value, value: value && blockOfValue(QueueBlockValue.decode(value)) }
+      return { kind: 'block', ...queueId, block: subject.value, value: value && blockOfValue(QueueBlockValue.decode(value)) }
   } catch (error) {
-    throw new TidemarkError('CORRUPT_LOG', `a record of a queue cannot be read: ${String(error)}`, { cause: error })
+    throw new TidemarkError('CORRUPT_LOG', `cannot decode a queue state record: ${String(error)}`, { cause: error })
   }
-  throw new TidemarkError('CORRUPT_LOG', 'a record of a queue is of a kind this version does not know')
+  throw new TidemarkError('CORRUPT_LOG', 'cannot decode a queue state record: its kind is unknown to this version')
 }
 
 function valueOf(record: QueueRecord): Buffer | null {
@@ -71,7 +72,10 @@ function valueOf(record: QueueRecord): Buffer | null {
   return asBuffer(QueueBlockValue.encode(valueOfBlock(record.value)).finish())
 }
 
-/** A version that does not know backlogs reads a `nextOffset` below them: it delivers some jobs again, and loses none. */
+/**
+ * Converts a queue's progress to its stored form. The stored `nextOffset` is lowered to the start of the oldest key backlog, and the real
+ * value goes into `scannedOffset`. An older version that ignores backlogs then redelivers some jobs, but loses none.
+ */
 function valueOfProgress({ round, backlogs, nextOffset, ...progress }: QueueProgress): QueueProgressValue {
   const answers = round?.answers.map(({ lost, leased }) => ({ lost: [...lost], leased: [...leased] })) ?? []
   return {
@@ -84,7 +88,7 @@ function valueOfProgress({ round, backlogs, nextOffset, ...progress }: QueueProg
 }
 
 function progressOfValue({ nextOffset, scannedOffset = nextOffset, totals = NO_TOTALS, ...value }: QueueProgressValue): QueueProgress {
-  // The decoded bytes are a view of the batch that was read.
+  // Copy `intent`, because the decoded bytes are a view of the batch that was read.
   return { ...value, nextOffset: scannedOffset, totals, intent: value.intent && Buffer.from(value.intent) }
 }
 
@@ -124,21 +128,21 @@ function extrasOf(block: Block): QueueBlockExtras {
 
 function blockOfValue(value: QueueBlockValue): Block {
   const block: (Job | undefined)[] = Array.from({ length: BLOCK_OFFSETS })
-  for (const [place, offset] of value.offsets.entries()) {
-    const state = NAMES.find((name) => STATES[name] === value.states[place])
+  for (const [index, offset] of value.offsets.entries()) {
+    const state = NAMES.find((name) => STATES[name] === value.states[index])
     if (state === undefined || offset >= BLOCK_OFFSETS)
-      throw new TidemarkError('CORRUPT_LOG', `record ${offset} of a queue's block is in a state this version does not know`)
-    const flags = value.extras?.flags[place] ?? 0
+      throw new TidemarkError('CORRUPT_LOG', `cannot decode a queue state block: the state of entry ${offset} is unknown to this version`)
+    const flags = value.extras?.flags[index] ?? 0
     block[offset] = {
       state,
-      attempts: value.attempts[place] ?? 0,
-      timeMs: value.timesMs[place] ?? 0,
-      key: value.keys[place] ?? 0,
-      worker: value.workers[(value.workerPlaces[place] ?? 0) - 1] ?? '',
-      attemptsMax: value.attemptsMax[place] ?? 0,
-      leaseMs: value.leasesMs[place] ?? 0,
-      reason: value.reasons[place] ?? '',
-      excusedCount: value.extras?.excusedCounts[place] ?? 0,
+      attempts: value.attempts[index] ?? 0,
+      timeMs: value.timesMs[index] ?? 0,
+      key: value.keys[index] ?? 0,
+      worker: value.workers[(value.workerPlaces[index] ?? 0) - 1] ?? '',
+      attemptsMax: value.attemptsMax[index] ?? 0,
+      leaseMs: value.leasesMs[index] ?? 0,
+      reason: value.reasons[index] ?? '',
+      excusedCount: value.extras?.excusedCounts[index] ?? 0,
       isSuspect: (flags & SUSPECT) !== 0,
       isolation: flags & ISOLATION_BITS.alone ? 'alone' : flags & ISOLATION_BITS.pending ? 'pending' : 'shared',
     }

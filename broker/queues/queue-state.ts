@@ -1,23 +1,25 @@
 /**
- * How far one group has come with the records of one partition, which its workers take as jobs: who has which, how often each was handed
- * out, which wait to be tried again. Pure.
+ * The state of one group's queue on one partition: its progress, and the lease, delivery count and backoff of each unfinished job. Pure.
  *
  * ```
  * ready ──leased──> leased ──acknowledged──────────────> done
- *   ^                 │ given back, tried again, lease over
+ *   ^                 │ released, retried, lease expired
  *   └─────────────────┤
- *                     └──handed out too often, rejected──> dead ──set aside──> done
+ *                     └──out of attempts, rejected──> dead ──dead-lettered──> done
  * ```
- * The offsets of a partition fall into blocks. A block is a record of the log, and is written whole when something in it changes. Blocks in
- * which everything is done are forgotten: what is kept follows from what is unfinished, not from how long the partition is.
+ * Offsets are grouped into blocks. Each block is one record of the state log, and is rewritten whenever one of its jobs changes. A block
+ * without unfinished jobs is deleted, so the size of the state depends on the unfinished jobs and not on the length of the partition.
  */
 import { TimeQueue } from './time-queue.ts'
 
-/** Offsets in a block. What workers take and settle together lies in one or two of them. */
+/**
+ * The number of consecutive offsets whose jobs are stored together in one state record, called a block. Jobs that a worker leases and
+ * settles together usually fall into one or two blocks.
+ */
 export const BLOCK_OFFSETS = 64
 
-/** Where the work is: a group and a partition of a topic. */
-export interface QueuePlace {
+/** Identifies the queue of a group on one partition. */
+export interface QueueId {
   readonly group: string
   readonly topicId: string
   readonly partition: number
@@ -25,27 +27,40 @@ export interface QueuePlace {
 
 /** An unfinished record of the partition. */
 export interface Job {
-  /** `finished` marks a record at or beyond `nextOffset` that must not become a job: see `finishJobs`. */
+  /**
+   * The job's state. `dead` means that it is waiting to be dead-lettered. `finished` marks a record that was completed before it was
+   * scanned (at or beyond `nextOffset`), and must not become a job: see `finishJobs`.
+   */
   readonly state: 'ready' | 'leased' | 'dead' | 'finished'
-  /** How often it was handed out. */
+  /** The delivery count. */
   readonly attempts: number
-  /** Ready: not before. Leased: until then. Dead: since. In milliseconds since 1970; 0: no such time. */
+  /**
+   * A time in milliseconds since 1970, or 0 if none applies. For a ready job it is the end of the retry backoff, for a leased job the lease
+   * expiry, and for a dead job the time of its final failure.
+   */
   readonly timeMs: number
-  /** Of two jobs with the same key only the older is handed out. 0: order does not matter. */
+  /** The hash of the record key, or 0 if the job is not ordered by key. Only the oldest unfinished job of each key is delivered. */
   readonly key: number
-  /** Who has it; empty: nobody. */
+  /** The lease holder. Empty if the job is not leased. */
   readonly worker: string
-  /** For how long; 0: nobody has it. */
+  /** The lease duration. 0 if the job is not leased. */
   readonly leaseMs: number
-  /** It is dead when it was handed out so often in vain. */
+  /** The number of failed attempts after which the job is dead-lettered. */
   readonly attemptsMax: number
-  /** Why it is dead. */
+  /** The failure reason of a dead job. */
   readonly reason: string
-  /** Leases that expired while the worker may have had other jobs: see `attempts.ts`. */
+  /**
+   * How many of the job's leases expired while the worker may also have been running other jobs. These expiries do not count as failed
+   * attempts: see `attempts.ts`.
+   */
   readonly excusedCount: number
-  /** The job may be what crashes its workers, so it is delivered alone. */
+  /** True if the job is suspected of crashing workers, and is therefore delivered alone. */
   readonly isSuspect: boolean
-  /** Of the current lease. `pending`: the worker has not started the suspect yet. `alone`: an expiry counts against the job. */
+  /**
+   * How an expiry of the current lease is treated. `shared`: the worker may be running other jobs, so this job is not blamed. `pending`:
+   * the worker has not started this suspected job yet, so the job is just released. `alone`: the worker runs only this job, so the expiry
+   * counts as a failed attempt.
+   */
   readonly isolation: 'shared' | 'pending' | 'alone'
 }
 
@@ -66,23 +81,29 @@ export function isUnfinished(job: Job | undefined): job is Job & { readonly stat
   return job !== undefined && job.state !== 'finished'
 }
 
-/** The untracked jobs of one key: every record with that key from `offset` up to `nextOffset`. See `intake.ts`. */
+/**
+ * The jobs of one key that are counted but not tracked individually: every record with that key from `offset` up to the queue's
+ * `nextOffset`. See `intake.ts`.
+ */
 export interface KeyBacklog {
   readonly key: number
   readonly offset: number
   readonly count: number
-  /** The start of the log has passed `offset`, so `count` may include expired jobs. */
+  /** True if the log start offset has moved past the backlog's start, so that `count` may include jobs that retention has deleted. */
   readonly isTrimmed: boolean
 }
 
-/** Every finished job is counted once, as completed, dead-lettered, expired, compacted or purged. Times: ms since 1970, 0 for never. */
+/**
+ * Lifetime counters of a queue. Every finished job is counted once, as completed, dead-lettered, expired, compacted or purged. The times
+ * are in milliseconds since 1970, or 0 if the event has never occurred.
+ */
 export interface QueueTotals {
   readonly completed: number
   readonly deadLettered: number
   readonly expired: number
   readonly compacted: number
   readonly purged: number
-  /** Attempts, not jobs. */
+  /** The number of failed attempts. One job can be counted several times. */
   readonly failed: number
   readonly lastCompletedMs: number
   readonly lastDeadLetterMs: number
@@ -101,40 +122,48 @@ export const NO_TOTALS: QueueTotals = {
   lastExpiredMs: 0,
 }
 
-/** The jobs of a block by their place in it. Undefined: done. Beyond `nextOffset`: not looked at. */
+/**
+ * The jobs of `BLOCK_OFFSETS` consecutive offsets, indexed by relative offset. An undefined entry means that the job is finished or, at
+ * `nextOffset` and beyond, that the record has not been scanned yet.
+ */
 export type Block = readonly (Job | undefined)[]
 
 export interface QueueProgress {
-  /** Every record below is done. */
+  /** All records below this offset are finished. */
   readonly startOffset: number
   /**
-   * No record from here on was handed out or looked at. Beyond it are only jobs whose records the partition has lost, and whose workers do not
-   * know yet.
+   * The first offset that has not been scanned for jobs. A leased job can be at or beyond this offset only if the partition has lost the
+   * job's record and its worker has not been notified yet.
    */
   readonly nextOffset: number
-  /** Of the leader of the partition that told of `nextOffset`. Undefined: unknown, as of earlier versions. */
+  /** The epoch of the partition leader that reported `nextOffset`. Undefined if unknown, as in the state of earlier versions. */
   readonly leaderEpoch?: number | undefined
-  /** The last one that changed something, in case that its answer was lost. */
+  /**
+   * The result of the last round (batch of worker requests) that changed the state. It is kept to answer a retry if the response was lost.
+   */
   readonly round?: Round | undefined
   /** How many partitions the topic had when the queue was created. Undefined: unknown. */
   readonly initialPartitionCount?: number | undefined
-  /** Whether the worker that created the queue asked to start at the latest offset. Undefined: unknown. */
+  /** Whether the worker that created the queue requested to start at the latest offset. Undefined: unknown. */
   readonly fromEnd?: boolean | undefined
-  /** A write that the caller of `finishJobs` has begun and must complete after a failover. Opaque to the queue. */
+  /**
+   * Opaque data from the caller of `finishJobs`, such as a redrive journal. It describes a write that was started and must be completed
+   * after a failover.
+   */
   readonly intent?: Buffer | undefined
   readonly totals: QueueTotals
   readonly backlogs: readonly KeyBacklog[]
 }
 
-/** A decision for all workers that asked at the same time. */
+/** The stored result of a round (a batch of worker requests). The response to a retry is rebuilt from it. */
 export interface Round {
-  /** Chosen by who asked. */
+  /** The idempotency key that the partition leader chose. */
   readonly id: number
-  /** One for each worker, in order: which of its settlements came too late, by their place, and which offsets it was given. */
+  /** One entry per worker call, in order: the indexes of the settlements that had no effect, and the leased offsets. */
   readonly answers: readonly { readonly lost: readonly number[]; readonly leased: readonly number[] }[]
 }
 
-export type QueueRecord = QueuePlace &
+export type QueueRecord = QueueId &
   (
     | { readonly kind: 'progress'; readonly value: QueueProgress | null }
     | { readonly kind: 'block'; readonly block: number; readonly value: Block | null }
@@ -142,35 +171,35 @@ export type QueueRecord = QueuePlace &
 
 export interface QueueCounts {
   readonly ready: number
-  /** Ready, and not to be tried again yet. */
+  /** The number of jobs that are waiting for a retry backoff to end. */
   readonly delayed: number
   readonly leased: number
   readonly dead: number
 }
 
 export class QueueState {
-  readonly place: QueuePlace
+  readonly queueId: QueueId
   #progress: QueueProgress | undefined
   readonly #blocks = new Map<number, Block>()
-  /** Jobs that can be handed out, the oldest first; and those whose time has to come. */
+  /** `#ready` orders the deliverable jobs by offset. `#timed` orders leased and delayed jobs by their expiry time. */
   readonly #ready = new TimeQueue()
   readonly #timed = new TimeQueue()
-  /** Unfinished jobs with a key, the oldest first. */
-  readonly #ofKey = new Map<number, number[]>()
+  /** The offsets of the unfinished jobs of each key, oldest first. */
+  readonly #offsetsByKey = new Map<number, number[]>()
   readonly #dead = new Set<number>()
   #readyCount = 0
   #delayedCount = 0
   #leasedCount = 0
 
-  constructor(place: QueuePlace) {
-    this.place = place
+  constructor(queueId: QueueId) {
+    this.queueId = queueId
   }
 
   get isGone(): boolean {
     return this.#progress === undefined
   }
 
-  /** Undefined: nobody has taken a job yet. */
+  /** The queue's offsets and totals. Undefined if the queue does not exist yet. */
   get progress(): QueueProgress | undefined {
     return this.#progress
   }
@@ -179,7 +208,7 @@ export class QueueState {
     return { ready: this.#readyCount, delayed: this.#delayedCount, leased: this.#leasedCount, dead: this.#dead.size }
   }
 
-  /** Unfinished jobs that have an entry in a block, which excludes the backlogs of keys. */
+  /** The number of unfinished jobs that are tracked individually, which excludes the jobs in key backlogs. */
   get trackedCount(): number {
     return this.#readyCount + this.#delayedCount + this.#leasedCount + this.#dead.size
   }
@@ -189,52 +218,55 @@ export class QueueState {
   }
 
   trackedCountOf(key: number): number {
-    return this.#ofKey.get(key)?.length ?? 0
+    return this.#offsetsByKey.get(key)?.length ?? 0
   }
 
-  /** Whether the record, if the log has one at that offset, still has to be processed. Does not consider the backlogs of keys. */
+  /**
+   * Whether the record at `offset`, if the log has one, still has to be processed. A record that is only counted in a key backlog is
+   * reported as finished.
+   */
   isUnfinished(offset: number): boolean {
     const job = this.job(offset)
     return job === undefined ? offset >= (this.#progress?.nextOffset ?? 0) : isUnfinished(job)
   }
 
-  /** Offsets of jobs that were given up and not set aside yet. */
+  /** Offsets of dead jobs that have not been copied to the dead-letter topic yet. */
   get dead(): ReadonlySet<number> {
     return this.#dead
   }
 
-  /** When the next job has to be looked at (milliseconds since 1970): a lease runs out, or a pause is over. Undefined: none. */
+  /** When the next lease or backoff expires, in milliseconds since 1970. Undefined if there is none. */
   get nextTimeMs(): number | undefined {
     return this.#timed.first((offset, timeMs) => this.#waitsUntil(offset, timeMs))?.order
   }
 
-  /** Undefined: done, or not looked at. */
+  /** Returns the job at `offset`, or undefined if it is finished, in a key backlog, or not scanned yet. */
   job(offset: number): Job | undefined {
     return this.#blocks.get(blockOf(offset))?.[offset % BLOCK_OFFSETS]
   }
 
-  /** The oldest unfinished job with the key. */
+  /** The offset of the oldest unfinished job with this key hash. */
   oldestOfKey(key: number): number | undefined {
-    return this.#ofKey.get(key)?.[0]
+    return this.#offsetsByKey.get(key)?.[0]
   }
 
   block(number: number): Block {
-    return this.#blocks.get(number) ?? NOTHING
+    return this.#blocks.get(number) ?? EMPTY_BLOCK
   }
 
-  /** Of blocks with something unfinished. */
+  /** The numbers of the blocks that contain jobs. */
   blockNumbers(): Iterable<number> {
     return this.#blocks.keys()
   }
 
   apply(record: QueueRecord): void {
     if (record.kind === 'progress') this.#progress = record.value ?? undefined
-    else this.#setBlock(record.block, record.value ?? NOTHING)
+    else this.#setBlock(record.block, record.value ?? EMPTY_BLOCK)
   }
 
   /**
-   * Offsets of jobs that can be handed out, the oldest first, at most `max`. Each is the oldest of its key. They stay where they are until a
-   * record says otherwise.
+   * Returns the offsets of at most `max` deliverable jobs, oldest first. With ordering by key, only the oldest job of each key is
+   * deliverable. This call does not lease the jobs: they stay available until a state record changes them.
    */
   available(max: number): number[] {
     const offsets: number[] = []
@@ -243,7 +275,7 @@ export class QueueState {
       (offset) => {
         const job = this.job(offset)
         if (job?.state !== 'ready' || job.timeMs > 0) return 'forget'
-        if (job.key !== 0 && this.#ofKey.get(job.key)?.[0] !== offset) return 'forget'
+        if (job.key !== 0 && this.#offsetsByKey.get(job.key)?.[0] !== offset) return 'forget'
         offsets.push(offset)
         return 'keep'
       },
@@ -251,7 +283,7 @@ export class QueueState {
     return offsets
   }
 
-  /** Offsets of jobs whose lease or pause is over at `nowMs`, at most `max`. */
+  /** Returns the offsets of at most `max` jobs whose lease or backoff has expired at `nowMs`. */
   due(nowMs: number, max: number): number[] {
     const offsets = new Set<number>()
     this.#timed.take(
@@ -266,10 +298,10 @@ export class QueueState {
   }
 
   /**
-   * Another node keeps the queue from now on. Clocks of nodes differ, and workers could not be heard while nobody kept it: so all leases run
-   * anew.
+   * Restarts all leases after a coordinator failover, because node clocks differ and workers could not extend their leases while the queue
+   * had no coordinator.
    */
-  takenOver(nowMs: number): void {
+  restartLeases(nowMs: number): void {
     for (const [number, block] of this.#blocks)
       if (block.some((job) => job?.state === 'leased'))
         this.#setBlock(
@@ -278,36 +310,39 @@ export class QueueState {
         )
   }
 
-  /** A job that dies at the very moment at which its lease expires keeps that time. */
+  /**
+   * Whether an entry of `#timed` is still valid, meaning that the job's lease or backoff still ends at `timeMs`. The state is checked too,
+   * because a job that becomes dead exactly at its lease expiry keeps the same `timeMs`.
+   */
   #waitsUntil(offset: number, timeMs: number): boolean {
     const job = this.job(offset)
     return job?.timeMs === timeMs && job.state !== 'dead'
   }
 
   #setBlock(number: number, block: Block): void {
-    const before = this.#blocks.get(number) ?? NOTHING
+    const before = this.#blocks.get(number) ?? EMPTY_BLOCK
     const isEmpty = block.every((job) => job === undefined)
     if (isEmpty) this.#blocks.delete(number)
     else this.#blocks.set(number, block)
-    for (let place = 0; place < BLOCK_OFFSETS; place++) {
-      const was = before[place]
-      const is = block[place]
-      if (was !== is) this.#changed(number * BLOCK_OFFSETS + place, was, is)
+    for (let index = 0; index < BLOCK_OFFSETS; index++) {
+      const previous = before[index]
+      const after = block[index]
+      if (previous !== after) this.#changed(number * BLOCK_OFFSETS + index, previous, after)
     }
   }
 
-  #changed(offset: number, was: Job | undefined, is: Job | undefined): void {
-    if (was !== undefined) this.#count(was, -1)
-    if (is !== undefined) this.#count(is, 1)
-    if (is?.state === 'dead') this.#dead.add(offset)
+  #changed(offset: number, previous: Job | undefined, after: Job | undefined): void {
+    if (previous !== undefined) this.#count(previous, -1)
+    if (after !== undefined) this.#count(after, 1)
+    if (after?.state === 'dead') this.#dead.add(offset)
     else this.#dead.delete(offset)
-    const oldKey = was?.key ?? 0
-    const key = is?.key ?? 0
+    const oldKey = previous?.key ?? 0
+    const key = after?.key ?? 0
     if (oldKey !== key && oldKey !== 0) this.#removeFromKey(oldKey, offset)
     if (oldKey !== key && key !== 0) this.#addToKey(key, offset)
-    if (is === undefined) return
-    if (is.state !== 'dead' && is.timeMs > 0) this.#timed.add(offset, is.timeMs)
-    if (is.state === 'ready' && is.timeMs === 0) this.#ready.add(offset, offset)
+    if (after === undefined) return
+    if (after.state !== 'dead' && after.timeMs > 0) this.#timed.add(offset, after.timeMs)
+    if (after.state === 'ready' && after.timeMs === 0) this.#ready.add(offset, offset)
   }
 
   #count({ state, timeMs }: Job, by: number): void {
@@ -317,20 +352,20 @@ export class QueueState {
   }
 
   #addToKey(key: number, offset: number): void {
-    const offsets = this.#ofKey.get(key) ?? []
-    this.#ofKey.set(key, offsets)
-    // Jobs come in order, save when a log is read again.
+    const offsets = this.#offsetsByKey.get(key) ?? []
+    this.#offsetsByKey.set(key, offsets)
+    // Search from the end, because jobs are added in offset order except when the state log is replayed.
     const at = offsets.findLastIndex((other) => other < offset)
     offsets.splice(at + 1, 0, offset)
   }
 
-  /** The next of the same key can be handed out now. */
+  /** Removes a job from its key's list. If it was the key's oldest job, the next one becomes deliverable. */
   #removeFromKey(key: number, offset: number): void {
-    const offsets = this.#ofKey.get(key) ?? []
+    const offsets = this.#offsetsByKey.get(key) ?? []
     const at = offsets.indexOf(offset)
     if (at >= 0) offsets.splice(at, 1)
     const [next] = offsets
-    if (next === undefined) this.#ofKey.delete(key)
+    if (next === undefined) this.#offsetsByKey.delete(key)
     else if (at === 0) this.#ready.add(next, next)
   }
 }
@@ -339,4 +374,4 @@ export function blockOf(offset: number): number {
   return Math.floor(offset / BLOCK_OFFSETS)
 }
 
-const NOTHING: Block = Object.freeze(Array.from<undefined>({ length: BLOCK_OFFSETS }))
+const EMPTY_BLOCK: Block = Object.freeze(Array.from<undefined>({ length: BLOCK_OFFSETS }))

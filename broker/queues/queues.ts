@@ -1,41 +1,52 @@
-/** The queues of a node: of those whose state it keeps the coordinator, and the workers of partitions that it leads. */
+/**
+ * The queue subsystem of a node. It has the coordinator for the queue state that this node stores. For each partition that this node leads,
+ * it also has one `PartitionQueue` per group with active workers.
+ */
 import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import { QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
 import type { Timer } from '../../runtime/runtime.ts'
-import type { Broker } from '../broker.ts'
-import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
-import { Deadlines } from '../deadlines.ts'
-import { groupConfigOf } from '../group-config.ts'
-import type { Partition } from '../partition.ts'
+import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
+import { groupConfigOf } from '../groups/group-config.ts'
+import { Deadlines } from '../limits/deadlines.ts'
+import type { Partition } from '../partitions/partition.ts'
+import type { PartitionServices } from '../partitions/services.ts'
+import type { Router } from '../records/router.ts'
 import { THIS_NODE } from '../records/router.ts'
-import { type Decided, type Peeked, QueueCoordinator } from './coordinator.ts'
-import { DeadLetters } from './dead-letters.ts'
+import { type PeekResult, QueueCoordinator } from './coordinator.ts'
+import type { DeadLettersDeps } from './dead-letters.ts'
+import { DeadLetterWriter } from './dead-letters.ts'
 import { PartitionQueue } from './partition-queue.ts'
 import { queueKey } from './queue-records.ts'
-import type { QueuePlace } from './queue-state.ts'
+import type { QueueId } from './queue-state.ts'
+import type { RemoteQueues } from './remote-queues.ts'
+import type { RetentionGuardDeps } from './retention-guard.ts'
 import { RetentionGuard } from './retention-guard.ts'
+import type { RoundRequest, RoundResponse } from './round.ts'
 import { mixedOrderingMessage } from './warnings.ts'
-import type { WorkRequest } from './work.ts'
 
-/** What is known of a queue is forgotten when no worker has asked for so long. */
+export type QueuesDeps = { readonly router: Router<RemoteQueues> } & Pick<PartitionServices, 'purgatory'> &
+  DeadLettersDeps &
+  RetentionGuardDeps
+
+/** A `PartitionQueue` is dropped after this long without a request. */
 const IDLE_MS = 10_000
 
-/** How long to wait for the node that keeps the state of a queue. It answers when the change is committed, or says that it is not. */
+/** Timeout of a coordinator request. The coordinator responds once the change is committed or has failed. */
 const DECIDE_TIMEOUT_MS = 15_000
 
 export class Queues {
   readonly coordinator: QueueCoordinator
   readonly retentionGuard: RetentionGuard
-  readonly #broker: Broker
+  readonly #broker: QueuesDeps
   readonly #deadlines: Deadlines
   readonly #queues = new Map<string, { readonly group: string; readonly partition: Partition; readonly queue: PartitionQueue }>()
   readonly #unsubscribe: () => void
-  /** Runs only while there are queues. */
-  #review: Timer | undefined
+  /** The timer that drops idle queues. It runs only while there are queues. */
+  #idleTimer: Timer | undefined
 
-  constructor(broker: Broker, { isUpToDate, graceMs }: { readonly isUpToDate: () => boolean; readonly graceMs: () => number }) {
+  constructor(broker: QueuesDeps, { isUpToDate, graceMs }: { readonly isUpToDate: () => boolean; readonly graceMs: () => number }) {
     const { config, view, controller, runtime, time, catchUp, partitions } = broker
     const { nodeId, queues: settings } = config
     this.#broker = broker
@@ -45,9 +56,9 @@ export class Queues {
       view,
       controller,
       partitions: settings.statePartitions,
-      ...copiesWanted(config),
+      ...replicationSettings(config),
     })
-    const deadLetters = new DeadLetters(broker)
+    const deadLetters = new DeadLetterWriter(broker)
     const parts = { nodeId, runtime, time, view, catchUp, partitions, topic, settings, deadLetters, isUpToDate, graceMs }
     this.coordinator = new QueueCoordinator(parts)
     this.retentionGuard = new RetentionGuard(broker)
@@ -57,10 +68,10 @@ export class Queues {
     })
   }
 
-  /** The workers of a group at a partition that this node leads. Throws `BUSY` when too many wait on this node. */
+  /** Returns the group's queue on a partition that this node leads, creating it if necessary. */
   at(group: string, partition: Partition): PartitionQueue {
-    const place = { group, topicId: partition.topicId, partition: partition.partition }
-    const key = queueKey(place)
+    const queueId = { group, topicId: partition.topicId, partition: partition.partition }
+    const key = queueKey(queueId)
     const known = this.#queues.get(key)
     if (known?.partition === partition) return known.queue
     known?.queue.dropRecords()
@@ -74,78 +85,89 @@ export class Queues {
       deadlines: this.#deadlines,
       readMemory,
       isPaused: groupConfigOf(view.image, group).paused,
-      decide: (request) => this.#decide(partition.topic, place, request),
-      isAddedLater: () => this.#isAddedLater(place),
+      decide: (request) => this.#decide(partition.topic, queueId, request),
+      isAddedLater: () => this.#isAddedLater(queueId),
       mixedOrdering: mixedOrderingMessage({ group, partition: partition.name }),
       log: runtime.log,
     })
     this.#queues.set(key, { group, partition, queue })
-    this.#review ??= runtime.timers.every(IDLE_MS, () => this.#forgetIdle())
+    this.#idleTimer ??= runtime.timers.every(IDLE_MS, () => this.#dropIdle())
     return queue
   }
 
-  /** The queue was reset or deleted, or is about to be. Returns how many requests wait here. Throws unless this node leads the partition. */
-  refresh(topic: string, place: QueuePlace): number {
-    this.#broker.partitions.find(topic, place.partition, place.topicId).checkLeadership(undefined)
-    const queue = this.#queues.get(queueKey(place))?.queue
+  /**
+   * Drops the cached position of a queue, which is needed when the queue is reset or deleted. Returns the number of waiting worker
+   * requests. Throws unless this node leads the partition.
+   */
+  refresh(topic: string, queueId: QueueId): number {
+    this.#broker.partitions.find(topic, queueId.partition, queueId.topicId).checkLeadership(undefined)
+    const queue = this.#queues.get(queueKey(queueId))?.queue
     queue?.refresh()
     return queue?.waitingCount ?? 0
   }
 
-  /** Throws `BUSY` when as many workers wait as fetches may. */
-  checkRoom(): void {
+  /** Throws `BUSY` when the number of waiting worker requests has reached `limits.fetch_parked`. */
+  checkParkedLimit(): void {
     const max = this.#broker.config.limits.fetchParkedMax
     if (this.#deadlines.size >= max)
-      throw new TidemarkError('BUSY', `${this.#deadlines.size} workers wait, the node allows no more`, { retryAfterMs: 1000 })
+      throw new TidemarkError(
+        'BUSY',
+        `${this.#deadlines.size} worker requests are waiting on this node, which is the limit (limits.fetch_parked)`,
+        { retryAfterMs: 1000 },
+      )
   }
 
   close(reason: TidemarkError): void {
     this.#unsubscribe()
-    this.#review?.cancel()
-    this.#review = undefined
+    this.#idleTimer?.cancel()
+    this.#idleTimer = undefined
     for (const { queue } of this.#queues.values()) queue.close(reason)
     this.#queues.clear()
     this.#deadlines.close()
     this.coordinator.close(reason)
   }
 
-  /** The partition of the state topic whose leader coordinates the queue. Creates that topic if necessary. */
-  async coordinatorOf(place: QueuePlace): Promise<TopicPartition> {
+  /** Returns the partition of `__queue_state` whose leader coordinates the queue. Creates that topic if necessary. */
+  async coordinatorOf(queueId: QueueId): Promise<TopicPartition> {
     const { topic } = this.coordinator
     await topic.ensure()
-    return { topic: topic.name, partition: topic.partitionOf(queueKey(place))?.number ?? 0 }
+    return { topic: topic.name, partition: topic.partitionOf(queueKey(queueId))?.number ?? 0 }
   }
 
-  async #decide(topic: string, place: QueuePlace, request: WorkRequest): Promise<Decided> {
-    return this.#broker.router.toLeader(THIS_NODE, await this.coordinatorOf(place), {
+  async #decide(topic: string, queueId: QueueId, request: RoundRequest): Promise<RoundResponse> {
+    return this.#broker.router.toLeader(THIS_NODE, await this.coordinatorOf(queueId), {
       kind: 'idempotent',
       timeoutMs: DECIDE_TIMEOUT_MS,
-      local: () => this.coordinator.decide(topic, place, request),
-      remote: (node) => node.decideJobs(topic, place, request),
+      local: () => this.coordinator.decide(topic, queueId, request),
+      remote: (node) => node.decideJobs(topic, queueId, request),
     })
   }
 
-  /** Whether the queue does not exist yet although its group began before the topic had this partition. Partition 0 knows when that was. */
-  async #isAddedLater(place: QueuePlace): Promise<boolean> {
-    if (place.partition === 0 || (await this.#peek(place)).nextOffset !== undefined) return false
-    const { nextOffset, initialPartitionCount } = await this.#peek({ ...place, partition: 0 })
-    if (initialPartitionCount !== undefined) return place.partition >= initialPartitionCount
-    // An earlier version created that queue. Unless such a version is still running, the group began before the upgrade.
+  /**
+   * Whether the queue does not exist yet and its partition was added to the topic after the group started. The group's queue on partition 0
+   * stores the partition count at that start.
+   */
+  async #isAddedLater(queueId: QueueId): Promise<boolean> {
+    if (queueId.partition === 0 || (await this.#peek(queueId)).nextOffset !== undefined) return false
+    const { nextOffset, initialPartitionCount } = await this.#peek({ ...queueId, partition: 0 })
+    if (initialPartitionCount !== undefined) return queueId.partition >= initialPartitionCount
+    // Partition 0 has no stored partition count, so its queue is missing or was created by an earlier version. If that queue exists and all
+    // nodes are upgraded, the group started before the upgrade, and this partition counts as added later.
     return nextOffset !== undefined && allNodesSupport(this.#broker.view.image, 'queue-origin')
   }
 
-  async #peek(place: QueuePlace): Promise<Peeked> {
+  async #peek(queueId: QueueId): Promise<PeekResult> {
     const { router } = this.#broker
-    return router.toLeader(THIS_NODE, await this.coordinatorOf(place), {
+    return router.toLeader(THIS_NODE, await this.coordinatorOf(queueId), {
       kind: 'read',
       timeoutMs: DECIDE_TIMEOUT_MS,
       retryMs: router.failoverMs,
-      local: () => this.coordinator.peek(place, 0),
-      remote: (node) => node.peekQueue(place, 0),
+      local: () => this.coordinator.peek(queueId, 0),
+      remote: (node) => node.peekQueue(queueId, 0),
     })
   }
 
-  #forgetIdle(): void {
+  #dropIdle(): void {
     const nowMs = this.#broker.runtime.clock.monotonic()
     for (const [key, { queue }] of this.#queues) {
       if (queue.waitingCount > 0 || nowMs - queue.usedMs <= IDLE_MS) continue
@@ -153,7 +175,7 @@ export class Queues {
       this.#queues.delete(key)
     }
     if (this.#queues.size > 0) return
-    this.#review?.cancel()
-    this.#review = undefined
+    this.#idleTimer?.cancel()
+    this.#idleTimer = undefined
   }
 }

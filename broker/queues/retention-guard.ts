@@ -1,20 +1,28 @@
 /**
- * Keeps retention from deleting unfinished jobs unnoticed. Runs on the leader of a partition, around each retention check: it holds
- * retention back where the topic says so, warns elsewhere, and has the coordinator count the jobs that were deleted.
+ * Ensures that retention does not delete unfinished jobs unnoticed. Runs on the partition leader with each retention check. If the topic
+ * sets `retention.hold.unfinished`, segments with unfinished jobs are kept; otherwise a warning is logged before they are deleted. Deleted
+ * jobs are reported to the coordinator.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Broker } from '../broker.ts'
-import type { Partition } from '../partition.ts'
+import type { TopicPartition } from '../../protocol/ids.ts'
+import type { NodeServices } from '../membership/services.ts'
+import type { Partition } from '../partitions/partition.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { RetentionReport } from './coordinator.ts'
+import type { ListQueuesDeps } from './list-queues.ts'
 import { listQueues } from './list-queues.ts'
+import type { QueueId } from './queue-state.ts'
 import { type PartitionSummary, unstartedPartitions } from './unstarted.ts'
 import { retentionRiskMessage } from './warnings.ts'
 
-/** Jobs are at risk when retention would delete them if its limits were this share of what they are. */
+export interface RetentionGuardDeps extends ListQueuesDeps, Pick<NodeServices, 'config' | 'runtime' | 'view'> {
+  readonly queues: ListQueuesDeps['queues'] & { coordinatorOf(queueId: QueueId): Promise<TopicPartition> }
+}
+
+/** A job counts as at risk of deletion once its record has reached this fraction of the topic's time or size retention limit. */
 const RISK_SHARE = 0.75
 
-/** A warning outlasts a check that is late or fails. */
+/** A warning about jobs at risk stays valid for this many retention check intervals, so that it outlasts a late or failed check. */
 const VALID_CHECKS = 3
 
 /** A condition that persists is logged again after this time. */
@@ -22,19 +30,19 @@ const LOG_AGAIN_MS = 3_600_000
 
 const TIMEOUT_MS = 5000
 
-/** By `partitionKey`. Undefined: some coordinator did not respond. */
-type Listed = ReadonlyMap<string, readonly PartitionSummary[]> | undefined
+/** All queues of the cluster, by `partitionKey`. Undefined if a coordinator did not respond. */
+type QueuesByPartition = ReadonlyMap<string, readonly PartitionSummary[]> | undefined
 
 export class RetentionGuard {
-  readonly #broker: Broker
-  /** The start of the log that the coordinators know of. */
+  readonly #broker: RetentionGuardDeps
+  /** The log start offset that was last reported to the coordinators. */
   readonly #reportedStart = new WeakMap<Partition, number>()
   /** When (monotonic) each condition was logged. */
   readonly #loggedMs = new Map<string, number>()
-  /** Fetched at most once per pass, and only if needed. */
-  #listed: Promise<Listed> | undefined
+  /** The list of all queues. It is fetched at most once per retention pass, and only if needed. */
+  #listed: Promise<QueuesByPartition> | undefined
 
-  constructor(broker: Broker) {
+  constructor(broker: RetentionGuardDeps) {
     this.#broker = broker
   }
 
@@ -44,7 +52,7 @@ export class RetentionGuard {
     for (const [condition, ms] of this.#loggedMs) if (nowMs - ms > LOG_AGAIN_MS) this.#loggedMs.delete(condition)
   }
 
-  /** Returns how many segments were deleted. */
+  /** Applies retention to one partition, taking its unfinished jobs into account. Returns how many segments were deleted. */
   async applyRetention(partition: Partition): Promise<number> {
     const { log, highWatermark } = partition
     const atRiskOffset = await log.retentionOffset(highWatermark, RISK_SHARE)
@@ -53,7 +61,8 @@ export class RetentionGuard {
     const isHeld = log.config.holdsUnfinished
     this.#listed ??= this.#list()
     const listed = await this.#listed
-    // A follower takes the start of its log from the leader.
+    // Stop if leadership changed while the queues were being listed. A follower does not apply retention itself: it takes its log start
+    // offset from the leader.
     if (!partition.isLeader || partition.log !== log) return 0
     const queues = listed?.get(partitionKey(partition)) ?? []
     if (!isHeld) for (const queue of queues) if (queue.startOffset < atRiskOffset) this.#warn(partition, queue)
@@ -70,7 +79,7 @@ export class RetentionGuard {
     return deletedCount
   }
 
-  async #list(): Promise<Listed> {
+  async #list(): Promise<QueuesByPartition> {
     try {
       const started = await listQueues(this.#broker, {}, 0)
       return Map.groupBy([...started, ...unstartedPartitions(this.#broker.view.image, started)], partitionKey)
@@ -80,37 +89,43 @@ export class RetentionGuard {
     }
   }
 
-  /** The oldest unfinished job. Without a queue, or if the queues are unknown, nothing counts as finished. */
+  /**
+   * The offset up to which retention may delete: that of the oldest unfinished job. If the partition has no queue, or the queues could not
+   * be listed, nothing may be deleted.
+   */
   #holdOffset({ topic, partition, name, log }: Partition, queues: readonly PartitionSummary[] | undefined, atRiskOffset: number): number {
     const { group, startOffset = 0 } = queues?.toSorted((a, b) => a.startOffset - b.startOffset)[0] ?? {}
     const offset = Math.max(startOffset, log.logStartOffset)
-    if (queues !== undefined && offset < atRiskOffset && this.#isNew(`held ${name} ${group}`))
+    if (queues !== undefined && offset < atRiskOffset && this.#shouldLog(`held ${name} ${group}`))
       this.#broker.runtime.log.info('retention.held', { topic, partition, group, offset })
     return offset
   }
 
   #warn({ topic, partition, name, log }: Partition, { group, startOffset }: PartitionSummary): void {
-    if (!this.#isNew(`risk ${name} ${group}`)) return
+    if (!this.#shouldLog(`risk ${name} ${group}`)) return
     const hint = retentionRiskMessage({ group, partition: name }, Math.max(startOffset, log.logStartOffset))
     this.#broker.runtime.log.warn('queue.retention-risk', { group, topic, partition, hint })
   }
 
-  #isNew(condition: string): boolean {
+  #shouldLog(condition: string): boolean {
     if (this.#loggedMs.has(condition)) return false
     this.#loggedMs.set(condition, this.#broker.runtime.clock.monotonic())
     return true
   }
 
-  /** False if it failed: the next check repeats it. */
+  /**
+   * Sends the result of a retention check to the queue's coordinator. Returns false on failure, in which case the next check repeats the
+   * report.
+   */
   async #report({ group, topicId, partition }: PartitionSummary, report: RetentionReport): Promise<boolean> {
     const { router, queues } = this.#broker
-    const place = { group, topicId, partition }
+    const queueId = { group, topicId, partition }
     try {
-      await router.toLeader(THIS_NODE, await queues.coordinatorOf(place), {
+      await router.toLeader(THIS_NODE, await queues.coordinatorOf(queueId), {
         kind: 'idempotent',
         timeoutMs: TIMEOUT_MS,
-        local: () => queues.coordinator.reportRetention(place, report),
-        remote: (node) => node.reportRetention(place, report),
+        local: () => queues.coordinator.reportRetention(queueId, report),
+        remote: (node) => node.reportRetention(queueId, report),
       })
       return true
     } catch {

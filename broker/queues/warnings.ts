@@ -1,21 +1,26 @@
-/** The conditions of a queue that need an operator's attention, as health, stats and the console show them. Pure. */
+/**
+ * Warnings about queue conditions that need an operator's attention. They appear in the health report, in stats and in the console. Pure.
+ */
 import { isoOf } from '../../protocol/times.ts'
-import type { QueueSettings } from '../config.ts'
+import type { QueueSettings } from '../config/node-config.ts'
 import type { LiveQueue } from './live-queue.ts'
 
-/** How long the loss of jobs stays a warning. The totals keep it for good. */
+/** How long the warning about expired jobs is shown. The totals keep the count permanently. */
 const EXPIRED_WARNING_MS = 24 * 3_600_000
 
-/** Workers whose requests are this close in time count as working together. Longer than a long poll of the library. */
+/**
+ * Workers count as disagreeing on ordering if both ordered and unordered requests arrive within this time. It is longer than the client
+ * library's long poll.
+ */
 export const MIXED_ORDERING_WINDOW_MS = 60_000
 
 export interface QueueWarning {
-  /** Stable, for programs. */
+  /** A stable, machine-readable identifier. */
   readonly code: string
   readonly message: string
 }
 
-/** `partition`: such as `orders-0`. */
+/** Names a queue in messages. `partition` includes the topic, as in `orders-0`. */
 export interface QueueLabel {
   readonly group: string
   readonly partition: string
@@ -35,9 +40,9 @@ export function warningsOf(
   { unfinished, leases }: Pick<QueueSettings, 'unfinished' | 'leases'>,
   nowMs: number,
 ): QueueWarning[] {
-  const { place, progress } = state
+  const { queueId, progress } = state
   if (progress === undefined) return []
-  const label = { group: place.group, partition: `${topic}-${place.partition}` }
+  const label = { group: queueId.group, partition: `${topic}-${queueId.partition}` }
   const queue = `group ${label.group} in ${label.partition}`
   const { expired, lastExpiredMs } = progress.totals
   const warnings: QueueWarning[] = []

@@ -1,36 +1,43 @@
-/** Decodes records of stored batches within the node's read memory. */
+/** Decodes the records of stored batches within the node's read memory budget. */
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { scanBatch } from '../../protocol/record-scanner.ts'
-import type { ReadLease } from '../read-memory.ts'
+import type { ReadLease } from '../limits/read-memory.ts'
 
-/** How much memory a reader fills with decoded records at a time. A single record may take more. */
+/** The amount of decoded records that one reader holds at a time, in bytes. A single record may exceed it. */
 export const WINDOW_BYTES: number = 4 * 1024 * 1024
 
 export interface Selection {
   readonly from: number
-  /** Exclusive. */
+  /** The offset at which decoding stops, exclusive. */
   readonly upTo?: number
-  /** Only these records. */
+  /** If set, only these offsets are selected. */
   readonly offsets?: ReadonlySet<number>
   readonly maxRecords?: number
   readonly maxBytes: number
-  /** The reader needs the first record to make progress, so that record may exceed `maxBytes` and use the whole budget. */
+  /**
+   * True if the reader cannot make progress without the first record. That record may then exceed `maxBytes` and use the whole read memory
+   * budget.
+   */
   readonly needsFirst: boolean
 }
 
 export interface Decoded {
-  /** Each has its own copy of its bytes. */
+  /** The decoded records. Each has its own copy of its bytes, so it does not retain the batch. */
   readonly records: RecordView[]
   /** Every selected record before this offset is in `records`. */
   readonly nextOffset: number
-  /** Set if decoding has stopped at `nextOffset` before the end of the batches: the timestamp of that record, or -Infinity if unreadable. */
+  /**
+   * If decoding stopped before the end of the batches, the timestamp of the record at `nextOffset`, or -Infinity if that record is
+   * unreadable. Undefined if all batches were decoded.
+   */
   readonly stoppedAtMs: number | undefined
 }
 
 /**
- * Decodes as many selected records as the limits and the budget allow now, and adds their memory to `lease`. Never waits for the budget: if
- * a needed record does not fit, there are no records, and `lease.waitForRoom` waits. Rejects only if the first record cannot be read.
+ * Decodes as many selected records as the limits and the budget currently allow, and charges their memory to `lease`. Never waits for
+ * memory: if a required record does not fit, returns no records, and the caller should await `lease.waitForRoom`. Rejects only if the first
+ * record is unreadable.
  */
 export async function decodeRecords(lease: ReadLease, batches: readonly Buffer[], selection: Selection): Promise<Decoded> {
   const { from, upTo = Number.POSITIVE_INFINITY, offsets, maxRecords = Number.POSITIVE_INFINITY, maxBytes, needsFirst } = selection
@@ -65,7 +72,7 @@ export async function decodeRecords(lease: ReadLease, batches: readonly Buffer[]
     }
     return { records, nextOffset, stoppedAtMs: undefined }
   } catch (error) {
-    // The next read begins where this one has failed, and reports the error.
+    // Return the records so far. The next read starts at the failed record and reports the error.
     if (records.length === 0) throw error
     return { records, nextOffset, stoppedAtMs: Number.NEGATIVE_INFINITY }
   } finally {

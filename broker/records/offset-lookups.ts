@@ -1,16 +1,16 @@
 /**
- * Looks up offsets and timestamps of records in the logs of this node. One scrape of `/metrics` asks for the oldest record of every lagging
- * queue and group, so lookups run a few at a time, decode no records, and share their results.
+ * Looks up record offsets and timestamps in this node's logs. One scrape of `/metrics` requests the oldest record of every lagging queue
+ * and group, so lookups have limited concurrency, decode no records, and share their results.
  */
 import { freeRead } from '../../log/read-memory.ts'
 import type { TimedOffset } from '../../log/time-lookup.ts'
 import { codecOf, readAttributes, readLastOffset } from '../../protocol/batch-header.ts'
-import { splitBatches } from '../../protocol/batch-reader.ts'
 import { scanBatch } from '../../protocol/record-scanner.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
-import type { Partition } from '../partition.ts'
-import type { ReadMemory } from '../read-memory.ts'
+import type { ReadMemory } from '../limits/read-memory.ts'
+import { readLog } from '../partitions/log-reads.ts'
+import type { Partition } from '../partitions/partition.ts'
 
 const CONCURRENT_MAX = 4
 const RESULTS_MAX = 10_000
@@ -19,21 +19,24 @@ type Lookup = Promise<TimedOffset | undefined>
 
 export class OffsetLookups {
   readonly #memory: ReadMemory
-  readonly #turns = new Semaphore(CONCURRENT_MAX)
-  /** Lookups by offset, oldest first: those in progress, and results that cannot change. Not used for compacted topics. */
+  readonly #semaphore = new Semaphore(CONCURRENT_MAX)
+  /**
+   * Caches the lookups of `recordAt`, oldest first. It holds lookups in progress and completed ones whose result cannot change. Compacted
+   * topics are not cached.
+   */
   readonly #results = new Map<string, Lookup>()
 
   constructor(memory: ReadMemory) {
     this.#memory = memory
   }
 
-  /** Runs a lookup that reads batches, when few others do. */
-  async inTurn(lookUp: () => Lookup): Lookup {
-    await this.#turns.acquire()
+  /** Runs a lookup that reads batches, within the concurrency limit. */
+  async runLimited(lookUp: () => Lookup): Lookup {
+    await this.#semaphore.acquire()
     try {
       return await lookUp()
     } finally {
-      this.#turns.release()
+      this.#semaphore.release()
     }
   }
 
@@ -41,11 +44,11 @@ export class OffsetLookups {
   async recordAt(partition: Partition, offset: number): Lookup {
     const from = Math.max(offset, partition.log.logStartOffset)
     if (from >= partition.highWatermark) return undefined
-    if (isCompacted(partition.config)) return this.inTurn(() => this.#read(partition, from))
+    if (isCompacted(partition.config)) return this.runLimited(() => this.#read(partition, from))
     const key = `${partition.topicId}/${partition.partition}/${partition.leaderEpoch}/${from}`
     const known = this.#results.get(key)
     if (known !== undefined) return known
-    const lookup = this.inTurn(() => this.#read(partition, from))
+    const lookup = this.runLimited(() => this.#read(partition, from))
     this.#results.set(key, lookup)
     if (this.#results.size > RESULTS_MAX) this.#results.delete(this.#results.keys().next().value as string)
     let found: TimedOffset | undefined
@@ -64,14 +67,14 @@ export class OffsetLookups {
       found = { offset, timestampMs }
       return 'stop'
     }
-    // Compaction may have removed every record of a batch.
+    // Read batches until a record is found, because compaction may have removed every record of a batch.
     for (let next = from, isMissing = true; isMissing; ) {
       next = Math.max(next, log.logStartOffset)
-      const [batch] = next < highWatermark ? (await log.read(next, 1, highWatermark)).flatMap(splitBatches) : []
+      const [batch] = next < highWatermark ? await readLog(log, next, highWatermark, 1) : []
       if (batch === undefined) break
       isMissing = await scanBatch(batch, { select }, this.#memory.scannerOptions)
       next = readLastOffset(batch) + 1
-      // A decompressor on the thread pool may still be reading a compressed batch.
+      // Free only an uncompressed batch. A decompressor on the thread pool may still be reading a compressed one.
       if (codecOf(readAttributes(batch)) === 0) freeRead(batch)
     }
     return found

@@ -1,9 +1,11 @@
 /**
- * Computes the run times of a cron expression. The cron library is loaded with this file, by the first schedule.
+ * Computes the run times of a cron expression. This file and the cron library are loaded on first use.
  *
- * An expression that matches every hour is an interval, and keeps running through a daylight-saving change. Any other expression names local
- * times: one that is skipped runs when the clocks change, and one that occurs twice runs the first time. The library's `fixedTimeRule` does
- * not cover steps (`0 0-12/2 * * *`) or a gap that ends at midnight, so the library only enumerates local times, and they are converted here.
+ * An expression that matches every hour is treated as an interval, and keeps running through a daylight-saving change. Any other expression
+ * specifies local times: a time that is skipped runs when the clocks change, and a time that occurs twice runs on its first occurrence.
+ *
+ * The library's own rule for this (`fixedTimeRule`) does not handle steps (`0 0-12/2 * * *`) or a skipped interval that ends at midnight.
+ * The library therefore only enumerates the local times, and this file converts them to instants.
  */
 import { Cron, CronPattern } from 'croner'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -13,7 +15,7 @@ const DAY_MS = 86_400_000
 /** A zone's offset from UTC at an instant, in milliseconds. */
 type OffsetAt = (ms: number) => number
 
-/** The first run after `afterMs`. Undefined: there is none. Throws `INVALID_SCHEDULE` for an invalid expression or zone. */
+/** The first run after `afterMs`, or undefined if there is none. Throws `INVALID_SCHEDULE` for an invalid expression or zone. */
 export function nextRun(cron: string, zone: string, afterMs: number): number | undefined {
   const offsetAt = offsetsOf(zone)
   try {
@@ -28,7 +30,10 @@ export function nextRun(cron: string, zone: string, afterMs: number): number | u
     return undefined
   } catch (error) {
     const reason = (error as Error).message.replace(/^Cron\w+: /, '')
-    throw new TidemarkError('INVALID_SCHEDULE', `${JSON.stringify(cron)} is no cron line: ${reason}`, { cause: error, outcome: 'failed' })
+    throw new TidemarkError('INVALID_SCHEDULE', `invalid cron expression ${JSON.stringify(cron)}: ${reason}`, {
+      cause: error,
+      outcome: 'failed',
+    })
   }
 }
 
@@ -37,7 +42,7 @@ function firstInstantAt(localMs: number, offsetAt: OffsetAt): number {
   const [before, after] = [offsetAt(localMs - DAY_MS), offsetAt(localMs + DAY_MS)]
   if (before === after) return localMs - before
   for (const offset of [before, after]) if (offsetAt(localMs - offset) === offset) return localMs - offset
-  // The local time is skipped. Search for the instant of the change.
+  // This local time does not exist, because a clock change skips it. Binary-search for the instant of that change.
   let [from, to] = [localMs - after, localMs - before]
   while (to - from > 1) {
     const middle = Math.floor((from + to) / 2)
@@ -59,7 +64,7 @@ function offsetFormat(zone: string): Intl.DateTimeFormat {
   try {
     return new Intl.DateTimeFormat('en', { timeZone: zone, timeZoneName: 'longOffset' })
   } catch (error) {
-    const message = `${JSON.stringify(zone)} is no time zone: write one such as Europe/Berlin`
+    const message = `unknown time zone ${JSON.stringify(zone)}: use an IANA name such as Europe/Berlin`
     throw new TidemarkError('INVALID_SCHEDULE', message, { cause: error, outcome: 'failed' })
   }
 }

@@ -6,7 +6,7 @@
 /** Entries per chunk. */
 const CAPACITY = 256
 
-/** Numbers per entry: due time, offset and tag. */
+/** The number of array elements per entry: due time, offset and tag. */
 const STRIDE = 3
 
 /** Identifies a record in one partition of `__scheduled`, and defines the order of delivery. */
@@ -16,14 +16,14 @@ export interface Position {
 }
 
 export interface IndexEntry extends Position {
-  /** Any number that the owner of the index attaches to the record. */
+  /** An arbitrary number that the user of the index stores with the record. */
   readonly tag: number
 }
 
 export interface IndexRange {
-  /** Exclusive. */
+  /** The range starts after this position. */
   readonly after: Position
-  /** Exclusive. */
+  /** The range ends before this due time. */
   readonly beforeMs: number
 }
 
@@ -63,7 +63,7 @@ class Chunk {
     this.size -= count
   }
 
-  /** Moves the entries of `source` from index `from` on to the end of this chunk. */
+  /** Appends the entries of `source` from index `from` to this chunk, and removes them from `source`. */
   takeTail(source: Chunk, from: number): void {
     this.data.set(source.data.subarray(from * STRIDE, source.size * STRIDE), this.size * STRIDE)
     this.size += source.size - from
@@ -72,7 +72,7 @@ class Chunk {
 }
 
 export class DueIndex {
-  /** None is empty. */
+  /** The sorted chunks of entries. Invariant: no chunk is empty. */
   readonly #chunks: Chunk[] = []
   #size = 0
 
@@ -80,7 +80,7 @@ export class DueIndex {
     return this.#size
   }
 
-  /** The earliest due time. Undefined: the index is empty. */
+  /** The earliest due time. Undefined if the index is empty. */
   get firstMs(): number | undefined {
     return this.#chunks[0]?.data[0]
   }
@@ -94,7 +94,8 @@ export class DueIndex {
       chunk.insert(at, entry)
       return
     }
-    // Records usually arrive in due order. Splitting the last chunk in half would then leave every chunk half empty.
+    // Split the full chunk in half, unless the entry goes at the very end of the index: then start a new chunk. Records usually arrive in
+    // due order, and always splitting in half would leave every chunk half empty.
     const split = at === CAPACITY && index === this.#chunks.length - 1 ? CAPACITY : CAPACITY / 2
     const next = new Chunk()
     next.takeTail(chunk, split)
@@ -109,7 +110,7 @@ export class DueIndex {
     return at >= 0 && chunk?.compare(at, position) === 0 ? chunk.entry(at) : undefined
   }
 
-  /** Returns the removed entry. Undefined: there was none. */
+  /** Returns the removed entry, or undefined if there was none. */
   remove(position: Position): IndexEntry | undefined {
     const index = this.#chunkOf(position)
     const chunk = this.#chunks[index]
@@ -147,12 +148,15 @@ export class DueIndex {
     return found
   }
 
-  /** The last chunk that begins at or before `position`, or else the first. */
+  /** The index of the last chunk that begins at or before `position`, or 0 if there is none. */
   #chunkOf(position: Position): number {
     return Math.max(0, countLeading(this.#chunks.length, (index) => (this.#chunks[index] as Chunk).compare(0, position) <= 0) - 1)
   }
 
-  /** Merges sparse neighbours, so that memory follows the number of entries. */
+  /**
+   * Deletes `count` entries from a chunk. Then merges sparse neighbouring chunks, so that memory use stays proportional to the number of
+   * entries.
+   */
   #delete(index: number, at: number, count: number): void {
     const chunk = this.#chunks[index] as Chunk
     chunk.delete(at, count)
@@ -171,12 +175,15 @@ export class DueIndex {
   }
 }
 
-/** Binary search: the length of the prefix of `0 … length - 1` for which `holds` is true. */
-function countLeading(length: number, holds: (index: number) => boolean): number {
+/**
+ * Returns how many indexes from 0 satisfy `predicate`, by binary search. The predicate must be true for a prefix of `0 … length - 1`, and
+ * false for the rest.
+ */
+function countLeading(length: number, predicate: (index: number) => boolean): number {
   let from = 0
   for (let to = length; from < to; ) {
     const middle = (from + to) >> 1
-    if (holds(middle)) from = middle + 1
+    if (predicate(middle)) from = middle + 1
     else to = middle
   }
   return from

@@ -1,25 +1,29 @@
 /**
- * Authorization of schedules. A schedule may write what its owner could still write with the credential that was used to create or adopt
- * it, except that it outlives the expiry of that credential.
+ * Authorization of schedules. A run is allowed if the owner could still write to the topic with the credential that created or adopted the
+ * schedule. The expiry of that credential is ignored.
  */
-import { allNodesSupport, checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
+
 import { accessKey } from '../../controller/metadata/access.ts'
+import { allNodesSupport, checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Access } from '../access/access.ts'
 import { credentialDigest } from '../access/forwarded-caller.ts'
 import { ownerAccess } from '../access/owner-access.ts'
+import type { AccessServices } from '../access/services.ts'
 import { indirectRefusal } from '../access/topic-visibility.ts'
-import type { Broker } from '../broker.ts'
 import type { Schedule, ScheduleChange, ScheduleDescription, ScheduleOwner } from './recurring.ts'
 
-type Node = Pick<Broker, 'guard' | 'view'>
+type Node = Pick<AccessServices, 'guard' | 'view'>
 
-/** An `Access` remembers its refusals, so a blocked schedule is audited once per change of the ACLs and not once per run. */
+/**
+ * Caches the `Access` of each schedule owner. An `Access` remembers its denials, so a denied schedule is audited once per ACL change
+ * instead of once per run.
+ */
 const accesses = new WeakMap<ScheduleOwner, Access>()
 
 /**
- * The caller as an owner. Undefined while a node does not support owners: it would drop the owner as soon as it ran the schedule. Throws
- * `UPGRADE_REQUIRED` for an adoption in that case.
+ * Returns the caller's identity, to be stored as a schedule's owner. Returns undefined while any node does not support owners, because such
+ * a node would drop the owner when it ran the schedule. In that case, an `adopt` change throws `UPGRADE_REQUIRED`.
  */
 export function ownerFor({ view }: Node, { kind }: ScheduleChange, { principal, identity }: Access): ScheduleOwner | undefined {
   if (kind === 'adopt') checkAllNodesSupport(view.image, 'schedule-owners')
@@ -34,27 +38,30 @@ export function ownerFor({ view }: Node, { kind }: ScheduleChange, { principal, 
 }
 
 /** Throws unless the caller may write to the schedule's topic. The error names the topic only if the caller may describe it. */
-export function authorizeChange(access: Access, change: ScheduleChange, present: Pick<Schedule, 'topic'> | undefined): void {
+export function authorizeChange(access: Access, change: ScheduleChange, current: Pick<Schedule, 'topic'> | undefined): void {
   if (change.kind === 'create') {
     access.check('write', 'topic', change.definition.topic)
     return
   }
   const alias = `the topic of schedule ${JSON.stringify(change.name)}`
-  const refusal = present && indirectRefusal(access, 'write', present.topic, alias)
+  const refusal = current && indirectRefusal(access, 'write', current.topic, alias)
   if (refusal !== undefined) throw refusal
-  // The same error as for a schedule that exists.
-  if (present === undefined && !access.allowsSome('write', 'topic'))
+  // For a missing schedule, throw the same error as for an existing one, so that a caller without write permission cannot find out which
+  // schedules exist.
+  if (current === undefined && !access.allowsSome('write', 'topic'))
     throw new TidemarkError('TOPIC_AUTHORIZATION_FAILED', `${access.principal} may not write ${alias}`, { outcome: 'failed' })
 }
 
-/** Whether a run that is due may be written. A missing permission is audited, also where ACLs are not enforced yet. */
+/**
+ * Whether the schedule's owner is authorized to write a run that is due. A missing permission is audited even while ACLs are not enforced.
+ */
 export function authorizeRun(node: Node, schedule: Schedule): boolean {
   const { owner, topic } = schedule
   return owner === undefined || (!isRevoked(node, owner) && accessOf(node, owner).refusal('write', 'topic', topic) === undefined)
 }
 
-/** Why the schedule's runs are skipped. Undefined: they are not. */
-export function whyBlocked(node: Node, { owner, topic }: Schedule): string | undefined {
+/** The reason why the schedule's runs are skipped, or undefined if its owner is authorized to write them. */
+export function blockedReason(node: Node, { owner, topic }: Schedule): string | undefined {
   if (owner === undefined) return undefined
   if (isRevoked(node, owner)) return `its owner ${owner.principal} was deleted, or the password or token it was set up with was revoked`
   return accessOf(node, owner).allows('write', 'topic', topic) ? undefined : `its owner ${owner.principal} may not write to topic ${topic}`
@@ -62,7 +69,7 @@ export function whyBlocked(node: Node, { owner, topic }: Schedule): string | und
 
 export function describeSchedule(node: Node, schedule: Schedule): ScheduleDescription {
   const { changeId: _changeId, owner, ...described } = schedule
-  return { ...described, owner: owner?.principal ?? '', blocked: whyBlocked(node, schedule) ?? '', isRecordHidden: false }
+  return { ...described, owner: owner?.principal ?? '', blocked: blockedReason(node, schedule) ?? '', isRecordHidden: false }
 }
 
 /** Removes key, value and headers unless the caller may read the topic. */

@@ -1,4 +1,7 @@
-/** Rebuilds the state of a partition of `__scheduled` from its log: pending records, the open moves of the previous leader, and schedules. Pure. */
+/**
+ * Rebuilds the state of a partition of `__scheduled` from its log: the pending records, the batches that the previous leader was
+ * delivering, and the schedules. Pure.
+ */
 import { PendingRecords } from './pending-records.ts'
 import type { Schedule } from './recurring.ts'
 import { decodeKey, decodeMove, decodeSchedule, type Move } from './schedule-records.ts'
@@ -9,20 +12,20 @@ export class ScheduleReplay {
   readonly #moves = new Map<number, Move>()
   readonly #schedules = new Map<string, Schedule>()
 
-  /** Throws `CORRUPT_LOG`. */
+  /** Applies one record of the log. Throws `CORRUPT_LOG` if the record is malformed. */
   apply(key: Buffer | null, value: Buffer | null): void {
-    const known = decodeKey(key)
-    if (known.kind === 'schedule') {
-      if (value === null) this.#schedules.delete(known.name)
-      else this.#schedules.set(known.name, decodeSchedule(value))
-    } else if (known.kind === 'move') {
-      if (value === null) this.#moves.delete(known.offset)
-      else this.#moves.set(known.offset, decodeMove(value))
-    } else if (value === null) this.#pending.remove(known)
-    else this.#pending.add(this.#pending.register(summarizeWaiting(value), known.dueMs, known.offset))
+    const entry = decodeKey(key)
+    if (entry.kind === 'schedule') {
+      if (value === null) this.#schedules.delete(entry.name)
+      else this.#schedules.set(entry.name, decodeSchedule(value))
+    } else if (entry.kind === 'move') {
+      if (value === null) this.#moves.delete(entry.offset)
+      else this.#moves.set(entry.offset, decodeMove(value))
+    } else if (value === null) this.#pending.remove(entry)
+    else this.#pending.add(this.#pending.register(summarizeWaiting(value), entry.dueMs, entry.offset))
   }
 
-  /** Call once, at the end of the log. */
+  /** Returns the rebuilt state. Call it once, after the last record has been applied. */
   finish(): { readonly pending: PendingRecords; readonly moves: ReadonlyMap<number, Move>; readonly schedules: Map<string, Schedule> } {
     this.#pending.resumeMoves(this.#moves)
     return { pending: this.#pending, moves: this.#moves, schedules: this.#schedules }

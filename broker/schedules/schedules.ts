@@ -1,84 +1,111 @@
 /**
- * Delayed records and schedules. They are kept in the internal topic `__scheduled`: whoever leads one of its partitions keeps the records
- * there and moves them into their topics when they are due (`schedule-shard.ts`).
+ * The coordinator for delayed records and schedules, which are stored in the internal topic `__scheduled`. Each partition of that topic is
+ * a shard (`schedule-shard.ts`): its leader stores the records and moves them to their topics when they are due. This class routes requests
+ * to the shards, and opens and closes the local ones.
  */
 import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
-import type { Timer } from '../../runtime/runtime.ts'
-import { ByteBudget } from '../backpressure.ts'
-import type { Broker } from '../broker.ts'
-import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
-import type { Partition } from '../partition.ts'
-import type { RemoteNode } from '../records/remote-node.ts'
+import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
+import { type FailShard, Leadership, type OpenedShard } from '../coordinator/leadership.ts'
+import { ByteBudget } from '../limits/backpressure.ts'
+import type { NodeServices } from '../membership/services.ts'
+import type { Partition } from '../partitions/partition.ts'
+import type { Router } from '../records/router.ts'
 import { type Caller, type RetriedCall, THIS_NODE } from '../records/router.ts'
 import { isPlacedByTopic } from './delay-feature.ts'
+import type {
+  CancelDelayedRecordsRequest,
+  CancelDelayedRecordsResponse,
+  CountDelayedRecordsRequest,
+  CountDelayedRecordsResponse,
+  ListDelayedRecordsRequest,
+  ListDelayedRecordsResponse,
+} from './delayed-requests.ts'
 import type { ScheduleChange, ScheduleDescription } from './recurring.ts'
 import { authorizeChange } from './schedule-access.ts'
-import { type KeptRecord, ScheduleShard } from './schedule-shard.ts'
+import type { ScheduleShardDeps } from './schedule-shard.ts'
+import { ScheduleShard, type TimedRecord } from './schedule-shard.ts'
 
-/** Made with the first delayed record; fixed from then on. Topics are spread over their leaders. */
+export type SchedulesDeps = { readonly router: Router<RemoteSchedules> } & Pick<NodeServices, 'config' | 'controller'> & ScheduleShardDeps
+
+/** The schedule and delayed record operations of another node. */
+export interface RemoteSchedules {
+  /** Stores delayed records, and resolves with their due times. */
+  delayRecords(request: DelayRequest): Promise<number[]>
+  countDelayedRecords(request: CountDelayedRecordsRequest): Promise<CountDelayedRecordsResponse>
+  listDelayedRecords(request: ListDelayedRecordsRequest): Promise<ListDelayedRecordsResponse>
+  cancelDelayedRecords(request: CancelDelayedRecordsRequest): Promise<CancelDelayedRecordsResponse>
+  changeSchedule(change: ScheduleChange): Promise<ScheduleDescription | undefined>
+  /** The schedules that the node coordinates. */
+  listSchedules(): Promise<readonly ScheduleDescription[]>
+}
+
+/** The partition count of `__scheduled`, which is created on first use and never resized. Topics are distributed over its partitions. */
 const PARTITIONS = 8
 
-/** When a log could not be read or written, it is read again after this time. */
+/** Backoff before a shard is reloaded after a read or write error. */
 const RELOAD_AFTER_MS = 200
 
-/** How long another node may take to commit the records. */
 const FORWARD_TIMEOUT_MS = 12_000
 
-/** Memory of a decoded record or header besides its content. */
+/** The memory overhead of a decoded record or header. */
 const OBJECT_BYTES = 256
 
-/** Records for one topic. */
+/** A request to store delayed records for one topic. */
 export interface DelayRequest {
   readonly topic: string
   readonly topicId: string
-  /** Undefined: repeated records are not recognised. */
+  /** The producer id and sequence number that deduplicate retries. If undefined, retries are not deduplicated. */
   readonly producer: ProducerStamp | undefined
-  readonly records: readonly KeptRecord[]
+  readonly records: readonly TimedRecord[]
 }
 
 export interface ShardCall<Result> extends Pick<RetriedCall<Result>, 'kind' | 'permissions' | 'onIndeterminate'> {
   local(shard: ScheduleShard): Result | Promise<Result>
-  remote(node: RemoteNode): Promise<Result>
+  remote(node: RemoteSchedules): Promise<Result>
 }
 
 export class Schedules {
   readonly topic: InternalTopic
-  readonly #broker: Broker
-  /** By partition number. */
-  readonly #shards = new Map<number, ScheduleShard>()
-  readonly #unsubscribe: () => void
-  readonly #reloads = new Set<Timer>()
+  readonly #broker: SchedulesDeps
+  readonly #leadership: Leadership<ScheduleShard>
   readonly #clientBudget: ByteBudget
-  /** Separate, so that two nodes whose budgets are full of requests for each other still make progress. */
+  /**
+   * The memory budget for requests that other nodes have forwarded. It is separate from the client budget, so that two nodes whose budgets
+   * are full of requests for each other still make progress.
+   */
   readonly #forwardedBudget: ByteBudget
-  #turn = 0
-  #isClosed = false
+  #roundRobin = 0
 
-  constructor(broker: Broker) {
-    const { config, view, controller, runtime } = broker
+  constructor(broker: SchedulesDeps) {
+    const { config, view, controller, runtime, partitions } = broker
     this.#broker = broker
-    const budget = (what: string): ByteBudget => new ByteBudget(what, config.limits.produceInflightBytesMax, runtime.clock, runtime.log)
+    const budget = (label: string): ByteBudget => new ByteBudget(label, config.limits.produceInflightBytesMax, runtime.clock, runtime.log)
     this.#clientBudget = budget('bytes of delayed records in flight')
     this.#forwardedBudget = budget('bytes of forwarded delayed records in flight')
-    this.topic = new InternalTopic({ name: SCHEDULED_TOPIC, view, controller, partitions: PARTITIONS, ...copiesWanted(config) })
-    this.#unsubscribe = view.subscribe((_image, { changedTopics, removedTopics }) => {
-      if ([...changedTopics, ...removedTopics].some(({ name }) => name === SCHEDULED_TOPIC)) this.#reviewWhenOpen()
+    this.topic = new InternalTopic({ name: SCHEDULED_TOPIC, view, controller, partitions: PARTITIONS, ...replicationSettings(config) })
+    this.#leadership = new Leadership({
+      runtime,
+      view,
+      partitions,
+      topic: this.topic,
+      plural: 'schedules',
+      open: (partition, fail) => this.#open(partition, fail),
+      lostError: ({ name }) => new TidemarkError('NOT_COORDINATOR', `this node no longer leads ${name}`, { outcome: 'failed' }),
     })
-    this.#reviewWhenOpen()
   }
 
-  /** The records in the partitions that this node leads: those that are not due yet, and those that are and are not written yet. */
+  /** The numbers of undelivered records in the partitions that this node leads: not yet due, and due. */
   get counts(): { readonly waiting: number; readonly due: number } {
-    const shards = [...this.#shards.values()]
+    const shards = this.#leadership.shards()
     return {
       waiting: shards.reduce((sum, { waitingCount }) => sum + waitingCount, 0),
       due: shards.reduce((sum, { dueCount }) => sum + dueCount, 0),
     }
   }
 
-  /** In milliseconds since 1970: by the clock of this node, as long as those of the others do not contradict. */
+  /** This node's clock in milliseconds since 1970, clamped to the bounds of the cluster time. */
   nowMs(): number {
     const { time, runtime } = this.#broker
     const ownMs = runtime.clock.now()
@@ -86,20 +113,20 @@ export class Schedules {
   }
 
   /**
-   * Resolves with the due times of the records when they are committed, here or on the leader of their shard. Rejects with `BUSY` while too
-   * many bytes of delayed records are in flight.
+   * Stores delayed records on the leader of their shard, which may be this node. Resolves with their due times once they are committed.
+   * Rejects with `BUSY` while too many bytes of delayed records are in flight.
    */
-  async keep(request: DelayRequest, caller: Caller): Promise<number[]> {
+  async store(request: DelayRequest, caller: Caller): Promise<number[]> {
     const budget = caller.isForwarded === true ? this.#forwardedBudget : this.#clientBudget
     const bytes = memoryOf(request.records)
     if (!budget.fits(bytes)) throw budget.refuse(bytes)
     budget.take(bytes)
     try {
-      await this.#ensureTopic()
-      return await this.atShard(caller, this.#placeFor(request), {
+      await this.#leadership.ensureTopic()
+      return await this.atShard(caller, this.#shardFor(request), {
         kind: 'write',
         permissions: [['write', 'topic', request.topic]],
-        local: (shard) => shard.keep(request.records, request.producer),
+        local: (shard) => shard.store(request.records, request.producer),
         remote: (node) => node.delayRecords(request),
       })
     } finally {
@@ -107,9 +134,9 @@ export class Schedules {
     }
   }
 
-  /** Resolves with the schedule as it is then; undefined: it is deleted. */
+  /** Applies a change on the leader of the schedule's shard. Resolves with the updated schedule, or with undefined if it was deleted. */
   async change(change: ScheduleChange, caller: Caller): Promise<ScheduleDescription | undefined> {
-    await (change.kind === 'create' ? this.#ensureTopic() : this.shardCount())
+    await (change.kind === 'create' ? this.#leadership.ensureTopic() : this.shardCount())
     const partition = this.topic.partitionOf(change.name)?.number
     if (partition === undefined) {
       authorizeChange(caller.access, change, undefined)
@@ -122,12 +149,12 @@ export class Schedules {
     })
   }
 
-  /** All schedules, whatever the caller may see. `isOwn`: those that this node keeps. */
-  async list(isOwn: boolean): Promise<readonly ScheduleDescription[]> {
+  /** Lists schedules without checking permissions. With `isLocalOnly`, lists only those in the shards that this node leads. */
+  async list(isLocalOnly: boolean): Promise<readonly ScheduleDescription[]> {
     const { router } = this.#broker
-    if (!isOwn) return router.retry(THIS_NODE, router.failoverMs, () => this.#listAll())
+    if (!isLocalOnly) return router.retry(THIS_NODE, router.failoverMs, () => this.#listAll())
     await this.#catchUp()
-    return this.#own()
+    return this.#listLocal()
   }
 
   /** The number of partitions of `__scheduled`. It is 0 only if the controller confirms that the topic does not exist. */
@@ -136,7 +163,9 @@ export class Schedules {
     return this.topic.metadata?.partitions.length ?? 0
   }
 
-  /** Runs `call` on the leader of a partition of `__scheduled`. Retries through a failover, and while the leader loads the partition. */
+  /**
+   * Runs `call` on the leader of a partition of `__scheduled`. Retries during a failover, and while the leader is loading the partition.
+   */
   atShard<Result>(caller: Caller, partition: number, call: ShardCall<Result>): Promise<Result> {
     const { router } = this.#broker
     const local = (): Result | Promise<Result> => call.local(this.#shardOf(partition))
@@ -145,29 +174,18 @@ export class Schedules {
   }
 
   close(reason: TidemarkError): void {
-    this.#isClosed = true
-    this.#unsubscribe()
-    for (const timer of this.#reloads) timer.cancel()
-    for (const shard of this.#shards.values()) shard.close(reason)
-    this.#shards.clear()
+    this.#leadership.close(reason)
   }
 
-  async #ensureTopic(): Promise<void> {
-    if (!(await this.topic.ensure())) return
-    await this.#broker.partitions.opened([SCHEDULED_TOPIC])
-    this.#review()
-    await Promise.all(this.#shards.values().map(({ loaded }) => loaded))
-  }
-
-  #own(): readonly ScheduleDescription[] {
+  #listLocal(): readonly ScheduleDescription[] {
     const { nodeId } = this.#broker.config
     const partitions = this.topic.metadata?.partitions ?? []
-    return partitions.flatMap(({ leader }, place) => (leader === nodeId ? [...this.#shardOf(place).recurring.present()] : []))
+    return partitions.flatMap(({ leader }, number) => (leader === nodeId ? [...this.#shardOf(number).recurring.list()] : []))
   }
 
   /**
-   * Each node returns the schedules of the partitions that it leads according to current metadata. The union is complete if no leader has
-   * changed between the first request and the last response.
+   * Lists the schedules of the whole cluster, by asking each node for the partitions that it leads. The combined result is complete only if
+   * no leader changed between the first request and the last response, so this throws a retriable error otherwise.
    */
   async #listAll(): Promise<readonly ScheduleDescription[]> {
     const { router } = this.#broker
@@ -178,7 +196,7 @@ export class Schedules {
       router.toNode(THIS_NODE, nodeId, {
         kind: 'read',
         timeoutMs: FORWARD_TIMEOUT_MS,
-        local: () => this.#own(),
+        local: () => this.#listLocal(),
         remote: (node) => node.listSchedules(),
       })
     const lists = await Promise.all(router.leadersOf(SCHEDULED_TOPIC).map(listAt))
@@ -188,88 +206,51 @@ export class Schedules {
   }
 
   async #catchUp(): Promise<void> {
-    if (await this.#broker.catchUp.present()) return
+    if (await this.#broker.catchUp.sync()) return
     const message = `this node cannot reach the controller to look up the leaders of ${SCHEDULED_TOPIC}`
     throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', message, { retryAfterMs: 100, outcome: 'failed' })
   }
 
   /**
-   * All delayed records of a topic go to one shard, whose log defines their order and detects repeated requests. During a rolling upgrade
-   * the choice has to match that of older nodes: by producer id, or else any shard, preferably a local one.
+   * Chooses the shard that stores the records. All delayed records of a topic go to one shard, whose log defines their order and
+   * deduplicates retries. During a rolling upgrade the choice must match that of older nodes: by producer id if there is one, and otherwise
+   * any shard, preferably a local one.
    */
-  #placeFor({ topic, producer }: DelayRequest): number {
+  #shardFor({ topic, producer }: DelayRequest): number {
     if (isPlacedByTopic(this.#broker.view.image)) return this.topic.partitionOf(topic)?.number ?? 0
     const count = this.topic.metadata?.partitions.length ?? 1
     if (producer !== undefined) return producer.id % count
-    const turn = this.#turn++
-    const own = [...this.#shards.keys()]
-    return own[turn % own.length] ?? turn % count
+    const roundRobin = this.#roundRobin++
+    const localShards = this.#leadership.partitionNumbers()
+    return localShards[roundRobin % localShards.length] ?? roundRobin % count
   }
 
-  #shardOf(place: number): ScheduleShard {
-    this.#review()
-    const shard = this.#shards.get(place)
+  #shardOf(number: number): ScheduleShard {
+    const shard = this.#leadership.find(number)
     if (shard !== undefined) return shard
-    throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `this node is about to lead ${SCHEDULED_TOPIC}-${place}`, {
+    throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `this node has not opened ${SCHEDULED_TOPIC}-${number} as leader yet`, {
       retryAfterMs: 50,
       outcome: 'failed',
     })
   }
 
-  #reviewWhenOpen(): void {
-    // The partitions follow the metadata in this turn.
-    this.#broker.runtime.timers.nextTurn(() => {
-      this.#review()
-      void this.#broker.partitions.opened([SCHEDULED_TOPIC]).then(() => this.#review())
+  #open(partition: Partition, fail: FailShard): OpenedShard<ScheduleShard> {
+    const onFailure = (error: TidemarkError): void => fail(error, RELOAD_AFTER_MS)
+    const shard = new ScheduleShard(this.#broker, partition, () => this.nowMs(), onFailure)
+    const loaded = shard.loaded.then((error) => {
+      if (error !== undefined) return onFailure(error)
+      const { leaderEpoch, waitingCount } = shard
+      this.#broker.runtime.log.info('schedules.loaded', { partition: partition.partition, leaderEpoch, waitingCount })
     })
-  }
-
-  /** Closes the shards of partitions that are not led any more, and opens those of partitions that are. */
-  #review(): void {
-    if (this.#isClosed) return
-    const { view, partitions } = this.#broker
-    const topic = view.image.topics.get(SCHEDULED_TOPIC)
-    for (const [number, shard] of this.#shards) {
-      const present = topic && partitions.peekById(topic.topicId, number)
-      if (present === shard.partition && isLed(present) && present.leaderEpoch === shard.leaderEpoch) continue
-      this.#shards.delete(number)
-      shard.close(new TidemarkError('NOT_COORDINATOR', `this node no longer leads ${shard.partition.name}`, { outcome: 'failed' }))
-    }
-    for (const number of topic?.partitions.keys() ?? []) {
-      const present = partitions.peekById((topic as { topicId: string }).topicId, number)
-      if (present !== undefined && isLed(present) && !this.#shards.has(number)) this.#open(number, present)
-    }
-  }
-
-  #open(number: number, partition: Partition): void {
-    const { log } = this.#broker.runtime
-    const broken = (error: TidemarkError): void => {
-      if (shard.isClosed) return
-      log[isLed(partition) ? 'warn' : 'debug']('schedules.broken', { partition: number, code: error.code, error: error.message })
-      const message = `this node has to read its delayed records again: ${error.message}`
-      shard.close(new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', message, { retryAfterMs: 100 }))
-      const timer = this.#broker.runtime.timers.after(RELOAD_AFTER_MS, () => {
-        this.#reloads.delete(timer)
-        if (this.#shards.get(number) === shard) this.#shards.delete(number)
-        this.#review()
-      })
-      this.#reloads.add(timer)
-    }
-    const shard = new ScheduleShard(this.#broker, partition, () => this.nowMs(), broken)
-    this.#shards.set(number, shard)
-    void shard.loaded.then((error) => {
-      if (error !== undefined) broken(error)
-      else log.info('schedules.loaded', { partition: number, leaderEpoch: shard.leaderEpoch, waitingCount: shard.waitingCount })
-    })
+    return { shard, loaded }
   }
 }
 
-function isLed({ isLeader, isRetired }: Partition): boolean {
-  return isLeader && !isRetired
-}
-
-/** Until they are committed, records are in memory twice: in the request, and in a batch. */
-function memoryOf(records: readonly KeptRecord[]): number {
+/**
+ * Estimates the memory that records use until they are committed. Their bytes count twice, because they are held both in the request and in
+ * a log batch.
+ */
+function memoryOf(records: readonly TimedRecord[]): number {
   return records.reduce(
     (sum, { key, value, headers }) => sum + 2 * BatchBuilder.sizeBoundBytes(key, value, headers) + OBJECT_BYTES * (1 + headers.length),
     0,

@@ -1,4 +1,4 @@
-/** Decompresses HTTP request bodies and gRPC messages, with back pressure and a bound on the output. */
+/** Decompresses HTTP request bodies and gRPC messages, with backpressure and a limit on the output size. */
 import { createGunzip, createInflate, type Gunzip, type Inflate } from 'node:zlib'
 import { TidemarkError } from '../../protocol/errors.ts'
 
@@ -6,13 +6,16 @@ const CHUNK_BYTES = 64 * 1024
 
 export type ContentEncoding = 'gzip' | 'deflate'
 
-/** The output may have `bytes`, plus `ratio` bytes for each byte of input. */
+/** The limit on the decompressed size: `bytes`, plus `ratio` bytes for each byte of compressed input. */
 export interface OutputLimit {
   readonly bytes: number
   readonly ratio: number
 }
 
-/** Throws `INVALID_REQUEST` for corrupt or truncated input, and `LIMIT_EXCEEDED` for too much output. */
+/**
+ * Yields the decompressed chunks of `input`. Throws `INVALID_REQUEST` for corrupt or truncated input, and `LIMIT_EXCEEDED` if the output
+ * exceeds `limit`.
+ */
 export async function* decompress(
   input: AsyncIterable<Buffer> | Iterable<Buffer>,
   encoding: ContentEncoding,
@@ -25,7 +28,10 @@ export async function* decompress(
   let wake = (): void => {}
   stream.on('readable', () => wake()).on('error', () => wake())
 
-  /** Yields the output until `step` calls back. No input is requested meanwhile, so an early response can discard the rest. */
+  /**
+   * Runs `step`, which writes to the zlib stream or ends it, and yields the output until `step` calls back. No read of `input` is pending
+   * meanwhile, so a handler that responds early can discard the rest of the request body.
+   */
   async function* outputOf(step: (done: () => void) => void): AsyncGenerator<Buffer, void, undefined> {
     let isDone = false
     step(() => {
@@ -48,7 +54,7 @@ export async function* decompress(
     for await (const chunk of input) {
       inputBytes += chunk.length
       yield* outputOf((done) => stream.write(chunk, done))
-      // zlib would ignore it.
+      // zlib would silently ignore trailing data.
       if (stream.bytesWritten < inputBytes) throw invalid('data follows the end of the compressed stream')
     }
     yield* outputOf((done) => finish(stream, done))

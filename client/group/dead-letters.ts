@@ -1,6 +1,7 @@
 /**
- * Dead-letters records that a member of a consumer group cannot handle, so that the group continues after them. A record is done only when
- * its copy is durable. A crash in between leaves a second copy with the same origin.
+ * Dead-letters records that a member of a consumer group cannot handle, so that the group can continue after them. A record counts as
+ * handled only when its copy in the dead-letter topic is durable. If the member crashes between that write and the offset commit, the
+ * record can be dead-lettered twice.
  */
 import {
   claimedHistory,
@@ -15,8 +16,8 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import { Producer } from '../producer/producer.ts'
 import { reasonOf } from '../reason.ts'
-import { createTopic } from '../topic-changes.ts'
-import { topicsNow } from '../topic-metadata.ts'
+import { createTopic } from '../admin/topic-changes.ts'
+import { metadataRequest } from '../topic-metadata.ts'
 import type { Message } from '../types.ts'
 import type { GroupHandler } from './types.ts'
 
@@ -45,13 +46,13 @@ export class DeadLetters {
         await handler(message, context)
       } catch (error) {
         if (context.signal.aborted) throw error
-        await this.setAside(error, message)
+        await this.write(error, message)
       }
     }
   }
 
-  /** Resolves when the copy is durable. */
-  async setAside(error: unknown, message: Message<unknown, unknown>): Promise<void> {
+  /** Copies the message to its dead-letter topic, with headers that describe the failure. Resolves when the copy is durable. */
+  async write(error: unknown, message: Message<unknown, unknown>): Promise<void> {
     const { topic, partition, offset, timestamp, rawKey, raw } = message
     const death = {
       topic,
@@ -62,9 +63,10 @@ export class DeadLetters {
       reason: reasonOf(error),
       timestampMs: timestamp,
     }
-    const own = StoredMessage.headersOf(message)
-    // Nodes do not trust the history in a letter from a client. They take it from the original record.
-    const headers = deadHeaders(own, death, claimedHistory(own))
+    const originalHeaders = StoredMessage.headersOf(message)
+    // The dead-letter history in these headers is unverified. Nodes ignore history written by a client, and read it from the original
+    // record instead.
+    const headers = deadHeaders(originalHeaders, death, claimedHistory(originalHeaders))
     const { name, partitionCount } = await this.#destinationOf(topic)
     await this.#producer.send(name, { key: rawKey, value: raw, headers, partition: partition % partitionCount })
   }
@@ -83,19 +85,20 @@ export class DeadLetters {
   /** Creates the dead-letter topic unless it exists. */
   async #ensure(topic: string): Promise<Destination> {
     const names = deadLetterTopics(topic, this.#group)
-    // One at a time: an ACL may cover only the first name, and a refusal for the second would be audited.
+    // Check the candidate names one at a time. An ACL may cover only the first name, and an unnecessary request for the second would be
+    // denied and appear in the audit log.
     for (const name of names) {
-      const present = await this.#describe(name)
-      if (present !== undefined) return { name, partitionCount: present.partitions.length }
+      const existing = await this.#describe(name)
+      if (existing !== undefined) return { name, partitionCount: existing.partitions.length }
     }
     const source = await this.#describe(topic)
     if (source === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
-    const name = await createDeadLetterTopic(names, (wanted) => createTopic(this.#client, wanted, deadLetterTopicOptions(source)))
+    const name = await createDeadLetterTopic(names, (candidate) => createTopic(this.#client, candidate, deadLetterTopicOptions(source)))
     return { name, partitionCount: (await this.#client.refresh(name)).partitions.length }
   }
 
   async #describe(name: string): Promise<SourceTopic | undefined> {
-    const [topic] = (await this.#client.call('describeTopics', topicsNow([name]))).topics
+    const [topic] = (await this.#client.call('describeTopics', metadataRequest([name]))).topics
     return topic?.error === undefined ? topic : undefined
   }
 }

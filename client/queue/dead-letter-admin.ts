@@ -1,9 +1,12 @@
-/** Lists, redrives and drops the dead letters of a queue. The cluster does the work, one page per request; this file drives the pages. */
+/**
+ * Lists, redrives and drops the dead letters of a queue. A node processes one page of letters per request, and this file loops over the
+ * pages.
+ */
 import { SKIP_REASONS, type SkipReason } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
-import { pause } from '../../protocol/retry.ts'
+import { sleep } from '../../protocol/retry.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
@@ -14,24 +17,24 @@ import type { QueueName } from './types.ts'
 export interface DeadLetter extends Message<Buffer, Buffer> {
   /** The position of the original record. */
   readonly origin: { readonly topic: string; readonly partition: number; readonly offset: bigint }
-  /** Delivery attempts before it was dead-lettered. */
+  /** The number of delivery attempts before the record was dead-lettered. */
   readonly attempts: number
-  /** The last failure. */
+  /** The reason for the last failed attempt. */
   readonly reason: string
-  /** How often the record was redriven before. */
+  /** How many times the record has been redriven. */
   readonly redriven: number
 }
 
-/** Why a redrive or drop leaves a letter unresolved. docs/dead-letters.md explains each reason. */
+/** The reason why a redrive or drop skipped a dead letter. docs/dead-letters.md explains each reason. */
 export type DeadLetterSkipReason = SkipReason
 
-/** A letter that matches the filter but stays unresolved. */
+/** A dead letter that matched the filter but was skipped, and so was neither redriven nor dropped. */
 export interface SkippedDeadLetter {
   readonly origin: DeadLetter['origin']
   readonly reason: DeadLetterSkipReason
 }
 
-/** Selects dead letters. Without a filter, all of them. */
+/** The options for listing, redriving or dropping dead letters. Without a filter, all dead letters are selected. */
 export interface DeadLetterOptions {
   /** Only letters whose failure reason contains this text. */
   readonly reason?: string
@@ -45,7 +48,7 @@ export interface DeadLetterOptions {
   readonly dryRun?: boolean
   /** Maximum number of letters to redrive or drop per second. */
   readonly rate?: number
-  /** Called for each letter before it is redriven or dropped. If it throws, the letter stays. */
+  /** Called for each dead letter before it is redriven or dropped. If the callback throws, that letter is neither redriven nor dropped. */
   readonly onLetter?: (letter: DeadLetter) => void | Promise<void>
   /** Called for each letter that is skipped. */
   readonly onSkip?: (letter: SkippedDeadLetter) => void
@@ -56,9 +59,9 @@ export interface DeadLetterOptions {
 
 /** The totals of a list, redrive or drop. */
 export interface DeadLetterResult {
-  /** Letters that were listed, redriven or dropped. */
+  /** The number of dead letters that were listed, redriven or dropped. */
   readonly count: number
-  /** Letters that were skipped because they had been redriven three times. The same as `skipped.exhausted`. */
+  /** The number of dead letters that were skipped because they had already been redriven three times. The same as `skipped.exhausted`. */
   readonly exhausted: number
   /** The number of skipped letters for each reason. */
   readonly skipped: Readonly<Record<DeadLetterSkipReason, number>>
@@ -79,16 +82,16 @@ const KNOWN: KnownOptions<DeadLetterOptions> = {
 
 const PAGE_SIZE = 1000
 
-/** With a rate, a page holds the letters of this fraction of a second. */
+/** With the `rate` option, the page size is chosen so that about this many pages are requested per second. */
 const PAGES_PER_SECOND = 10
 
-/** After a page without progress, as while a leader indexes the keys of a large compacted partition. */
-const STALLED_PAUSE_MS = 250
+/** Backoff after a page without progress, for example while a leader indexes the keys of a large compacted partition. */
+const STALLED_BACKOFF_MS = 250
 
-/** A node retries a page through a failover before it responds. */
+/** The timeout of one page request. It is long because the node itself retries during a failover before it responds. */
 const ATTEMPT_TIMEOUT_MS = 20_000
 
-type Call = 'listDeadLetters' | 'redriveDeadLetters' | 'dropDeadLetters'
+type PageRpc = 'listDeadLetters' | 'redriveDeadLetters' | 'dropDeadLetters'
 type Page = Pick<wire.RedriveDeadLettersResponse, 'letters' | 'count' | 'nextPageToken'> & Partial<wire.RedriveDeadLettersResponse>
 
 export class DeadLetterAdmin {
@@ -98,38 +101,41 @@ export class DeadLetterAdmin {
     this.#client = client
   }
 
-  /** Counts the unresolved dead letters and calls `onLetter` for each. Changes nothing. */
+  /** Counts the dead letters that have not been redriven or dropped, and calls `onLetter` for each. Changes nothing. */
   async list(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
     return new Pager(this.#client, 'listDeadLetters', queue, { ...options, dryRun: true }).run()
   }
 
-  /** Writes dead letters to their original partitions, each once. After an interruption, another call continues with the rest. */
+  /**
+   * Writes dead letters back to their original partitions, each one only once. If the call is interrupted, calling it again continues with
+   * the remaining letters.
+   */
   async redrive(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
     return new Pager(this.#client, 'redriveDeadLetters', queue, options).run()
   }
 
-  /** Resolves dead letters without redriving them. This cannot be undone. */
+  /** Discards dead letters without redriving them. This cannot be undone. */
   async drop(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
     return new Pager(this.#client, 'dropDeadLetters', queue, options).run()
   }
 }
 
-/** One list, redrive or drop, from the first page to the last. */
+/** Runs one list, redrive or drop operation, from the first page to the last. */
 class Pager {
   readonly #client: ClusterClient
-  readonly #call: Call
+  readonly #rpc: PageRpc
   readonly #queue: QueueName
   readonly #options: DeadLetterOptions
   readonly #skipped = Object.fromEntries(SKIP_REASONS.map((reason) => [reason, 0])) as Record<SkipReason, number>
   #count = 0
-  /** When the rate allows the next page (monotonic). */
+  /** The earliest monotonic time at which the `rate` option allows the next page. */
   #nextMs = 0
   #lastReported: wire.DeadLetter | undefined
 
-  constructor(client: ClusterClient, call: Call, queue: QueueName, options: DeadLetterOptions) {
+  constructor(client: ClusterClient, call: PageRpc, queue: QueueName, options: DeadLetterOptions) {
     checkOptions(options)
     this.#client = client
-    this.#call = call
+    this.#rpc = call
     this.#queue = queue
     this.#options = options
   }
@@ -147,13 +153,16 @@ class Pager {
       }
       onProgress?.(this.#result())
       if (nextPageToken === '') break
-      if (nextPageToken === token) await pause(STALLED_PAUSE_MS, this.#client.runtime.timers, signal)
+      if (nextPageToken === token) await sleep(STALLED_BACKOFF_MS, this.#client.runtime.timers, signal)
       token = nextPageToken
     }
     return this.#result()
   }
 
-  /** A dry run comes first where the caller has to see the letters beforehand, or where an empty page should not wait for the rate. */
+  /**
+   * Processes one page of dead letters. With `onLetter`, a dry run comes first, so that the callback sees the letters before they change.
+   * With `rate`, the dry run lets an empty page skip the rate limit's delay.
+   */
   async #page(token: string, pageSize: number): Promise<Page> {
     const { dryRun = false, rate, onLetter, signal } = this.#options
     if (!dryRun && rate === undefined && onLetter === undefined) return this.#request(token, pageSize, false)
@@ -162,14 +171,17 @@ class Pager {
     if (dryRun || !preview.samePageToken) return preview
     const { clock, timers } = this.#client.runtime
     const waitMs = this.#nextMs - clock.monotonic()
-    if (preview.count > 0 && waitMs > 0) await pause(waitMs, timers, signal)
+    if (preview.count > 0 && waitMs > 0) await sleep(waitMs, timers, signal)
     const startedMs = clock.monotonic()
     const page = await this.#request(preview.samePageToken, pageSize, false)
     if (rate !== undefined) this.#nextMs = Math.max(this.#nextMs, startedMs) + (1000 * page.count) / rate
     return page
   }
 
-  /** A page can end earlier than its dry run did. The next dry run then returns some letters again. */
+  /**
+   * Passes a letter to `onLetter` unless it was already reported. Repeats occur when a page ends earlier than its dry run did, because the
+   * next dry run returns the remaining letters again.
+   */
   async #report(letter: wire.DeadLetter): Promise<void> {
     const last = this.#lastReported
     if (last?.topic === letter.topic && last.partition === letter.partition && last.offset >= letter.offset) return
@@ -196,7 +208,7 @@ class Pager {
       requestId,
     }
     try {
-      return await this.#client.call(this.#call, request, { signal, attemptTimeoutMs: ATTEMPT_TIMEOUT_MS })
+      return await this.#client.call(this.#rpc, request, { signal, attemptTimeoutMs: ATTEMPT_TIMEOUT_MS })
     } catch (error) {
       if (!TidemarkError.is(error) || error.code !== 'UNSUPPORTED') throw error
       const message =
@@ -211,7 +223,7 @@ class Pager {
 }
 
 function checkOptions(options: DeadLetterOptions): void {
-  checkKnown(options, KNOWN, 'a call for dead letters')
+  checkKnown(options, KNOWN, 'a dead-letter operation')
   const { rate, max, since } = options
   if (rate !== undefined && !(rate > 0)) throw new TidemarkError('USAGE', `rate is ${rate}, expected more than 0 letters per second`)
   if (max !== undefined && !(max >= 0 && Math.floor(max) === max))

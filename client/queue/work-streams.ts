@@ -1,32 +1,22 @@
-/** Requests of a worker to the leaders of its partitions: one stream to each node, and more where a node leads very many. */
+/** Carries a worker's requests to the partition leaders: one stream per node, or several if the node leads many partitions. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { WorkRequest, WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { RequestStream, type SentRequest } from '../request-stream.ts'
-import type { Settling } from './lease.ts'
-import type { QueuePartition } from './queue-partition.ts'
+import { RequestStream } from '../transport/request-stream.ts'
+import type { InFlightRequest } from './queue-partition.ts'
 
-/** Each partition has at most two requests under way. A node reads no more of a stream with `limits.requests_per_stream` (1,024) of them. */
+/**
+ * The maximum number of partitions that share a stream. Each partition has at most two requests in flight, and a node stops reading a
+ * stream that has `limits.requests_per_stream` (1,024) pending requests.
+ */
 const PARTITIONS_PER_STREAM = 250
 
-/** A request for one partition. */
-export interface Ask extends SentRequest {
-  readonly partition: QueuePartition
-  readonly address: string
-  readonly settlements: readonly Settling[]
-  readonly maxJobs: number
-  /** The node may wait for jobs. */
-  readonly isParked: boolean
-  /** When an answer is overdue. */
-  readonly deadlineMs: number
-}
-
 export interface WorkStreamEvents {
-  answered(ask: Ask, response: WorkResponse): void
-  lost(ask: Ask, error: TidemarkError): void
+  onResponse(request: InFlightRequest, response: WorkResponse): void
+  onLost(request: InFlightRequest, error: TidemarkError): void
 }
 
-type Stream = RequestStream<Ask, WorkRequest, WorkResponse>
+type Stream = RequestStream<InFlightRequest, WorkRequest, WorkResponse>
 
 export class WorkStreams {
   readonly #client: ClusterClient
@@ -38,17 +28,17 @@ export class WorkStreams {
     this.#events = events
   }
 
-  /** Returns the request as it was sent. */
-  send(ask: Omit<Ask, 'correlationId'>, message: Omit<WorkRequest, 'correlationId'>): Ask {
-    const key = `${ask.address} ${Math.floor(ask.partition.partition / PARTITIONS_PER_STREAM)}`
+  /** Sends a request on the stream for its node and partition. Returns the request with its correlation id added. */
+  send(request: Omit<InFlightRequest, 'correlationId'>, message: Omit<WorkRequest, 'correlationId'>): InFlightRequest {
+    const key = `${request.address} ${Math.floor(request.partition.partition / PARTITIONS_PER_STREAM)}`
     let stream = this.#streams.get(key)
     if (stream === undefined) {
-      this.#closeIdle(ask.sentMs)
-      stream = this.#open(ask.address)
+      this.#closeIdle(request.sentMs)
+      stream = this.#open(request.address)
       this.#streams.set(key, stream)
     }
     const correlationId = stream.nextId()
-    const sent = { ...ask, correlationId }
+    const sent = { ...request, correlationId }
     stream.send(sent, { ...message, correlationId })
     return sent
   }
@@ -61,20 +51,20 @@ export class WorkStreams {
   #open(address: string): Stream {
     const { clock } = this.#client.runtime
     const stream: Stream = new RequestStream(this.#client, address, (connection, events) => connection.openWork(events), {
-      answered: (ask, response) => this.#events.answered(ask, response),
-      lost: (asks, error) => {
-        for (const ask of asks) this.#events.lost(ask, error)
+      onResponse: (request, response) => this.#events.onResponse(request, response),
+      onLost: (requests, error) => {
+        for (const request of requests) this.#events.onLost(request, error)
       },
-      nextLookMs: () => Math.min(...[...stream.unanswered.values()].map(({ deadlineMs }) => deadlineMs)) - clock.monotonic(),
-      look: () => {
+      nextCheckMs: () => Math.min(...[...stream.pendingRequests.values()].map(({ deadlineMs }) => deadlineMs)) - clock.monotonic(),
+      checkTimeouts: () => {
         const nowMs = clock.monotonic()
-        if (stream.unanswered.values().some(({ deadlineMs }) => deadlineMs <= nowMs)) stream.timeOut()
+        if (stream.pendingRequests.values().some(({ deadlineMs }) => deadlineMs <= nowMs)) stream.timeOut()
       },
     })
     return stream
   }
 
-  /** A node that was asked for nothing for long leads none of the partitions. */
+  /** Closes streams that have long been unused: their nodes no longer lead any of the partitions. */
   #closeIdle(nowMs: number): void {
     for (const [key, stream] of this.#streams) {
       if (!stream.isIdle(nowMs)) continue

@@ -9,7 +9,7 @@ import { type Rates, ratesOf } from '../api/rates.ts'
 import { isDeadLetterTopic, recentDeadLetters } from '../api/recent-dead-letters.ts'
 import { loadSession, type Session } from '../api/session.ts'
 import { shared } from '../api/shared.ts'
-import { troubleOf } from '../api/topics.ts'
+import { replicaProblemOf } from '../api/topics.ts'
 import { type Loaded, useLoaded } from '../api/use-loaded.ts'
 import { Chart } from '../parts/chart.tsx'
 import { bytes, count, plural, rate } from '../parts/format.ts'
@@ -29,7 +29,10 @@ function allTopics() {
   return shared('topics', async () => (await call('Cluster', 'describeTopics', { all: true })).topics)
 }
 
-/** Only an ACL for all names allows the name `*`. The response also sets the clock of `clusterNow`. */
+/**
+ * Loads the user's permissions on all topics and groups, by querying the name `*`, which only a wildcard ACL grants access to. As a side
+ * effect, the response sets the clock that `clusterNow` reads.
+ */
 function wildcardSession(): Promise<Session> {
   return loadSession({ topic: '*', group: '*' })
 }
@@ -38,7 +41,7 @@ async function loadCluster(signal: AbortSignal) {
   const [nodes, health, topics, { allowed }] = await Promise.all([nodesOf(), healthOfAll(signal), allTopics(), wildcardSession()])
   const partitions = topics.flatMap((topic) => topic.partitions)
   const topicCount = topics.filter(({ internal }) => !internal).length
-  return { nodes, health, allowed, topicCount, partitionCount: partitions.length, partitionTrouble: troubleOf(partitions) }
+  return { nodes, health, allowed, topicCount, partitionCount: partitions.length, partitionTrouble: replicaProblemOf(partitions) }
 }
 
 async function loadDeadLetters(signal: AbortSignal): Promise<ReadonlyMap<string, number>> {
@@ -81,7 +84,10 @@ const HIDDEN = [
   ['group', 'other groups, queues and webhooks'],
 ] as const
 
-/** Each check loads on its own, so that one that fails or is slow does not hide the findings of the others. */
+/**
+ * The health summary of the overview. Each check loads its data independently, so that a slow or failed check does not hide the problems
+ * that the others find.
+ */
 function Health({ cluster, groups, queues }: HealthProps) {
   const webhooks = useLoaded((signal) => call('Push', 'listSubscriptions', {}, { signal }), [], 10_000)
   const deadLetters = useLoaded(loadDeadLetters, [], 10_000)
@@ -155,7 +161,7 @@ function Truncation({ total, page }: { readonly total: number; readonly page: 'g
   )
 }
 
-/** A column with the last hour of each. */
+/** Returns a table column with a sparkline of the last hour's lag, for each consumer group or queue in `readers`. */
 function useHistory(readers: readonly Reader[]): Column<Reader> {
   const { value } = useLoaded((signal) => lagsOf(readers, signal), [readers], 30_000)
   const placeOf = ({ group, topic }: Reader): number => readers.findIndex((one) => one.group === group && one.topic === topic)

@@ -18,7 +18,7 @@ import { MIN_ISR_KEY, needsImplicitMinIsr, USUAL_MIN_ISR } from './topic-default
 
 type Texts = Readonly<Record<string, string>>
 
-/** Maximum characters of a value. It bounds the size of the metadata. */
+/** Maximum length of a setting's value, in characters. It bounds the size of the metadata. */
 export const CONFIG_TEXT_MAX_LENGTH = 256
 
 /** Maximum characters of a list of throttled replicas: the longest string that Kafka's protocol can carry. */
@@ -31,29 +31,29 @@ export function alterConfigs(image: MetadataImage, request: AlterConfigsRequest)
       noun,
       request.resources.flatMap(({ resource }) => (resource?.scope === scope ? [resource.name] : [])),
     )
-  const refuseRepeated = { topic: checkerOf('topic', 'topic'), group: checkerOf('group', 'group'), cluster: checkerOf('cluster', 'node') }
-  const alter = (wanted: AlterConfig): MetadataRecord[] => {
-    if (wanted.resource === undefined) throw new TidemarkError('INVALID_REQUEST', 'the change does not say whose settings to change')
-    const { scope, name } = wanted.resource
+  const checkUnique = { topic: checkerOf('topic', 'topic'), group: checkerOf('group', 'group'), cluster: checkerOf('cluster', 'node') }
+  const alter = (entry: AlterConfig): MetadataRecord[] => {
+    if (entry.resource === undefined) throw new TidemarkError('INVALID_REQUEST', 'the settings change does not name a resource')
+    const { scope, name } = entry.resource
     if (scope === undefined || scope === 'node')
       throw new TidemarkError(
         'INVALID_REQUEST',
-        'only settings of topics, groups and the cluster can be changed at run time; those of a node are in its configuration file, environment or flags',
+        "only the settings of topics, groups and the cluster can be changed at run time; a node's settings come from its configuration file, environment or flags",
       )
-    refuseRepeated[scope](name)
-    const both = wanted.reset.find((key) => Object.hasOwn(wanted.set, key))
+    checkUnique[scope](name)
+    const both = entry.reset.find((key) => Object.hasOwn(entry.set, key))
     if (both !== undefined) throw new TidemarkError('INVALID_REQUEST', `${both} is both set and reset`)
-    if (scope === 'topic') return alterTopicConfig(image, existingTopic(image, name, request.asOfVersion), wanted)
-    checkLengths(wanted.set)
-    return scope === 'group' ? alterGroupConfig(image, wanted) : alterNodeConfig(image, name, wanted, request.asOfVersion)
+    if (scope === 'topic') return alterTopicConfig(image, existingTopic(image, name, request.asOfVersion), entry)
+    checkLengths(entry.set)
+    return scope === 'group' ? alterGroupConfig(image, entry) : alterNodeConfig(image, name, entry, request.asOfVersion)
   }
-  const resources = request.resources.map((wanted) =>
+  const resources = request.resources.map((entry) =>
     decideEntry<AlterConfigResult>(
       () => {
-        records.push(...alter(wanted))
-        return { resource: wanted.resource, error: undefined }
+        records.push(...alter(entry))
+        return { resource: entry.resource, error: undefined }
       },
-      (error) => ({ resource: wanted.resource, error }),
+      (error) => ({ resource: entry.resource, error }),
     ),
   )
   return { records: request.validateOnly ? [] : withRequiredLevel(image, withMinIsrEffects(image, records)), response: { resources } }
@@ -66,7 +66,10 @@ export function checkNewSettings(image: MetadataImage, texts: Texts): void {
   checkSettingsSupported(image, texts)
 }
 
-/** Older nodes refuse all writes to a partition with fewer replicas than `min.insync.replicas`. Throws `UPGRADE_REQUIRED` if there is one. */
+/**
+ * Throws `UPGRADE_REQUIRED` if `min.insync.replicas` exceeds the replication factor while the cluster has an older node. Such a node would
+ * reject all writes to the partition.
+ */
 export function checkMinIsrSupported(image: MetadataImage, texts: Texts, replicas: number): void {
   if (Number(texts[MIN_ISR_KEY]) > replicas) checkAllNodesSupport(image, 'capped-min-isr')
 }
@@ -82,7 +85,7 @@ function checkLengths(texts: Texts): void {
   }
 }
 
-/** Sets how many replicas must be in sync. Internal topics are allowed. */
+/** Returns the records that set a topic's `min.insync.replicas` and update its partitions to match. Also works for internal topics. */
 export function setMinIsr(image: MetadataImage, topic: TopicMetadata, minIsr: number): MetadataRecord[] {
   const after = { ...topic, config: { ...topic.config, minInsyncReplicas: minIsr } }
   return [configRecord(topic.topicId, MIN_ISR_KEY, String(minIsr)), ...followMinIsr(image, topic, after)]
@@ -99,40 +102,43 @@ function alterTopicConfig(image: MetadataImage, topic: TopicMetadata, { set, res
   const resetRecord = (key: string): MetadataRecord =>
     key === MIN_ISR_KEY && needsImplicitMinIsr(topic) ? implicitMinIsrRecord(topicId) : configRecord(topicId, key, undefined)
   return [
-    // Also recorded for settings that were not set: an earlier request to set one comes too late from here on.
+    // Record the reset even if the setting was not set. That advances the topic's version, so an older request to set it is rejected.
     ...[...new Set(reset)].map(resetRecord),
     ...Object.entries(set).map(([key, value]) => configRecord(topicId, key, value)),
   ]
 }
 
-/** Groups with settings of their own. */
+/** Maximum number of groups with their own settings. */
 const GROUPS_MAX = 100_000
 
-/** A group need not exist: its settings count from its first member on. */
-function alterGroupConfig(image: MetadataImage, wanted: AlterConfig): MetadataRecord[] {
+/** Returns the records that change a group's settings. The group need not exist: the settings take effect when its first member joins. */
+function alterGroupConfig(image: MetadataImage, entry: AlterConfig): MetadataRecord[] {
   const { groupConfigs } = image
-  const group = wanted.resource?.name ?? ''
+  const group = entry.resource?.name ?? ''
   validateGroupId(group)
   const before = groupConfigs.get(group)
   if (before === undefined && groupConfigs.size >= GROUPS_MAX)
-    throw new TidemarkError('LIMIT_EXCEEDED', `${GROUPS_MAX} groups have settings of their own, no more are allowed`)
-  parseGroupConfig(changed(before ?? {}, wanted))
-  if (Object.keys(wanted.set).some(isConsumerSetting)) checkAllNodesSupport(image, 'consumer-group-settings')
+    throw new TidemarkError('LIMIT_EXCEEDED', `at most ${GROUPS_MAX} groups can have their own settings`)
+  parseGroupConfig(changed(before ?? {}, entry))
+  if (Object.keys(entry.set).some(isConsumerSetting)) checkAllNodesSupport(image, 'consumer-group-settings')
   const record = (key: string, value: string | undefined): MetadataRecord => ({
     record: { $case: 'groupConfig', value: { group, key, value } },
   })
   return [
-    ...wanted.reset.filter((key) => Object.hasOwn(before ?? {}, key)).map((key) => record(key, undefined)),
-    ...Object.entries(wanted.set).map(([key, value]) => record(key, value)),
+    ...entry.reset.filter((key) => Object.hasOwn(before ?? {}, key)).map((key) => record(key, undefined)),
+    ...Object.entries(entry.set).map(([key, value]) => record(key, value)),
   ]
 }
 
-/** Settings as they are after the change. */
+/** Returns the settings with the change applied. */
 function changed(before: Texts, { set, reset }: AlterConfig): Record<string, string> {
   return { ...Object.fromEntries(Object.entries(before).filter(([key]) => !reset.includes(key))), ...set }
 }
 
-/** Adds the partition changes for every topic whose effective `min.insync.replicas` the records change, directly or through the default. */
+/**
+ * Appends partition updates to `records` for every topic whose effective `min.insync.replicas` they change, either directly or through the
+ * cluster-wide default.
+ */
 function withMinIsrEffects(image: MetadataImage, records: MetadataRecord[]): MetadataRecord[] {
   const changesMinIsr = (kind: 'topicConfig' | 'nodeConfig'): boolean =>
     records.some(({ record }) => record?.$case === kind && record.value.key === MIN_ISR_KEY)
@@ -143,8 +149,12 @@ function withMinIsrEffects(image: MetadataImage, records: MetadataRecord[]): Met
 }
 
 /**
- * A snapshot from an older node turns an implicit minimum into the topic's own, so after a rolling upgrade nodes can disagree about which
- * it is. That matters once a cluster-wide default exists. These records make every node adopt the controller's view.
+ * Returns records that restate, for each topic with the standard `min.insync.replicas`, whether that value is a default or was set
+ * explicitly.
+ *
+ * A snapshot from an older node turns the default into an explicit setting, so nodes can disagree after a rolling upgrade. The difference
+ * matters once a cluster-wide default is set, because that overrides only the default. These records make every node agree with the
+ * controller.
  */
 function restateUsualMinIsr({ topics, clusterConfigs }: MetadataImage): MetadataRecord[] {
   if (Object.hasOwn(clusterConfigs, MIN_ISR_KEY)) return []
@@ -155,9 +165,12 @@ function restateUsualMinIsr({ topics, clusterConfigs }: MetadataImage): Metadata
   })
 }
 
-/** Changes what depends on the minimum: which replicas are eligible to lead, and whether a move can end. */
+/**
+ * Updates the partition state that depends on `min.insync.replicas`: the eligible leader replicas (ELR), and whether a reassignment can
+ * complete.
+ */
 function followMinIsr(image: MetadataImage, before: TopicMetadata, after: TopicMetadata): MetadataRecord[] {
   if (before.config.minInsyncReplicas === after.config.minInsyncReplicas) return []
   const nodes = nodeStates(image)
-  return after.partitions.flatMap((_, number) => changePartition(after, number, { isNoted: true }, nodes) ?? [])
+  return after.partitions.flatMap((_, number) => changePartition(after, number, { forceRecord: true }, nodes) ?? [])
 }

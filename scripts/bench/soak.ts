@@ -12,9 +12,9 @@
 import './steady-heap.ts'
 import { Session } from 'node:inspector/promises'
 import { connect } from '../../client/index.ts'
-import { ClusterProcess } from '../cluster-process.ts'
+import { ClusterProcess } from '../../test/support/cluster-process.ts'
 import { flagsOf, refuse } from '../flags.ts'
-import type { NodeProcess } from '../node-process.ts'
+import type { NodeProcess } from '../../test/support/node-process.ts'
 import { inDirectory, median } from './harness.ts'
 import { heapKib, INSPECTED } from './heap.ts'
 import { beginReport, markdown } from './report.ts'
@@ -24,7 +24,7 @@ const WINDOWS = 3
 const WARM_UP_WINDOWS = 1
 const GROWTH_BYTES_MAX = 100
 
-/** The tail cache is small, so that it is full after the warm-up. */
+/** The environment of the nodes. The tail cache is small, so that it fills during the warm-up and its growth does not look like a leak. */
 const SETTINGS = {
   NODE_OPTIONS: `${INSPECTED.NODE_OPTIONS} --import=${import.meta.resolve('./steady-heap.ts')}`,
   TIDEMARK_LOG_LEVEL: 'warn',
@@ -32,7 +32,7 @@ const SETTINGS = {
   TIDEMARK_PUSH_ALLOW: '127.0.0.1',
 }
 
-/** Bytes retained per event. `followers`: the one that retains more. */
+/** Bytes retained per event. `followers` is the maximum of the two followers. */
 interface Growth {
   readonly leader: number
   readonly followers: number

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { parseOffsetRange } from '../../cli/consume-offset.ts'
+import { parseOffsetRange } from '../../cli/records/consume-offset.ts'
 
 const NOW_MS = 1_800_000_000_000
 const DAY = Date.parse('2026-11-20')
@@ -62,7 +62,7 @@ describe('an offset range', () => {
     '+5:+2',
     '-2:-5',
     '@-1h:-2h',
-  ])('%j is refused, naming it', (text) => {
+  ])('%j is rejected with an error that quotes it', (text) => {
     expect(() => range(text)).toThrow(expect.objectContaining({ code: 'USAGE', message: expect.stringContaining(text.replace(/^@-/, '')) }))
   })
 })

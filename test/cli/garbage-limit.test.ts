@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest'
-import { limitGarbage } from '../../cli/garbage-limit.ts'
+import { limitGarbage } from '../../cli/node/garbage-limit.ts'
 
 const MIB = 1024 * 1024
 
-/** For each sample of resident and buffer MiB, whether a collection is forced. */
+/** Returns, for each sample of resident memory and buffer memory (both in MiB), whether it forces a garbage collection. */
 function collections(samples: readonly (readonly [resident: number, buffers: number])[]): boolean[] {
   let check = (): void => {}
   let [current, isCollected] = [samples[0], false]
@@ -27,6 +27,6 @@ it('collects only in a large process, and only after buffers have grown', () => 
   expect(collections([[400, 300], ...buffers])).toEqual([false, true, false, false, true, false])
 })
 
-it('allows more growth where much is live, so that a large cache causes no constant collections', () => {
+it('allows more growth when much memory is live, so that a large cache does not cause constant collections', () => {
   expect(collections([4000, 4000, 4900, 5100].map((mib) => [6000, mib] as const))).toEqual([true, false, false, true])
 })

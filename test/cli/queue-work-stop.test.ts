@@ -51,7 +51,7 @@ it.each([
 ] as const)('a forced stop by %s ends the command and its children, even if they ignore SIGTERM', async (signal, code) => {
   await queueOf(signal, 1)
   const worker = await startWorker(signal, 'trap "" TERM; sleep 300 & echo started; wait')
-  // Standard output closes only when the command and its child have exited too.
+  // The worker's standard output closes only when the job command and its child process have also exited, so this waits for them too.
   const result = finished(worker)
   worker.kill(signal)
   const repeat = signal === 'SIGTERM' ? setInterval(() => worker.kill(signal), 300) : undefined
@@ -61,7 +61,7 @@ it.each([
 it.each([
   [2, 8],
   [21, 4],
-])('-n %i with -c %i runs exactly that many jobs, and uses no attempt of the others', async (count, concurrency) => {
+])('-n %i with -c %i runs exactly that many jobs, and does not use up an attempt of any other job', async (count, concurrency) => {
   const topic = `limited-${count}`
   const tm = await queueOf(topic, 40, 3)
   const { code, stdout } = await cli(['queue', 'work', topic, '-g', 'g', '-n', `${count}`, '-c', `${concurrency}`, '--', 'cat'])

@@ -5,15 +5,18 @@ import { clusterOf } from './fixtures.ts'
 const NOW = 1_800_000_000_000
 const DAY_MS = 86_400_000
 
-/** The time by nodes whose clocks are so many days ahead; undefined: it has not said. */
+/**
+ * Computes the cluster time for nodes whose clocks are ahead by the given numbers of days. An undefined entry is a node that has not
+ * reported its time.
+ */
 function timeBy(days: readonly (number | undefined)[]) {
   const clocks = new NodeClocks({ monotonic: () => 5000 })
-  days.forEach((ahead, index) => clocks.heard(index + 1, ahead === undefined ? undefined : NOW + ahead * DAY_MS))
+  days.forEach((ahead, index) => clocks.recordClock(index + 1, ahead === undefined ? undefined : NOW + ahead * DAY_MS))
   const time = clocks.time(clusterOf(days.length))
   return time && [(time.atLeastMs - NOW) / DAY_MS, (time.atMostMs - NOW) / DAY_MS, time.clockCount]
 }
 
-describe('the time of the cluster', () => {
+describe('cluster time', () => {
   it.each([
     ['one clock alone is all there is', [3], [3, 3, 1]],
     ['one of three is ahead', [8, 0, 0], [0, 0, 3]],
@@ -28,7 +31,7 @@ describe('the time of the cluster', () => {
     expect(timeBy(days)).toEqual(expected)
   })
 
-  it('goes on with a node that has fallen silent, and not with one that was removed', () => {
+  it('still counts the clock of a silent node, but not that of a removed node', () => {
     let monotonic = 0
     const clocks = new NodeClocks({ monotonic: () => monotonic })
     for (const [nodeId, clockMs] of [
@@ -36,9 +39,9 @@ describe('the time of the cluster', () => {
       [2, NOW],
       [3, NOW],
     ] as const)
-      clocks.heard(nodeId, clockMs)
+      clocks.recordClock(nodeId, clockMs)
     monotonic = DAY_MS
-    clocks.heard(1, NOW + 9 * DAY_MS)
+    clocks.recordClock(1, NOW + 9 * DAY_MS)
     expect(clocks.time(clusterOf(3))).toEqual({ atLeastMs: NOW + DAY_MS, atMostMs: NOW + DAY_MS, clockCount: 3 })
     expect(clocks.time(clusterOf(1))).toMatchObject({ atLeastMs: NOW + 9 * DAY_MS, clockCount: 1 })
   })

@@ -13,17 +13,17 @@ function start(lastLeaderId = -1) {
 }
 
 describe('sessions', () => {
-  it('end when a node was silent for their length, and begin anew with every word', () => {
+  it('expire after the session timeout, and are renewed by every heartbeat', () => {
     const { image, sessions, at } = start()
     at(900)
-    sessions.heard(1, 2, 5)
+    sessions.renew(1, 2, 5)
     at(1001)
     expect(sessions.expired(image)).toEqual([2, 3])
     at(1901)
     expect(sessions.expired(image)).toEqual([1, 2, 3])
   })
 
-  it('are whole with a new active controller, and half for the one before', () => {
+  it('restart in full under a new active controller, and at half length for the previous controller', () => {
     const { image, sessions, at } = start(2)
     at(501)
     expect(sessions.expired(image)).toEqual([2])
@@ -31,11 +31,11 @@ describe('sessions', () => {
     expect(sessions.expired(image)).toEqual([2])
   })
 
-  it('know who has applied what', () => {
+  it('track the metadata version that each node has applied', () => {
     const { image, sessions } = start()
-    sessions.heard(1, 2, 10)
-    sessions.heard(2, 3, 9)
-    sessions.heard(3, 4, 12)
+    sessions.renew(1, 2, 10)
+    sessions.renew(2, 3, 9)
+    sessions.renew(3, 4, 12)
     expect([9, 10, 12].map((version) => sessions.othersReached(image, 3, version))).toEqual([true, false, false])
     expect(sessions.othersReached(image, 2, 10)).toBe(true)
   })

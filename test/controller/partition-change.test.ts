@@ -1,7 +1,10 @@
-/** Tables of how epochs and the ELR follow a change, after the cases of Kafka's PartitionChangeBuilderTest. */
+/**
+ * Table tests for the epochs and the eligible leader replicas (ELR) after a partition change, based on the cases of Kafka's
+ * PartitionChangeBuilderTest.
+ */
 import { describe, expect, it } from 'vitest'
 import type { PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
-import { changePartition, type WantedChange } from '../../controller/metadata/partition-change.ts'
+import { changePartition, type PartitionUpdate } from '../../controller/metadata/partition-change.ts'
 import { parseTopicConfig } from '../../protocol/topic-config.ts'
 import { idOf } from './fixtures.ts'
 
@@ -24,9 +27,9 @@ interface Nodes {
   readonly full?: readonly number[]
 }
 
-/** The partition after the change; as it was when there is nothing to record. */
+/** Returns the partition after the change, or unchanged if the change produces no record. */
 function change(
-  wanted: WantedChange,
+  wanted: PartitionUpdate,
   before: Partial<PartitionMetadata> = {},
   minIsr = 2,
   { fenced = [], retiring = [], full = [] }: Nodes = {},
@@ -51,7 +54,7 @@ function change(
 }
 
 describe('epochs', () => {
-  const cases: readonly (readonly [string, WantedChange, Partial<PartitionMetadata>, Nodes, leader: number, partition: number])[] = [
+  const cases: readonly (readonly [string, PartitionUpdate, Partial<PartitionMetadata>, Nodes, leader: number, partition: number])[] = [
     ['nothing changes', {}, {}, {}, 0, 0],
     ['the ISR shrinks', { isr: [1, 2] }, {}, {}, 0, 1],
     ['the ISR grows', { isr: [1, 2, 3] }, { isr: [1, 2] }, {}, 0, 1],
@@ -73,7 +76,7 @@ describe('epochs', () => {
 })
 
 describe('eligible replicas', () => {
-  const cases: readonly (readonly [string, WantedChange, Partial<PartitionMetadata>, number, Nodes, isr: number[], elr: number[]])[] = [
+  const cases: readonly (readonly [string, PartitionUpdate, Partial<PartitionMetadata>, number, Nodes, isr: number[], elr: number[]])[] = [
     ['ISR shrinks to the minimum', { isr: [1, 2] }, {}, 2, {}, [1, 2], []],
     ['ISR shrinks below the minimum', { isr: [1] }, { isr: [1, 2] }, 2, {}, [1], [2]],
     ['ISR shrinks in one step from above the minimum to below', { isr: [1] }, {}, 3, {}, [1], [2, 3]],
@@ -94,9 +97,17 @@ describe('eligible replicas', () => {
       [2],
       [],
     ],
-    ['the minimum changes to what is in sync', { isNoted: true }, { isr: [1, 2], elr: [3] }, 2, {}, [1, 2], []],
-    ['the minimum changes to more than is in sync', { isNoted: true }, { isr: [1], elr: [2] }, 2, {}, [1], [2]],
-    ['the minimum changes and nobody is in sync', { isNoted: true }, { isr: [], elr: [2], leader: -1 }, 2, { fenced: [1, 2, 3] }, [], [2]],
+    ['the minimum changes to what is in sync', { forceRecord: true }, { isr: [1, 2], elr: [3] }, 2, {}, [1, 2], []],
+    ['the minimum changes to more than is in sync', { forceRecord: true }, { isr: [1], elr: [2] }, 2, {}, [1], [2]],
+    [
+      'the minimum changes and nobody is in sync',
+      { forceRecord: true },
+      { isr: [], elr: [2], leader: -1 },
+      2,
+      { fenced: [1, 2, 3] },
+      [],
+      [2],
+    ],
     ['a replica in sync retires', {}, {}, 3, { retiring: [2] }, [1, 3], [2]],
     ['all in sync retire', {}, { isr: [1, 2] }, 2, { retiring: [1, 2] }, [1, 2], []],
   ]
@@ -107,7 +118,7 @@ describe('eligible replicas', () => {
 })
 
 describe('a leader whose disk is full', () => {
-  const cases: readonly (readonly [string, WantedChange, Partial<PartitionMetadata>, Nodes, leader: number])[] = [
+  const cases: readonly (readonly [string, PartitionUpdate, Partial<PartitionMetadata>, Nodes, leader: number])[] = [
     ['gives way to the first in sync that has room', {}, {}, { full: [1, 2] }, 3],
     ['stays where nobody in sync has room', {}, { leader: 2 }, { full: [1, 2, 3] }, 2],
     ['stays where nobody else is in sync', {}, { isr: [1] }, { full: [1] }, 1],
@@ -122,7 +133,7 @@ describe('a leader whose disk is full', () => {
 })
 
 describe('the last known leader', () => {
-  it('is known while nobody leads, and is who leads uncleanly if it can', () => {
+  it('is set while the partition is leaderless, and is preferred in an unclean election', () => {
     const gone = change({ isr: [] }, { isr: [2], leader: 2 }, 1, { fenced: [1, 2, 3] })
     expect(gone).toMatchObject({ leader: -1, lastKnownLeader: 2 })
     const lost = { isr: [], elr: [], leader: -1, lastKnownLeader: 2 }
@@ -130,13 +141,13 @@ describe('the last known leader', () => {
     expect(change({ election: 'unclean' }, lost, 2, { fenced: [2] })).toMatchObject({ leader: 1, isr: [1] })
   })
 
-  it('stays while everyone comes and goes', () => {
+  it('is kept while all replicas are fenced', () => {
     expect(change({}, { isr: [], elr: [3], leader: -1, lastKnownLeader: 2 }, 2, { fenced: [2, 3] })).toMatchObject({ lastKnownLeader: 2 })
   })
 })
 
-describe('a move', () => {
-  it('does not end while nobody in sync could lead then: who leads goes on', () => {
+describe('a reassignment', () => {
+  it('does not complete while no remaining in-sync replica could lead, and keeps the current leader', () => {
     const before = { replicas: [2, 1, 3], isr: [3, 2], leader: 3, removingReplicas: [3] }
     const retiring = change({ isr: [2, 3] }, before, 1, { retiring: [2, 3] })
     expect(retiring).toMatchObject({ leader: 3, leaderEpoch: 100, isr: [2, 3], removingReplicas: [3] })

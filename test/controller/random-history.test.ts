@@ -1,8 +1,8 @@
 /**
- * Whatever happens to a cluster: after every batch leaders, ISR and ELR are in order, and whoever may lead has everything that was
- * committed. Beside the image runs a model of the logs: how many records each replica has.
+ * Random sequences of cluster events. After every metadata batch, the leaders, the ISR and the eligible leader replicas (ELR) must be
+ * consistent, and every replica that may lead must have all committed records. A model tracks the record count of each replica.
  */
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { alterNodes } from '../../controller/metadata/alter-nodes.ts'
 import { alterConfigs } from '../../controller/metadata/configs.ts'
@@ -11,7 +11,7 @@ import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } fr
 import { alterPartitions } from '../../controller/metadata/alter-partitions.ts'
 import { distrustReplicas } from '../../controller/metadata/distrust-replicas.ts'
 import { electLeaders } from '../../controller/metadata/elections.ts'
-import { isMoving, minInsyncOf } from '../../controller/metadata/lookup.ts'
+import { isReassigning, minInsyncOf } from '../../controller/metadata/lookup.ts'
 import { fenceNodes } from '../../controller/metadata/node-states.ts'
 import { heartbeat, registerNode } from '../../controller/metadata/nodes.ts'
 import { reassign } from '../../controller/metadata/reassign.ts'
@@ -74,11 +74,11 @@ class World {
   readonly #nodeCount: number
   #disks = 0
   #isDistrusting = false
-  /** Partitions of which nobody has everything any more. */
+  /** Partitions for which no replica has all committed records. */
   readonly #lost = new Set<number>()
-  /** Records that were acknowledged, by partition. */
+  /** The number of acknowledged records, by partition. */
   readonly #committed = Array<number>(PARTITIONS).fill(0)
-  /** Records of each replica, by partition and node. */
+  /** The number of records that each replica has, by partition and node. */
   readonly #lengths = Array.from({ length: PARTITIONS }, () => new Map<number, number>())
 
   constructor(nodeCount: number, configs: Record<string, string>) {
@@ -100,7 +100,7 @@ class World {
     return this.image.nodes.get(nodeId)
   }
 
-  /** One batch, or none when there is nothing to record or the request is refused. */
+  /** Commits one batch, unless there are no records or the request is rejected. */
   commit(decide: () => readonly MetadataRecord[]): void {
     let records: readonly MetadataRecord[]
     try {
@@ -164,7 +164,7 @@ class World {
     this.commit(() => fillNodes(this.image, filling).records)
   }
 
-  /** Every replica alive catches up, and the leader says so. */
+  /** Lets every live replica catch up, and sends the leader's request to add it to the ISR. */
   catchUp(): void {
     for (let number = 0; number < PARTITIONS; number++) this.#changeIsr(number, [...this.partition(number).replicas], false)
   }
@@ -179,17 +179,17 @@ class World {
     const mayLose = !isClean && this.topic.config.durability !== 'fsync'
     const lengths = this.#lengths.map((replicas) => replicas.get(nodeId) ?? 0)
     const complete = this.topic.partitions.map(({ isr, elr }) => [...isr, ...elr])
-    // The disk is as it is before anybody is told.
+    // The disk changes before the controller is notified.
     for (const [number, replicas] of this.#lengths.entries()) {
       const isLast = complete[number]?.every((id) => id === nodeId) ?? false
-      // Who is the last to have anything is kept, whatever is left of it; what it lost is lost.
+      // If the node has the only replica in the ISR or ELR, the controller keeps that replica even if it has lost records.
       if (disk === 'wiped' || (mayLose && !isLast)) replicas.set(nodeId, 0)
       else if (disk === 'older') replicas.set(nodeId, Math.floor((replicas.get(nodeId) ?? 0) / 2))
-      // Only an operator can say that this shall do.
+      // Only an operator can accept this data loss.
       if (disk === 'older' && isLast && before !== undefined) this.#lost.add(number)
     }
     this.commit(() => registerNode(this.image, request, () => false).records)
-    // Refused: the old disk is put back.
+    // The registration was rejected, so restore the old disk.
     if (this.image.version === version) for (const [number, replicas] of this.#lengths.entries()) replicas.set(nodeId, lengths[number] ?? 0)
   }
 
@@ -210,7 +210,7 @@ class World {
     this.commit(() => alterPartitions(this.image, { clusterId: '', nodeId: leader, nodeEpoch, partitions: [change] }).records)
   }
 
-  /** A copy turns out to be worth nothing; unless nobody else alive has everything, it begins anew. */
+  /** Reports a replica as corrupt. The replica is rebuilt, unless no other live replica has all committed records. */
   #damage({ node: replicaId, partition: number, isFoundByLeader }: Extract<Step, { what: 'damage' }>): void {
     const { leader, leaderEpoch, isr, elr, replicas } = this.partition(number)
     const senderId = isFoundByLeader ? leader : replicaId
@@ -234,7 +234,10 @@ class World {
     if (!isRefused) invariant(!after.isr.includes(replicaId) && !after.elr.includes(replicaId), 'nobody counts on it any more')
   }
 
-  /** A record is committed once all in sync have it, if they are enough; the others do not get it. */
+  /**
+   * Commits one record to all replicas in the ISR, unless the partition has no leader or the ISR is below the minimum. Other replicas do
+   * not receive it.
+   */
   #write(number: number): void {
     const { leader, isr, replicas } = this.partition(number)
     if (leader < 0 || isr.length < minInsyncOf(this.topic.config, replicas.length)) return
@@ -244,7 +247,7 @@ class World {
 
   #electUnclean(): void {
     const offline = this.topic.partitions.map(({ leader }) => leader < 0)
-    // What the new leader lacks is lost: the operator said so.
+    // The operator accepts the loss of records that the new leader lacks.
     const decision = electLeaders(this.image, { type: 'unclean', topics: [] })
     for (const { partition: number, leader } of decision.response.partitions) {
       expect(offline[number]).toBe(true)
@@ -278,13 +281,13 @@ class World {
     const mustStartAnew = leader !== before.leader || gone.length > 0 || this.#isDistrusting
     invariant(leaderEpoch - before.leaderEpoch === (mustStartAnew ? 1 : 0), 'another leader or a replica less is another leader epoch')
     if (gone.some((id) => before.isr.includes(id))) invariant(isEnough, 'no move ends with too few in sync')
-    // A copy that is not a replica any more is deleted.
+    // The log of a removed replica is deleted.
     for (const id of gone) this.#lengths[number]?.delete(id)
   }
 }
 
-describe('a cluster to which anything happens', () => {
-  it('lets nobody lead who lacks committed records, and ends every move once all are back (rules 2, 3, 4, 9, 10, 13, 14)', () => {
+describe('a cluster under random events', () => {
+  it('never elects a replica that lacks committed records, and completes every reassignment once all nodes are back (rules 2, 3, 4, 9, 10, 13, 14)', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 5 }),
@@ -312,7 +315,7 @@ describe('a cluster to which anything happens', () => {
     }
     for (const state of world.topic.partitions) {
       expect(state.leader, 'the preferred leader leads').toBe(state.replicas[0])
-      expect(isMoving(state), 'every move has ended').toBe(false)
+      expect(isReassigning(state), 'every move has ended').toBe(false)
       expect(state.isr).toHaveLength(state.replicas.length)
     }
   }

@@ -1,8 +1,11 @@
-/** A quorum's store at work in a process of its own, whose calls to the kernel somebody writes down: what is acknowledged it notes in a file, so that it stands between them. */
+/**
+ * Runs a workload on a quorum store (a controller's Raft storage) in a child process, under strace. After each acknowledged save, the
+ * expected state is written to a file, so that it appears in the trace in order with the store's system calls.
+ */
 import { openSync, writeSync } from 'node:fs'
 import { openLevelRaftStore } from '../../controller/level-raft-store.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'
-import { streamOf } from '../../scripts/random.ts'
+import { streamOf } from '../support/random.ts'
 import { QuorumAtWork } from './quorum-at-work.ts'
 
 const [path, notes, seed, sessions, steps] = process.argv.slice(2) as [string, string, string, string, string]

@@ -1,6 +1,7 @@
 /**
- * What a power cut may leave of a quorum's store, LevelDB's own files included: its calls to the kernel are repeated on files in memory, and after each the power may
- * go. Every image is put on a real disk and opened as a node does.
+ * Checks the disk states (crash images) that a power loss can leave in a controller's Raft store, including LevelDB's own files. The
+ * store's system calls are replayed on in-memory files, with a simulated power loss after each call. Every image is copied to a real file
+ * system and opened as a node would open it.
  */
 import { existsSync } from 'node:fs'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
@@ -10,7 +11,7 @@ import { openLevelRaftStore } from '../../controller/level-raft-store.ts'
 import { allOf } from '../../log/data-dir-files.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'
-import { type Chance, streamOf } from '../../scripts/random.ts'
+import { type Chance, streamOf } from '../support/random.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { entryOf, stateOf } from '../conformance/raft-store.ts'
 import { readWhole } from '../log/support.ts'
@@ -19,47 +20,49 @@ import type { Call } from './level-trace.ts'
 import { NOTHING_SAVED, textOf } from './quorum-at-work.ts'
 
 export interface LevelRun {
-  /** Calls after which the power may go. */
+  /** Number of points in the trace at which a crash was simulated. */
   readonly moments: number
-  /** Different states of the disk that were opened. */
+  /** Number of distinct disk states that were opened. */
   readonly images: number
-  /** Of these, how many had what was under way as a whole; the others had nothing of it. */
+  /** Number of disk states from which the store recovered the save that was in progress at the crash. */
   readonly withNext: number
-  /** Of these, how many were refused; see `isOutOfOrder`. */
+  /** Number of disk states that the store refused to open for the one permitted reason, a missing table file (see `isOutOfOrder`). */
   readonly refused: number
 }
 
 export interface LevelOptions {
   readonly seed: number
-  /** Where images are put. */
+  /** Directory to which each simulated disk state is copied, so that LevelDB can open it. */
   readonly directory: string
   readonly imagesPerMoment?: number
 }
 
-/** Opened at the same time. */
+/** Number of simulated disk states that are opened concurrently. */
 const CONCURRENCY = 4
-/** In every one of so many images the work goes on. */
+/** For every nth disk state, the test also checks that the recovered store accepts another save. */
 const GO_ON_EVERY = 8
 
 const STORE = '/store'
 const DATABASES = ['', '/log', '/log.end']
 
-interface Taken {
+interface CapturedImage {
   readonly files: MemoryFiles
-  /** What may be found: what was acknowledged, and with it what was under way. */
+  /** The states that the store may recover, as text: the last acknowledged one, and the one after the save that was in progress. */
   readonly texts: readonly string[]
   readonly place: string
   readonly goesOn: boolean
-  /** Tables that there were when the power went, synced each. */
+  /** The LevelDB table files that existed just before the crash. The contents of each had been synced. */
   readonly tables: readonly string[]
 }
 
-/** A place for images: in memory where there is one, for every opening syncs a dozen times. */
+/** Creates a temporary directory for simulated disk states. It is in memory if possible, because opening a store takes a dozen fsyncs. */
 export function makePlace(): Promise<string> {
   return mkdtemp(join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'tidemark-level-'))
 }
 
-/** Throws when an image is not what was acknowledged. */
+/**
+ * Replays the system calls of a store and simulates a crash after each one. Throws if a resulting disk state does not recover correctly.
+ */
 export async function runLevelCrashes(calls: readonly Call[], options: LevelOptions): Promise<LevelRun> {
   const counts = { moments: 0, images: 0, withNext: 0, refused: 0 }
   const images = imagesDuring(calls, options, () => counts.moments++)
@@ -80,7 +83,7 @@ async function* imagesDuring(
   calls: readonly Call[],
   { seed, imagesPerMoment = 6 }: LevelOptions,
   momentPassed: () => void,
-): AsyncGenerator<Taken> {
+): AsyncGenerator<CapturedImage> {
   const chance: Chance = streamOf(seed, 'images')
   const known = new Set<string>()
   const texts = [NOTHING_SAVED, ...calls.flatMap((call) => (call.kind === 'acknowledged' ? [call.text] : []))]
@@ -102,12 +105,12 @@ async function* imagesDuring(
   }
 }
 
-/** A disk on which the calls are made again. */
+/** An in-memory disk on which the system calls are replayed. */
 class Disk {
   readonly files = new MemoryFiles()
   readonly #ends = new Map<string, number>()
 
-  /** The directory above the store's is there, and whoever made the store's has synced it. */
+  /** Creates the store's directory and syncs its parent, as the creator of a real store does. */
   async begin(): Promise<void> {
     await this.files.makeDirectory(STORE)
     await this.files.syncDirectory('/')
@@ -170,25 +173,30 @@ async function tablesOf(files: MemoryFiles): Promise<string[]> {
 }
 
 /**
- * LevelDB writes the name of a new table into its list of files before it syncs the directory that the table is in. Where the list has grown on the disk and the
- * table's name is not there, it does not open. File systems with a journal make names in the order they were made and before files grow that are written
- * later, so that they leave no such image; this disk makes no such promise. Refused is what it may be, and nothing else.
+ * Whether the store failed to open only because the simulated crash lost the directory entry of a table file.
+ *
+ * LevelDB records a new table in its manifest before it syncs the table's directory. If the manifest update survives and the directory
+ * entry does not, the database cannot be opened. Journaling file systems persist directory entries in order, and before later file growth,
+ * so they do not produce this state. The simulated disk has no such guarantee, so this failure is the only one permitted.
  */
-async function isOutOfOrder({ files, tables }: Taken, error: unknown): Promise<boolean> {
+async function isOutOfOrder({ files, tables }: CapturedImage, error: unknown): Promise<boolean> {
   if (!TidemarkError.is(error) || error.code !== 'CORRUPT_LOG' || !error.message.includes('missing files')) return false
   const present = await tablesOf(files)
   return tables.some((table) => !present.includes(table))
 }
 
-/** What is found there: all that was acknowledged, and what was under way as a whole or not at all. Undefined when it is refused and may be. */
-async function open(taken: Taken, path: string): Promise<string | undefined> {
+/**
+ * Copies a disk state to `path`, opens the store on it and returns the recovered state. That state must contain every acknowledged save,
+ * and all or none of the save in progress. Returns undefined if the store fails to open in the way that `isOutOfOrder` permits.
+ */
+async function open(taken: CapturedImage, path: string): Promise<string | undefined> {
   const { files, texts, place, goesOn } = taken
   await rm(path, { recursive: true, force: true })
   for (const database of DATABASES) await putThere(files, `${STORE}${database}`, `${path}${database}`)
   try {
     const found = await load(path)
     if (!texts.includes(found)) throw new Error(`found ${found}\nwhere ${texts.join('\nor ')} was to be found`)
-    if (goesOn) await goOn(path)
+    if (goesOn) await checkNextSave(path)
     return found
   } catch (error) {
     if (await isOutOfOrder(taken, error)) return undefined
@@ -214,8 +222,8 @@ async function load(path: string): Promise<string> {
   }
 }
 
-/** Whoever has recovered saves more, and finds it again. */
-async function goOn(path: string): Promise<void> {
+/** Checks that a recovered store accepts another save and returns it after reopening. */
+async function checkNextSave(path: string): Promise<void> {
   const store = await openLevelRaftStore(path, nodeFiles)
   let expected: string
   try {

@@ -1,10 +1,10 @@
 /** Power cuts under a real node: `npm run crash:power -- --cuts 200`. Needs root on Linux, `mkfs.xfs` and `mkfs.ext4`. */
-import { noteFigures } from '../../scripts/figures.ts'
+import { noteFigures } from '../support/figures.ts'
 import { countOf, flagsOf, refuse } from '../../scripts/flags.ts'
 import { CuttableDisk } from './cuttable-disk.ts'
 import { cutPower } from './power-cuts.ts'
 
-/** Then a new disk is taken: what is on it is read after each cut. */
+/** Number of power cuts after which a new disk is used. All data is read after each cut, so the checks get slower as a disk fills. */
 const CUTS_OF_A_DISK = 20
 
 const { values } = flagsOf({ options: { cuts: { type: 'string', default: '200' }, seed: { type: 'string', default: '1' } } })

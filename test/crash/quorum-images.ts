@@ -1,19 +1,20 @@
 /**
- * What a power cut may leave of a quorum's store, whose databases are native code: nobody stands between them and the disk. So the files are
- * read before and after a call. In between, LevelDB only ever appends to a write-ahead log and syncs it, first the one of `log`, then that
- * of `log.end`; of what is appended each sector may be there or not, and the file may end anywhere in it.
+ * Derives the disk states that a crash during a save can leave in a controller's Raft store. LevelDB's native I/O cannot be intercepted, so
+ * they are derived from the files before and after the save. During a save, LevelDB only appends to a write-ahead log and syncs it, first
+ * in the database `log` and then in `log.end`. Each appended sector may survive or not, and the file may end anywhere in the appended
+ * range.
  */
 import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import type { Chance } from '../../scripts/random.ts'
+import type { Chance } from '../support/random.ts'
 import { must } from '../sim/oracles.ts'
 
 const SECTOR_BYTES = 512
 
-/** The bytes of each file, by its path below the store's. */
+/** File contents by path, relative to the store's directory. */
 export type Content = ReadonlyMap<string, Buffer>
 
-/** LevelDB's own diary and lock say nothing. */
+/** Files to ignore: LevelDB's info log and lock file, which contain no state. */
 const IGNORED = /(^|\/)(LOG|LOG\.old|LOCK)$/
 
 export async function readContent(path: string): Promise<Content> {
@@ -25,7 +26,7 @@ export async function readContent(path: string): Promise<Content> {
   return content
 }
 
-/** Puts these files there, and nothing else. */
+/** Replaces the contents of the directory with these files. */
 export async function writeContent(path: string, content: Content): Promise<void> {
   await rm(path, { recursive: true, force: true })
   for (const [name, bytes] of content) {
@@ -34,9 +35,13 @@ export async function writeContent(path: string, content: Content): Promise<void
   }
 }
 
-/** At most so many of each of the two syncs, some of them alike. */
+/**
+ * Yields disk states that a crash between `before` and `after` could leave: at most `countMax` for each of the store's two LevelDB
+ * databases. Some may be identical.
+ */
 export function* imagesBetween(before: Content, after: Content, countMax: number, chance: Chance): Generator<Content> {
-  // A snapshot is synced before the databases hear of it, and the older one goes when they are.
+  // Include both the old and the new snapshot file. The new one is synced before the databases refer to it, and the old one is removed only
+  // after they are synced.
   let settled: Content = new Map([...before, ...[...after].filter(([name]) => !name.includes('/'))])
   for (const database of ['log/', 'log.end/']) {
     const grown = [...after].filter(([name, bytes]) => name.startsWith(database) && !before.get(name)?.equals(bytes))
@@ -49,7 +54,10 @@ export function* imagesBetween(before: Content, after: Content, countMax: number
   }
 }
 
-/** Nothing of what lies behind `from`, all of it, a first part of it, or as it comes. */
+/**
+ * Simulates a torn append. Of the bytes after `from`, it keeps none (n = 0), all (n = 1), a prefix (other even n), or a prefix with random
+ * sectors zeroed (other odd n).
+ */
 function torn(bytes: Buffer, from: number, n: number, chance: Chance): Buffer {
   if (n === 0) return bytes.subarray(0, from)
   if (n === 1) return bytes

@@ -1,6 +1,6 @@
 /**
- * The npm package as a user gets it: packed, installed in another project without install scripts, imported, type-checked, bundled, and run
- * on the oldest Node that it says is enough.
+ * Tests the npm package as a user gets it. The package is packed, installed in another project without install scripts, imported,
+ * type-checked, bundled, and run on the oldest supported Node.js version.
  */
 import { existsSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
@@ -8,15 +8,18 @@ import { copyFile, mkdir, readdir, readFile, stat, writeFile } from 'node:fs/pro
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { VERSION } from '../../protocol/version.ts'
-import { freePort } from '../../scripts/node-process.ts'
+import { freePort } from '../support/node-process.ts'
 import { startTidemark } from '../../testing/index.ts'
-import { parseSource } from '../house/source.ts'
+import { parseSource } from '../architecture/source.ts'
+import { checkLinks } from '../architecture/text-rules.ts'
 import { environmentWithNode, fetchNode, olderNode, root, run, runOk, Server, temporaryDirectory } from './support.ts'
 
-/** Some room above what it has: a package that came along by mistake shows. */
-const PACKED_MAX_BYTES = 1_750_000
+/**
+ * The size limit of the packed package. It is slightly above the current size, so that an accidentally bundled dependency fails the test.
+ */
+const PACKED_MAX_BYTES = 2_100_000
 
-/** The Node that `engines` names, exactly. */
+/** The minimum Node.js version in the `engines` field of package.json. */
 const OLDEST_NODE = '22.15.0'
 const TOO_OLD = 'tidemark needs Node 22.15 or newer'
 
@@ -32,7 +35,7 @@ describe('the packed package', () => {
   const node = (name: string) => run(oldest, [name], { cwd: directory.path, env })
   const write = (name: string, text: string) => writeFile(join(directory.path, name), text)
 
-  /** One file with all that a program imports. */
+  /** Bundles a program and all its imports into one file with esbuild, and returns the path of that file. */
   const bundle = async (name: string, format: string): Promise<string> => {
     const file = join(directory.path, name.replace('.mjs', format === 'esm' ? '.esm.js' : '.cjs'))
     const args = [name, '--bundle', '--platform=node', `--format=${format}`, `--outfile=${file}`, '--log-level=warning']
@@ -54,7 +57,7 @@ describe('the packed package', () => {
 
   afterAll(() => directory?.[Symbol.asyncDispose]())
 
-  it('carries the built code, the contract and the papers, and nothing else', async () => {
+  it('contains only the built code, the .proto files and the documentation', async () => {
     const { stdout } = await runOk('tar', ['-tzf', tarball], { cwd: directory.path })
     const files = stdout
       .trim()
@@ -71,16 +74,24 @@ describe('the packed package', () => {
       expect(files).toContain(file)
     }
     const expected =
-      /^(LICENSE|README\.md|CHANGELOG\.md|package\.json|dist\/.+\.(js|d\.ts|mjs|cjs)|dist\/cli\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.(br|gz)|protocol\/proto\/.+\.(proto|yaml))$/
+      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png)|package\.json|dist\/.+\.(js|d\.ts|mjs|cjs)|dist\/cli\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.(br|gz)|protocol\/proto\/.+\.(proto|yaml))$/
     expect(files.filter((file) => !expected.test(file))).toEqual([])
     expect((await stat(tarball)).size).toBeLessThan(PACKED_MAX_BYTES)
   })
 
-  it('brings every package that its code imports and asks for none that it does not', async () => {
+  it('has no broken link in its pages', async () => {
+    const pages = (await readdir(installed, { recursive: true })).filter((path) => /^([^/]+|docs\/.+)\.md$/.test(path))
+    expect(pages).toContain('docs/client.md')
+    const isPacked = (path: string): boolean => existsSync(join(installed, path))
+    for (const page of pages) expect(checkLinks(page, await readFile(join(installed, page), 'utf8'), isPacked)).toEqual([])
+  })
+
+  it('declares exactly the dependencies that its code imports', async () => {
     const files = (await readdir(join(installed, 'dist'), { recursive: true })).filter((name) => /\.[mc]?js$/.test(name))
     const texts = await Promise.all(files.map((name) => readFile(join(installed, 'dist', name), 'utf8')))
     const sources = files.map((name, index) => parseSource(name, texts[index] ?? ''))
-    // The command is CommonJS, and what must not be loaded before it is needed, but then at once, is required everywhere.
+    // Also collect `require` calls. The CLI is CommonJS, and the library uses `require` for modules that must load lazily but
+    // synchronously.
     const required = texts.flatMap((text) =>
       [...text.matchAll(/(?:\brequire|\.href\)|\.url\))\("([^"]+)"\)/g)].map(([, name = '']) => name),
     )
@@ -99,7 +110,7 @@ describe('the packed package', () => {
     expect([...new Set(packages)].sort()).toEqual(Object.keys({ ...dependencies, ...optionalDependencies }).sort())
   })
 
-  it('has a command that tells its version', async () => {
+  it('has a command that prints its version', async () => {
     const { stdout } = await runOk(join(directory.path, 'node_modules/.bin/tidemark'), ['version'], { cwd: directory.path, env })
     expect(stdout.trim()).toBe(VERSION)
   })
@@ -107,13 +118,13 @@ describe('the packed package', () => {
   it('has the console', async () => {
     const command = join(installed, 'dist/cli/tidemark.mjs')
     await using server = new Server(oldest, [command, 'dev', '--temporary', '--port', '0'], { cwd: directory.path, env })
-    const [, address = ''] = await server.said(/Look at it: (\S+)/)
+    const [, address = ''] = await server.said(/Console: (\S+)/)
     const page = await (await fetch(address)).text()
     const [script = ''] = /assets\/[\w-]+\.js/.exec(page) ?? []
     expect((await fetch(new URL(script, address))).headers.get('content-type')).toContain('javascript')
   })
 
-  it('keeps the functions that a start has compiled, and V8 takes them at the next start', async () => {
+  it('caches compiled code, which V8 reuses at the next start', async () => {
     const cache = join(directory.path, 'compiled')
     const command = join(installed, 'dist/cli/tidemark.mjs')
     const options = { cwd: directory.path, env: { ...environmentWithNode(process.execPath), NODE_COMPILE_CACHE: cache } }
@@ -141,7 +152,7 @@ for (const file of process.argv.slice(2)) {
     expect(stdout).toBe('false\n'.repeat(files.length))
   })
 
-  it('says in one sentence that a Node is too old: the command, what is imported, and bundles of it', async (context) => {
+  it('reports an unsupported Node version in one sentence, from the command, the library and a bundle of it', async (context) => {
     expect(JSON.parse(await readFile(join(installed, 'package.json'), 'utf8')).engines.node).toBe('>=22.15')
     const old = await olderNode(22)
     if (old === undefined) return context.skip('needs a Node below 22 on the PATH')
@@ -214,7 +225,7 @@ await tm.producer().send(Orders, { key: 'a', value: { total: 'one' } })
     expect(stdout).toBe('')
   })
 
-  it('loads neither native code nor a line of the server with the client', async () => {
+  it('does not load native or server code with the client', async () => {
     await write(
       'loads.mjs',
       `import { registerHooks } from 'node:module'
@@ -230,7 +241,7 @@ console.log(JSON.stringify({ connect: typeof connect, loaded }))
     const { connect, loaded }: { connect: string; loaded: string[] } = JSON.parse(stdout)
     expect(connect).toBe('function')
     const texts = await Promise.all(loaded.filter((url) => url.includes('/tidemark/dist/')).map((url) => readFile(new URL(url), 'utf8')))
-    // The build joins files and says of each where it came from.
+    // The bundles mark each source file with a `// dist/<module>/…` comment, which shows the modules that were loaded.
     const rooms = texts.flatMap((text) => [...text.matchAll(/^\/\/ dist\/(\w+)\//gm)].map(([, room = '']) => room))
     expect([...new Set(rooms)].sort()).toEqual(['client', 'protocol', 'runtime'])
     expect(loaded.filter((url) => /\/(level|classic-level|pino|prom-client|commander)\//.test(url))).toEqual([])
@@ -255,7 +266,7 @@ await node.close()
     expect({ code, stdout, stderr }).toEqual({ code: 0, stdout: 'a hello 0n\n', stderr: '' })
   })
 
-  it('can be installed without native code, for clients and for nodes in memory; a node on disk says what it lacks', async () => {
+  it('works without native code for clients and in-memory nodes, and names the missing package for a node on disk', async () => {
     await using lean = await temporaryDirectory()
     await writeFile(join(lean.path, 'package.json'), JSON.stringify({ private: true, type: 'module' }))
     await runOk('npm', ['install', tarball, '--omit=optional', '--no-audit', '--no-fund'], { cwd: lean.path, env })
@@ -271,9 +282,7 @@ await startTidemark({ storage: 'disk' }).catch((error) => console.log(error.code
     await writeFile(join(lean.path, 'program.js'), program)
     const { code, stdout, stderr } = await run(oldest, ['program.js'], { cwd: lean.path, env })
     expect({ code, stderr }).toEqual({ code: 0, stderr: '' })
-    expect(stdout).toMatch(
-      /^1\nDATA_DIR_INVALID a node that keeps its data on disk needs the package level, .*: run `npm install level`\n$/,
-    )
+    expect(stdout).toMatch(/^1\nDATA_DIR_INVALID storing data on disk requires the package level, .*: run `npm install level`\n$/)
   })
 
   it('serves TLS, authentication, HTTP, server-sent events and a queue on the oldest supported Node', async () => {
@@ -299,11 +308,15 @@ await startTidemark({ storage: 'disk' }).catch((error) => console.log(error.code
     expect(testResults.map(({ name, status }) => `${name} ${status}`).sort()).toEqual(files.map((file) => `${file} passed`).sort())
   })
 
-  it('has no fault that publint knows', async () => {
+  it('passes publint', async () => {
     expect(existsSync(installed)).toBe(true)
-    const { code, stdout } = await run(process.execPath, [join(root, 'node_modules/publint/src/cli.js'), installed, '--strict'], {
-      cwd: directory.path,
-    })
+    const { code, stdout } = await run(
+      process.execPath,
+      [join(root, 'node_modules/publint/src/cli.js'), installed, '--strict', '--pack', 'false'],
+      {
+        cwd: directory.path,
+      },
+    )
     expect(stdout).toContain('All good!')
     expect(code).toBe(0)
   })

@@ -1,4 +1,4 @@
-/** A grpc-js that keeps its inside to itself, as its next version may: everything works by what is promised, a little slower. */
+/** Simulates a grpc-js version whose internals are inaccessible. Everything must still work through the public API, slightly slower. */
 import { once } from 'node:events'
 import net from 'node:net'
 import { expect, it, vi } from 'vitest'
@@ -8,15 +8,15 @@ import { startTidemark } from '../../testing/index.ts'
 import { ProxiedNode } from './proxied-node.ts'
 
 vi.mock('../../protocol/grpc-inside.ts', () => ({
-  tellConnections: vi.fn<() => boolean>(() => false),
+  observeConnections: vi.fn<() => boolean>(() => false),
   http2StreamOf: vi.fn<() => undefined>(),
-  serverCallInside: vi.fn<() => undefined>(),
-  receivingCallInside: vi.fn<() => undefined>(),
+  serverCallInternals: vi.fn<() => undefined>(),
+  receivingCallInternals: vi.fn<() => undefined>(),
   http2OptionsOf: vi.fn<() => undefined>(),
   http2ServersOf: vi.fn<() => []>(() => []),
 }))
 
-it('a node and a client work without the inside of grpc-js', async () => {
+it('a node and a client work without access to grpc-js internals', async () => {
   await using node = await ProxiedNode.start()
   node.proxy.isDirectRefused = true
   await using tm = await connect(node.proxy.address)
@@ -34,7 +34,7 @@ it('a node and a client work without the inside of grpc-js', async () => {
   for (const look of Object.values(inside)) expect(look).toHaveBeenCalled()
 }, 60_000)
 
-it('a node that hangs is given up without it too', async () => {
+it('a client drops the connection to a hung node without access to grpc-js internals', async () => {
   await using node = await startTidemark()
   const far = new Set<net.Socket>()
   const gate = net.createServer((near) => {
@@ -49,9 +49,9 @@ it('a node that hangs is given up without it too', async () => {
   const tm = await connect(`127.0.0.1:${(gate.address() as net.AddressInfo).port}`)
   const [first] = far
   first?.pause()
-  const isGivenUp = once(first as net.Socket, 'close')
+  const closed = once(first as net.Socket, 'close')
   const asked = tm.admin.describeCluster()
-  await isGivenUp
+  await closed
   expect((await asked).nodes).toHaveLength(1)
   await tm.close()
   gate.close()

@@ -7,21 +7,21 @@ import type { Deployment } from './topologies.ts'
 
 export interface GrpcTarget {
   readonly address: string
-  /** Undefined: the node has neither TLS nor authentication. */
+  /** The bearer token for the calls. Undefined if the node has neither TLS nor authentication. */
   readonly token?: string | undefined
 }
 
-/** The default user at a node of a deployment. */
+/** Returns a target for calling a node of the deployment as the default user. */
 export function targetOf(cluster: Deployment, node: TestNode = cluster.entry): GrpcTarget {
   return { address: node.address, token: cluster.user?.token }
 }
 
-/** Opens a connection of its own. Every call has to carry `metadata`. */
+/** Opens a dedicated connection. Every call must pass the returned `metadata`. */
 export function dial({ address, token }: GrpcTarget): { readonly client: grpc.Client; readonly metadata: grpc.Metadata } {
   const metadata = new grpc.Metadata()
   if (token !== undefined) metadata.set('authorization', `Bearer ${token}`)
   const credentials = token === undefined ? grpc.credentials.createInsecure() : grpc.credentials.createSsl(Buffer.from(authority.cert))
-  // The name is for SNI, which does not allow an IP address.
+  // Override the server name with `localhost`, because TLS SNI does not allow an IP address.
   const options = { 'grpc.use_local_subchannel_pool': 1, 'grpc.ssl_target_name_override': 'localhost' }
   return { client: new grpc.Client(address, credentials, options), metadata }
 }

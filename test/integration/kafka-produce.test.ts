@@ -2,13 +2,13 @@
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { INIT_PRODUCER_ID, PRODUCE } from '../../broker/transport/kafka/schemas/data.ts'
 import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
-import { AT, renewChecksum } from '../../protocol/batch-header.ts'
+import { AT, updateChecksum } from '../../protocol/batch-header.ts'
 import type { CompressionName } from '../../protocol/compression.ts'
-import { RawClient } from '../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../support/raw-kafka-client.ts'
 import { kafkaClient } from './auth/raw-clients.ts'
 import { valuesIn } from './cluster-support.ts'
 import { post } from './http/http-support.ts'
-import { ALLOW_RECEIVERS, Receiver, subscribe } from './push/push-support.ts'
+import { ALLOW_RECEIVERS, Receiver, subscribe } from './webhooks/push-support.ts'
 import { type Deployment, TOPOLOGIES } from './topologies.ts'
 
 const CODE = { none: 0, timedOut: 7, tooLarge: 10, invalidTimestamp: 32, outOfOrder: 45 }
@@ -25,7 +25,7 @@ async function batchOf(value: string, { producer, timestamp = Date.now(), compre
   builder.append(null, Buffer.from(value), 0)
   const batch = Buffer.from(await builder.build(compression, producer))
   for (const at of [AT.baseTimestamp, AT.maxTimestamp]) batch.writeBigInt64BE(BigInt(timestamp), at)
-  renewChecksum(batch, 0)
+  updateChecksum(batch, 0)
   return batch
 }
 
@@ -85,7 +85,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await valuesIn(cluster.tm, 'packed')).toEqual(['1'])
   })
 
-  it('timestamps in seconds or microseconds and before 1970 are stored unchanged, and every reader gets past them', async () => {
+  it('timestamps in seconds or microseconds and before 1970 are stored unchanged, and every reader can read them', async () => {
     const timestamps = [-86_400_000, -1, 0, 1_750_000_000, 1_750_000_000_000_000, 8.64e15]
     const { send } = await producerFor('times', UNLIMITED_FUTURE)
     for (const timestamp of timestamps) expect(await send('v', { timestamp })).toMatchObject({ errorCode: CODE.none })
@@ -152,7 +152,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await send('0', { timestamp: 1_750_000_000, compression: 'gzip' })).toMatchObject({ errorCode: CODE.none })
     if (isSecured) await (await cluster.leaderOf('history')).stop()
     else await cluster.restart()
-    // Once this topic is empty, retention has run on the leaders.
+    // The topic `witness` has a retention of 1 ms. Once it is empty, retention has run on the leaders.
     await cluster.admin.admin.createTopic('witness', { partitions: 2, replicas: 1, configs: { 'retention.ms': '1' } })
     for (const partition of [0, 1]) await cluster.tm.producer().send('witness', { partition, value: 'v' })
     await expect.poll(() => valuesIn(cluster.tm, 'witness')).toEqual([])

@@ -1,4 +1,4 @@
-/** The memory that a node spends on large produce requests. The node is a process of its own, so that the clients' memory does not count. */
+/** A node's memory use for large produce requests. The node runs in its own process, so that the clients' memory is not counted. */
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
 import net from 'node:net'
@@ -8,12 +8,12 @@ import kafkajs from 'kafkajs'
 import { beforeAll, expect, it, onTestFinished } from 'vitest'
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { connect, Tidemark } from '../../client/connect.ts'
-import { createGrpcTransport } from '../../client/grpc-transport.ts'
+import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
 import { DIRECT_PREFACE, messageFrame } from '../../protocol/direct-stream.ts'
 import { OpenStream } from '../../protocol/gen/tidemark/v1/log.ts'
 import { nodeClock, nodeRuntime } from '../../runtime/node.ts'
 import { heapKib, INSPECTED } from '../../scripts/bench/heap.ts'
-import { NodeProcess } from '../../scripts/node-process.ts'
+import { NodeProcess } from '../support/node-process.ts'
 
 const MIB = 1024 * 1024
 const SETTINGS = {

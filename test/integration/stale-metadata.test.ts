@@ -2,14 +2,14 @@
 import { once } from 'node:events'
 import tls from 'node:tls'
 import { beforeAll, describe, expect, it, vi } from 'vitest'
-import { defaultNodeConfig } from '../../broker/config.ts'
-import { MetadataLease } from '../../broker/metadata-lease.ts'
+import { defaultNodeConfig } from '../../broker/config/config.ts'
+import { MetadataLease } from '../../broker/membership/metadata-lease.ts'
 import { DELETE_RECORDS } from '../../broker/transport/kafka/schemas/admin.ts'
 import { LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH } from '../../broker/transport/kafka/schemas/data.ts'
 import { OFFSET_COMMIT, OFFSET_DELETE, OFFSET_FETCH } from '../../broker/transport/kafka/schemas/groups.ts'
 import { FetchOffsetsRequest, GroupsService } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
-import { RawClient } from '../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../support/raw-kafka-client.ts'
 import { sayAll } from './auth/kafka-support.ts'
 import type { TestNode } from './cluster-support.ts'
 import { callGrpc, targetOf } from './grpc-support.ts'
@@ -22,13 +22,13 @@ const GROUP = 'billing'
 
 let cluster: Deployment
 let controller: TestNode
-/** Coordinates all groups, and is the node that lags. */
+/** The node that coordinates all groups. The tests make its metadata lag. */
 let coordinator: TestNode
 let kafka: RawClient
 
 beforeAll(async () => {
   const groups = { ...defaultNodeConfig().groups, offsetsPartitions: 1 }
-  // The long session keeps the lag from ending the coordinator's lease.
+  // The session timeout is long, so that the coordinator's metadata lease does not expire while its metadata lags.
   cluster = await SECURED_CLUSTER.deploy({ shared: true, failover: true, settings: { groups, sessionTimeoutMs: 60_000 } })
   const { admin } = cluster.admin
   await admin.createTopic('known')
@@ -73,7 +73,7 @@ async function fetchOffset(name: string, client = kafka): Promise<unknown> {
   return groups[0]?.topics[0]?.partitions[0] ?? groups[0]
 }
 
-/** Gives `name` two partitions, by creating it or by growing it, while the coordinator lags. */
+/** Gives topic `name` two partitions, by creating or growing it, while the coordinator lags. */
 async function changeUnseen(change: 'created' | 'grown', name: string): Promise<MetadataLag> {
   if (change === 'grown') await cluster.createTopic(name, { partitions: 1 })
   await cluster.untilInSync()
@@ -124,7 +124,7 @@ describe.each(['created', 'grown'] as const)('a topic that was just %s', (change
   })
 })
 
-/** Requests about the log of a partition. They resolve with its error code. */
+/** Functions that each send one Kafka request about the log of a partition, and resolve with the partition's error code. */
 const LOG_REQUESTS: Readonly<Record<string, (topic: string, partition: number) => Promise<number | undefined>>> = {
   async ListOffsets(name, partitionIndex) {
     const asked = [{ name, partitions: [{ partitionIndex, timestamp: -2 }] }]
@@ -157,7 +157,7 @@ it('deleting offsets does not report a new topic as unknown', async () => {
   expect(response).toMatchObject({ errorCode: 0, topics: [{ partitions: [{ errorCode: 0 }] }] })
 })
 
-it('a node that cannot catch up returns a retriable error, and only for topics that it does not know', async () => {
+it('a node that cannot catch up returns a retriable error, and only for topics missing from its metadata', async () => {
   using _lag = await changeUnseen('created', 'out-of-reach')
   expect(await commit('out-of-reach', 1)).toBe(15)
   expect(await LOG_REQUESTS.ListOffsets?.('out-of-reach', 1)).toBe(6)

@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import tls from 'node:tls'
 import { describe, expect, it, vi } from 'vitest'
 import { Guard } from '../../broker/access/guard.ts'
-import type { AuthSettings, TlsSettings } from '../../broker/config.ts'
-import { createAuthority, type Issued } from '../../cli/certificate-maker.ts'
+import type { AuthSettings, TlsSettings } from '../../broker/config/node-config.ts'
+import { createAuthority, type Issued } from '../../cli/security/certificate-maker.ts'
 import { der, type Subject, withSubject } from '../broker/access/certificate-support.ts'
 import { AS_ADMIN, guardedNodes } from './auth/auth-support.ts'
 import { clusterOf, type TestNode } from './cluster-support.ts'
@@ -57,8 +57,8 @@ async function expectRepeatedly(client: ResumingClient, expected: RegExp, author
 const OK = /^HTTP\/1.1 200 /
 const UNAUTHENTICATED = /^HTTP\/1.1 401 /
 const FORBIDDEN = /^HTTP\/1.1 403 /
-const NO_CERTIFICATE = /^HTTP\/1.1 400 .*UNAUTHENTICATED: the node wants to see a certificate/s
-const UNTRUSTED = /^HTTP\/1.1 400 .*UNAUTHENTICATED: the node does not believe this certificate/s
+const NO_CERTIFICATE = /^HTTP\/1.1 400 .*UNAUTHENTICATED: the node requires a client certificate/s
+const UNTRUSTED = /^HTTP\/1.1 400 .*UNAUTHENTICATED: the node does not trust the client certificate/s
 
 describe.each(VERSIONS)('a client that offers its previous %s session', (version) => {
   it('needs a trusted certificate on every connection with client_auth=need', async () => {
@@ -76,7 +76,7 @@ describe.each(VERSIONS)('a client that offers its previous %s session', (version
     await expectRepeatedly(new ResumingClient(node, version, clientCertificate('app')), FORBIDDEN)
     const admin = new ResumingClient(node, version, clientCertificate('admin'))
     await expectRepeatedly(admin, OK)
-    // The session alone is not a credential.
+    // A client that offers the admin's TLS session but has no certificate is not authenticated.
     const withoutKey = new ResumingClient(node, version)
     withoutKey.session = admin.session
     await expectRepeatedly(withoutKey, UNAUTHENTICATED)

@@ -1,7 +1,7 @@
 /** Certificate warnings in the log, `/healthz` and `/metrics`. test/e2e/package.test.ts also runs this file on the oldest supported Node.js. */
 import { describe, expect, it } from 'vitest'
-import type { TlsSettings } from '../../broker/config.ts'
-import { createAuthority, type Issued } from '../../cli/certificate-maker.ts'
+import type { TlsSettings } from '../../broker/config/node-config.ts'
+import { createAuthority, type Issued } from '../../cli/security/certificate-maker.ts'
 import { connect } from '../../client/index.ts'
 import { intermediateOf, renewedRoot, withoutUsage } from '../broker/access/certificate-support.ts'
 import { ADMIN, guardedNodes } from './auth/auth-support.ts'
@@ -15,7 +15,7 @@ function root(commonName: string, days: number): Issued {
   return createAuthority({ commonName, days, nowMs: Date.now() })
 }
 
-/** A node certificate for 25 days, followed by the intermediate that issued it. */
+/** Returns a certificate chain: a node certificate that is valid for 25 days, followed by the intermediate CA that issued it. */
 function chainOf(intermediate: Issued): Issued {
   const { cert, key } = certificate({ days: 25 }, intermediate)
   return { cert: cert + intermediate.cert, key }

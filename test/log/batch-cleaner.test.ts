@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { cleanBatch, type CleaningRules } from '../../log/batch-cleaner.ts'
 import { CompactionPace } from '../../log/compaction-pace.ts'
 import { KeyOffsets } from '../../log/key-offsets.ts'
-import { AT, patchBatch, readAttributes, renewChecksum } from '../../protocol/batch-header.ts'
+import { AT, patchBatch, readAttributes, updateChecksum } from '../../protocol/batch-header.ts'
 import { readRecords } from '../../protocol/batch-reader.ts'
 import { readDeleteHorizon } from '../../protocol/batch-rewrite.ts'
 import { type KeyedRecord, keyedBatch } from './compaction-support.ts'
@@ -12,11 +12,11 @@ const { runtime } = createWorld()
 
 function rulesOf(newest: Readonly<Record<string, number>>, changes: Partial<CleaningRules> = {}): CleaningRules {
   const keys = new KeyOffsets(100, 1 << 20, runtime.random)
-  for (const [key, offset] of Object.entries(newest)) keys.note(Buffer.from(key), 0, key.length, offset)
+  for (const [key, offset] of Object.entries(newest)) keys.put(Buffer.from(key), 0, key.length, offset)
   return {
     keys,
     endOffset: 1000,
-    tombstonesStayFrom: 1000,
+    retainTombstonesFrom: 1000,
     nowMs: NOW,
     newHorizonMs: NOW + 500,
     deleteRetentionMs: 500,
@@ -36,7 +36,7 @@ async function batchAt(offset: number, ...records: readonly KeyedRecord[]): Prom
 }
 
 describe('cleaning a batch', () => {
-  it('gives back the batch itself when all of it stays, and nothing when nothing does', async () => {
+  it('returns the same batch if all records are kept, and nothing if none are', async () => {
     const batch = await batchAt(10, ['a', '1'], ['b', '1'])
     expect(await cleanBatch(batch, rulesOf({ a: 10, c: 40 }), countsOf())).toBe(batch)
     const counts = countsOf()
@@ -45,7 +45,7 @@ describe('cleaning a batch', () => {
     expect(await cleanBatch(batch, rulesOf({ a: 12, b: 13 }, { isNeeded: () => true }), countsOf())).toHaveLength(61)
   })
 
-  it('takes nothing at or beyond the end, and gives a tombstone there no time yet', async () => {
+  it('removes nothing at or beyond the end offset, and sets no delete horizon there', async () => {
     const batch = await batchAt(10, ['a', '1'], ['b', '1'], ['a', null])
     const cleaned = (await cleanBatch(batch, rulesOf({ a: 11 }, { endOffset: 12 }), countsOf())) as Buffer
     expect((await readRecords(cleaned)).map(({ offset }) => offset)).toEqual([11, 12])
@@ -55,7 +55,7 @@ describe('cleaning a batch', () => {
     expect((await readRecords(later)).map(({ timestampMs }) => timestampMs)).toEqual([NOW + 1, NOW + 2])
   })
 
-  it('says until when tombstones stay, and takes them from then on', async () => {
+  it('sets the delete horizon for tombstones, and removes them once it is reached', async () => {
     const batch = await batchAt(10, ['a', null], ['b', '1'])
     const counts = countsOf()
     const marked = (await cleanBatch(batch, rulesOf({}), counts)) as Buffer
@@ -65,11 +65,11 @@ describe('cleaning a batch', () => {
     expect((await readRecords(cleaned)).map(({ offset, timestampMs }) => [offset, timestampMs])).toEqual([[11, NOW + 1]])
   })
 
-  it('leaves tombstones that not every replica has, and looks again later', async () => {
+  it('keeps tombstones that some replica lacks, and checks again later', async () => {
     const batch = await batchAt(10, ['a', null], ['b', '1'], ['c', null])
     const marked = (await cleanBatch(batch, rulesOf({}), countsOf())) as Buffer
     const counts = countsOf()
-    const cleaned = (await cleanBatch(marked, rulesOf({}, { nowMs: NOW + 500, tombstonesStayFrom: 12 }), counts)) as Buffer
+    const cleaned = (await cleanBatch(marked, rulesOf({}, { nowMs: NOW + 500, retainTombstonesFrom: 12 }), counts)) as Buffer
     expect((await readRecords(cleaned)).map(({ offset }) => offset)).toEqual([11, 12])
     expect(counts.tombstonesUntilMs).toBe(NOW + 500 + 60_000)
   })
@@ -84,7 +84,8 @@ describe('cleaning a batch', () => {
     const records = ['a', 'b'].map((key): KeyedRecord => [key, value])
     const batch = await keyedBatch(records, { compression })
     let hasYielded = false
-    // Runs once no promise callback is left, and before any result from the thread pool.
+    // Detects whether `cleanBatch` waits for the thread pool. This callback runs after all pending promise callbacks, but before any thread
+    // pool result.
     process.nextTick(() => {
       hasYielded = true
     })
@@ -93,16 +94,16 @@ describe('cleaning a batch', () => {
     expect((await readRecords(cleaned)).map((record) => [record.offset, String(record.value)])).toEqual([[1, value]])
   })
 
-  it('leaves what nobody can read, and what is not records at all', async () => {
+  it('keeps undecodable batches and batches that hold no data records', async () => {
     const lies = await batchAt(10, ['a', '1'])
     lies.writeInt16BE(readAttributes(lies) | 3, AT.attributes)
-    renewChecksum(lies, 0)
+    updateChecksum(lies, 0)
     const counts = countsOf()
     expect(await cleanBatch(lies, rulesOf({ a: 90 }), counts)).toBe(lies)
     expect(counts.unreadableCount).toBe(1)
     const control = await batchAt(10, ['a', '1'])
     control.writeInt16BE(0x20, AT.attributes)
-    renewChecksum(control, 0)
+    updateChecksum(control, 0)
     expect(await cleanBatch(control, rulesOf({ a: 90 }), countsOf())).toBe(control)
   })
 })

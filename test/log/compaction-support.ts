@@ -1,6 +1,6 @@
-/** Logs of keyed records, and what is left of them. */
+/** Helpers that write keyed records and read those that survive compaction. */
 import { CompactionPace } from '../../log/compaction-pace.ts'
-import type { Compacted } from '../../log/compaction.ts'
+import type { CompactionResult } from '../../log/compaction.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
 import { readBaseOffset, readLastOffset } from '../../protocol/batch-header.ts'
@@ -9,7 +9,9 @@ import type { CompressionName } from '../../protocol/compression.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import { configOf, NOW, type TestWorld } from './support.ts'
 
-/** Small segments, compacted as soon as anything is dirty, tombstones for a minute. */
+/**
+ * Returns a topic config with small segments, in which any uncompacted record triggers compaction and tombstones are retained for a minute.
+ */
 export function compactedConfig(changes: Partial<TopicConfig> = {}): TopicConfig {
   return configOf({
     cleanupPolicy: 'compact',
@@ -23,7 +25,6 @@ export function compactedConfig(changes: Partial<TopicConfig> = {}): TopicConfig
   })
 }
 
-/** `[key, value]`; null: none. */
 export type KeyedRecord = readonly [key: string | null, value: string | null]
 
 export interface KeyedOptions {
@@ -48,7 +49,7 @@ export async function putKeyed(log: PartitionLog, records: readonly KeyedRecord[
   return baseOffset
 }
 
-/** As `putKeyed`, a batch for each record: `'k=v'`, `'k'` for a tombstone. */
+/** Appends one batch per text and waits until each is durable. A text is `'k=v'`, or `'k'` for a tombstone. */
 export async function putAll(log: PartitionLog, ...texts: readonly string[]): Promise<void> {
   for (const text of texts) {
     const at = text.indexOf('=')
@@ -56,7 +57,7 @@ export async function putAll(log: PartitionLog, ...texts: readonly string[]): Pr
   }
 }
 
-/** Every batch from `offset` on. */
+/** Every batch from `offset` onwards. */
 export async function batchesOf(
   log: PartitionLog,
   offset: number = log.logStartOffset,
@@ -92,7 +93,7 @@ export async function recordsOf(log: PartitionLog, offset: number = log.logStart
   return records
 }
 
-/** As `'3 k=v'`, `'4 k'` for a tombstone. */
+/** Returns the records from `offset` on as text: `'3 k=v'` for a record at offset 3, or `'4 k'` for a tombstone. */
 export async function textsOf(log: PartitionLog, offset: number = log.logStartOffset): Promise<string[]> {
   return (await recordsOf(log, offset)).map(
     (record) => `${record.offset} ${record.key ?? ''}${record.value === null ? '' : `=${record.value}`}`,
@@ -103,13 +104,13 @@ export function compact(
   log: PartitionLog,
   world: TestWorld,
   options: { highWatermark?: number; replicatedBelow?: number; memoryBytes?: number } = {},
-): Promise<Compacted> {
+): Promise<CompactionResult> {
   const { highWatermark = log.flushedOffset, replicatedBelow = log.flushedOffset, memoryBytes = 1 << 20 } = options
-  log.compactor.replicated(replicatedBelow)
+  log.compactor.setReplicatedOffset(replicatedBelow)
   return log.compactor.run(highWatermark, { pace: new CompactionPace(world.runtime, 0), memoryBytes })
 }
 
-/** Begins a new segment, so that everything so far may be compacted. Time passes, and no timer notices. */
+/** Rolls a new segment, so that all earlier records can be compacted. Advances the clock without firing timers. */
 export async function roll(log: PartitionLog, world: TestWorld): Promise<void> {
   world.time.nowMs += log.config.segmentMs + 1
   await log.applyRetention(log.flushedOffset)

@@ -1,4 +1,4 @@
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { hashKey } from '../../log/key-hash.ts'
 import { KeyOffsets } from '../../log/key-offsets.ts'
@@ -13,7 +13,8 @@ function hashOf(bytes: Uint8Array, start = 0, end = bytes.length): string {
 }
 
 describe('the hash of a key', () => {
-  // From the reference implementation: the key is 00 to 0f, the input 00, 01, 02 … of that length.
+  // Test vectors of the SipHash reference implementation. The key is the bytes 00 to 0f, and the input is the bytes 00, 01, 02 … up to the
+  // given length.
   it.each([
     [0, 'a3817f04ba25a8e66df67214c7550293'],
     [1, 'da87c1d86b99af44347659119b22fc45'],
@@ -30,7 +31,7 @@ describe('the hash of a key', () => {
     ).toBe(expected)
   })
 
-  it('depends on its bytes and not on where they lie', () => {
+  it('depends on its bytes and not on their position in the buffer', () => {
     fc.assert(
       fc.property(
         fc.uint8Array({ maxLength: 40 }),
@@ -45,17 +46,17 @@ describe('the hash of a key', () => {
   })
 })
 
-describe('the newest offsets of keys', () => {
+describe('the latest offsets of keys', () => {
   const key = (n: number): Buffer => Buffer.from(`key ${n}`)
 
-  it('are those of a map, up to as many keys as there is room for', () => {
+  it('match those of a Map, up to the capacity', () => {
     fc.assert(
       fc.property(fc.array(fc.nat(60), { maxLength: 200 }), fc.integer({ min: 0, max: 70 }), (keys, room) => {
         const noted = new KeyOffsets(1000, room * 24, random)
         const model = new Map<number, number>()
         const keysMax = Math.max(1, Math.floor(Math.max(2, room) * 0.8))
         for (const [offset, n] of keys.entries()) {
-          const isNoted = noted.note(key(n), 0, key(n).length, offset)
+          const isNoted = noted.put(key(n), 0, key(n).length, offset)
           expect(isNoted).toBe(model.has(n) || model.size < keysMax)
           if (isNoted) model.set(n, offset)
         }
@@ -72,7 +73,7 @@ describe('the newest offsets of keys', () => {
 
   it('keep large offsets exact', () => {
     const noted = new KeyOffsets(10, 1000, random)
-    noted.note(key(1), 0, 5, Number.MAX_SAFE_INTEGER)
+    noted.put(key(1), 0, 5, Number.MAX_SAFE_INTEGER)
     expect(noted.newestOf(key(1), 0, 5)).toBe(Number.MAX_SAFE_INTEGER)
   })
 })

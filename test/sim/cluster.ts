@@ -1,34 +1,35 @@
-/** Nodes and clients in one process, on virtual time, network and disks. Nothing in it is a model: it is the code that runs in production. */
+/** Nodes and clients in one process, on a virtual clock, network and disks. The nodes and clients run the production code, not a model. */
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { Tidemark } from '../../client/connect.ts'
-import { createGrpcTransport } from '../../client/grpc-transport.ts'
-import { defaultNodeConfig, type NodeConfig } from '../../broker/config.ts'
-import type { Partition } from '../../broker/partition.ts'
+import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
+import { defaultNodeConfig } from '../../broker/config/config.ts'
+import type { NodeConfig } from '../../broker/config/node-config.ts'
+import type { Partition } from '../../broker/partitions/partition.ts'
 import { EMPTY_IMAGE, type MetadataImage, type PartitionMetadata } from '../../controller/metadata/image.ts'
 import { simDial } from './grpc-client.ts'
 import { SimNetwork } from './network.ts'
 import { addressOf, hostOf, SimNode } from './node.ts'
 import { Oracles } from './oracles.ts'
 import { SimProcess } from './process.ts'
-import { type Chance, chanceOf, streamOf } from '../../scripts/random.ts'
+import { type Chance, chanceOf, streamOf } from '../support/random.ts'
 import { reasonOf, Trace } from './trace.ts'
 import { VirtualTime } from './virtual-time.ts'
 
 export interface ClusterOptions {
   readonly seed: number
   readonly nodeCount?: number
-  /** The first so many have the role `controller`. Default: all. */
+  /** Number of nodes that are also controllers, starting with node 1. Default: all. */
   readonly controllerCount?: number
   readonly config?: Partial<Omit<NodeConfig, 'limits'>>
-  /** Nodes with the settings they are shipped with, not `SIM_CONFIG`. */
+  /** If true, nodes use the production default settings instead of the short timeouts of `SIM_CONFIG`. */
   readonly isShipped?: boolean
-  /** Memory of a node for its newest batches: what is not there is read from the disk. */
+  /** Size of each node's cache of recent batches. Other batches are read from disk. */
   readonly tailCacheBytes?: number
-  /** Gets every line of the trace. */
+  /** Receives every line of the trace. */
   readonly print?: (line: string) => void
 }
 
-/** Short ones: a virtual second costs real time. */
+/** Node settings for the simulation. The timeouts are short, because simulating each virtual second costs CPU time. */
 export const SIM_CONFIG = {
   sessionTimeoutMs: 1500,
   heartbeatIntervalMs: 300,
@@ -41,14 +42,14 @@ export const SIM_CONFIG = {
   scrubPeriodMs: 2000,
 } as const
 
-/** A client and the process it is in. */
+/** A client and its simulated process. */
 export interface SimClient {
   readonly process: SimProcess
   readonly client: ClusterClient
   readonly tm: Tidemark
 }
 
-/** So many times as long as in `SIM_CONFIG` sessions and the like are as shipped: four times for nodes, fifteen for groups. */
+/** Approximate ratio of the production timeouts to those of the simulation: 4 for node sessions, 15 for group sessions. */
 const SHIPPED_PACE = 10
 
 const RESTART_AFTER_MS = 300
@@ -57,16 +58,19 @@ const QUIET_EVENTS = new Set(['heartbeat.lost', 'registration.retried', 'connect
 
 export class SimCluster {
   readonly seed: number
-  /** How many times as long as usual things take that go by the settings: what is to outlast a session is made so much longer. */
+  /**
+   * Scale factor for durations that depend on the timeouts, such as a pause that must outlast a session. It is 1 with the simulation's
+   * timeouts, and larger with the production ones.
+   */
   readonly pace: number
   readonly time = new VirtualTime()
   readonly network: SimNetwork
   readonly nodes: readonly SimNode[]
   readonly trace: Trace
   readonly oracles: Oracles
-  /** Told of everything that nodes log. */
+  /** Called for every event that a node logs. */
   onEvent: (nodeId: number, event: string, fields: Readonly<Record<string, unknown>>) => void = () => {}
-  /** Whether a node that ends by itself is started again. */
+  /** Whether a node that exits by itself is restarted. */
   isSupervised: (node: SimNode) => boolean = () => true
   readonly #chance: Chance
   readonly #config: Partial<Omit<NodeConfig, 'limits'>>
@@ -98,7 +102,10 @@ export class SimCluster {
     this.oracles = new Oracles(this)
   }
 
-  /** A node that is none of `nodes` unless the cluster begins: one more process that says it is node `nodeId`, from `host`. */
+  /**
+   * Creates a node with id `nodeId` on `host`. A test can call this to get a second node with an existing id; that node is not added to
+   * `nodes`.
+   */
   makeNode(nodeId: number, host = hostOf(nodeId)): SimNode {
     const node = new SimNode({
       nodeId,
@@ -119,17 +126,17 @@ export class SimCluster {
     return node
   }
 
-  /** Lets time pass; after every event everything that must hold is checked. */
+  /** Advances virtual time, and checks the invariants after every event. */
   async advance(ms: number): Promise<void> {
     const untilMs = this.time.nowMs + ms
-    // What was asked for just now begins.
+    // Run the events that are already due, so that operations which the caller just started can begin.
     await this.time.advance(0)
     this.oracles.touched()
     while (await this.time.step(untilMs)) this.oracles.check()
     this.time.nowMs = untilMs
   }
 
-  /** Lets time pass until `isTrue`. False when it is not within `timeoutMs`. */
+  /** Advances virtual time until `isTrue` holds. Returns false after `timeoutMs`. */
   async until(isTrue: () => boolean, timeoutMs: number): Promise<boolean> {
     const untilMs = this.time.nowMs + timeoutMs
     await this.time.advance(0)
@@ -144,7 +151,7 @@ export class SimCluster {
     return true
   }
 
-  /** Lets time pass until `work` is done, and gives what it comes to. */
+  /** Advances virtual time until `work` settles, and returns its result. */
   async run<T>(work: Promise<T>, timeoutMs = 60_000): Promise<T> {
     let isOver = false
     const over = (): void => {
@@ -155,7 +162,7 @@ export class SimCluster {
     return work
   }
 
-  /** Starts all nodes and waits until the cluster counts on all of them. */
+  /** Starts all nodes and waits until they are up and unfenced. */
   async begin(): Promise<void> {
     for (const node of this.nodes) node.start()
     if (!(await this.until(() => this.isWhole, 30_000))) throw new Error('the cluster did not come up')
@@ -176,13 +183,13 @@ export class SimCluster {
     return newest
   }
 
-  /** What one node knows. */
+  /** The metadata image of one node. */
   imageOf({ life }: SimNode): MetadataImage | undefined {
     if (life === undefined || !life.process.isAlive) return undefined
     return life.inside?.controllerNode()?.controller.image ?? life.inside?.broker()?.view.image
   }
 
-  /** The partition on a node, if it is there and open. */
+  /** The node's replica of the partition, if it is open. */
   partitionOf(node: SimNode, topic: string, partition = 0): Partition | undefined {
     try {
       return node.life?.process.isAlive === true ? node.life.inside?.broker()?.partitions.find(topic, partition, undefined) : undefined
@@ -208,7 +215,7 @@ export class SimCluster {
     return this.nodes.filter(({ nodeId }) => nodeId !== state?.leader && state?.replicas.includes(nodeId) === true)
   }
 
-  /** The node whose controller is active, as it thinks; the newest of several. */
+  /** The node that considers itself the active controller. If several do, the one with the highest epoch. */
   get activeController(): SimNode | undefined {
     const epochOf = (node: SimNode): number => {
       const leadership = node.life?.process.isAlive === true ? node.life.inside?.controllerNode()?.log.leadership : undefined
@@ -218,7 +225,7 @@ export class SimCluster {
     return first !== undefined && epochOf(first) >= 0 ? first : undefined
   }
 
-  /** What looks after processes starts one again that ended by itself. */
+  /** Restarts a node that exited by itself, as a process supervisor would. */
   #supervise(node: SimNode, failure: unknown): void {
     this.trace.say(`n${node.nodeId}`, `ENDED: ${reasonOf(failure)}`)
     const { life } = node
@@ -241,7 +248,7 @@ export class SimCluster {
     return new SimProcess(name, this.time, chanceOf(Math.floor(this.#chance() * 2 ** 32)))
   }
 
-  /** `first`: the node it asks first. */
+  /** Creates a client in a simulated process of its own. `first` is the id of the node that it tries first when it connects. */
   openClient(name = `c${++this.#clientCount}`, first = 1): SimClient {
     const process = this.openProcess(name)
     const client = new ClusterClient({

@@ -1,25 +1,26 @@
 /**
- * A member of the simulation: the rules of groups.proto, and no more. It holds what it was told, lets go of what it was told to when its handler is done,
- * commits what it holds, and drops everything when it has not been answered for a session.
+ * A simulated group member that implements only the rules of groups.proto. It holds its assigned partitions, releases a revoked partition
+ * when its handler finishes, commits offsets for the partitions it holds, and drops all of them after a session timeout without a heartbeat
+ * response.
  */
 import type { Heartbeat } from '../../broker/groups/member-changes.ts'
 import type { Commit, CommitResult } from '../../broker/groups/offsets.ts'
 import { type PartitionKey, partitionOf, topicIdOf } from '../../broker/groups/partition-keys.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
-import { between, type Chance } from '../../scripts/random.ts'
+import { between, type Chance } from '../support/random.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { VirtualTime } from './virtual-time.ts'
 
-/** What a member is told. */
-export interface Told {
+/** A heartbeat response. */
+export interface HeartbeatResult {
   readonly epoch: number
-  /** What it shall hold, and since which epoch. */
+  /** The assigned partitions and their assignment epochs. */
   readonly assigned: ReadonlyMap<PartitionKey, number>
 }
 
-/** Whoever coordinates the group, as a member asks it. */
+/** The group coordinator's operations that a member calls. */
 export interface MemberTarget {
-  beat(beat: Heartbeat): Promise<Told>
+  beat(beat: Heartbeat): Promise<HeartbeatResult>
   commit(commit: Commit): Promise<readonly Pick<CommitResult, 'error'>[]>
   fetch(memberId: string, key: PartitionKey, assignedEpoch: number): Promise<number | undefined>
 }
@@ -28,32 +29,35 @@ export interface MemberTimes {
   readonly sessionMs: number
   readonly rebalanceMs: number
   readonly beatMs: number
-  /** So long it waits for an answer. */
+  /** How long the member waits for a response before it sends the request again. */
   readonly answerMs: number
-  /** Most handlers are done within this, a few take much longer. */
+  /**
+   * Time that the application's handler needs before a revoked partition is released: usually up to `handlerMs`, and sometimes up to
+   * `longHandlerMs`.
+   */
   readonly handlerMs: number
   readonly longHandlerMs: number
 }
 
 interface Holding {
   readonly assigned: number
-  /** What comes next; undefined: to be asked for. */
+  /** Next offset to process, or undefined until the committed offset has been fetched. */
   position: number | undefined
-  /** It is letting go, and has to have done so by then, monotonic; infinite: it is not. */
+  /** Monotonic deadline for releasing a revoked partition. Infinite if the partition is not revoked. */
   letGoByMs: number
 }
 
-/** Where it lives. */
+/** The member's environment: clock, transport and invariant checks. */
 export interface MemberWorld {
   readonly time: VirtualTime
   readonly times: MemberTimes
   request<T>(call: (target: MemberTarget) => Promise<T>, done: (value: T) => void, failed: (error: TidemarkError) => void): void
-  /** It was given the partition. */
+  /** Called when the member is assigned a partition. */
   took(member: SimMember, key: PartitionKey, assigned: number): void
-  /** What a question asked now must be answered with at least. */
+  /** Returns the highest acknowledged commit of the partition. An offset fetch that starts now must not return a lower offset. */
   leastOffset(key: PartitionKey): number
   fetched(key: PartitionKey, offset: number, least: number): void
-  /** Somebody else has been given the partition since. */
+  /** Whether the partition has been assigned to another member in an epoch later than `assigned`. */
   isLate(member: SimMember, key: PartitionKey, assigned: number): boolean
   acknowledged(key: PartitionKey, offset: number, isLate: boolean): void
 }
@@ -67,10 +71,10 @@ export class SimMember {
   isGone = false
   readonly #world: MemberWorld
   readonly #chance: Chance
-  /** When the last heartbeat was sent that was answered. */
+  /** Send time of the last heartbeat that got a response. */
   #answeredMs = Number.NEGATIVE_INFINITY
   #beatTimer: Timer | undefined
-  /** Of the heartbeat sent last: only its answer counts. */
+  /** Sequence number of the latest heartbeat. Responses to earlier ones are ignored. */
   #beatCount = 0
   #backlog: (() => void)[] | undefined
 
@@ -88,12 +92,12 @@ export class SimMember {
     return this.#backlog !== undefined
   }
 
-  /** It does something with the partition: it holds it, and is not overdue. */
+  /** Whether the member is processing the partition: it is running, holds the partition, and has missed no deadline. */
   believes(key: PartitionKey): boolean {
     return !this.isGone && !this.isPaused && !this.#isOverdue && this.held.has(key)
   }
 
-  /** SIGSTOP. */
+  /** Suspends the member for `ms`, like SIGSTOP. Its timers and responses are queued until it resumes. */
   pause(ms: number): void {
     if (this.#backlog !== undefined) return
     this.#backlog = []
@@ -104,13 +108,13 @@ export class SimMember {
     })
   }
 
-  /** The process dies. */
+  /** Stops the member without leaving the group, as if its process had died. */
   kill(): void {
     this.isGone = true
     this.held.clear()
   }
 
-  /** It stops in order. */
+  /** Leaves the group gracefully. */
   leave(intent: 'leave' | 'leave-for-a-while'): void {
     if (this.isPaused || this.isGone) return
     this.#checkSession()
@@ -123,7 +127,7 @@ export class SimMember {
     )
   }
 
-  /** The coordinator may have given it up. */
+  /** Whether the session or a revocation deadline has expired, so that the coordinator may have removed the member. */
   get #isOverdue(): boolean {
     const nowMs = this.#world.time.monotonic()
     if (this.held.size > 0 && nowMs - this.#answeredMs >= this.#world.times.sessionMs) return true
@@ -172,7 +176,7 @@ export class SimMember {
     )
   }
 
-  #answered({ epoch, assigned }: Told, sentMs: number): void {
+  #answered({ epoch, assigned }: HeartbeatResult, sentMs: number): void {
     this.#checkSession()
     if (epoch < this.epoch || this.#world.time.monotonic() - sentMs >= this.#world.times.sessionMs) return
     this.epoch = epoch
@@ -189,7 +193,7 @@ export class SimMember {
 
   #refused({ code }: TidemarkError): void {
     if (code === 'UNKNOWN_MEMBER_ID' || code === 'FENCED_MEMBER_EPOCH') this.#dropAll()
-    // Another process has its place: it ends.
+    // Another process has taken over the instance id, so this member exits.
     if (code === 'FENCED_INSTANCE_ID') this.kill()
   }
 
@@ -201,7 +205,8 @@ export class SimMember {
   }
 
   #askPosition(key: PartitionKey, holding: Holding): void {
-    // What it has committed itself it knows better than a former coordinator may.
+    // Stop once the partition is lost or has a position. A further response could come from a former coordinator and be older than that
+    // position.
     if (this.held.get(key) !== holding || holding.position !== undefined) return
     const least = this.#world.leastOffset(key)
     this.#world.request(
@@ -214,11 +219,11 @@ export class SimMember {
         }),
       () => {},
     )
-    // Lost on the way, or refused.
+    // Retry if the request is lost or rejected.
     this.#after(this.#world.times.answerMs, () => this.#askPosition(key, holding))
   }
 
-  /** When its handler is done, and what it did is committed or not. */
+  /** Releases a revoked partition once the simulated handler finishes. It sends a final commit but does not wait for the response. */
   #letGo(key: PartitionKey, holding: Holding): void {
     const { handlerMs, longHandlerMs } = this.#world.times
     holding.letGoByMs = this.#world.time.monotonic() + this.#world.times.rebalanceMs
@@ -227,16 +232,16 @@ export class SimMember {
       if (this.held.get(key) !== holding) return
       this.#commit(key, holding)
       this.held.delete(key)
-      // A handler that was forgotten comes to its end.
+      // Simulates an abandoned handler that finishes late and commits.
       if (this.#chance() < 0.3) this.#after(between(this.#chance, 100, handlerMs * 10), () => this.#commit(key, holding))
       this.#beat()
     })
   }
 
-  /** It handles records, and commits. */
+  /** Processes records and commits their offsets. */
   #work(): void {
     this.#after(between(this.#chance, 100, 1000), () => this.#work())
-    // Now and then one that was paused looks at the clock too late.
+    // Sometimes skip the session check, to simulate a member that was paused just after the check.
     if (this.#chance() < 0.9) this.#checkSession()
     for (const [key, holding] of this.held) {
       if (holding.position === undefined || this.#chance() < 0.5) continue

@@ -1,4 +1,7 @@
-/** A gRPC server of the simulation: what a node adds its services to. No flow control: nothing here is slow enough to need it. */
+/**
+ * The simulated gRPC server, on which a node registers its services. It has no flow control, because no simulated peer is slow enough to
+ * need it.
+ */
 import type * as grpc from '@grpc/grpc-js'
 import type { ServiceHost } from '../../broker/transport/grpc/services.ts'
 import { type Definition, ServerCall } from './grpc-calls.ts'
@@ -12,7 +15,7 @@ interface Served {
   readonly handler: Handler
 }
 
-/** The services of a process at an address. */
+/** A simulated gRPC server that dispatches calls to the services of one process. */
 export class SimGrpcServer implements ServiceHost, Listener {
   readonly process: SimProcess
   readonly keepaliveMs: number
@@ -27,7 +30,7 @@ export class SimGrpcServer implements ServiceHost, Listener {
     this.process = process
     this.keepaliveMs = keepaliveMs
     this.#gone = gone
-    // Clients know their connections to it for as long as they live: the node behind it must not live as long.
+    // Clients keep references to their connections. Drop the references to the dead node so that it can be garbage-collected.
     process.onDeath(() => {
       this.#served.clear()
       this.#calls.clear()
@@ -41,7 +44,7 @@ export class SimGrpcServer implements ServiceHost, Listener {
       this.#served.set(definition.path, { definition: definition as Definition, handler: implementation[name] as unknown as Handler })
   }
 
-  /** The number of a connection stands for the port it comes from. */
+  /** Returns the peer address of a new connection from `host`. A connection counter serves as the source port. */
   accept(host: string): string {
     return `${host}:${++this.#connectionCount}`
   }
@@ -54,7 +57,7 @@ export class SimGrpcServer implements ServiceHost, Listener {
     return server
   }
 
-  /** A unary call waits for its request, which comes right behind it. */
+  /** Runs the handler of a call: immediately if its requests are streamed, and otherwise when the request message arrives. */
   handle(path: string, call: ServerCall): void {
     const handle = (): void => this.#served.get(path)?.handler(call, call.callback)
     if (call.isStreaming) handle()
@@ -75,7 +78,7 @@ export class SimGrpcServer implements ServiceHost, Listener {
     this.#gone(connection.peer)
   }
 
-  /** Resolves when no call is open, after `graceMs` at the latest. */
+  /** Rejects new calls and waits for the open ones to end. Calls that are still open after `graceMs` are cancelled. */
   async drain(graceMs: number): Promise<void> {
     this.isDraining = true
     if (this.#calls.size === 0) return

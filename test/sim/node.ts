@@ -1,10 +1,10 @@
-/** A node of the simulation over its lives: the real one of `broker/server.ts`, on a simulated disk, network and time. */
-import type { NodeConfig } from '../../broker/config.ts'
-import { defaultNodeConfig } from '../../broker/config.ts'
-import type { NodeNetwork } from '../../broker/node-network.ts'
-import { type RunningNode, startNode } from '../../broker/server.ts'
+/** A simulated node across its restarts: the real node of `broker/node/server.ts` on a simulated disk, network and clock. */
+import type { NodeConfig } from '../../broker/config/node-config.ts'
+import { defaultNodeConfig } from '../../broker/config/config.ts'
+import type { NodeNetwork } from '../../broker/transport/node-network.ts'
+import { type RunningNode, startNode } from '../../broker/node/server.ts'
 import { addNodeServices, addServices } from '../../broker/transport/grpc/services.ts'
-// Loaded before the simulation begins: a module that has to be read from a real disk takes real time.
+// Preload lazily imported modules, because loading one from the real disk during a run takes real time.
 import '../../controller/peer-channels.ts'
 import '../../broker/groups/coordinator.ts'
 import '../../broker/transport/grpc/groups-service.ts'
@@ -19,12 +19,12 @@ import { SimGrpcServer } from './grpc-server.ts'
 import type { SimNetwork } from './network.ts'
 import { SimProcess } from './process.ts'
 import { SocketListener } from './socket.ts'
-import { type Chance, chanceOf } from '../../scripts/random.ts'
+import { type Chance, chanceOf } from '../support/random.ts'
 import type { VirtualTime } from './virtual-time.ts'
 
 const PORT = 9092
 
-/** Few batches: a run is short. */
+/** Number of metadata batches between snapshots. It is small, so that even short runs take snapshots. */
 const SNAPSHOT_EVERY = 12
 
 export function hostOf(nodeId: number): string {
@@ -35,12 +35,15 @@ export function addressOf(nodeId: number): string {
   return `${hostOf(nodeId)}:${PORT}`
 }
 
-/** One port serves both, and its first bytes tell which; here they are two listeners. */
+/**
+ * Returns the address of a node's simulated Kafka listener. The simulation has separate listeners for gRPC and Kafka, whereas in production
+ * one port serves both.
+ */
 export function kafkaAddressOf(address: string): string {
   return `kafka ${address}`
 }
 
-/** The connections of Kafka's clients to one life of a node. */
+/** The Kafka listener of one incarnation of a node. */
 class SimKafka {
   readonly listener: SocketListener
   #server: KafkaServer | undefined
@@ -66,7 +69,7 @@ class SimKafka {
   }
 }
 
-/** What a test may look at from outside, as a debugger would. */
+/** Node internals that tests may inspect. */
 export interface NodeInside {
   readonly broker: Parameters<NodeNetwork['listen']>[0]['broker']
   readonly controllerNode: Parameters<NodeNetwork['listen']>[0]['controllerNode']
@@ -74,26 +77,26 @@ export interface NodeInside {
 
 export interface SimNodeParts {
   readonly nodeId: number
-  /** Where it is; default: the host of its number. */
+  /** Host name on the simulated network. Default: `hostOf(nodeId)`, such as `n1`. */
   readonly host?: string
   readonly time: VirtualTime
   readonly network: SimNetwork
   readonly chance: Chance
   readonly tailCacheBytes: number
   readonly config: Partial<Omit<NodeConfig, 'limits'>>
-  /** The process ended itself. */
+  /** Called when the process exits by itself. */
   readonly ended: (node: SimNode, failure: unknown) => void
   readonly log: (nodeId: number, level: keyof Log, event: string, fields: Readonly<Record<string, unknown>>) => void
 }
 
-/** One life of a node. */
+/** One incarnation of a node, from process start to exit. */
 export interface Life {
   readonly process: SimProcess
   inside: NodeInside | undefined
   running: RunningNode | undefined
-  /** It has come up. */
+  /** Startup has completed. */
   isStarted: boolean
-  /** Why it did not, or why it ended by itself. */
+  /** The error that failed the startup or made the process exit. */
   failure: unknown
 }
 
@@ -103,7 +106,7 @@ export class SimNode {
   disk: SimDisk
   readonly #parts: SimNodeParts
   life: Life | undefined
-  /** Nodes of the cluster that this one joins, instead of being one of its first; for the lives to come. */
+  /** Ids of the nodes for the `join` setting at the next start. If empty, the node starts as an initial member of the cluster. */
   join: readonly number[] = []
 
   constructor(parts: SimNodeParts) {
@@ -117,7 +120,7 @@ export class SimNode {
     return this.life?.isStarted === true && this.life.process.isAlive
   }
 
-  /** Begins a life; it comes up in time, or says in `failure` why not. */
+  /** Starts a new process for the node. Startup is asynchronous: it sets `isStarted` or `failure` on the returned object. */
   start(overrides: Partial<Omit<NodeConfig, 'limits'>> = {}): Life {
     const { nodeId, time, chance, config, log } = this.#parts
     const process = new SimProcess(this.host, time, chanceOf(Math.floor(chance() * 2 ** 32)))
@@ -152,7 +155,7 @@ export class SimNode {
     return life
   }
 
-  /** SIGTERM: hands over, stops in order. */
+  /** Stops the node as SIGTERM would: it hands over leadership and shuts down cleanly. */
   async stop(): Promise<void> {
     const { life } = this
     await life?.running?.close()
@@ -162,7 +165,7 @@ export class SimNode {
     this.life = undefined
   }
 
-  /** `kill -9`: what it wrote is there. */
+  /** Kills the node as `kill -9` would. All written data survives, even if it was not synced. */
   kill(): void {
     if (this.life === undefined) return
     this.life.process.kill()
@@ -170,25 +173,25 @@ export class SimNode {
     this.disk.killed()
   }
 
-  /** The machine loses its power: what it had not synced is there or not. */
+  /** Simulates a power loss, which may lose unsynced data. With `isAllLost`, all unsynced data is lost. */
   losePower(isAllLost?: boolean): void {
     if (this.life !== undefined) this.life.process.kill()
     this.life = undefined
     this.disk.powerLost(isAllLost)
   }
 
-  /** The disk is replaced by an empty one. */
+  /** Kills the node and replaces its disk with an empty one. */
   loseDisk(): void {
     this.kill()
     this.disk.wiped()
   }
 
-  /** Its data directory took itself out of service: the process has to be started anew. */
+  /** Whether the data directory is offline after a storage failure, which requires a restart. */
   get hasFailedDisk(): boolean {
-    return this.life?.process.isAlive === true && this.life.inside?.broker()?.storageTrouble()?.code === 'STORAGE_FAILED'
+    return this.life?.process.isAlive === true && this.life.inside?.broker()?.status.storageError()?.code === 'STORAGE_FAILED'
   }
 
-  /** A process that cannot go on ends itself; the next one finds what it wrote. */
+  /** Ends the process after a failed startup or a fatal error. Its written data survives. */
   #ended(life: Life, failure: unknown): void {
     life.failure = failure
     life.isStarted = false

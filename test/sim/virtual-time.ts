@@ -1,8 +1,8 @@
 /**
- * Time that passes when told to, for everything in a simulation together.
+ * The virtual clock that all processes of a simulation share. It advances only when a test calls `step` or `advance`.
  *
- * What is due is run in the order of its time, then in the order it was asked for; after each event all promises that it
- * settled have their say before the next one. So a run depends on nothing but what is in it.
+ * Events run in order of their due time, and events with the same due time in the order in which they were scheduled. All promise callbacks
+ * that an event triggers run before the next event, so a run is deterministic.
  */
 import type { Clock, Timer, Timers } from '../../runtime/runtime.ts'
 
@@ -12,12 +12,12 @@ interface Entry {
   run: (() => void) | undefined
 }
 
-/** 2027: an ordinary timestamp. */
+/** The initial time of the clock: a realistic Unix timestamp, in January 2027. */
 const BEGIN_MS = 1_800_000_000_000
 
 export class VirtualTime implements Clock, Timers {
   nowMs = BEGIN_MS
-  /** A binary heap, the next event first. Cancelled ones stay in it without their `run`. */
+  /** The scheduled events, as a binary min-heap by due time. Cancelled events remain in it, with `run` cleared. */
   readonly #heap: Entry[] = []
   #order = 0
   #eventCount = 0
@@ -27,7 +27,7 @@ export class VirtualTime implements Clock, Timers {
     return this.#eventCount
   }
 
-  /** Milliseconds since the beginning. */
+  /** Virtual milliseconds since the simulation started. */
   get elapsedMs(): number {
     return this.nowMs - BEGIN_MS
   }
@@ -64,7 +64,7 @@ export class VirtualTime implements Clock, Timers {
     this.after(0, run)
   }
 
-  /** Runs the next event that is due by `untilMs` and lets what follows from it settle. False when there is none. */
+  /** Runs the next event that is due by `untilMs`, and the promise callbacks that it triggers. Returns false if there is no such event. */
   async step(untilMs: number): Promise<boolean> {
     for (;;) {
       const [next] = this.#heap
@@ -80,7 +80,7 @@ export class VirtualTime implements Clock, Timers {
     }
   }
 
-  /** Lets `ms` pass. */
+  /** Advances the clock by `ms`, running the events that become due. */
   async advance(ms: number): Promise<void> {
     const untilMs = this.nowMs + ms
     await turn()
@@ -121,12 +121,15 @@ function isBefore(a: Entry, b: Entry): boolean {
   return a.atMs < b.atMs || (a.atMs === b.atMs && a.order < b.order)
 }
 
-/** Every promise that is pending has its say before the next tick: a turn of the real event loop for each event would cost more than most events do. */
+/**
+ * Waits until all pending promise callbacks have run. It uses `nextTick`, because a full event loop turn would cost more than most
+ * simulated events do.
+ */
 function settle(): Promise<void> {
   return new Promise<void>((resolve) => process.nextTick(resolve))
 }
 
-/** A turn of the real event loop, which ticks alone would hold up. */
+/** Yields to the real event loop, which `nextTick` alone would starve. */
 function turn(): Promise<void> {
   return new Promise<void>((resolve) => setImmediate(resolve))
 }

@@ -1,13 +1,16 @@
-/** The rights of calls, kept with the metadata of each: the one thing that an interceptor and a handler have in common. */
+/**
+ * Passes the caller's permissions from the authentication interceptor to the handler of a gRPC call. They are keyed by the call's
+ * `Metadata` object, because that is the only object that an interceptor and a handler share.
+ */
 import type * as grpc from '@grpc/grpc-js'
 import type { Access } from '../../access/access.ts'
 
-const known = new WeakMap<grpc.Metadata, Access>()
+const accessByMetadata = new WeakMap<grpc.Metadata, Access>()
 
 export function setAccessOfCall(metadata: grpc.Metadata, access: Access): void {
-  known.set(metadata, access)
+  accessByMetadata.set(metadata, access)
 }
 
 export function accessOfCall(metadata: grpc.Metadata): Access | undefined {
-  return known.get(metadata)
+  return accessByMetadata.get(metadata)
 }

@@ -1,5 +1,6 @@
 /**
- * Encodes what a broker itself answers about the cluster. `controller/request-codec.ts` has the calls that the active controller answers.
+ * Encodes the `Cluster` responses that a broker produces itself. `controller/request-codec.ts` covers the calls that the active controller
+ * handles.
  */
 import { featureLevelOf, releaseOf } from '../../../controller/metadata/feature-levels.ts'
 import type { NodeMetadata, PartitionMetadata } from '../../../controller/metadata/image.ts'
@@ -16,8 +17,8 @@ import type {
   PartitionDescription,
   TopicDescription,
 } from '../../../protocol/gen/tidemark/v1/cluster.ts'
-import type { ConfigDescription } from '../../operations/configs.ts'
-import type { ClusterDescription, DescribedTopic, TopicDescriptions } from '../../operations/topics.ts'
+import type { ConfigDescription } from '../../topics/operations/configs.ts'
+import type { ClusterDescription, DescribedTopic, TopicDescriptions } from '../../topics/operations/topics.ts'
 
 export function encodeCluster({ nodes, ...cluster }: ClusterDescription): DescribeClusterResponse {
   return { ...cluster, nodes: nodes.map(encodeNode) }
@@ -77,7 +78,10 @@ export function decodeDescribeConfigsRequest({ resources }: DescribeConfigsReque
   return resources.map(decodeResource)
 }
 
-/** Each description names its resource as the request did, even when its scope is unknown here. */
+/**
+ * Encodes the DescribeConfigs response. Each result repeats the resource from the request, even if this version does not recognize the
+ * resource's scope.
+ */
 export function encodeConfigs(configs: readonly ConfigDescription[], { resources }: DescribeConfigsRequest): DescribeConfigsResponse {
   return {
     resources: configs.map(({ error, entries }, index) => ({

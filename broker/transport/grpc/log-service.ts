@@ -1,10 +1,10 @@
-/** The `Log` service: one handler stands behind the unary call and the stream of each kind. */
+/** The `Log` service. The unary and streaming variants of produce and fetch share their handlers. */
 import type { DescribeLogsRequest, DescribeLogsResponse } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type { LogHandlers } from '../../../protocol/log-codec.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
-import { deleteRecords, describeDiskUsage, describeLogs, listOffsets } from '../../operations/logs.ts'
-import type { RequestContext } from '../../operations/request-context.ts'
-import { ResponseShare } from '../../response-memory.ts'
+import { ResponseShare } from '../../limits/response-memory.ts'
+import { deleteRecords, describeDiskUsage, describeLogs, listOffsets } from '../../records/operations/logs.ts'
 import { GrpcContext, handlersFor, same } from './calls.ts'
 import { FetchStream, handleFetch } from './fetch-calls.ts'
 import {
@@ -33,7 +33,7 @@ export function createLogService(broker: Broker): LogHandlers {
     fetch: (call, callback) => {
       const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
       const pending = handleFetch(new GrpcContext(call, broker), broker, memory, call.request, {
-        answer: (response, bytes) => {
+        respond: (response, bytes) => {
           callback(null, response)
           memory.release(bytes)
         },

@@ -1,24 +1,24 @@
-/** What the leader of a partition asks of the node that keeps the state of a queue, on the wire and back. */
+/** Encodes and decodes the calls from a partition leader to the queue coordinator. */
 import type {
   DecideJobsRequest,
   DecideJobsResponse,
   ListQueueStatesResponse,
   RescannedRange,
 } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
-import type { Decided, QueueListing } from '../../queues/coordinator.ts'
+import type { QueueListing } from '../../queues/coordinator.ts'
 import type { ScannedRange } from '../../queues/intake.ts'
-import { NO_TOTALS, type QueuePlace } from '../../queues/queue-state.ts'
-import type { WorkRequest } from '../../queues/work.ts'
+import { NO_TOTALS, type QueueId } from '../../queues/queue-state.ts'
+import type { RoundRequest, RoundResponse } from '../../queues/round.ts'
 import { decodeSettlement, encodeSettlement } from './queue-codec.ts'
 
 export interface DecideRequest {
   readonly topic: string
-  readonly place: QueuePlace
-  readonly request: WorkRequest
+  readonly place: QueueId
+  readonly request: RoundRequest
 }
 
-export function encodeDecideRequest(topic: string, place: QueuePlace, request: WorkRequest): DecideJobsRequest {
-  const { leader, calls, seen, rescanned, hasMixedOrdering = false, logStartOffset, round } = request
+export function encodeDecideRequest(topic: string, place: QueueId, request: RoundRequest): DecideJobsRequest {
+  const { leader, calls, scanned, rescanned, hasMixedOrdering = false, logStartOffset, round } = request
   return {
     ...place,
     topic,
@@ -31,10 +31,10 @@ export function encodeDecideRequest(topic: string, place: QueuePlace, request: W
       attemptsMax: wanted.attemptsMax,
       reportsStart: wanted.reportsStart ?? false,
     })),
-    seenFrom: seen.from,
-    seenUpTo: seen.upTo,
-    offsets: seen.jobs.map(({ offset }) => offset),
-    keys: seen.jobs.some(({ key }) => key !== 0) ? seen.jobs.map(({ key }) => key) : [],
+    seenFrom: scanned.from,
+    seenUpTo: scanned.upTo,
+    offsets: scanned.jobs.map(({ offset }) => offset),
+    keys: scanned.jobs.some(({ key }) => key !== 0) ? scanned.jobs.map(({ key }) => key) : [],
     logStartOffset,
     leaderEpoch: leader?.epoch,
     inheritedEpoch: leader?.inherited?.epoch,
@@ -65,7 +65,7 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
         settlements: settlements.map(decodeSettlement),
         wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart },
       })),
-      seen: decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys }),
+      scanned: decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys }),
       rescanned: rescanned && decodeRange(rescanned),
       hasMixedOrdering,
       fromEnd: message.fromEnd,
@@ -88,17 +88,17 @@ export function decodeListing({ queues, loaded }: ListQueueStatesResponse): Queu
   return { queues: queues.map((queue) => ({ ...queue, totals: queue.totals ?? NO_TOTALS })), loadedShards: loaded?.partitions }
 }
 
-export function encodeDecided({ answers, readyCount, ...outlook }: Decided): DecideJobsResponse {
+export function encodeDecided({ answers, readyCount, ...status }: RoundResponse): DecideJobsResponse {
   return {
-    ...outlook,
+    ...status,
     answers: answers.map(({ lost, leased }) => ({ lost: [...lost], leases: [...leased] })),
     ready: readyCount,
   }
 }
 
-export function decodeDecided({ answers, ready, nextChangeMs, ...outlook }: DecideJobsResponse): Decided {
+export function decodeDecided({ answers, ready, nextChangeMs, ...status }: DecideJobsResponse): RoundResponse {
   return {
-    ...outlook,
+    ...status,
     answers: answers.map(({ lost, leases }) => ({ lost, leased: leases })),
     readyCount: ready,
     nextChangeMs,

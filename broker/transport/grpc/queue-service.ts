@@ -1,45 +1,51 @@
-/** The `Queues` service: one handler stands behind the unary call and the streams of workers. */
+/** The `Queues` service. The unary `Work` call and the worker streams share one handler. */
 import type * as grpc from '@grpc/grpc-js'
-import type { QueuesServer, WorkRequest, WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { audited } from '../../audit/audited.ts'
-import { QUEUE_DELETION, QUEUE_PURGE, QUEUE_RESET } from '../../audit/operation-changes.ts'
+import type { QueuesServer, WorkRequest, WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
+import { audited } from '../../access/audit/audited.ts'
 import type { Broker } from '../../broker.ts'
-import { describeQueues, peekJobs, purgeQueues } from '../../operations/describe-queues.ts'
-import { memoryOfJobs } from '../../operations/job-search.ts'
-import { work } from '../../operations/queues.ts'
-import { deleteQueue, resetQueue } from '../../operations/reset-queues.ts'
-import { ReadLease } from '../../read-memory.ts'
-import { ResponseShare } from '../../response-memory.ts'
+import { ReadLease } from '../../limits/read-memory.ts'
+import { ResponseShare } from '../../limits/response-memory.ts'
+import { QUEUE_DELETION, QUEUE_PURGE, QUEUE_RESET } from '../../queues/audit-changes.ts'
+import { describeQueues, peekJobs, purgeQueues } from '../../queues/operations/describe-queues.ts'
+import { memoryOfJobs } from '../../queues/operations/job-search.ts'
+import { work } from '../../queues/operations/queues.ts'
+import { deleteQueue, resetQueue } from '../../queues/operations/reset-queues.ts'
 import type { StreamCall } from '../stream-call.ts'
-import { AnswerStream, type Begin } from './answer-stream.ts'
 import { abortCall, GrpcContext, handlersFor, same, unary } from './calls.ts'
+import { LongPollStream, type RequestHandler } from './long-poll-stream.ts'
 import {
   decodeResetRequest,
   decodeWorkRequest,
   encodePeekedJobs,
   encodePurgeResults,
   encodeQueueDescriptions,
-  encodeWorkAnswer,
+  encodeWorkResponse,
 } from './queue-codec.ts'
 import { statusOf } from './status.ts'
 
-/** What is wrong with one request is its answer, so that others of the stream go on. */
-const beginWork: Begin<WorkRequest, WorkResponse> = (context, broker, memory, message, { answer }) => {
+/**
+ * Handles a worker's request to lease and settle jobs. An error is returned in the response instead of failing the stream, so that the
+ * stream's other requests continue.
+ */
+const handleWork: RequestHandler<WorkRequest, WorkResponse> = (context, broker, memory, message, { respond }) => {
   const { correlationId } = message
   try {
     return work(context, broker, memory, decodeWorkRequest(message), (result) =>
       TidemarkError.is(result)
-        ? answer(encodeWorkAnswer(correlationId, result), 0)
-        : answer(encodeWorkAnswer(correlationId, result), result.bytes, memoryOfJobs(result.jobs)),
+        ? respond(encodeWorkResponse(correlationId, result), 0)
+        : respond(encodeWorkResponse(correlationId, result), result.bytes, memoryOfJobs(result.jobs)),
     )
   } catch (error) {
-    answer(encodeWorkAnswer(correlationId, TidemarkError.from(error)), 0)
+    respond(encodeWorkResponse(correlationId, TidemarkError.from(error)), 0)
     return undefined
   }
 }
 
-/** Counts the records of a unary response in the read memory until the call has ended, which grpc-js reports as `cancelled`. */
+/**
+ * Counts the decoded records of a unary response against `limits.read_memory` until the call has ended. grpc-js reports the end of a call
+ * with the `cancelled` event.
+ */
 function holdUntilSent(
   { readMemory }: Broker,
   call: Pick<grpc.ServerUnaryCall<unknown, unknown>, 'cancelled' | 'once'>,
@@ -54,7 +60,7 @@ function holdUntilSent(
 
 export function createQueueStreams(broker: Broker) {
   return {
-    workStream: (call: StreamCall<WorkRequest, WorkResponse>): void => new AnswerStream(broker, call, beginWork).start(),
+    workStream: (call: StreamCall<WorkRequest, WorkResponse>): void => new LongPollStream(broker, call, handleWork).start(),
   }
 }
 
@@ -74,8 +80,8 @@ export function createQueuesService(
     deleteQueue: handle(same, audited(deleteQueue, QUEUE_DELETION), () => ({})),
     work: (call, callback) => {
       const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
-      const pending = beginWork(new GrpcContext(call, broker), broker, memory, call.request, {
-        answer: (response, bytes, decodedBytes = 0) => {
+      const pending = handleWork(new GrpcContext(call, broker), broker, memory, call.request, {
+        respond: (response, bytes, decodedBytes = 0) => {
           holdUntilSent(broker, call, decodedBytes)
           callback(null, response)
           memory.release(bytes)

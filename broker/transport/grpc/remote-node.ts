@@ -1,8 +1,8 @@
-/** Forwards routed calls to another node over gRPC. */
+/** The gRPC client with which the router (`broker/records/router.ts`) forwards calls to another node. */
 import type { MethodDefinition } from '@grpc/grpc-js'
 import type { PeerAddress, PeerChannels } from '../../../controller/peer-channels.ts'
-import { TidemarkError } from '../../../protocol/errors.ts'
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
 import { LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type {
   CancelDelayedRecordsRequest,
@@ -13,25 +13,28 @@ import type {
   ListDelayedRecordsResponse,
 } from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { logService } from '../../../protocol/log-codec.ts'
-import type { AppendRequest, Inspection, InspectRequest } from '../../dead-letters/originals.ts'
-import type { Page, PageRequest } from '../../dead-letters/page.ts'
-import type { CommittedOffsets, FetchOffsetsRequest } from '../../operations/groups.ts'
-import type { PeekedJob } from '../../operations/describe-queues.ts'
-import type { FetchRequest, FetchResult } from '../../operations/fetch.ts'
-import type { ListOffsetsPartition, ListOffsetsResult } from '../../operations/logs.ts'
-import type { Hop, PeekRequest, PurgedRange, RemoteNode } from '../../records/remote-node.ts'
-import type { ProduceRequest } from '../../operations/produce.ts'
-import type { WorkRequest as JobsRequest } from '../../operations/queues.ts'
-import type { Decided, KeptJob, Peeked, QueueListing, RetentionReport } from '../../queues/coordinator.ts'
-import type { JobAnswer } from '../../queues/partition-queue.ts'
-import type { QueuePlace } from '../../queues/queue-state.ts'
-import type { WorkRequest } from '../../queues/work.ts'
-import type { PushDescription } from '../../operations/push.ts'
+import type { RemoteBroker } from '../../broker.ts'
+import type { CommittedOffsets, FetchOffsetsRequest } from '../../groups/operations/groups.ts'
+import type { PeekResult, QueueListing, RetentionReport, TrackedJob } from '../../queues/coordinator.ts'
+import type { AppendRequest, Inspection, InspectRequest } from '../../queues/dead-letters/originals.ts'
+import type { Page, PageRequest } from '../../queues/dead-letters/page.ts'
+import type { JobResponse } from '../../queues/job-request.ts'
+import type { PeekRequest } from '../../queues/operations/at-leader.ts'
+import type { PeekedJob } from '../../queues/operations/describe-queues.ts'
+import type { PartitionWorkRequest as JobsRequest } from '../../queues/operations/queues.ts'
+import type { QueueId } from '../../queues/queue-state.ts'
+import type { PurgedRange } from '../../queues/remote-queues.ts'
+import type { RoundRequest, RoundResponse } from '../../queues/round.ts'
+import type { FetchRequest, FetchResult } from '../../records/operations/fetch.ts'
+import type { ListOffsetsPartition, ListOffsetsResult } from '../../records/operations/logs.ts'
+import type { ProduceRequest } from '../../records/operations/produce.ts'
+import type { Hop } from '../../records/remote-node.ts'
 import type { ScheduleChange, ScheduleDescription } from '../../schedules/recurring.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
+import type { WebhookDescription } from '../../webhooks/operations/webhooks.ts'
 import { decodeListOffsetsResults, encodeFetchRequest, encodeListOffsetsRequest, encodeProduceRequest } from './log-codec.ts'
 
-export class GrpcRemoteNode implements RemoteNode {
+export class GrpcRemoteNode implements RemoteBroker {
   readonly #hop: Hop
   readonly #address: PeerAddress | undefined
   readonly #channels: () => Promise<PeerChannels>
@@ -47,7 +50,7 @@ export class GrpcRemoteNode implements RemoteNode {
   }
 
   async fetchOffsets(request: FetchOffsetsRequest): Promise<CommittedOffsets> {
-    // The caller has loaded both modules already.
+    // These imports load no new code: the caller has loaded both modules already.
     const [{ GroupsService }, { decodeCommittedOffsets, encodeFetchOffsetsRequest }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/groups.ts'),
       import('./groups-codec.ts'),
@@ -55,7 +58,7 @@ export class GrpcRemoteNode implements RemoteNode {
     return decodeCommittedOffsets(await this.#call(GroupsService.fetchOffsets, encodeFetchOffsetsRequest(request)))
   }
 
-  async decideJobs(topic: string, place: QueuePlace, request: WorkRequest): Promise<Decided> {
+  async decideJobs(topic: string, place: QueueId, request: RoundRequest): Promise<RoundResponse> {
     const [{ QueueCoordinatorService }, { decodeDecided, encodeDecideRequest }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts'),
       import('./queue-coordinator-codec.ts'),
@@ -99,12 +102,12 @@ export class GrpcRemoteNode implements RemoteNode {
     )
   }
 
-  async listSubscriptions(name: string): Promise<readonly PushDescription[]> {
-    const [{ PushService }, { decodeSubscriptions }] = await Promise.all([
+  async listSubscriptions(name: string): Promise<readonly WebhookDescription[]> {
+    const [{ PushService }, { decodeWebhooks }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/push.ts'),
-      import('./push-codec.ts'),
+      import('./webhook-codec.ts'),
     ])
-    return decodeSubscriptions(await this.#call(PushService.listSubscriptions, { name }))
+    return decodeWebhooks(await this.#call(PushService.listSubscriptions, { name }))
   }
 
   async listSchedules(): Promise<readonly ScheduleDescription[]> {
@@ -123,39 +126,39 @@ export class GrpcRemoteNode implements RemoteNode {
     return decodeListing(await this.#call(QueueCoordinatorService.list, { group, topicId }))
   }
 
-  async resetQueue(topic: string, place: QueuePlace, offset: number | undefined): Promise<void> {
+  async resetQueue(topic: string, place: QueueId, offset: number | undefined): Promise<void> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
     await this.#call(QueueCoordinatorService.reset, { ...place, topic, offset })
   }
 
-  async refreshQueue(topic: string, place: QueuePlace): Promise<number> {
+  async refreshQueue(topic: string, place: QueueId): Promise<number> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
     return (await this.#call(QueueCoordinatorService.refresh, { ...place, topic })).waitingCount
   }
 
-  async reportRetention(place: QueuePlace, report: RetentionReport): Promise<void> {
+  async reportRetention(place: QueueId, report: RetentionReport): Promise<void> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
     await this.#call(QueueCoordinatorService.reportRetention, { ...place, ...report })
   }
 
-  async peekQueue(place: QueuePlace, maxJobs: number): Promise<Peeked> {
+  async peekQueue(place: QueueId, maxJobs: number): Promise<PeekResult> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
     const { jobs, nextOffset, initialPartitionCount } = await this.#call(QueueCoordinatorService.peek, { ...place, maxJobs })
-    return { jobs: jobs as readonly KeptJob[], nextOffset, initialPartitionCount }
+    return { jobs: jobs as readonly TrackedJob[], nextOffset, initialPartitionCount }
   }
 
-  async purgeQueue(topic: string, place: QueuePlace, { from, upTo }: PurgedRange): Promise<number> {
+  async purgeQueue(topic: string, place: QueueId, { from, upTo }: PurgedRange): Promise<number> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
     const request = { ...place, topic, upTo, logStartOffset: from }
     return (await this.#call(QueueCoordinatorService.purge, request)).purged
   }
 
-  async work(request: JobsRequest): Promise<JobAnswer> {
-    const [{ QueuesService }, { decodeWorkAnswer, encodeWorkRequest }] = await Promise.all([
+  async work(request: JobsRequest): Promise<JobResponse> {
+    const [{ QueuesService }, { decodeWorkResponse, encodeWorkRequest }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/queues.ts'),
       import('./queue-codec.ts'),
     ])
-    return decodeWorkAnswer(request, await this.#call(QueuesService.work, encodeWorkRequest(request)))
+    return decodeWorkResponse(request, await this.#call(QueuesService.work, encodeWorkRequest(request)))
   }
 
   async peekJobs(request: PeekRequest): Promise<readonly PeekedJob[]> {

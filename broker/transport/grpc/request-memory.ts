@@ -1,14 +1,14 @@
 /**
- * Bounds the memory of gRPC messages that are arriving or being decompressed. By itself grpc-js buffers a whole message for every call.
+ * Bounds the memory of gRPC messages that are being received or decompressed. By itself, grpc-js buffers a whole message for every call.
  *
- * A message that gets no room ends its call with `BUSY`. Waiting would save no memory, because HTTP/2 goes on accepting a whole flow control
- * window for each paused stream.
+ * If a message does not fit in the budget, its call fails with `BUSY`. Waiting would save no memory, because HTTP/2 still accepts a whole
+ * flow control window for each paused stream.
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import { type ReceivingCallInside, receivingCallInside } from '../../../protocol/grpc-inside.ts'
+import { type ReceivingCallInternals, receivingCallInternals } from '../../../protocol/grpc-inside.ts'
 import { requestTooLarge } from '../../../protocol/request-bounds.ts'
-import type { Limits } from '../../config.ts'
+import type { Limits } from '../../config/node-config.ts'
 import { type ContentEncoding, decompress } from '../decompress.ts'
 import { type BudgetRuntime, ReceiveBudget, ReceiveShare } from '../receive-budget.ts'
 import { INTER_NODE_CALLS, requestBytesMaxOf } from './requests.ts'
@@ -16,16 +16,19 @@ import { statusOf } from './status.ts'
 
 const FRAME_HEADER_BYTES = 5
 
-/** The interceptor needs the call of grpc-js itself, so no interceptor before it may wrap the call. */
+/**
+ * Creates the interceptor that charges incoming messages to the memory budget. It needs the original grpc-js call, so no earlier
+ * interceptor may wrap the call.
+ */
 export function boundRequestMemory(limits: Limits, runtime: BudgetRuntime): grpc.ServerInterceptor {
   const maxBytes = Math.max(limits.produceInflightBytesMax, limits.requestBytesMax)
   const budget = new ReceiveBudget('bytes of gRPC requests being received', maxBytes, runtime)
   return ({ path, requestStream }, call) => {
-    // Load from clients must not stop replication or the controllers' quorum.
-    const inside = INTER_NODE_CALLS.test(path) ? undefined : receivingCallInside(call)
+    // Inter-node calls are exempt from the budget, so that load from clients cannot stop replication or the controllers' quorum.
+    const inside = INTER_NODE_CALLS.test(path) ? undefined : receivingCallInternals(call)
     if (inside !== undefined) {
       const bytesMax = Math.min(requestBytesMaxOf(path), limits.requestBytesMax)
-      // Earlier requests of a stream may have taken effect.
+      // For a stream the outcome is indeterminate, because its earlier requests may have taken effect.
       const statusFor = (error: unknown): Status =>
         statusOf(withOutcome(TidemarkError.from(error), requestStream ? 'indeterminate' : 'failed'))
       meterFrames(inside, budget, bytesMax, (error) => call.sendStatus(statusFor(error)))
@@ -37,7 +40,7 @@ export function boundRequestMemory(limits: Limits, runtime: BudgetRuntime): grpc
 
 type Status = ReturnType<typeof statusOf>
 
-function meterFrames(inside: ReceivingCallInside, budget: ReceiveBudget, bytesMax: number, end: (error: TidemarkError) => void): void {
+function meterFrames(inside: ReceivingCallInternals, budget: ReceiveBudget, bytesMax: number, end: (error: TidemarkError) => void): void {
   const { decoder } = inside
   const handleDataFrame = inside.handleDataFrame.bind(inside)
   const refuse = (error: TidemarkError): void => {
@@ -60,7 +63,7 @@ function meterFrames(inside: ReceivingCallInside, budget: ReceiveBudget, bytesMa
 }
 
 function meterDecompression(
-  inside: ReceivingCallInside,
+  inside: ReceivingCallInternals,
   budget: ReceiveBudget,
   bytesMax: number,
   statusFor: (error: unknown) => Status,
@@ -75,7 +78,7 @@ function meterDecompression(
 }
 
 async function inflate(message: Buffer, encoding: ContentEncoding, budget: ReceiveBudget, bytesMax: number): Promise<Buffer> {
-  // The message has arrived, so the share is never evicted.
+  // The eviction callback is empty: only a stalled sender loses its memory, and this message has already arrived.
   const share = new ReceiveShare(() => {})
   const pieces: Buffer[] = []
   try {

@@ -1,29 +1,30 @@
-/** All gRPC services of a node in one module, which is loaded by the first connection that speaks gRPC. */
+/** Registers all gRPC services of a node. This module is loaded lazily, for the first gRPC connection. */
 import type * as grpc from '@grpc/grpc-js'
 import { HealthService } from '../../../protocol/gen/grpc/health/v1/health.ts'
 import { ClusterService } from '../../../protocol/gen/tidemark/v1/cluster.ts'
-import { logService } from '../../../protocol/log-codec.ts'
 import { ControllerService } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { QuorumService } from '../../../protocol/gen/tidemark/v1/quorum.ts'
+import { logService } from '../../../protocol/log-codec.ts'
 import { replicaService } from '../../../protocol/replica-codec.ts'
+import { invariant } from '../../../runtime/invariant.ts'
 import type { Guard } from '../../access/guard.ts'
 import type { Broker } from '../../broker.ts'
-import type { Limits } from '../../config.ts'
-import type { ControllerNode } from '../../controller-node.ts'
+import type { Limits } from '../../config/node-config.ts'
+import type { ControllerNode } from '../../membership/controller-node.ts'
 import type { BudgetRuntime } from '../receive-budget.ts'
 import { createClusterService } from './cluster-service.ts'
-import { createGrpcServer, type GrpcServer } from './grpc-server.ts'
-import { identifyCallers } from './identify-callers.ts'
-import { createHealthService } from './health-service.ts'
 import { createControllerService } from './controller-service.ts'
+import { createGrpcServer, type GrpcServer } from './grpc-server.ts'
+import { createHealthService } from './health-service.ts'
+import { identifyCallers } from './identify-callers.ts'
 import { ACCESS } from './lazy-access-service.ts'
 import { DEAD_LETTERS, REDRIVE } from './lazy-dead-letter-services.ts'
 import { GROUPS } from './lazy-groups-service.ts'
-import { PUSH } from './lazy-push-service.ts'
 import { QUEUE_COORDINATOR, QUEUES } from './lazy-queue-services.ts'
 import { QUOTAS } from './lazy-quotas-service.ts'
 import { SCHEDULES } from './lazy-schedules-service.ts'
-import { addLazyService } from './lazy-service.ts'
+import { addLazyService, type LoadedService } from './lazy-service.ts'
+import { WEBHOOKS } from './lazy-webhook-service.ts'
 import { createLogService } from './log-service.ts'
 import { createQuorumService } from './quorum-service.ts'
 import { addReflection } from './reflection-service.ts'
@@ -31,8 +32,19 @@ import { createReplicaService } from './replica-service.ts'
 import { decodable } from './requests.ts'
 import { statusOf, stillStarting } from './status.ts'
 
-/** Where services are added: a server of grpc-js, or a substitute. */
+/** A grpc-js server, or any other object that services can be added to. */
 export type ServiceHost = Pick<grpc.Server, 'addService'>
+
+const LAZY_SERVICES = [GROUPS, QUOTAS, ACCESS, QUEUES, QUEUE_COORDINATOR, DEAD_LETTERS, REDRIVE, SCHEDULES, WEBHOOKS]
+
+/** Creates the service with the given full name, such as `tidemark.v1.Cluster`, without a gRPC server. */
+export async function loadService(broker: Broker, name: string): Promise<LoadedService> {
+  if (name === 'tidemark.v1.Log') return { definition: logService, implementation: createLogService(broker) }
+  if (name === 'tidemark.v1.Cluster') return { definition: ClusterService, implementation: createClusterService(broker) }
+  const service = LAZY_SERVICES.find((lazy) => lazy.name === name)
+  invariant(service !== undefined, `${name} is a service of the broker`)
+  return service.load(broker)
+}
 
 export function openGrpcServer(
   limits: Limits,
@@ -45,8 +57,8 @@ export function openGrpcServer(
 }
 
 /**
- * Adds the services for other controllers and nodes. They are there from the start, because a node can do nothing else before there is a
- * quorum.
+ * Adds the inter-node services of the controller. They are available before the broker has started, because the broker cannot start without
+ * a controller quorum.
  */
 export function addNodeServices(server: ServiceHost, node: () => ControllerNode | undefined): void {
   server.addService(
@@ -56,16 +68,16 @@ export function addNodeServices(server: ServiceHost, node: () => ControllerNode 
   server.addService(decodable(ControllerService), createControllerService(node))
 }
 
-/** Adds the services of the broker. Until there is one, calls are refused with a retriable `UNAVAILABLE`. */
+/** Adds the broker's services. Until the broker has started, calls fail with a retriable `UNAVAILABLE`. */
 export function addServices(server: ServiceHost, broker: () => Broker | undefined): void {
   const add = (definition: grpc.ServiceDefinition, create: (broker: Broker) => grpc.UntypedServiceImplementation): void => {
-    let made: grpc.UntypedServiceImplementation | undefined
+    let service: grpc.UntypedServiceImplementation | undefined
     server.addService(
       decodable(definition),
       whenPresent(definition, () => {
         const present = broker()
-        if (made === undefined && present !== undefined) made = create(present)
-        return made
+        if (service === undefined && present !== undefined) service = create(present)
+        return service
       }),
     )
   }
@@ -73,14 +85,16 @@ export function addServices(server: ServiceHost, broker: () => Broker | undefine
   add(ClusterService, createClusterService)
   add(replicaService, createReplicaService)
   add(HealthService, createHealthService)
-  for (const service of [GROUPS, QUOTAS, ACCESS, QUEUES, QUEUE_COORDINATOR, DEAD_LETTERS, REDRIVE, SCHEDULES, PUSH])
-    addLazyService(server, broker, service)
+  for (const service of LAZY_SERVICES) addLazyService(server, broker, service)
   addReflection(server)
 }
 
 type Handler = (call: grpc.ServerDuplexStream<unknown, unknown>, callback?: grpc.sendUnaryData<unknown>) => void
 
-/** Makes handlers for `definition`. Each looks for its implementation when it is called. */
+/**
+ * Creates handlers for `definition` that look up their implementation on each call. While there is no implementation, calls fail with
+ * `UNAVAILABLE`.
+ */
 function whenPresent(
   definition: grpc.ServiceDefinition,
   implementation: () => grpc.UntypedServiceImplementation | undefined,

@@ -1,32 +1,40 @@
-/** One request over HTTP with its answer, and who asks. */
+/** An HTTP request with its response, and helpers to authenticate the caller and to respond. */
 import type http from 'node:http'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { CALLER_HEADER, FORWARDED_FOR_HEADER, NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import { type Access, FULL_ACCESS } from '../../access/access.ts'
 import type { Guard } from '../../access/guard.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
-import type { RequestContext } from '../../operations/request-context.ts'
 import { peerOf } from '../port.ts'
 import { errorBody, httpStatusOf } from './status.ts'
 
-/** Who is answered before it has sent everything may go on for so long. If it were cut off at once, it could lose the answer. */
+/**
+ * How long the node keeps discarding the request body after it has responded without reading all of it. Closing the connection immediately
+ * could make the client lose the response.
+ */
 const LINGER_MS = 5000
 
 export interface Exchange {
   readonly request: http.IncomingMessage
   readonly response: http.ServerResponse
   readonly timers: Timers
-  /** At which port of the node the request came in: its place in `listen`. */
-  readonly place: number
-  /** Whose rights count: the other end of the connection, or whoever another node passes the request on for. */
+  /** The listener that received the request, as an index into the `listen` setting. */
+  readonly listenerIndex: number
+  /**
+   * The client's address, for authorization: the remote end of the connection or, if another node has relayed the request, the original
+   * client.
+   */
   readonly peer: string
   /** The `WWW-Authenticate` header of a 401 response. */
   readonly challenge: string
 }
 
-/** The `peer` of a request. */
-export function askerOf(guard: Guard | undefined, request: http.IncomingMessage): string {
+/**
+ * Returns the client's address: the original client if another node has relayed the request, otherwise the remote end of the connection.
+ */
+export function clientAddressOf(guard: Guard | undefined, request: http.IncomingMessage): string {
   return relayedFor(guard, request) ?? peerOf(request.socket)
 }
 
@@ -37,20 +45,23 @@ function relayedFor(guard: Guard | undefined, { headers }: http.IncomingMessage)
 }
 
 /**
- * The `challenge` of a request. A browser answers Basic with a password dialog, so it is offered neither on a connection where the password
- * would be refused, nor to scripts such as the console, which have their own form.
+ * Returns the `WWW-Authenticate` header for a 401 response. Basic authentication makes a browser show a password dialog. It is therefore
+ * not offered on a connection where a password would be rejected, or to scripts such as the console, which have their own login form.
  */
 export function challengeOf(guard: Guard | undefined, { socket, headers }: http.IncomingMessage): string {
   const offersBasic = headers['x-requested-with'] === undefined && guard?.isPrivate(peerOf(socket)) !== false
   return offersBasic ? 'Bearer realm="tidemark", Basic realm="tidemark"' : 'Bearer realm="tidemark"'
 }
 
-/** The path as it was asked for, without what follows the `?`. */
+/** The request path without the query string, not decoded. */
 export function pathOf({ url = '/' }: http.IncomingMessage): string {
   return url.split('?')[0] ?? '/'
 }
 
-/** Authenticates the caller by `Authorization`, by its certificate, or as a relaying node describes it. Rejects with `UNAUTHENTICATED`. */
+/**
+ * Authenticates the caller and returns its permissions. It uses the `Authorization` header, the client certificate, or the identity sent by
+ * a node that relayed the request. Rejects with `UNAUTHENTICATED` if authentication fails.
+ */
 export async function accessOf({ guard }: Broker, { request, peer }: Exchange): Promise<Access> {
   if (guard === undefined) return FULL_ACCESS
   const { authorization, [CALLER_HEADER]: caller } = request.headers
@@ -58,13 +69,13 @@ export async function accessOf({ guard }: Broker, { request, peer }: Exchange): 
   return typeof caller === 'string' ? guard.forwarded(caller) : guard.admit(peer, authorization, peerOf(request.socket))
 }
 
-export function contextOf({ response, place, peer }: Exchange, broker: Broker, access: Access): RequestContext {
+export function contextOf({ response, listenerIndex, peer }: Exchange, broker: Broker, access: Access): RequestContext {
   const { headers } = response.req
   let signal: AbortSignal | undefined
   return {
     peer,
     listener: headers.host ?? '',
-    arrivedAt: place,
+    arrivedAt: listenerIndex,
     clientId: headers['user-agent'],
     access,
     get signal() {
@@ -80,7 +91,7 @@ export function contextOf({ response, place, peer }: Exchange, broker: Broker, a
   }
 }
 
-/** Aborts when the connection is lost before everything is said. */
+/** Returns a signal that aborts when the response closes, which also happens when the client disconnects. */
 export function signalOf(response: http.ServerResponse): AbortSignal {
   const abort = new AbortController()
   if (response.closed) abort.abort()
@@ -98,25 +109,25 @@ export function reply(exchange: Exchange, status: number, contentType: string, b
     return
   }
   response.write(body)
-  const hangUp = (): void => {
+  const finish = (): void => {
     timer.cancel()
     response.end()
   }
-  const timer = timers.after(LINGER_MS, hangUp)
-  request.once('close', hangUp).once('end', hangUp).resume()
+  const timer = timers.after(LINGER_MS, finish)
+  request.once('close', finish).once('end', finish).resume()
 }
 
 export function replyJson(exchange: Exchange, status: number, body: unknown): void {
   reply(exchange, status, 'application/json', `${JSON.stringify(body)}\n`)
 }
 
-/** `more`: what else there is to say about it. */
-export function replyError(exchange: Exchange, error: TidemarkError, more: Readonly<Record<string, unknown>> = {}): void {
+/** Responds with the HTTP status and the JSON body of an error. `extraFields` are added to the body. */
+export function replyError(exchange: Exchange, error: TidemarkError, extraFields: Readonly<Record<string, unknown>> = {}): void {
   setErrorHeaders(exchange, error)
-  replyJson(exchange, httpStatusOf(error), { ...errorBody(error), ...more })
+  replyJson(exchange, httpStatusOf(error), { ...errorBody(error), ...extraFields })
 }
 
-/** What clients do about an error by themselves. */
+/** Sets the headers that HTTP clients act on automatically. */
 export function setErrorHeaders({ response, challenge }: Exchange, { code, retryAfterMs = 0 }: TidemarkError): void {
   if (code === 'UNAUTHENTICATED') response.setHeader('www-authenticate', challenge)
   if (retryAfterMs > 0 || code === 'BUSY') response.setHeader('retry-after', Math.ceil(retryAfterMs / 1000))

@@ -1,11 +1,11 @@
-/** Writes records to a response with back pressure, so that a slow client holds the records and only a small part of their text. */
+/** Writes records to a response with backpressure, so that only a small part of their JSON text is in memory while a client is slow. */
 import { once } from 'node:events'
 import type http from 'node:http'
-import type { ReadLease } from '../../read-memory.ts'
+import type { ReadLease } from '../../limits/read-memory.ts'
 import { type Exchange, reply, signalOf } from './exchange.ts'
 import { surround, type Text } from './record-text.ts'
 
-/** Characters per write. */
+/** The number of buffered characters at which the text is written to the response. */
 const WRITE_LENGTH = 128 * 1024
 
 export class RecordOutput {
@@ -14,14 +14,20 @@ export class RecordOutput {
   readonly #signal: AbortSignal
   #pending = ''
 
-  /** `lease` counts the records that are written. Waiting for the client rejects when `signal` aborts. */
+  /**
+   * `lease` is the part of `limits.read_memory` that the records hold. When `signal` aborts, a write that is waiting for the client to read
+   * rejects.
+   */
   constructor(response: http.ServerResponse, lease: ReadLease, signal: AbortSignal) {
     this.#response = response
     this.#lease = lease
     this.#signal = signal
   }
 
-  /** Writes all but a remainder, which `flush` writes and `takeRest` returns. Closes the connection if it fails within a text. */
+  /**
+   * Writes the texts to the response. The last part of the output may stay buffered: call `flush` to write it, or `takeRest` to get it as a
+   * string. A failure partway through a record closes the connection.
+   */
   async write(texts: Iterable<Text>): Promise<void> {
     for (const text of texts) {
       if (typeof text === 'string') this.#pending += text
@@ -50,7 +56,7 @@ export class RecordOutput {
         if (this.#pending.length >= WRITE_LENGTH) await this.flush()
       }
     } catch (error) {
-      // Whatever was written next would become a part of the unfinished record.
+      // Any further output would be read as part of the incomplete record.
       this.#response.destroy()
       throw error
     }

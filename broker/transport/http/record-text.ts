@@ -5,10 +5,13 @@
 import { isUtf8 } from 'node:buffer'
 import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { recordJson } from '../../../protocol/record-json.ts'
-import { isJson, skipSpace } from '../../json-check.ts'
+import { isJson, skipSpace } from '../../records/json-check.ts'
 import type { JsonObject } from './json.ts'
 
-/** A multiple of three, so that pieces of base64 can be concatenated. */
+/**
+ * The number of bytes of a large record that are encoded at a time. It is a multiple of three, so that pieces of base64 can be
+ * concatenated.
+ */
 const PIECE_BYTES = 48 * 1024
 
 const OPENING = Buffer.from('[{')
@@ -17,19 +20,22 @@ export type Text = string | Generator<string>
 
 type Content = Pick<RecordView, 'key' | 'value' | 'headers'>
 
-/** A record on one line, after the members of `place`. A value that is a JSON object or array is embedded as stored, with every digit. */
-export function recordText(place: JsonObject, record: Content): Text {
+/**
+ * A record as one line of JSON that starts with the members of `metadata`. A value that is a JSON object or array is embedded as stored, so
+ * its numbers are not rounded.
+ */
+export function recordText(metadata: JsonObject, record: Content): Text {
   const { key, value, headers } = record
   const isEmbedded = value !== null && OPENING.includes(value[skipSpace(value, 0)] ?? 0) && isUtf8(value) && isJson(value)
-  if (!isEmbedded) return quotedRecordText(place, record)
-  if (isLarge(record)) return recordPieces(place, record, true)
+  if (!isEmbedded) return quotedRecordText(metadata, record)
+  if (isLarge(record)) return recordPieces(metadata, record, true)
   const { value: _, ...rest } = recordJson({ key, value: null, headers })
-  return `${JSON.stringify({ ...place, ...rest }).slice(0, -1)},"value":${onOneLine(value.toString())}}`
+  return `${JSON.stringify({ ...metadata, ...rest }).slice(0, -1)},"value":${onOneLine(value.toString())}}`
 }
 
 /** Like `recordText`, but the value is always a string. */
-export function quotedRecordText(place: JsonObject, record: Content): Text {
-  return isLarge(record) ? recordPieces(place, record, false) : JSON.stringify({ ...place, ...recordJson(record) })
+export function quotedRecordText(metadata: JsonObject, record: Content): Text {
+  return isLarge(record) ? recordPieces(metadata, record, false) : JSON.stringify({ ...metadata, ...recordJson(record) })
 }
 
 export function surround(before: string, text: Text, after: string): Text {
@@ -55,14 +61,14 @@ function isLarge({ key, value, headers }: Content): boolean {
   return bytes > PIECE_BYTES
 }
 
-/** JSON has line breaks only between its tokens. */
+/** Replaces the line breaks in JSON text with spaces. This is safe, because valid JSON has line breaks only between its tokens. */
 function onOneLine(json: string): string {
   return json.replace(/[\r\n]/g, ' ')
 }
 
-/** The same JSON value as `recordJson` makes. */
-function* recordPieces(place: JsonObject, { key, value, headers }: Content, isEmbedded: boolean): Generator<string> {
-  yield JSON.stringify(place).slice(0, -1)
+/** Produces the same JSON value as `recordJson`, in pieces. */
+function* recordPieces(metadata: JsonObject, { key, value, headers }: Content, isEmbedded: boolean): Generator<string> {
+  yield JSON.stringify(metadata).slice(0, -1)
   yield* fieldPieces('key', key)
   if (isEmbedded && value !== null) {
     yield ',"value":'
@@ -96,7 +102,7 @@ function* stringPieces(content: Buffer | null, encoding: 'utf8' | 'base64'): Gen
   yield '"'
 }
 
-/** `bytes` must be valid UTF-8. */
+/** Decodes `bytes` in pieces, without splitting a character. `bytes` must be valid UTF-8. */
 function* textPieces(bytes: Buffer): Generator<string> {
   for (let at = 0; at < bytes.length; ) {
     const end = characterStart(bytes, at + PIECE_BYTES)

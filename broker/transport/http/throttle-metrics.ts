@@ -1,6 +1,6 @@
 /** The part of `/metrics` about replication throttles. */
 import type { ThrottleDirection } from '../../../controller/metadata/throttles.ts'
-import type { Throttle, Throttles } from '../../replication/throttle.ts'
+import type { Throttle, Throttles } from '../../partitions/replication/throttle.ts'
 import { type Family, familyLines } from './metric-lines.ts'
 
 const DIRECTIONS: readonly ThrottleDirection[] = ['leader', 'follower']
@@ -8,7 +8,7 @@ const DIRECTIONS: readonly ThrottleDirection[] = ['leader', 'follower']
 const FAMILIES: readonly Family<{ readonly throttle: Throttle }>[] = [
   {
     name: 'tidemark_replication_throttle_bytes_per_second',
-    help: 'Rate limit on the replicas that are catching up from this node (leader) or on it (follower); 0: none is being throttled',
+    help: 'Rate limit on the replicas that are catching up from this node (leader) or on it (follower); 0 if no replica is throttled',
     read: ({ throttle }) => throttle.bytesPerSecond,
   },
   {

@@ -1,8 +1,9 @@
 /**
- * Names and values of settings as Kafka's tools know them, both ways.
+ * Converts setting names and values between tidemark's format and Kafka's.
  *
- * tidemark writes `7d`, `unlimited` and `create` where Kafka has `604800000`, `-1` and `CreateTime`. Tools send one form or the other, and
- * compare what they get with what they want, so they always get Kafka's. Clients of ours see their own.
+ * tidemark uses `7d`, `unlimited` and `create` where Kafka uses `604800000`, `-1` and `CreateTime`. Kafka tools may send either form. They
+ * always receive Kafka's form, because they compare the value that they read with the value that they want to set. tidemark clients receive
+ * tidemark's form.
  */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { storedConfigs } from '../../../controller/metadata/node-configs.ts'
@@ -11,12 +12,17 @@ import { brokerNameOf, CLUSTER_SETTINGS, clusterSetting, keptClusterSetting } fr
 import { GROUP_SETTINGS } from '../../../protocol/group-config.ts'
 import { LONG_MAX, parseJavaLong, splitList } from '../../../protocol/java-values.ts'
 import { KEPT_SETTINGS, keptSetting, NO_EFFECT } from '../../../protocol/kept-settings.ts'
-import { TOPIC_SETTINGS, type TopicSetting, UNLIMITED } from '../../../protocol/topic-config.ts'
+import { UNLIMITED } from '../../../protocol/setting-types.ts'
+import { TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/topic-config.ts'
 import { formatDuration, formatSize, parseDuration, parseSize } from '../../../protocol/units.ts'
-import type { ConfigSourceEntry, NodeConfig } from '../../config.ts'
-import { NODE_SETTINGS } from '../../node-settings.ts'
+import type { ConfigSourceEntry } from '../../config/config.ts'
+import type { NodeConfig } from '../../config/node-config.ts'
+import { NODE_SETTINGS } from '../../config/node-settings.ts'
 
-/** Kafka's clients choose the partition of a key by themselves, most of them so. Clients of ours then follow them. */
+/**
+ * The initial settings of a topic that a Kafka client creates. Most Kafka clients partition keys with murmur2, so the topic requires the
+ * same partitioner from tidemark clients.
+ */
 export const CREATED_WITH = { partitioner: 'murmur2' } as const
 
 export const CONFIG_SOURCE = { topic: 1, dynamicNode: 2, cluster: 3, node: 4, default: 5, group: 8 } as const
@@ -41,14 +47,14 @@ export interface KafkaConfig {
   readonly documentation: string
 }
 
-/** Settings whose "no limit" is -1 in Kafka. For all others it is the largest number. */
+/** The settings for which Kafka expresses "no limit" as -1. For all other settings it uses the largest Java long. */
 const MINUS_ONE_IS_UNLIMITED: ReadonlySet<string> = new Set(['retention.ms', 'retention.bytes'])
 
 function unlimitedOf(key: string): string {
   return MINUS_ONE_IS_UNLIMITED.has(key) ? '-1' : LONG_MAX
 }
 
-/** A stored value as Kafka writes it. This is the value as given, which may differ from the effective one. */
+/** Converts a stored value to Kafka's format. This is the configured value, which may differ from the effective one. */
 export function toKafkaValue(key: string, stored: string): string {
   const text = normalized(key, stored)
   const { type, kafkaValues } = settingOf(key) ?? {}
@@ -57,7 +63,7 @@ export function toKafkaValue(key: string, stored: string): string {
   return String(parseJavaLong(text) ?? (type.kind === 'duration' ? parseDuration(text, key) : parseSize(text, key)))
 }
 
-/** The same value as tidemark writes it. An invalid value is returned as it is, and rejected where settings are validated. */
+/** Converts a value to tidemark's format. An invalid value is returned unchanged, and rejected later when settings are validated. */
 export function fromKafkaValue(key: string, value: string): string {
   const text = normalized(key, value)
   const { type, kafkaValues = {} } = settingOf(key) ?? {}
@@ -70,7 +76,7 @@ export function fromKafkaValue(key: string, value: string): string {
 /** Removes the variations that Kafka ignores: whitespace, the case of booleans, and plus signs and leading zeros of integers. */
 function normalized(key: string, value: string): string {
   const text = value.trim()
-  switch (aboutOf(key).configType) {
+  switch (infoOf(key).configType) {
     case CONFIG_TYPE.boolean:
       return text.toLowerCase()
     case CONFIG_TYPE.list:
@@ -91,11 +97,11 @@ function settingOf(key: string): Setting | undefined {
   return Object.hasOwn(TOPIC_SETTINGS, key) ? TOPIC_SETTINGS[key] : clusterSetting(key)
 }
 
-interface About extends Pick<KafkaConfig, 'configType' | 'documentation'> {
+interface SettingInfo extends Pick<KafkaConfig, 'configType' | 'documentation'> {
   readonly defaultText: string | undefined
 }
 
-function aboutOf(key: string): About {
+function infoOf(key: string): SettingInfo {
   const setting = settingOf(key)
   if (setting !== undefined)
     return { configType: typeOf(setting), documentation: setting.text, defaultText: setting.defaultText || undefined }
@@ -121,14 +127,20 @@ function typeOf({ type, list }: Setting): number {
   }
 }
 
-/** One source's value of a setting; empty if it has none. */
+/**
+ * Returns the value that one source, such as the topic or the cluster, gives a setting, as a Kafka config synonym. Returns an empty list if
+ * the source has no value.
+ */
 function synonym(key: string, name: string, text: string | undefined, source: number): Synonym[] {
   return text === undefined ? [] : [{ name, value: toKafkaValue(key, text), source }]
 }
 
-/** The setting with the value and source of its first synonym; empty if it has no value at all. */
+/**
+ * Describes a setting with the value and source of its first synonym, which has the highest precedence. Returns an empty list if no source
+ * has a value.
+ */
 function described(key: string, name: string, synonyms: readonly Synonym[]): KafkaConfig[] {
-  const { configType, documentation } = aboutOf(key)
+  const { configType, documentation } = infoOf(key)
   return synonyms.slice(0, 1).map(({ value, source }) => ({
     name,
     value,
@@ -150,19 +162,20 @@ export function describeTopicConfigs({ own, cluster, builtIn }: ConfigLayers): K
     const synonyms = [
       ...synonym(key, key, own[key], CONFIG_SOURCE.topic),
       ...synonym(key, brokerName ?? key, cluster[key], CONFIG_SOURCE.cluster),
-      ...synonym(key, brokerName ?? key, builtIn[key] ?? aboutOf(key).defaultText, CONFIG_SOURCE.default),
+      ...synonym(key, brokerName ?? key, builtIn[key] ?? infoOf(key).defaultText, CONFIG_SOURCE.default),
     ]
     return described(key, key, synonyms).map((config) => ({
       ...config,
       // Kafka lists a built-in default as a synonym only if it belongs to a broker setting.
       synonyms: synonyms.filter(({ source }) => brokerName !== undefined || source !== CONFIG_SOURCE.default),
-      // A fixed setting is described as a default, because tools remove a topic's own settings that they did not set.
+      // A setting that is fixed at topic creation is reported as a read-only default. Otherwise Kafka tools would try to remove it, as a
+      // topic override that they did not set.
       ...(settingOf(key)?.fixed && { readOnly: true, configSource: CONFIG_SOURCE.default }),
     }))
   })
 }
 
-/** All settings of a group, from those that differ from their default. */
+/** Describes all settings of a group. `configs` holds those that differ from their default. */
 export function describeGroupConfigs(configs: Readonly<Record<string, string>>): KafkaConfig[] {
   return Object.entries(GROUP_SETTINGS).flatMap(([key, { defaultText }]) => {
     const source = configs[key] === undefined ? CONFIG_SOURCE.default : CONFIG_SOURCE.group
@@ -171,7 +184,7 @@ export function describeGroupConfigs(configs: Readonly<Record<string, string>>):
 }
 
 interface NodeRow {
-  /** As it is called here. */
+  /** The name of the setting in tidemark. */
   readonly key: string
   readonly configType: number
   valueOf(config: NodeConfig): unknown
@@ -188,7 +201,7 @@ const NODE_ROWS: Readonly<Record<string, NodeRow>> = {
   'num.partitions': { key: 'default_partitions', configType: CONFIG_TYPE.integer, valueOf: (config) => config.defaultPartitions },
 }
 
-/** The configuration of the node that answers. `entries` say which settings were given. */
+/** The static configuration of this node. `entries` identify the settings that were set explicitly. */
 export function staticNodeConfigs(config: NodeConfig, entries: readonly ConfigSourceEntry[]): KafkaConfig[] {
   const given = new Set(entries.filter(({ source }) => source !== 'default').map(({ key }) => key))
   return Object.entries(NODE_ROWS).map(([name, { key, configType, valueOf }]) => {
@@ -198,13 +211,19 @@ export function staticNodeConfigs(config: NodeConfig, entries: readonly ConfigSo
   })
 }
 
-/** The cluster settings that every node lists, whether they are set or not. As in Kafka, throttles are listed only where they are set. */
+/**
+ * The cluster settings that are listed for every node, whether they are set or not. As in Kafka, replication throttles are listed only
+ * where they are set.
+ */
 const NODE_KEYS = [
   ...TOPIC_KEYS.filter((key) => brokerNameOf(key) !== undefined),
   ...Object.keys(CLUSTER_SETTINGS).filter((key) => !clusterSetting(key)?.perNode),
 ]
 
-/** The settings of a node: its overrides, the cluster-wide values, `statics` and the built-in defaults, in this order of precedence. */
+/**
+ * Describes the settings of a node. In order of precedence, a value comes from the node's overrides, the cluster-wide values, its static
+ * configuration (`statics`) or the built-in default.
+ */
 export function describeNodeConfigs(image: MetadataImage, nodeId: number, statics: readonly KafkaConfig[]): KafkaConfig[] {
   const own = storedConfigs(image, nodeId)
   const dynamic = [...new Set([...NODE_KEYS, ...Object.keys(image.clusterConfigs), ...Object.keys(own)])].flatMap((key) => {
@@ -212,13 +231,13 @@ export function describeNodeConfigs(image: MetadataImage, nodeId: number, static
     return described(key, name, [
       ...synonym(key, name, own[key], CONFIG_SOURCE.dynamicNode),
       ...synonym(key, name, image.clusterConfigs[key], CONFIG_SOURCE.cluster),
-      ...(statics.find((config) => config.name === name)?.synonyms ?? synonym(key, name, aboutOf(key).defaultText, CONFIG_SOURCE.default)),
+      ...(statics.find((config) => config.name === name)?.synonyms ?? synonym(key, name, infoOf(key).defaultText, CONFIG_SOURCE.default)),
     ])
   })
   return [...statics.filter(({ name }) => clusterSetting(name) === undefined), ...dynamic].sort(byName)
 }
 
-/** The cluster-wide values that are set: Kafka's default broker resource. */
+/** Describes the cluster-wide settings that have been set. Kafka calls this the default broker resource. */
 export function describeClusterConfigs({ clusterConfigs }: MetadataImage): KafkaConfig[] {
   const configs = Object.entries(clusterConfigs).flatMap(([key, text]) => {
     const name = brokerNameOf(key) ?? key

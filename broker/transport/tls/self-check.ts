@@ -1,17 +1,23 @@
 /**
- * Predicts whether other nodes with the same `tls.ca` accept this node's certificate, by a TLS handshake of the node with itself in memory.
- * OpenSSL thereby applies the rules of a real connection: trust, key usages of the whole chain, validity and constraints.
+ * Predicts whether other nodes with the same `tls.ca` accept this node's certificate, by performing an in-memory TLS handshake with itself.
+ * OpenSSL then applies the same checks as on a real connection: trust, key usages of the whole chain, validity and constraints.
  */
 import { duplexPair } from 'node:stream'
 import tls from 'node:tls'
 
-/** OpenSSL's error codes, such as `INVALID_PURPOSE`. Undefined: the certificate is accepted in that role. */
+/**
+ * The result of verifying the certificate as a server and as a client. Each is an OpenSSL error code such as `INVALID_PURPOSE`, or
+ * undefined if the certificate is accepted in that role.
+ */
 export interface SelfCheck {
   readonly asServer: string | undefined
   readonly asClient: string | undefined
 }
 
-/** Host names are not checked: they depend on the cluster metadata, which can change without a reload. */
+/**
+ * Verifies the node certificate with an in-memory TLS handshake. Host names are not checked: they depend on the cluster metadata, which can
+ * change without a certificate reload.
+ */
 export function selfCheck(options: tls.SecureContextOptions): Promise<SelfCheck> {
   const [serverEnd, clientEnd] = duplexPair()
   const server = tls.createServer({ ...options, requestCert: true, rejectUnauthorized: false })

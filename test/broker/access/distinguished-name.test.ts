@@ -5,7 +5,7 @@
 import { X509Certificate } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { subjectName } from '../../../broker/access/distinguished-name.ts'
-import { createAuthority } from '../../../cli/certificate-maker.ts'
+import { createAuthority } from '../../../cli/security/certificate-maker.ts'
 import { type Attribute, der, type Subject, withSubject } from './certificate-support.ts'
 
 const root = createAuthority({ commonName: 'root', days: 1, nowMs: Date.now() })
@@ -14,7 +14,7 @@ function encoded(subject: Subject): Buffer {
   return new X509Certificate(withSubject(root, root, subject).cert).raw
 }
 
-/** One attribute per relative distinguished name. */
+/** Builds a subject that has one attribute per relative distinguished name. */
 function flat(...attributes: readonly Attribute[]): Subject {
   return attributes.map((attribute) => [attribute])
 }

@@ -1,20 +1,20 @@
 import { describe, expect, it } from 'vitest'
 import { digestOfToken, SESSION_MS } from '../../../broker/access/logins.ts'
-import { BegunLogIns } from '../../../broker/access/begun-log-ins.ts'
+import { PendingExchanges } from '../../../broker/access/pending-exchanges.ts'
 import { wrongPassword } from '../../../broker/access/scram-exchange.ts'
 import type { AccessEntry } from '../../../controller/metadata/access.ts'
 import { nodeRandom } from '../../../runtime/node.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
 import { GuardedMetadata, passwordOf } from './support.ts'
 
-const WRONG = { code: 'UNAUTHENTICATED', message: 'the user or the password is wrong' }
+const WRONG = { code: 'UNAUTHENTICATED', message: 'invalid user name or password' }
 
 function tokenOf(token: string, expiresMs = 0): AccessEntry {
   return { $case: 'token', value: { user: 'app', name: 'ci', digest: digestOfToken(token), createdMs: 1, expiresMs } }
 }
 
 describe('a password', () => {
-  it('lets in until it is changed, and nobody learns whether a user exists', async () => {
+  it('authenticates until it is changed, and failures do not reveal whether a user exists', async () => {
     const metadata = new GuardedMetadata()
     const { logins } = await metadata.guard()
     metadata.change(await passwordOf('app', 'old'))
@@ -26,7 +26,7 @@ describe('a password', () => {
     expect(await logins.checkPassword('app', 'new')).toMatchObject({ user: 'app' })
   })
 
-  it('of the first administrator comes from a file, as any editor saves it', async () => {
+  it('of the first administrator is read from a file, however an editor saved it', async () => {
     const texts = { bom: Buffer.from('\uFEFFgeheim\r\n'), utf16: Buffer.from('\uFEFFgeheim\r\n', 'utf16le'), plain: Buffer.from('geheim') }
     for (const [name, bytes] of Object.entries(texts)) {
       const metadata = new GuardedMetadata()
@@ -39,20 +39,20 @@ describe('a password', () => {
 })
 
 describe('a session', () => {
-  it('is known by every node, for an hour, and no longer than the password', async () => {
+  it('is valid on every node for an hour, or until the password changes', async () => {
     const metadata = new GuardedMetadata()
     const [one, other] = [await metadata.guard(), await metadata.guard()]
     metadata.change(await passwordOf('app', 'x'))
     const token = one.logins.sessionOf(await one.logins.checkPassword('app', 'x'))?.token ?? ''
     expect(other.logins.checkToken(token)).toMatchObject({ user: 'app' })
     await metadata.time.advance(SESSION_MS)
-    expect(() => other.logins.checkToken(token)).toThrow('the log-in is over')
+    expect(() => other.logins.checkToken(token)).toThrow('the session has expired')
     const next = one.logins.sessionOf(await one.logins.checkPassword('app', 'x'))?.token ?? ''
     metadata.change(await passwordOf('app', 'y'))
     expect(() => other.logins.checkToken(next)).toThrow('the password was changed')
   })
 
-  it('cannot be made up, nor changed', async () => {
+  it('cannot be forged or modified', async () => {
     const metadata = new GuardedMetadata()
     const { logins } = await metadata.guard()
     metadata.change(await passwordOf('app', 'x'))
@@ -65,7 +65,7 @@ describe('a session', () => {
   })
 })
 
-it('a token of the cluster lets in until it expires or is taken away', async () => {
+it('a cluster token authenticates until it expires or is revoked', async () => {
   const metadata = new GuardedMetadata()
   const { logins } = await metadata.guard()
   metadata.change(tokenOf('tmk_a', metadata.time.now() + 1000))
@@ -73,27 +73,27 @@ it('a token of the cluster lets in until it expires or is taken away', async () 
   await metadata.time.advance(1000)
   expect(() => logins.checkToken('tmk_a')).toThrow('has expired')
   metadata.change(tokenOf('tmk_b'))
-  expect(() => logins.checkToken('tmk_a')).toThrow('no such token')
+  expect(() => logins.checkToken('tmk_a')).toThrow('unknown token')
   metadata.change(tokenOf('tmk_b'), true)
-  expect(() => logins.checkToken('tmk_b')).toThrow('no such token')
+  expect(() => logins.checkToken('tmk_b')).toThrow('unknown token')
 })
 
-it('an address that fails again and again has to wait, and others do not', async () => {
+it('an address with repeated failures is throttled, and other addresses are not', async () => {
   const metadata = new GuardedMetadata()
   const { logins } = await metadata.guard()
   for (let count = 0; count < 21; count++) logins.failed('10.0.0.1', wrongPassword())
-  expect(() => logins.checkPatience('10.0.0.1')).toThrow(expect.objectContaining({ code: 'BUSY', retryAfterMs: 1000 }))
-  logins.checkPatience('10.0.0.2')
+  expect(() => logins.checkRateLimit('10.0.0.1')).toThrow(expect.objectContaining({ code: 'BUSY', retryAfterMs: 1000 }))
+  logins.checkRateLimit('10.0.0.2')
   await metadata.time.advance(1001)
-  logins.checkPatience('10.0.0.1')
+  logins.checkRateLimit('10.0.0.1')
 })
 
-describe('log-ins that have begun', () => {
+describe('pending logins', () => {
   const exchange = { exchange: {} as never, mechanism: 'SCRAM-SHA-256' } as const
 
-  it('are found once, by their own address, for half a minute', async () => {
+  it('can be resumed once, from the same address, within 30 seconds', async () => {
     const time = new VirtualTime()
-    const begun = new BegunLogIns({ clock: time, random: nodeRandom })
+    const begun = new PendingExchanges({ clock: time, random: nodeRandom })
     const [one, two] = [begun.add('a', exchange), begun.add('a', exchange)]
     expect(begun.take('b', one)).toBeUndefined()
     expect(begun.take('a', one)).toMatchObject(exchange)
@@ -102,9 +102,9 @@ describe('log-ins that have begun', () => {
     expect(begun.take('a', two)).toBeUndefined()
   })
 
-  it('are bounded by address and forgotten in time', async () => {
+  it('are limited per address and expire', async () => {
     const time = new VirtualTime()
-    const begun = new BegunLogIns({ clock: time, random: nodeRandom })
+    const begun = new PendingExchanges({ clock: time, random: nodeRandom })
     for (let count = 0; count < 2000; count++) begun.add('a', exchange)
     expect(() => begun.add('a', exchange)).toThrow(expect.objectContaining({ code: 'BUSY' }))
     begun.add('b', exchange)

@@ -10,7 +10,7 @@ import { GuardedMetadata, passwordOf } from './support.ts'
 const secret = new NodeSecret('the secret of this cluster')
 const password = await passwordOf('app', 'x')
 
-/** The token of an older node. It needs only the stored server key. */
+/** Builds a session token as a node of the older version does. It is signed only with the user's stored SCRAM server key. */
 function olderToken(expiresMs: number): string {
   const claims = Buffer.from(JSON.stringify(['app', 'SCRAM-SHA-256', expiresMs])).toString('base64url')
   const serverKey = password.$case === 'scram' ? password.value.serverKey : ''
@@ -23,14 +23,14 @@ async function sessionFrom({ logins }: Guard): Promise<{ readonly token: string;
 
 const admit = (guard: Guard, token: string): Promise<unknown> => guard.admit('10.0.0.1:5000', `Bearer ${token}`)
 
-it('old and new nodes accept the sessions of each other, and the stored key is not enough once all are upgraded', async () => {
+it("old and new nodes accept each other's sessions, and the stored key is not enough once all are upgraded", async () => {
   const metadata = new GuardedMetadata()
   metadata.change(password)
   metadata.register(1, versionWithLevel('0.1.0'))
   metadata.register(2, '0.1.0')
   const guard = await metadata.guard({}, secret)
   const { token, expiresMs } = await sessionFrom(guard)
-  // An older node reads only the first two parts.
+  // An older node reads only the first two dot-separated parts of the token.
   expect(token.split('.').slice(0, 2).join('.')).toBe(olderToken(expiresMs))
   await expect(admit(guard, olderToken(expiresMs))).resolves.toMatchObject({ principal: 'User:app' })
   expect(guard.logins.checkToken(olderToken(expiresMs + 100 * SESSION_MS))).toMatchObject({ expiresMs })

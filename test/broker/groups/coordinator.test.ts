@@ -1,9 +1,9 @@
-/** The timers of a coordinator, on a partition that takes records or refuses them. */
+/** Tests the timers of a group coordinator, with a stub partition that accepts or rejects its writes. */
 import { expect, it } from 'vitest'
 import type { InternalTopic } from '../../../broker/coordinator/internal-topic.ts'
 import { GroupCoordinator } from '../../../broker/groups/coordinator.ts'
-import type { Partition } from '../../../broker/partition.ts'
-import type { PartitionRegistry } from '../../../broker/partition-registry.ts'
+import type { Partition } from '../../../broker/partitions/partition.ts'
+import type { PartitionRegistry } from '../../../broker/partitions/partition-registry.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { createTopics } from '../../../controller/metadata/topics.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'
@@ -15,7 +15,7 @@ import { clusterOf, commit, createContext } from '../../controller/fixtures.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
 import { beatOf } from './support.ts'
 
-/** Where the groups are kept, alone on its node. */
+/** The partition that stores the groups. It is the only one on its node. */
 class OffsetsPartition {
   readonly partition = 0
   readonly isLeader = true
@@ -50,7 +50,7 @@ function imageWithGroups(): MetadataImage {
   return commit(image, createTopics(image, { topics: [wanted], validateOnly: false }, createContext()))
 }
 
-it('members that went silent while nothing could be written are removed, and reported, once it can be', async () => {
+it('members that expire while the log is unwritable are removed and reported once writes succeed', async () => {
   const time = new VirtualTime()
   const partition = new OffsetsPartition()
   const removed: unknown[] = []
@@ -64,7 +64,7 @@ it('members that went silent while nothing could be written are removed, and rep
     runtime: { clock: time, timers: time, log: { ...silentLog, info } },
     time: ownTime(time),
     view: { image, subscribe: () => () => {} } as unknown as MetadataView,
-    partitions: { peekById: () => partition as unknown as Partition } as unknown as PartitionRegistry,
+    partitions: { peekById: () => partition as unknown as Partition, opened: async () => {} } as unknown as PartitionRegistry,
     topic: {
       metadata,
       ensure: async () => false,
@@ -79,7 +79,7 @@ it('members that went silent while nothing could be written are removed, and rep
   await time.advance(200)
   const shard = await coordinator.shardOf('billing')
   const context = { nowMs: time.now(), monotonicMs: time.monotonic(), topics: coordinator.topics, membersMax: 10, peer: '' }
-  for (const memberId of ['a', 'b']) await shard.change('billing', (group) => group.beat(beatOf({ memberId }), context))
+  for (const memberId of ['a', 'b']) await shard.change('billing', (group) => group.heartbeat(beatOf({ memberId }), context))
 
   partition.hasEnoughReplicas = false
   await time.advance(40_000)

@@ -1,9 +1,9 @@
-/** A coordinator of the simulation: the real shard and the real decisions, on a simulated log. */
+/** A simulated coordinator: the real shard and group logic on a simulated log. */
 import { Shard } from '../../../broker/coordinator/shard.ts'
 import type { GroupShard } from '../../../broker/groups/coordinator.ts'
 import type { GroupRecord, GroupState, Member } from '../../../broker/groups/group-state.ts'
 import { GROUPS, type LiveGroup } from '../../../broker/groups/live-group.ts'
-import { followTopics, type Heartbeat } from '../../../broker/groups/member-changes.ts'
+import { rebalanceForTopics, type Heartbeat } from '../../../broker/groups/member-changes.ts'
 import {
   type Commit,
   type CommitResult,
@@ -14,7 +14,7 @@ import {
 } from '../../../broker/groups/offsets.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../../../broker/groups/partition-keys.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { MemberTarget, Told } from '../../sim/group-member.ts'
+import type { MemberTarget, HeartbeatResult } from '../../sim/group-member.ts'
 import type { VirtualTime } from '../../sim/virtual-time.ts'
 import type { SimLog } from '../coordinator/sim-log.ts'
 import type { TestTopics } from './support.ts'
@@ -22,14 +22,14 @@ import type { TestTopics } from './support.ts'
 export const GROUP = 'billing'
 const TICK_MS = 100
 
-/** Mistakes to be found, made where requests come in. */
+/** Bugs that the simulation must detect, injected where requests arrive. */
 export interface Mistakes {
-  /** Of what a member says. */
+  /** Alters the heartbeat of a member. */
   readonly beat?: (beat: Heartbeat, state: GroupState) => Heartbeat
   readonly commit?: (commit: Commit, state: GroupState) => Commit
-  /** Answers are not held back until what they tell of is committed. */
+  /** Sends responses before their changes are committed. */
   readonly isHasty?: boolean
-  /** A coordinator that takes over takes members for silent since before. */
+  /** A new coordinator counts the time before the failover towards session timeouts. */
   readonly forgetsGrace?: boolean
 }
 
@@ -41,7 +41,7 @@ export interface CoordinatorParts {
   readonly mistakes: Mistakes
   readonly broken: (coordinator: SimCoordinator, error: TidemarkError) => void
   readonly loaded: (coordinator: SimCoordinator) => void
-  /** It takes a commit; whether that will be committed is to be seen. */
+  /** Called when the coordinator accepts an offset commit, which may not be committed to the log yet. */
   readonly accepted: (coordinator: SimCoordinator, commit: Commit) => void
 }
 
@@ -84,16 +84,16 @@ export class SimCoordinator implements MemberTarget {
     return this.shard.entities.get(GROUP)?.state
   }
 
-  beat(beat: Heartbeat): Promise<Told> {
+  beat(beat: Heartbeat): Promise<HeartbeatResult> {
     return this.shard.change(GROUP, (group) => {
       const meant = this.#parts.mistakes.beat?.(beat, group.state) ?? beat
-      const { records, answer } = group.beat(meant, {
+      const { records, respond: answer } = group.heartbeat(meant, {
         ...this.#context(),
         monotonicMs: this.#parts.time.monotonic(),
         membersMax: 100,
         peer: '',
       })
-      return { records, answer: () => toldOf(answer()) }
+      return { records, respond: () => toldOf(answer()) }
     })
   }
 
@@ -102,7 +102,7 @@ export class SimCoordinator implements MemberTarget {
       const meant = this.#parts.mistakes.commit?.(commit, state) ?? commit
       const { records, results } = commitOffsets(state, meant, this.#context())
       if (results.every(({ error }) => error === undefined)) this.#parts.accepted(this, commit)
-      return { records, answer: () => results }
+      return { records, respond: () => results }
     })
   }
 
@@ -111,22 +111,22 @@ export class SimCoordinator implements MemberTarget {
       const member = state.members.get(memberId)
       if (member === undefined) throw new TidemarkError('UNKNOWN_MEMBER_ID')
       const wanted = { topic: '', topicId: topicIdOf(key), partition: partitionOf(key), assignedEpoch }
-      return { records: [], answer: () => fetchOffset(state, wanted, member, this.#parts.topics).stored?.offset }
+      return { records: [], respond: () => fetchOffset(state, wanted, member, this.#parts.topics).stored?.offset }
     })
   }
 
   reset(key: PartitionKey, topic: string, offset: number): Promise<void> {
     return this.shard.change(GROUP, ({ state }) => ({
       records: resetOffsets(state, new Map([[key, { topic, offset }]]), this.#context()),
-      answer: () => undefined,
+      respond: () => undefined,
     }))
   }
 
   followTopics(): void {
-    this.#write(({ state }) => (state.members.size === 0 ? [] : followTopics(state, this.#context())))
+    this.#write(({ state }) => (state.members.size === 0 ? [] : rebalanceForTopics(state, this.#context())))
   }
 
-  /** It learns that it is none any more, or has to begin anew. */
+  /** Called when the coordinator is deposed or must reload. */
   close(): void {
     this.#stop()
     this.log.depose()
@@ -135,12 +135,12 @@ export class SimCoordinator implements MemberTarget {
 
   #endSessions(): void {
     const group = this.shard.isActive ? this.shard.entities.get(GROUP) : undefined
-    const ended = group?.endSessions({ ...this.#context(), monotonicMs: this.#parts.time.monotonic() })
-    if (ended !== undefined && ended.overdue.length > 0) this.#write(() => ended.records)
+    const ended = group?.expireSessions({ ...this.#context(), monotonicMs: this.#parts.time.monotonic() })
+    if (ended !== undefined && ended.expired.length > 0) this.#write(() => ended.records)
   }
 
   #write(decide: (group: LiveGroup) => readonly GroupRecord[]): void {
-    this.shard.change(GROUP, (group) => ({ records: decide(group), answer: () => undefined })).catch(() => {})
+    this.shard.change(GROUP, (group) => ({ records: decide(group), respond: () => undefined })).catch(() => {})
   }
 
   #context(): OffsetsContext {
@@ -148,12 +148,12 @@ export class SimCoordinator implements MemberTarget {
   }
 }
 
-/** Members of the simulation commit one partition at a time. */
+/** Returns the key of the first partition in a commit. Simulated members commit only one partition at a time. */
 export function keyOf({ partitions: [first] }: Commit): PartitionKey {
   return partitionKey(first?.topicId ?? '', first?.partition ?? 0)
 }
 
-function toldOf(member: Member | undefined): Told {
+function toldOf(member: Member | undefined): HeartbeatResult {
   const held = [...(member?.held ?? [])]
   return {
     epoch: member?.epoch ?? 0,

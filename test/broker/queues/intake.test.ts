@@ -1,21 +1,27 @@
-/** The backlogs of keys, and the accounting of jobs whose records leave the log. */
+/**
+ * Jobs that wait behind an unfinished job with the same key (backlogs), and the accounting of jobs whose records are removed from the log.
+ */
 import { describe, expect, it } from 'vitest'
 import { finishJobs, purge, restart } from '../../../broker/queues/finish-jobs.ts'
 import { KEY_BACKLOGS_MAX } from '../../../broker/queues/intake.ts'
 import { encodeRecord } from '../../../broker/queues/queue-records.ts'
 import type { QueueRecord } from '../../../broker/queues/queue-state.ts'
-import type { Leased, Outcome, Settlement } from '../../../broker/queues/work.ts'
+import type { GrantedLease } from '../../../broker/queues/lease-jobs.ts'
+import type { SettlementOutcome, Settlement } from '../../../broker/queues/round.ts'
 import { QueueProgressValue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 import { Played } from './played.ts'
 
-const LATER: Outcome = { kind: 'retry', delayMs: 1e9, reason: 'blocked' }
+const LATER: SettlementOutcome = { kind: 'retry', delayMs: 1e9, reason: 'blocked' }
 
-function settled(leased: readonly Leased[], outcomeOf: (offset: number) => Outcome): Settlement[] {
+function settled(leased: readonly GrantedLease[], outcomeOf: (offset: number) => SettlementOutcome): Settlement[] {
   return leased.map(({ offset, attempt }) => ({ offset, attempt, outcome: outcomeOf(offset) }))
 }
 
-/** Works for `roundCount` rounds. Returns the offsets that were acknowledged, in order. */
+/**
+ * Leases and settles jobs for `roundCount` rounds. Jobs for which `isBlocked` is true are not acknowledged. Returns the acknowledged
+ * offsets in order.
+ */
 function run(played: Played, roundCount: number, isBlocked: (offset: number) => boolean = () => false): number[] {
   const done: number[] = []
   for (let round = 0; round < roundCount; round++) {
@@ -30,7 +36,7 @@ function run(played: Played, roundCount: number, isBlocked: (offset: number) => 
   return done
 }
 
-/** 500 jobs of a blocked key, then 5 of other keys; at most 20 are tracked. */
+/** Runs a queue with 500 jobs of one key that never finish, followed by 5 jobs of other keys. It tracks at most 20 unfinished jobs. */
 function hotKey(allowsBacklogs = true): { played: Played; done: number[] } {
   const played = new Played(505, (offset) => (offset < 500 ? 1 : offset))
   played.scanCount = 100
@@ -39,7 +45,7 @@ function hotKey(allowsBacklogs = true): { played: Played; done: number[] } {
 }
 
 describe('a blocked key with more jobs than the queue tracks', () => {
-  it('holds up no other key, and its own jobs follow in order', () => {
+  it('blocks no other key, and its own jobs follow in order', () => {
     const { played, done } = hotKey()
     expect(done).toEqual([500, 501, 502, 503, 504])
     expect(played.state.trackedCount).toBe(10)
@@ -49,7 +55,7 @@ describe('a blocked key with more jobs than the queue tracks', () => {
     expect(played.state.progress).toMatchObject({ startOffset: 505, backlogs: [], totals: { completed: 505, compacted: 0 } })
   })
 
-  it('holds up the others while a node does not know backlogs', () => {
+  it('blocks the other keys while a node does not support backlogs', () => {
     expect(hotKey(false).done).toEqual([])
   })
 
@@ -59,7 +65,7 @@ describe('a blocked key with more jobs than the queue tracks', () => {
     expect(QueueProgressValue.decode(value as Buffer)).toMatchObject({ startOffset: 0, nextOffset: 10, scannedOffset: 505 })
   })
 
-  it('is counted in full by a purge, and is forgotten by a reset', () => {
+  it('is counted in full by a purge, and is cleared by a reset', () => {
     expect(purge(hotKey().played.state, { from: 0, upTo: 510 }, 0).purged).toBe(505)
     const { played } = hotKey()
     played.write(restart(played.state, 503, 1))
@@ -115,7 +121,7 @@ it('every job is counted exactly once, and the jobs of a key are acknowledged in
       const take = (outcome: string): void => {
         const { leased } = played.work('w', 3)
         if (outcome === 'crash') return
-        const outcomeOf = (offset: number): Outcome => {
+        const outcomeOf = (offset: number): SettlementOutcome => {
           if (played.compacted.has(offset)) return { kind: 'gone' }
           if (outcome === 'done') acknowledged.push(offset)
           return outcome === 'done' ? { kind: 'done' } : { kind: outcome as 'retry' | 'reject', delayMs: 40, reason: 'r' }

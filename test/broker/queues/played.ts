@@ -1,9 +1,10 @@
-/** A partition and the state of a queue on it, driven as the leader of the partition does. Every record is encoded and decoded. */
+/** Drives the queue state of one partition as the partition leader would. Every state record is encoded and decoded again. */
+import { decideRound, type WorkerResult } from '../../../broker/queues/decide-round.ts'
 import { finishDead } from '../../../broker/queues/finish-jobs.ts'
 import { rescanOffset, type ScannedRange } from '../../../broker/queues/intake.ts'
 import { decodeRecord, encodeRecord } from '../../../broker/queues/queue-records.ts'
 import { type Job, NO_TOTALS, type QueueRecord, QueueState } from '../../../broker/queues/queue-state.ts'
-import { type Settlement, work, type WorkerAnswer, type WorkRequest } from '../../../broker/queues/work.ts'
+import type { RoundRequest, Settlement } from '../../../broker/queues/round.ts'
 
 const PLACE = { group: 'mailers', topicId: 'AAAAAAAAAAAAAAAAAAAAAA', partition: 0 }
 
@@ -12,12 +13,12 @@ export class Played {
   nowMs = 1000
   count: number
   logStartOffset = 0
-  /** Records that the leader reads ahead. Undefined: as many as the worker wants. */
+  /** The number of records that the leader reads ahead. If undefined, the leader reads as many records as the worker requests. */
   scanCount: number | undefined
   readonly compacted = new Set<number>()
   readonly limits = { leasesMax: 1000, unfinishedMax: 100_000, allowsBacklogs: true, partitionCount: 1 }
   readonly wanted = { leaseMs: 30, attemptsMax: 3, reportsStart: false }
-  /** The state topic after compaction. */
+  /** The content of the queue state topic after compaction: the latest record of each key. */
   readonly log = new Map<string, QueueRecord>()
   readonly #keyOf: (offset: number) => number
 
@@ -38,32 +39,32 @@ export class Played {
     }
   }
 
-  /** Another node takes over. */
+  /** Simulates a failover by rebuilding the queue state from the written records. */
   reload(): void {
     this.state = new QueueState(PLACE)
     for (const record of this.log.values()) this.state.apply(record)
   }
 
-  /** The dead jobs were copied to the dead-letter topic. Returns their offsets. */
+  /** Marks the dead jobs as copied to the dead-letter topic, and returns their offsets. */
   bury(): number[] {
     const jobs = [...this.state.dead].map((offset) => ({ offset, ...(this.state.job(offset) as Job), fate: 'deadLettered' as const }))
     this.write(finishDead(this.state, jobs, this.nowMs))
     return jobs.map(({ offset }) => offset)
   }
 
-  work(worker: string, max: number, settlements: readonly Settlement[] = [], changes: Partial<WorkRequest> = {}): WorkerAnswer {
+  work(worker: string, max: number, settlements: readonly Settlement[] = [], changes: Partial<RoundRequest> = {}): WorkerResult {
     const count = this.scanCount ?? max
     const rescan = rescanOffset(this.state, this.limits.unfinishedMax)
     const request = {
       calls: [{ worker, settlements, wanted: { ...this.wanted, max } }],
-      seen: this.#scan(this.state.progress?.nextOffset ?? 0, count),
+      scanned: this.#scan(this.state.progress?.nextOffset ?? 0, count),
       rescanned: rescan === undefined ? undefined : this.#scan(rescan, count),
       logStartOffset: this.logStartOffset,
       ...changes,
     }
-    const { records, answers } = work(this.state, request, { nowMs: this.nowMs, ...this.limits })
+    const { records, results } = decideRound(this.state, request, { nowMs: this.nowMs, ...this.limits })
     this.write(records)
-    return answers[0] as WorkerAnswer
+    return results[0] as WorkerResult
   }
 
   #scan(offset: number, count: number): ScannedRange {

@@ -1,13 +1,14 @@
-/** Whatever workers do and whatever time it is: each job is with one worker at most, and what is done stays done. */
+/** For any worker behaviour and timing, each job is leased to at most one worker at a time, and a completed job stays completed. */
 import { describe, expect, it } from 'vitest'
-import { type Outcome, passTime } from '../../../broker/queues/work.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { applyTimeouts } from '../../../broker/queues/decide-round.ts'
+import type { SettlementOutcome } from '../../../broker/queues/round.ts'
+import { fc } from '../../support/properties.ts'
 import { Played } from './played.ts'
 
-const done: Outcome = { kind: 'done' }
+const done: SettlementOutcome = { kind: 'done' }
 
 describe('a job', () => {
-  it('is handed out once, and never again when it is done', () => {
+  it('is leased once, and never again after it is acknowledged', () => {
     const played = new Played(3)
     const { leased } = played.work('a', 2)
     expect(leased.map(({ offset }) => offset)).toEqual([0, 1])
@@ -23,14 +24,14 @@ describe('a job', () => {
     expect(played.work('a', 9).leased).toEqual([{ offset: 2, attempt: 2, untilMs: played.nowMs + 30, isSuspect: false, isLast: false }])
   })
 
-  it('that is given back was not tried', () => {
+  it('that is released does not use an attempt', () => {
     const played = new Played(1)
     played.work('a', 1)
     const { leased } = played.work('a', 1, [{ offset: 0, attempt: 1, outcome: { kind: 'return' } }])
     expect(leased).toMatchObject([{ offset: 0, attempt: 1 }])
   })
 
-  it('that was tried in vain too often is dead, with the last reason, until it is set aside', () => {
+  it('that exhausts its attempts is dead, with the last failure reason, until it is dead-lettered', () => {
     const played = new Played(1)
     for (const attempt of [1, 2, 3]) {
       expect(played.work('a', 1).leased).toMatchObject([{ offset: 0, attempt }])
@@ -42,7 +43,7 @@ describe('a job', () => {
     expect(played.state.counts).toEqual({ ready: 0, delayed: 0, leased: 0, dead: 0 })
   })
 
-  it('waits for its time', () => {
+  it('is not delivered before it is due', () => {
     const played = new Played(1)
     played.work('a', 1)
     played.work('a', 0, [{ offset: 0, attempt: 1, outcome: { kind: 'retry', delayMs: 500, reason: '' } }])
@@ -50,11 +51,11 @@ describe('a job', () => {
     expect(played.work('a', 1).leased).toEqual([])
     expect(played.state.nextTimeMs).toBe(1500)
     played.nowMs = 1500
-    played.write(passTime(played.state, played.nowMs))
+    played.write(applyTimeouts(played.state, played.nowMs))
     expect(played.work('a', 1).leased).toMatchObject([{ offset: 0, attempt: 2 }])
   })
 
-  it('stays with its worker for as long as the worker has asked for last', () => {
+  it('stays leased for the duration that its worker last requested', () => {
     const played = new Played(1)
     expect(played.work('a', 1).leased).toHaveLength(1)
     played.nowMs += 20
@@ -65,13 +66,13 @@ describe('a job', () => {
     expect(played.work('b', 1).leased).toMatchObject([{ offset: 0, attempt: 2 }])
   })
 
-  it('waits no more when somebody says that what kept it from being done is mended', () => {
+  it('skips its backoff when the cause of its failure is reported as fixed', () => {
     const played = new Played(2)
     played.work('a', 2)
     played.work('a', 0, [{ offset: 1, attempt: 1, outcome: { kind: 'retry', delayMs: 1e6, reason: 'closed' } }])
     const wanted = { max: 0, leaseMs: 30, attemptsMax: 3 }
     played.work('a', 0, [], { calls: [{ worker: 'b', settlements: [], wanted, retryNow: true }] })
-    // The other one is still with its worker.
+    // Only job 1 is redelivered, because job 0 is still leased to worker a.
     expect(played.work('c', 2).leased).toMatchObject([{ offset: 1, attempt: 2 }])
   })
 
@@ -82,14 +83,14 @@ describe('a job', () => {
     played.logStartOffset = 7
     expect(played.work('b', 1).leased).toMatchObject([{ offset: 7 }])
     expect(played.totals).toMatchObject({ expired: 3, lastExpiredMs: played.nowMs })
-    expect(played.work('a', 0, [{ offset: 0, attempt: 1, outcome: done }]).refusals).toEqual([undefined])
+    expect(played.work('a', 0, [{ offset: 0, attempt: 1, outcome: done }]).errors).toEqual([undefined])
     played.nowMs += 1000
     expect(played.work('b', 1).leased).toMatchObject([{ offset: 7, attempt: 2 }])
     expect(played.totals).toMatchObject({ completed: 1, expired: 6 })
     expect(played.state.progress).toMatchObject({ startOffset: 7 })
   })
 
-  it.each<Outcome>([
+  it.each<SettlementOutcome>([
     { kind: 'reject', reason: '' },
     { kind: 'retry', delayMs: 0, reason: ' ' },
   ])('always has a reason when it is dead: $kind', (outcome) => {
@@ -101,8 +102,8 @@ describe('a job', () => {
   })
 })
 
-describe('a request that is repeated because its answer was lost', () => {
-  it('is told the same, and takes nothing from what the worker has already', () => {
+describe('a request that is retried after a lost response', () => {
+  it("gets the same response, and does not affect the worker's existing leases", () => {
     const played = new Played(10)
     const before = played.work('a', 2, [], { round: 1 })
     const settlements = [
@@ -115,17 +116,17 @@ describe('a request that is repeated because its answer was lost', () => {
     played.reload()
     const again = played.work('a', 3, settlements, { round: 2 })
     expect(again.leased).toEqual(first.leased)
-    expect(again.refusals).toMatchObject([undefined, { code: 'INVALID_RECORD_STATE' }])
+    expect(again.errors).toMatchObject([undefined, { code: 'INVALID_RECORD_STATE' }])
     expect(played.state.counts).toEqual(counts)
     expect(played.work('a', 3, [], { round: 3 }).leased.map(({ offset }) => offset)).toEqual([5, 6, 7])
     expect(before.leased.map(({ offset }) => offset)).toEqual([0, 1])
   })
 
-  it('gets no job whose lease has run out since', () => {
+  it('gets no job whose lease has expired since', () => {
     const played = new Played(2)
     played.work('a', 2, [], { round: 1 })
     played.nowMs += 1000
-    played.write(passTime(played.state, played.nowMs))
+    played.write(applyTimeouts(played.state, played.nowMs))
     expect(played.work('a', 2, [], { round: 1 }).leased).toEqual([])
     expect(played.work('b', 2, [], { round: 2 }).leased).toHaveLength(2)
     expect(played.work('a', 2, [], { round: 1 }).leased).toEqual([])
@@ -137,7 +138,7 @@ describe('an unclean election', () => {
     leader: { epoch, inherited: upTo === undefined ? undefined : { epoch: epoch - 1, upTo } },
   })
 
-  /** The leader of epoch 1 had ten records; worker a has taken them all, and done the first two. */
+  /** Creates a queue whose leader in epoch 1 had ten records. Worker a has leased all of them and acknowledged the first two. */
   function lostFrom(): Played {
     const played = new Played(10)
     played.work('a', 10, [], heard(1))
@@ -150,9 +151,9 @@ describe('an unclean election', () => {
     return played
   }
 
-  it('takes back the work on records that are lost, and those that come in their place are handed out', () => {
+  it('discards the state of lost records, and delivers the records that replace them', () => {
     const played = lostFrom()
-    const reject: Outcome = { kind: 'reject', reason: 'r' }
+    const reject: SettlementOutcome = { kind: 'reject', reason: 'r' }
     played.work(
       'a',
       0,
@@ -161,38 +162,38 @@ describe('an unclean election', () => {
     )
     expect(played.work('b', 9, [], heard(2, 5)).leased).toEqual([])
     expect(played.state.progress).toMatchObject({ startOffset: 2, nextOffset: 5, leaderEpoch: 2 })
-    // Record 2 is still there and has to be set aside, record 8 is not.
+    // Record 2 still exists and must be dead-lettered. Record 8 was lost.
     expect([...played.state.dead]).toEqual([2])
     played.count = 7
     expect(played.work('b', 9, [], heard(2)).leased.map(({ offset }) => offset)).toEqual([5, 6])
   })
 
-  it('leaves a worker nothing to say about a record in the place of the one it had', () => {
+  it('does not let a worker settle a record that replaced the one it leased', () => {
     const played = lostFrom()
     played.work('a', 0, [], heard(2, 5))
     const { leased } = played.work('a', 9, [], heard(2))
     expect(leased.slice(0, 1)).toMatchObject([{ offset: 5, attempt: 2 }])
-    expect(played.work('a', 0, [{ offset: 5, attempt: 1, outcome: done }], heard(2)).refusals).toMatchObject([
+    expect(played.work('a', 0, [{ offset: 5, attempt: 1, outcome: done }], heard(2)).errors).toMatchObject([
       { code: 'INVALID_RECORD_STATE' },
     ])
     expect(played.state.job(5)).toMatchObject({ state: 'leased', attempts: 2 })
   })
 
-  it('refuses what workers say of lost records, and waits for none of them', () => {
+  it('rejects settlements of lost records, and does not wait for them', () => {
     const played = lostFrom()
     played.count = 5
     played.work('a', 0, [], heard(2, 5))
-    expect(played.work('a', 0, [{ offset: 9, attempt: 1, outcome: { kind: 'extend', leaseMs: 40 } }], heard(2)).refusals).toMatchObject([
+    expect(played.work('a', 0, [{ offset: 9, attempt: 1, outcome: { kind: 'extend', leaseMs: 40 } }], heard(2)).errors).toMatchObject([
       { code: 'INVALID_RECORD_STATE' },
     ])
     played.nowMs += 1000
-    played.write(passTime(played.state, played.nowMs))
+    played.write(applyTimeouts(played.state, played.nowMs))
     expect(played.state.counts).toEqual({ ready: 3, delayed: 0, leased: 0, dead: 0 })
   })
 })
 
 describe('the leader of a partition', () => {
-  it('gets no jobs before it has said what it has of the records of the one before', () => {
+  it('gets no jobs until it has reported which records of the previous leader it has', () => {
     const played = new Played(10)
     played.work('a', 5, [], { leader: { epoch: 1 } })
     expect(played.work('b', 5, [], { leader: { epoch: 3 } }).leased).toEqual([])
@@ -202,7 +203,7 @@ describe('the leader of a partition', () => {
     expect(played.state.progress).toMatchObject({ nextOffset: 10, leaderEpoch: 3 })
   })
 
-  it('that was deposed and does not know changes nothing', () => {
+  it('that was deposed unnoticed changes nothing', () => {
     const played = new Played(10)
     played.work('a', 5, [], { leader: { epoch: 2 } })
     const before = played.state.progress
@@ -212,7 +213,7 @@ describe('the leader of a partition', () => {
     expect(played.state.progress).toEqual(before)
   })
 
-  it('of an earlier version says no epoch, and takes nothing back', () => {
+  it('of an earlier version sends no epoch, and rolls nothing back', () => {
     const played = new Played(10)
     played.work('a', 5, [], { leader: { epoch: 1 } })
     expect(played.work('b', 5).leased).toHaveLength(5)
@@ -221,11 +222,11 @@ describe('the leader of a partition', () => {
   })
 })
 
-const outcome: fc.Arbitrary<Outcome> = fc.oneof(
+const outcome: fc.Arbitrary<SettlementOutcome> = fc.oneof(
   { weight: 6, arbitrary: fc.constant(done) },
   { weight: 2, arbitrary: fc.record({ kind: fc.constant('retry' as const), delayMs: fc.constantFrom(0, 20), reason: fc.constant('r') }) },
   fc.record({ kind: fc.constant('reject' as const), reason: fc.constant('r') }),
-  fc.constant<Outcome>({ kind: 'return' }),
+  fc.constant<SettlementOutcome>({ kind: 'return' }),
   fc.record({ kind: fc.constant('extend' as const), leaseMs: fc.constant(40) }),
 )
 const step = fc.record({
@@ -241,22 +242,22 @@ describe('jobs', () => {
   it.each([
     ['without order', () => 0],
     ['in the order of their keys', (offset: number) => 1 + (offset % 3)],
-  ])('%s are with one worker at a time, done once, and all done in the end', (_, keyOf) => {
+  ])('%s are leased to one worker at a time, completed once, and all completed in the end', (_, keyOf) => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         const played = new Played(150, keyOf)
         const held = new Map<number, { worker: string; attempt: number; untilMs: number }>()
         const finished = new Set<number>()
-        const take = (worker: string, max: number, settled: readonly Outcome[]): void => {
+        const take = (worker: string, max: number, settled: readonly SettlementOutcome[]): void => {
           const own = [...held].filter(([, holder]) => holder.worker === worker).slice(0, settled.length)
-          const settlements = own.map(([offset, { attempt }], at) => ({ offset, attempt, outcome: settled[at] as Outcome }))
-          const { refusals, leased } = played.work(worker, max, settlements)
+          const settlements = own.map(([offset, { attempt }], at) => ({ offset, attempt, outcome: settled[at] as SettlementOutcome }))
+          const { errors, leased } = played.work(worker, max, settlements)
           for (const [at, { offset, outcome: what }] of settlements.entries()) {
             const holder = held.get(offset) as { untilMs: number }
-            if (refusals[at] !== undefined) expect(holder.untilMs, 'only a lease that ran out is lost').toBeLessThanOrEqual(played.nowMs)
+            if (errors[at] !== undefined) expect(holder.untilMs, 'only a lease that ran out is lost').toBeLessThanOrEqual(played.nowMs)
             else if (what.kind === 'extend') holder.untilMs = played.nowMs + what.leaseMs
-            if (refusals[at] === undefined && what.kind === 'done') finished.add(offset)
-            if (refusals[at] !== undefined || what.kind !== 'extend') held.delete(offset)
+            if (errors[at] === undefined && what.kind === 'done') finished.add(offset)
+            if (errors[at] !== undefined || what.kind !== 'extend') held.delete(offset)
           }
           for (const { offset, attempt, untilMs } of leased) {
             expect(finished.has(offset), `${offset} is done`).toBe(false)

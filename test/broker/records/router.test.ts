@@ -1,4 +1,4 @@
-/** The router's decisions, with virtual time and scripted responses of other nodes. This is node 1. */
+/** The router's decisions, with virtual time and scripted responses from other nodes. The router under test runs on node 1. */
 import { expect, it } from 'vitest'
 import { type Access, FULL_ACCESS } from '../../../broker/access/access.ts'
 import { decodeCaller } from '../../../broker/access/forwarded-caller.ts'
@@ -30,7 +30,7 @@ function setUp(leader = 2) {
     sessionTimeoutMs: 6000,
     runtime: { clock: time, timers: time, random: nodeRandom },
     view,
-    catchUp: { knowingPartitions: async () => {} },
+    catchUp: { ensurePartitions: async () => {} },
     connect,
   })
   const call = async (

@@ -5,14 +5,14 @@ import { comparePositions, WHOLE_INDEX } from '../../../broker/schedules/due-ind
 import { PendingRecords } from '../../../broker/schedules/pending-records.ts'
 import { encodeWaiting } from '../../../broker/schedules/schedule-records.ts'
 import { ScheduleReplay } from '../../../broker/schedules/schedule-replay.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 
 const RECORD = { topicId: 'a', partition: undefined, timestampMs: 0, key: null, value: null, headers: [] }
 
 const delayed = (delayStartMs: number, topicId = 'a') => ({ ...RECORD, topicId, delayStartMs, dueMs: delayStartMs + 5000 })
 
 describe('the order of records with the same delay', () => {
-  /** The state of a new leader whose predecessor accepted a record at `delayStartMs`. */
+  /** Returns the pending delayed records of a new leader whose predecessor accepted one record at `delayStartMs`. */
   function afterFailover(delayStartMs: number): PendingRecords {
     const replay = new ScheduleReplay()
     const { key, value } = encodeWaiting(0, delayStartMs + 5000, delayed(delayStartMs))

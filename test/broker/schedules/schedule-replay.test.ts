@@ -3,12 +3,12 @@ import { afterRun, type Schedule } from '../../../broker/schedules/recurring.ts'
 import { decodeKey, encodeMove, encodeSchedule, encodeWaiting, moveKey } from '../../../broker/schedules/schedule-records.ts'
 import { ScheduleReplay } from '../../../broker/schedules/schedule-replay.ts'
 import { summarizeWaiting } from '../../../broker/schedules/waiting-summary.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 
 const RECORD = { topicId: 'A'.repeat(22), partition: undefined, timestampMs: 7, key: null, value: null, headers: [] }
 const MOVE = { topicId: 'A'.repeat(22), partition: 3, producerId: 9, baseSequence: 4, offsets: [1, 3] }
 
-it('what has ended waits no more, and neither does what is being moved', () => {
+it('a record no longer counts as waiting once it has ended or is being moved', () => {
   const replay = new ScheduleReplay()
   const put = ({ key, value }: { key: Buffer; value: Buffer | null }): void => replay.apply(key, value)
   for (let offset = 0; offset < 2000; offset++) put(encodeWaiting(offset, 5000 - offset, RECORD))
@@ -35,7 +35,7 @@ it('the last record of a schedule, which is all that compaction keeps, has its o
 })
 
 it('a key that no version has written is refused', () => {
-  expect(() => decodeKey(Buffer.alloc(9))).toThrow(/cannot be read: a key of 9 bytes/)
+  expect(() => decodeKey(Buffer.alloc(9))).toThrow(/cannot be read: its key has the invalid length 9/)
   expect(() => decodeKey(null)).toThrow(/cannot be read/)
 })
 

@@ -1,19 +1,19 @@
-/** How commits of several partitions go together, without a coordinator. */
+/** Interactions between concurrent offset commits, with a mock coordinator. */
 import { expect, it } from 'vitest'
 import type { GroupCalls } from '../../../client/group-calls.ts'
-import { Assigned } from '../../../client/group/assignment.ts'
-import { Commits, type CommitWish } from '../../../client/group/commits.ts'
+import { PartitionState } from '../../../client/group/partition-state.ts'
+import { Commits, type OffsetCommit } from '../../../client/group/commits.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { createDeferred } from '../../../runtime/deferred.ts'
 import { codeOf, fastRuntime } from '../support.ts'
 
-function reading(partition: number): Assigned {
-  const assigned = new Assigned({ key: `t/${partition}`, topic: 't', topicId: Buffer.alloc(16), partition, epoch: 1 })
+function reading(partition: number): PartitionState {
+  const assigned = new PartitionState({ key: `t/${partition}`, topic: 't', topicId: Buffer.alloc(16), partition, epoch: 1 })
   assigned.state = 'reading'
   return assigned
 }
 
-it('a partition that is lost before its commit is sent is settled, whatever is under way of others', async () => {
+it('a partition that is lost before its commit is sent settles without waiting for the commits of other partitions', async () => {
   const answer = createDeferred<{ partitions: object[] }>()
   const calls = { group: 'billing', call: () => answer.promise } as unknown as GroupCalls
   const commits = new Commits({
@@ -25,13 +25,13 @@ it('a partition that is lost before its commit is sent is settled, whatever is u
     isRevocation: () => false,
   })
   const [lost, kept] = [reading(0), reading(1)]
-  const wish = { offset: 5, leaderEpoch: -1, metadata: '', mayGoBack: false }
-  const refused = codeOf(commits.request(lost, wish))
-  const committed = commits.request(kept, wish)
+  const commit = { offset: 5, leaderEpoch: -1, metadata: '', mayGoBack: false }
+  const refused = codeOf(commits.request(lost, commit))
+  const committed = commits.request(kept, commit)
   lost.state = 'over'
   let isSettled = false
   const settled = commits.settled(lost).then(() => (isSettled = true))
-  // Who waits for it in vain may leave no turn to timers: the call is answered from here, whatever is found.
+  // A busy-wait bug could starve timers, so this waits with microtasks only. The pending call is resolved before any assertion can fail.
   for (let turn = 0; turn < 100; turn++) await Promise.resolve()
   const wasSettled = isSettled
   answer.resolve({ partitions: [{}] })
@@ -39,7 +39,7 @@ it('a partition that is lost before its commit is sent is settled, whatever is u
   expect([wasSettled, await refused]).toEqual([true, 'STALE_MEMBER_EPOCH'])
 })
 
-it('an offset that the application goes back to while an earlier commit fails stands', async () => {
+it('an explicit commit of a lower offset stays in effect when an earlier commit fails', async () => {
   const answers = [createDeferred<{ partitions: object[] }>(), createDeferred<{ partitions: object[] }>()]
   const sent = createDeferred<void>()
   let count = 0
@@ -59,13 +59,13 @@ it('an offset that the application goes back to while an earlier commit fails st
   const assigned = reading(0)
   assigned.startAt(0)
   assigned.watermark.finish(assigned.plan(11, 1))
-  const wish: CommitWish = { offset: 11, leaderEpoch: -1, metadata: '', mayGoBack: false }
-  const failed = codeOf(commits.request(assigned, wish))
+  const commit: OffsetCommit = { offset: 11, leaderEpoch: -1, metadata: '', mayGoBack: false }
+  const failed = codeOf(commits.request(assigned, commit))
   await sent.promise
-  const wentBack = commits.request(assigned, { ...wish, offset: 5, mayGoBack: true })
+  const wentBack = commits.request(assigned, { ...commit, offset: 5, mayGoBack: true })
   answers[0]?.reject(new TidemarkError('REQUEST_TIMED_OUT'))
   expect(await failed).toBe('REQUEST_TIMED_OUT')
   answers[1]?.resolve({ partitions: [{}] })
   await wentBack
-  expect([assigned.committed, assigned.due(false)]).toEqual([5, -1])
+  expect([assigned.committed, assigned.offsetToCommit(false)]).toEqual([5, -1])
 })

@@ -1,4 +1,4 @@
-/** Members of a group through a real node. */
+/** Group consumers against a real node. */
 import { describe, expect, it } from 'vitest'
 import type { GroupConsumer, GroupMessage } from '../../../client/index.ts'
 import { codeOf, failureOf, numbers } from '../support.ts'
@@ -6,7 +6,7 @@ import { committed, fill, notes, once, start } from './support.ts'
 
 type Member = GroupConsumer<Buffer, Buffer>
 
-/** So many values, each committed. */
+/** Consumes and commits `count` records, and returns their values. */
 async function take(member: Member, count: number): Promise<string[]> {
   const values: string[] = []
   for await (const message of member) {
@@ -18,7 +18,7 @@ async function take(member: Member, count: number): Promise<string[]> {
 }
 
 describe('a group', () => {
-  it('goes on where it has come to when its consumer starts again', async () => {
+  it('resumes from the committed offset when its consumer restarts', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 20)
@@ -28,7 +28,7 @@ describe('a group', () => {
     expect(await committed(tm, 'billing')).toEqual({ 'orders-0': 12 })
   })
 
-  it('reads at its own pace beside others', async () => {
+  it('consumes independently of other groups', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 20)
@@ -36,13 +36,13 @@ describe('a group', () => {
     expect(await take(tm.consumer('orders', { group: 'two', start: 'earliest' }), 20)).toEqual(numbers(20))
   })
 
-  it('divides partitions, hands them over when a member comes and goes, and repeats nothing', async () => {
+  it('rebalances when a member joins or leaves, and repeats nothing', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders', { partitions: 4 })
     const seen: string[] = []
     const options = { group: 'billing', start: 'earliest' } as const
     const [a, b] = [tm.consumer('orders', options), tm.consumer('orders', options)]
-    const [toldA, toldB] = [notes(a), notes(b)]
+    const [eventsA, eventsB] = [notes(a), notes(b)]
     const read = (member: Member): Promise<void> => member.run(({ value }) => void seen.push(String(value)))
     const first = once(a, 'assigned')
     const runA = read(a)
@@ -62,12 +62,12 @@ describe('a group', () => {
     await a.close()
     await runA
     expect(seen.map(Number).sort((x, y) => x - y)).toEqual([...Array(100).keys()])
-    expect(toldA).toEqual(['assigned orders-0 orders-1 orders-2 orders-3', 'revoked orders-2 orders-3', 'assigned orders-2 orders-3'])
-    expect(toldB).toEqual(['assigned orders-2 orders-3'])
+    expect(eventsA).toEqual(['assigned orders-0 orders-1 orders-2 orders-3', 'revoked orders-2 orders-3', 'assigned orders-2 orders-3'])
+    expect(eventsB).toEqual(['assigned orders-2 orders-3'])
     expect(await committed(tm, 'billing')).toEqual({ 'orders-0': 25, 'orders-1': 25, 'orders-2': 25, 'orders-3': 25 })
   })
 
-  it('tells a member beyond the number of partitions that it waits in reserve, and when it is needed', async () => {
+  it('notifies a surplus member when it is idle, and again when it is assigned a partition', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     const options = { group: 'billing', start: 'earliest' } as const
@@ -75,7 +75,7 @@ describe('a group', () => {
     const first = once(a, 'assigned')
     const runA = a.run(() => {})
     await first
-    const told = notes(b)
+    const events = notes(b)
     const idle = once(b, 'idle')
     const runB = b.run(() => {})
     expect(await idle).toEqual({ isIdle: true })
@@ -84,10 +84,10 @@ describe('a group', () => {
     await needed
     await b.close()
     await Promise.all([runA, runB])
-    expect([...told].sort()).toEqual(['assigned orders-0', 'idle', 'needed'])
+    expect([...events].sort()).toEqual(['assigned orders-0', 'idle', 'needed'])
   })
 
-  it('tells a second process with the same instance id, once, that it waits; it gets the place when the first one leaves', async () => {
+  it('emits one waiting event for a duplicate instance id, and admits that member when the first one leaves', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     const options = { group: 'billing', start: 'earliest', instanceId: 'one' } as const
@@ -95,22 +95,22 @@ describe('a group', () => {
     const first = once(a, 'assigned')
     const runA = a.run(() => {})
     await first
-    const told = notes(b)
+    const events = notes(b)
     const waiting = once(b, 'waiting')
     const runB = b.run(() => {})
     expect((await waiting).error).toMatchObject({
       code: 'UNRELEASED_INSTANCE_ID',
-      message: expect.stringMatching(/^one of group billing is member/),
+      message: expect.stringMatching(/^instance id one of group billing is in use by member/),
     })
     const assigned = once(b, 'assigned')
     await a.close()
     await assigned
     await b.close()
     await Promise.all([runA, runB])
-    expect(told).toEqual(['waiting: UNRELEASED_INSTANCE_ID', 'assigned orders-0'])
+    expect(events).toEqual(['waiting: UNRELEASED_INSTANCE_ID', 'assigned orders-0'])
   })
 
-  it('says, when it gives up, that another process has its instance id', async () => {
+  it('names the duplicate instance id when a waiting member fails with STALLED', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     const options = { group: 'billing', start: 'earliest', instanceId: 'one' } as const
@@ -121,13 +121,13 @@ describe('a group', () => {
     const b = tm.consumer('orders', { ...options, stallTimeout: '5s', closeTimeout: '10ms' })
     await expect(b.run(() => {})).rejects.toMatchObject({
       code: 'STALLED',
-      message: expect.stringMatching(/has not let this member in for more than 5s: one of group billing is member/),
+      message: expect.stringMatching(/has not admitted this member for more than 5s: instance id one of group billing is in use by member/),
     })
     await a.close()
     await runA
   })
 
-  it('reads topics that a regular expression finds, also those made later, from their start', async () => {
+  it('subscribes by regular expression, and reads matching topics that are created later from the beginning', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('audit.eu')
     await fill(tm, 'audit.eu', 0, 3)
@@ -146,7 +146,7 @@ describe('a group', () => {
     await run
   })
 
-  it('reads partitions that a topic gets later from their start', async () => {
+  it('reads partitions that are added later from the beginning', async () => {
     const { node, tm } = await start()
     await tm.admin.createTopic('orders')
     const member = tm.consumer('orders', { group: 'billing', start: 'latest' })
@@ -162,14 +162,14 @@ describe('a group', () => {
   })
 })
 
-describe('where a new group begins', () => {
-  it('is said, is remembered before the first record, and is an error where only what was committed counts', async () => {
+describe('the start position of a new group', () => {
+  it('is committed before the first record is read, and `committed` fails if there is no offset', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
     expect(await failureOf(tm.consumer('orders', { group: 'new', start: 'committed' }).run(() => {}))).toMatchObject({
       code: 'OFFSET_NOT_COMMITTED',
-      message: 'group new has not committed an offset of orders-0',
+      message: 'group new has no committed offset for orders-0',
     })
     const latest = tm.consumer('orders', { group: 'new', start: 'latest' })
     const first = once(latest, 'assigned')
@@ -177,21 +177,21 @@ describe('where a new group begins', () => {
     expect(await first).toMatchObject({ partitions: [{ topic: 'orders', partition: 0, offset: 10n }] })
     await latest.close()
     await run
-    // What comes while nobody is there is not passed over.
+    // Records that are produced while the group is empty are not skipped.
     await fill(tm, 'orders', 0, 2, 10)
     expect(await take(tm.consumer('orders', { group: 'new', start: 'latest' }), 2)).toEqual(['10', '11'])
     await fill(tm, 'orders', 0, 1, 12)
     expect(await take(tm.consumer('orders', { group: 'new', start: 'committed' }), 1)).toEqual(['12'])
   })
 
-  it('does not count for a topic that does not exist', async () => {
+  it('does not suppress UNKNOWN_TOPIC for a missing topic', async () => {
     const { tm } = await start()
     expect(await codeOf(tm.consumer('missing', { group: 'g', start: 'earliest' }).run(() => {}))).toBe('UNKNOWN_TOPIC')
   })
 })
 
 describe('a commit', () => {
-  it('of the iterator covers what was given before; what was not committed is repeated', async () => {
+  it('of a message covers all earlier messages, and uncommitted messages are redelivered', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -206,7 +206,7 @@ describe('a commit', () => {
     expect(await take(tm.consumer('orders', options), 1)).toEqual(['4'])
   })
 
-  it('by the consumer covers all that the iterator gave, the last one too', async () => {
+  it('by the consumer covers every message from the iterator, including the last one', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -222,7 +222,7 @@ describe('a commit', () => {
     }
   })
 
-  it('every so often covers what was done, and closing commits the rest', async () => {
+  it('at an interval covers finished records, and closing commits the rest', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -231,11 +231,11 @@ describe('a commit', () => {
       if (++count === 5) await expect.poll(() => committed(tm, 'billing')).toEqual({ 'orders-0': 4 })
       if (count === 8) break
     }
-    // The one in hand when the loop was left was not said to be done.
+    // The message that was in flight when the loop exited does not count as finished.
     expect(await committed(tm, 'billing')).toEqual({ 'orders-0': 7 })
   })
 
-  it('of a batch covers the batch; of the web stream what was pulled', async () => {
+  it('covers a whole batch with batches(), and the handled records with a web stream', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -254,7 +254,7 @@ describe('a commit', () => {
     expect([values, await committed(tm, 'stream')]).toEqual([numbers(3), { 'orders-0': 2 }])
   })
 
-  it('in run with handlers side by side covers only what is done without a gap', async () => {
+  it('with concurrent handlers covers only the contiguous prefix of finished records', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 14)
@@ -268,7 +268,7 @@ describe('a commit', () => {
       },
       { concurrency: 10, ordering: 'key' },
     )
-    // Keys are the numbers modulo 7: 7 waits for 0, 10 for 3.
+    // A record's key is its value modulo 7. Record 7 therefore waits for record 0, and record 10 waits for record 3.
     await expect.poll(() => done.length).toBe(10)
     expect(await committed(tm, 'billing')).toEqual({ 'orders-0': 0 })
     gates.get('0')?.resolve()
@@ -282,7 +282,7 @@ describe('a commit', () => {
 })
 
 describe('closing', () => {
-  it('lets handlers finish, begins nothing new, commits and leaves at once', async () => {
+  it('lets handlers finish, starts no new ones, commits and leaves immediately', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -307,7 +307,7 @@ describe('closing', () => {
     expect(await tm.admin.groups.describe('billing')).toMatchObject({ state: 'empty', members: [] })
   })
 
-  it('waits no longer than it may: the signal of the handler aborts, and its message is repeated', async () => {
+  it('aborts the handler after closeTimeout, and its message is redelivered', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 3)
@@ -323,7 +323,7 @@ describe('closing', () => {
     await run
   })
 
-  it('follows a handler that fails: what it had is not committed, and run rejects with what it threw', async () => {
+  it('follows a handler that fails: its record is not committed, and run rejects with its error', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 5)
@@ -350,8 +350,8 @@ describe('closing', () => {
   })
 })
 
-describe('at work', () => {
-  it('a member seeks, pauses and says how far behind it is', async () => {
+describe('while consuming', () => {
+  it('a member seeks, pauses and reports its lag', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -372,12 +372,12 @@ describe('at work', () => {
     await messages.return()
   })
 
-  it('a member whose offsets are reset begins again there, and what it commits of before is refused', async () => {
+  it('a member restarts at the new offset after a reset, and its earlier commits are rejected', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
     const member = tm.consumer('orders', { group: 'billing', start: 'earliest' })
-    const told = notes(member)
+    const events = notes(member)
     const values: string[] = []
     for await (const message of member) {
       values.push(String(message.value))
@@ -389,11 +389,11 @@ describe('at work', () => {
       if (values.length === 11) break
     }
     expect(values).toEqual([...numbers(8), '7', '8', '9'])
-    expect(told).toEqual(['assigned orders-0', 'lost orders-0', 'assigned orders-0'])
+    expect(events).toEqual(['assigned orders-0', 'lost orders-0', 'assigned orders-0'])
   })
 
   it.each(['run', 'iterator', 'batches'] as const)(
-    'a member (%s) whose next records are deleted goes on behind them, with what it has in hand, and commits',
+    'a member (%s) whose next records are deleted finishes its current batch, skips to the log start offset and commits',
     async (way) => {
       const { tm } = await start()
       await tm.admin.createTopic('orders')
@@ -409,7 +409,7 @@ describe('at work', () => {
       const take = async (value: Buffer): Promise<void> => {
         seen.push(Number(value))
         if (seen.length === 5) await tm.admin.deleteRecords('orders', 0, 50n)
-        // Time to notice, with half of a batch in hand.
+        // Let the member detect the deletion while half of a batch is still unprocessed.
         if (seen.length >= 5 && seen.length < 10) await new Promise((resolve) => setTimeout(resolve, 20))
         if (seen.at(-1) === 99) void member.close()
       }
@@ -430,12 +430,12 @@ describe('at work', () => {
     },
   )
 
-  it('a static member finds its partitions again after a restart, and nobody else moves', async () => {
+  it('a static member keeps its partitions across a restart, without a rebalance', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders', { partitions: 4 })
     const options = { group: 'billing', start: 'earliest' } as const
     const other = tm.consumer('orders', options)
-    const told = notes(other)
+    const events = notes(other)
     const runs = [other.run(() => {})]
     const one = tm.consumer('orders', { ...options, instanceId: 'one' })
     const had = once(one, 'assigned')
@@ -450,17 +450,17 @@ describe('at work', () => {
     await again.close()
     await other.close()
     await Promise.all(runs)
-    expect(told.filter((note) => note.startsWith('assigned')).length).toBeLessThanOrEqual(2)
+    expect(events.filter((note) => note.startsWith('assigned')).length).toBeLessThanOrEqual(2)
   })
 })
 
-it('a group needs to be told where it begins, and settings that fit together', async () => {
+it('a group consumer requires `start` and rejects incompatible options', async () => {
   const { tm } = await start()
-  expect(() => tm.consumer('orders', { group: 'g' } as never)).toThrow('never guessed')
+  expect(() => tm.consumer('orders', { group: 'g' } as never)).toThrow('requires `start`')
   expect(() => tm.consumer('orders', { group: '', start: 'earliest' })).toThrow('group id')
   expect(() => tm.consumer('orders', { group: 'g', start: 'earliest', delivery: 'effectively-once' } as never)).toThrow('`offsets`')
   expect(() => tm.consumer('orders', { group: 'g', start: 'earliest', delivery: 'at-most-once', commit: 'handled' })).toThrow(
     'at-most-once',
   )
-  expect(() => tm.consumer(/x/, { start: 'earliest' } as never)).toThrow('need a group')
+  expect(() => tm.consumer(/x/, { start: 'earliest' } as never)).toThrow('requires a consumer group')
 })

@@ -1,8 +1,8 @@
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 import { expect, it } from 'vitest'
 import { HandlerPool } from '../../../client/group/handler-pool.ts'
 
-it('handlers of one lane follow each other in order, those of others run beside them, never more than may', async () => {
+it('runs handlers in order per key and concurrently across keys, up to the concurrency limit', async () => {
   await fc.assert(
     fc.asyncProperty(
       fc.array(fc.integer({ min: 0, max: 5 }), { maxLength: 80 }),
@@ -10,35 +10,35 @@ it('handlers of one lane follow each other in order, those of others run beside 
       fc.scheduler(),
       async (lanes, concurrency, scheduler) => {
         const begun = new Map<number, number[]>()
-        const atWork = new Set<number>()
+        const running = new Set<number>()
         let most = 0
         let freedCount = 0
         const pool = new HandlerPool(concurrency, () => freedCount++)
         for (const [index, lane] of lanes.entries()) {
           pool.add(`lane ${lane}`, async () => {
-            expect(atWork.has(lane)).toBe(false)
-            atWork.add(lane)
-            most = Math.max(most, atWork.size)
+            expect(running.has(lane)).toBe(false)
+            running.add(lane)
+            most = Math.max(most, running.size)
             begun.set(lane, [...(begun.get(lane) ?? []), index])
             await scheduler.schedule(Promise.resolve())
-            atWork.delete(lane)
+            running.delete(lane)
           })
         }
-        // Whoever could work does.
-        expect(atWork.size).toBe(Math.min(concurrency, new Set(lanes).size))
+        // Every handler that can start has started.
+        expect(running.size).toBe(Math.min(concurrency, new Set(lanes).size))
         const idle = pool.idle()
         await scheduler.waitIdle()
         await idle
         for (const [lane, indices] of begun) expect(indices).toEqual([...lanes.keys()].filter((index) => lanes[index] === lane))
         expect([...begun.values()].flat()).toHaveLength(lanes.length)
         expect(most).toBeLessThanOrEqual(concurrency)
-        expect([freedCount, pool.waitingCount, pool.laneCount]).toEqual([lanes.length, 0, 0])
+        expect([freedCount, pool.waitingCount, pool.keyCount]).toEqual([lanes.length, 0, 0])
       },
     ),
   )
 })
 
-it('what waits can be forgotten; what is at work ends', async () => {
+it('clear drops queued handlers and lets running ones finish', async () => {
   const ran: string[] = []
   const gate = Promise.withResolvers<void>()
   const pool = new HandlerPool(1, () => {})
@@ -51,7 +51,7 @@ it('what waits can be forgotten; what is at work ends', async () => {
   pool.clear()
   gate.resolve()
   await pool.idle()
-  expect([ran, pool.laneCount, pool.waitingCount]).toEqual([['first'], 0, 0])
+  expect([ran, pool.keyCount, pool.waitingCount]).toEqual([['first'], 0, 0])
   pool.add('a', async () => void ran.push('fourth'))
   await pool.idle()
   expect(ran).toEqual(['first', 'fourth'])

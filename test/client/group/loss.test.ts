@@ -1,20 +1,20 @@
-/** What becomes of members that are slow, stopped, cut off or stuck, and of their group. On virtual time. */
+/** Members that are slow, suspended, disconnected or stuck, and the effect on their group. Runs on virtual time. */
 import { describe, expect, it } from 'vitest'
 import { notes } from './support.ts'
 import { committedOf, join, outcomeOf, type Received, send, world } from './sim-support.ts'
 
 const MINUTE = 60_000
 
-/** Resolves when `ms` of the time of the test have passed. */
+/** Resolves after `ms` of virtual time. */
 const sleep = ({ cluster }: Awaited<ReturnType<typeof world>>, ms: number): Promise<void> =>
   new Promise((resolve) => void cluster.time.after(ms, resolve))
 
 describe('a handler that sleeps for ten minutes', () => {
-  it('keeps its membership, and its commit counts', async () => {
+  it('keeps its membership, and its commit succeeds', async () => {
     const w = await world()
     await send(w, 2)
     const { member } = join(w, 'slow')
-    const told = notes(member)
+    const events = notes(member)
     const values: string[] = []
     const run = outcomeOf(
       member.run(async ({ value }) => {
@@ -27,27 +27,27 @@ describe('a handler that sleeps for ten minutes', () => {
     const { members } = await w.cluster.run(w.outside.tm.admin.groups.describe('billing'))
     expect(members).toMatchObject([{ memberId: member.memberId }])
     expect(members[0]?.silentMs).toBeLessThan(4000)
-    expect([await committedOf(w), told, run.isOver]).toEqual([1, ['assigned orders-0'], false])
+    expect([await committedOf(w), events, run.isOver]).toEqual([1, ['assigned orders-0'], false])
   })
 
-  it('keeps what it has while another joins: the partition goes when the handler is done, to nobody before', async () => {
+  it('keeps its partition during a rebalance until the handler is done', async () => {
     const w = await world(2)
     await send(w, 1, 0)
     await send(w, 1, 1)
-    const atWork = new Set<number>()
+    const running = new Set<number>()
     const handled: string[] = []
     const handler =
       (name: string, ms: number) =>
       async ({ partition }: Received): Promise<void> => {
-        expect(atWork.has(partition)).toBe(false)
-        atWork.add(partition)
+        expect(running.has(partition)).toBe(false)
+        running.add(partition)
         await sleep(w, ms)
-        atWork.delete(partition)
+        running.delete(partition)
         handled.push(`${name} ${partition}`)
       }
     const slow = join(w, 'slow').member
     void slow.run(handler('slow', 2 * MINUTE), { concurrency: 2 })
-    await w.cluster.until(() => atWork.size === 2, 5000)
+    await w.cluster.until(() => running.size === 2, 5000)
     const quick = join(w, 'quick').member
     void quick.run(handler('quick', 10))
     await w.cluster.advance(MINUTE)
@@ -57,12 +57,12 @@ describe('a handler that sleeps for ten minutes', () => {
     expect([await committedOf(w, 0), await committedOf(w, 1)]).toEqual([1, 2])
   })
 
-  it('that outlasts the rebalance timeout loses that partition only; its signal aborts before, and its commit is refused', async () => {
+  it('loses only that partition after the rebalance timeout; its signal aborts first, and its commit is rejected', async () => {
     const w = await world(2)
     await send(w, 1, 0)
     await send(w, 1, 1)
     const slow = join(w, 'slow', { rebalanceTimeout: '30s', stallTimeout: false }).member
-    const told = notes(slow)
+    const events = notes(slow)
     const late: { isAborted?: boolean; code?: unknown } = {}
     const run = outcomeOf(
       slow.run(
@@ -81,7 +81,7 @@ describe('a handler that sleeps for ten minutes', () => {
     await w.cluster.advance(MINUTE)
     expect(handled).toEqual(['1: 0'])
     await w.cluster.advance(2 * MINUTE)
-    expect([late, run.isOver, told]).toEqual([
+    expect([late, run.isOver, events]).toEqual([
       { isAborted: true, code: 'STALE_MEMBER_EPOCH' },
       false,
       ['assigned orders-0 orders-1', 'revoked orders-1'],
@@ -89,18 +89,18 @@ describe('a handler that sleeps for ten minutes', () => {
   })
 })
 
-describe('a process that is stopped for longer than its session', () => {
-  it('loses its partitions, begins nothing with them when it goes on, and its late commit is refused', async () => {
+describe('a process that is suspended for longer than the session timeout', () => {
+  it('loses its partitions, starts no work on them when it resumes, and its late commit is rejected', async () => {
     const w = await world()
     await send(w, 10)
     const { client, member } = join(w, 'stopped')
-    const told = notes(member)
+    const events = notes(member)
     const seen: string[] = []
     let late: unknown
     void member.run(async (message) => {
       seen.push(String(message.value))
       if (seen.length === 3) {
-        // What came before is committed.
+        // Wait until the earlier records are committed.
         await sleep(w, 1000)
         client.process.pause()
         await sleep(w, 2 * MINUTE)
@@ -117,22 +117,22 @@ describe('a process that is stopped for longer than its session', () => {
     await w.cluster.advance(2 * MINUTE)
     expect(late).toBe('STALE_MEMBER_EPOCH')
     expect([seen, await committedOf(w)]).toEqual([['0', '1', '2'], 10])
-    expect(told.slice(0, 2)).toEqual(['assigned orders-0', 'lost orders-0'])
-    // It is a member again.
+    expect(events.slice(0, 2)).toEqual(['assigned orders-0', 'lost orders-0'])
+    // The member has rejoined.
     const { members } = await w.cluster.run(w.outside.tm.admin.groups.describe('billing'))
     expect(members).toHaveLength(2)
   })
 })
 
-describe('a process that was stopped', () => {
-  it('looks at the clock before it begins the next record, not only when it is told', async () => {
+describe('a process that was suspended', () => {
+  it('checks for session expiry before it starts the next record, without waiting for the coordinator', async () => {
     const w = await world()
     await send(w, 5)
     const { client, member } = join(w, 'stopped')
     const seen: string[] = []
     void member.run(async ({ value }) => {
       seen.push(String(value))
-      // Over while the process is stopped: the first that happens to it when it goes on, before any heartbeat is answered.
+      // This timer expires during the suspension, so it is the first event after the process resumes, before any heartbeat response.
       await new Promise<void>((resolve) => void client.process.timers.after(1000, resolve))
     })
     await w.cluster.until(() => seen.length === 1, 5000)
@@ -147,7 +147,7 @@ describe('a process that was stopped', () => {
 })
 
 describe('a member that crashes before it has read anything', () => {
-  it('leaves behind where the group began: what came meanwhile is read', async () => {
+  it('has committed the start position, so records produced in the meantime are read', async () => {
     const w = await world()
     await send(w, 3)
     const { client, member } = join(w, 'first', { start: 'latest' })
@@ -163,11 +163,11 @@ describe('a member that crashes before it has read anything', () => {
 })
 
 describe('a member that is cut off from its coordinator', () => {
-  it('and gets its partition back begins with it when the handler of before is done', async () => {
+  it('and regains its partition resumes it only after the previous handler finishes', async () => {
     const w = await world()
     await send(w, 2)
     const { client, member } = join(w, 'cut')
-    const told = notes(member)
+    const events = notes(member)
     const steps: string[] = []
     let count = 0
     void member.run(async ({ value }) => {
@@ -181,15 +181,15 @@ describe('a member that is cut off from its coordinator', () => {
     await w.cluster.advance(MINUTE)
     w.cluster.network.heal()
     await w.cluster.advance(MINUTE)
-    expect([told, steps]).toEqual([['assigned orders-0', 'lost orders-0'], ['begins 0 (0)']])
+    expect([events, steps]).toEqual([['assigned orders-0', 'lost orders-0'], ['begins 0 (0)']])
     await w.cluster.advance(2 * MINUTE)
     expect(steps).toEqual(['begins 0 (0)', 'ends 0 (0)', 'begins 0 (1)', 'ends 0 (1)', 'begins 1 (2)', 'ends 1 (2)'])
   })
 
-  it('stops before another begins, and comes back when it can', async () => {
+  it('stops before another member starts, and rejoins when it can', async () => {
     const w = await world()
     const { client, member } = join(w, 'cut')
-    const told = notes(member)
+    const events = notes(member)
     const seen: string[] = []
     void member.run(({ value }) => void seen.push(String(value)))
     await send(w, 2)
@@ -207,10 +207,10 @@ describe('a member that is cut off from its coordinator', () => {
     expect(ended[0]).toBeLessThan(begun[0] as number)
     w.cluster.network.heal()
     await w.cluster.advance(MINUTE)
-    expect(told).toContain('idle')
+    expect(events).toContain('idle')
   })
 
-  it('and could not commit is not stuck once others have the partition', async () => {
+  it('and could not commit does not stall once the partition is reassigned', async () => {
     const w = await world()
     await send(w, 1)
     const { client, member } = join(w, 'cut', { stallTimeout: '2m' })
@@ -229,7 +229,7 @@ describe('a member that is cut off from its coordinator', () => {
     expect([run, await committedOf(w)]).toEqual([{ isOver: false }, 1])
   })
 
-  it('commits what the application said as soon as it can, though nothing more comes', async () => {
+  it('retries a failed manual commit after reconnecting, even if no more records arrive', async () => {
     const w = await world()
     await send(w, 1)
     const { client, member } = join(w, 'cut', { stallTimeout: '2m', sessionTimeout: '5m' })
@@ -248,25 +248,25 @@ describe('a member that is cut off from its coordinator', () => {
 })
 
 describe('a handler that never returns', () => {
-  it('is reported and ends the member, and others go on from what was committed', async () => {
+  it('is reported and ends the member, and others resume from the committed offset', async () => {
     const w = await world()
     await send(w, 5)
     const { member } = join(w, 'stuck', { stallTimeout: '2m' })
-    const told = notes(member)
+    const events = notes(member)
     const run = outcomeOf(member.run(({ value }) => (String(value) === '3' ? new Promise(() => {}) : undefined)))
     await w.cluster.advance(3 * MINUTE)
     expect(run.error).toMatchObject({
       code: 'STALLED',
-      message: 'records of orders-0 up to offset 3 have been in hand for more than 2m',
+      message: 'records of orders-0 up to offset 3 have been in flight for more than 2m',
     })
-    expect(told[1]).toBe(`stalled: ${(run.error as Error).message}`)
+    expect(events[1]).toBe(`stalled: ${(run.error as Error).message}`)
     const others: string[] = []
     void join(w, 'other').member.run(({ value }) => void others.push(String(value)))
     await w.cluster.advance(5000)
     expect(others).toEqual(['3', '4'])
   })
 
-  it('shows in what administration says of the group', async () => {
+  it('is visible in the group description', async () => {
     const w = await world()
     await send(w, 5)
     void join(w, 'stuck', { stallTimeout: false }).member.run(({ value }) => (String(value) === '3' ? new Promise(() => {}) : undefined))
@@ -278,7 +278,7 @@ describe('a handler that never returns', () => {
 })
 
 describe('a coordinator', () => {
-  it('that is nowhere to be found is no reason to wait in silence', async () => {
+  it('that stays unreachable makes the member fail with STALLED', async () => {
     const w = await world()
     const { member } = join(w, 'lonely', { stallTimeout: '5m' })
     const run = outcomeOf(member.run(() => {}))
@@ -288,7 +288,7 @@ describe('a coordinator', () => {
     expect(run.error).toMatchObject({ code: 'STALLED', message: expect.stringContaining('the coordinator of group billing') as unknown })
   })
 
-  it('that is killed is followed by another, and nothing is lost or repeated', async () => {
+  it('fails over when it is killed, and nothing is lost or repeated', async () => {
     const w = await world(2, 7, 3)
     const seen: string[] = []
     const names = ['a', 'b']

@@ -1,7 +1,10 @@
-/** Applications that move their own reading, at any moment and in any way: what is committed stays true, and gets to the end. On virtual time, from seeds. */
+/**
+ * An application seeks, pauses and resumes at random times. The member must commit only finished records and reach the end. Runs on virtual
+ * time, from seeds.
+ */
 import { expect, it } from 'vitest'
 import { type GroupConsumerOptions, TidemarkError } from '../../../client/index.ts'
-import { between, type Chance, chanceOf, pick } from '../../../scripts/random.ts'
+import { between, type Chance, chanceOf, pick } from '../../support/random.ts'
 import { committedOf, join, type Member, outcomeOf, send, type World, world } from './sim-support.ts'
 
 const PARTITIONS = 2
@@ -11,18 +14,18 @@ const STEPS = 25
 const DELIVERIES = ['at-least-once', 'at-least-once', 'effectively-once', 'at-most-once'] as const
 const STYLES = ['run', 'run', 'iterator', 'batches'] as const
 
-interface Life {
+interface Scenario {
   readonly delivery: (typeof DELIVERIES)[number]
   readonly style: (typeof STYLES)[number]
   readonly ordering: 'partition' | 'key'
   readonly concurrency: number
 }
 
-/** What the application knows of a partition. */
-class Known {
+/** The application's view of one partition. */
+class PartitionProgress {
   readonly done = new Set<number>()
   readonly inHand = new Set<number>()
-  /** Gone past by a seek, and never worked on. */
+  /** Offsets that a seek skipped and that were never processed. */
   readonly passed = new Set<number>()
   next = 0
   seekCount = 0
@@ -31,14 +34,14 @@ class Known {
 class Run {
   readonly #world: World
   readonly #chance: Chance
-  readonly #life: Life
-  readonly #known = Array.from({ length: PARTITIONS }, () => new Known())
+  readonly #life: Scenario
+  readonly #known = Array.from({ length: PARTITIONS }, () => new PartitionProgress())
   readonly problems: string[] = []
   readonly #member: Member
   readonly #reading: ReturnType<typeof outcomeOf>
   #movesLeft = MOVES
 
-  constructor(w: World, chance: Chance, life: Life) {
+  constructor(w: World, chance: Chance, life: Scenario) {
     this.#world = w
     this.#chance = chance
     this.#life = life
@@ -67,18 +70,21 @@ class Run {
     if (this.#reading.error !== undefined) this.problems.push(`reading failed: ${TidemarkError.from(this.#reading.error).message}`)
     for (let partition = 0; partition < PARTITIONS; partition++) {
       const committed = await committedOf(this.#world, partition)
-      // What is committed ahead is what is handed over: to go to the end is not to get there.
-      const expected = this.#life.delivery === 'at-most-once' ? 1 + Math.max(...(this.#known[partition] as Known).done) : COUNT
+      // At-most-once commits only delivered records, so a seek to the end does not commit the end offset.
+      const expected = this.#life.delivery === 'at-most-once' ? 1 + Math.max(...(this.#known[partition] as PartitionProgress).done) : COUNT
       if (committed === undefined || committed < expected)
         this.problems.push(`${committed} of ${expected} committed in partition ${partition} at the end`)
     }
   }
 
-  /** Everything before what is committed was done, or passed over. With at-most-once one record, or one batch, may also be about to be handed over. */
+  /**
+   * Checks that every offset below the committed one was finished or skipped. With at-most-once, one record or batch may also be awaiting
+   * delivery.
+   */
   #check(partition: number, committed: number): void {
     const { delivery, style } = this.#life
     if (delivery === 'at-most-once' && style === 'batches') return
-    const { done, passed } = this.#known[partition] as Known
+    const { done, passed } = this.#known[partition] as PartitionProgress
     const aheadCount = delivery === 'at-most-once' ? 1 : 0
     const isCovered = (offset: number): boolean => done.has(offset) || passed.has(offset) || offset >= committed - aheadCount
     const missing = Array.from({ length: committed }, (_, offset) => offset).find((offset) => !isCovered(offset))
@@ -96,15 +102,15 @@ class Run {
     }
     const offset = Math.floor(this.#chance() * (COUNT + 1))
     this.#member.seek({ ...place, offset: BigInt(offset) })
-    const known = this.#known[partition] as Known
+    const known = this.#known[partition] as PartitionProgress
     known.next = offset
     known.seekCount++
     for (let at = 0; at < offset; at++) if (!known.done.has(at) && !known.inHand.has(at)) known.passed.add(at)
   }
 
-  /** Moves the reading at once, later, or not at all. */
+  /** Processes a record, and at random seeks or pauses, either immediately or after a delay. */
   async #work(partition: number, offset: number): Promise<void> {
-    const { done, inHand } = this.#known[partition] as Known
+    const { done, inHand } = this.#known[partition] as PartitionProgress
     inHand.add(offset)
     if (this.#chance() < 0.1) this.#move()
     const ms = this.#chance() < 0.5 ? 0 : between(this.#chance, 1, 200)
@@ -115,7 +121,7 @@ class Run {
   }
 
   #got(partition: number, offset: number): void {
-    const known = this.#known[partition] as Known
+    const known = this.#known[partition] as PartitionProgress
     if (offset !== known.next && this.#life.ordering === 'partition')
       this.problems.push(`partition ${partition} gives ${offset}, expected ${known.next}`)
     known.next = offset + 1
@@ -141,13 +147,13 @@ class Run {
 
   async #iterateBatches(): Promise<void> {
     for await (const { partition, messages } of this.#member.batches()) {
-      const known = this.#known[partition] as Known
+      const known = this.#known[partition] as PartitionProgress
       const { seekCount } = known
       for (const { offset } of messages) known.inHand.add(Number(offset))
       for (const { offset } of messages) {
         this.#got(partition, Number(offset))
         await this.#work(partition, Number(offset))
-        // Who has gone elsewhere leaves the rest.
+        // After a seek, drop the rest of the batch.
         if (known.seekCount !== seekCount) break
       }
       for (const { offset } of messages) {
@@ -157,13 +163,13 @@ class Run {
   }
 }
 
-it.each(Array.from({ length: 16 }, (_, n) => n + 1))('what is committed stays true, and gets to the end (seed %d)', async (seed) => {
+it.each(Array.from({ length: 16 }, (_, n) => n + 1))('commits only finished records, and reaches the end (seed %d)', async (seed) => {
   const chance = chanceOf(seed)
   const w = await world(PARTITIONS, seed)
   for (let partition = 0; partition < PARTITIONS; partition++)
     for (let at = 0; at < COUNT; at += COUNT / 4) await send(w, COUNT / 4, partition, at)
   const delivery = pick(chance, DELIVERIES)
-  const life: Life = {
+  const life: Scenario = {
     delivery,
     style: pick(chance, STYLES),
     ordering: delivery === 'at-most-once' ? 'partition' : pick(chance, ['partition', 'key']),

@@ -1,4 +1,4 @@
-/** A group that an operator pauses and resumes, with members of the library against a real node; what takes minutes, on virtual time. */
+/** An operator pauses and resumes a group. Tests use a real node, or virtual time if they span minutes. */
 import { expect, it } from 'vitest'
 import type { GroupConsumer } from '../../../client/group/group-consumer.ts'
 import { committedOf, join, outcomeOf, send, world } from './sim-support.ts'
@@ -13,27 +13,27 @@ async function begin(count: number, partitions = 1): Promise<Started & { readonl
   return { ...started, member: () => started.tm.consumer('orders', { group: 'billing', start: 'earliest' }) }
 }
 
-/** Pauses or resumes the group; resolves when the member knows. */
+/** Pauses or resumes the group, and resolves when the member has been notified. */
 async function setPaused({ tm }: Started, isPaused: boolean, member: Member): Promise<void> {
-  const told = once(member, 'paused')
+  const event = once(member, 'paused')
   await (isPaused ? tm.admin.groups.pause('billing') : tm.admin.groups.resume('billing'))
-  expect(await told).toEqual({ isPaused })
+  expect(await event).toEqual({ isPaused })
 }
 
 async function committed({ tm }: Started): Promise<bigint | undefined> {
   return (await tm.admin.groups.offsets('billing'))[0]?.offset
 }
 
-it('`for await` stops within a batch, keeps its partition, and goes on with the next record', async () => {
+it('`for await` stops within a batch, keeps its partition, and resumes with the next record', async () => {
   const w = await begin(3)
   const member = w.member()
-  const told = notes(member)
+  const events = notes(member)
   const values: string[] = []
   for await (const message of member) {
     values.push(String(message.value))
     if (values.length === 1) {
       await setPaused(w, true, member)
-      // Comes while the loop waits for the next record.
+      // Not awaited, so that the callback runs while the loop waits for the next record.
       void message.commit().then(async () => {
         expect([values, await committed(w)]).toEqual([['0'], 1n])
         expect((await w.tm.admin.groups.describe('billing')).members).toMatchObject([{ assigned: [{ partition: 0 }] }])
@@ -43,10 +43,10 @@ it('`for await` stops within a batch, keeps its partition, and goes on with the 
     if (values.length === 3) break
   }
   expect(values).toEqual(['0', '1', '2'])
-  expect(told).toEqual(['assigned orders-0', 'paused', 'resumed'])
+  expect(events).toEqual(['assigned orders-0', 'paused', 'resumed'])
 })
 
-it('`run` finishes and commits what handlers have, and begins no more until the group is resumed', async () => {
+it('`run` finishes and commits in-flight records, and starts no more until the group is resumed', async () => {
   const w = await begin(3)
   const member = w.member()
   const values: string[] = []
@@ -74,7 +74,7 @@ it('`run` finishes and commits what handlers have, and begins no more until the 
   expect(await committed(w)).toBe(4n)
 })
 
-it('a consumer of a paused group can be closed, whichever way it reads', async () => {
+it('a consumer of a paused group can be closed, with every consumption API', async () => {
   const w = await begin(2)
   await w.tm.admin.groups.pause('billing')
   const reads: readonly ((member: Member) => Promise<unknown>)[] = [
@@ -98,7 +98,7 @@ it('a consumer of a paused group can be closed, whichever way it reads', async (
   }
 })
 
-it('what the application has paused itself stays so when the group is resumed', async () => {
+it('a partition that the application paused stays paused when the group is resumed', async () => {
   const w = await begin(1, 2)
   await fill(w.tm, 'orders', 1, 1, 1)
   await w.tm.admin.groups.pause('billing')
@@ -114,31 +114,31 @@ it('what the application has paused itself stays so when the group is resumed', 
   await first.return()
 })
 
-it('a member that waits for hours because its group is paused has not stalled, and is not thrown out', async () => {
+it('a member of a group that is paused for hours neither stalls nor is evicted', async () => {
   const w = await world()
   await send(w, 3)
   const { groups } = w.outside.tm.admin
   const { member } = join(w, 'member', { stallTimeout: '1m' })
-  const told = notes(member)
+  const events = notes(member)
   const values: string[] = []
   const run = outcomeOf(member.run(({ value }) => void values.push(String(value))))
   await w.cluster.until(() => values.length === 3, 5000)
   await w.cluster.run(groups.pause('billing'))
-  await w.cluster.until(() => told.includes('paused'), 1000)
+  await w.cluster.until(() => events.includes('paused'), 1000)
   await send(w, 2, 0, 3)
   await w.cluster.advance(2 * 3_600_000)
   expect([values.length, await committedOf(w), run.isOver]).toEqual([3, 3, false])
   await w.cluster.run(groups.resume('billing'))
   await w.cluster.until(() => values.length === 5, 1000)
   expect(values).toEqual(['0', '1', '2', '3', '4'])
-  expect(told).toEqual(['assigned orders-0', 'paused', 'resumed'])
+  expect(events).toEqual(['assigned orders-0', 'paused', 'resumed'])
 })
 
-it('closing waits for the handlers of a paused group as long as `closeTimeout` says', async () => {
+it('closing waits up to `closeTimeout` for the handlers of a paused group', async () => {
   const w = await world()
   await send(w, 2)
   const { member } = join(w, 'member', { closeTimeout: '5s' })
-  const told = notes(member)
+  const events = notes(member)
   let begun = 0
   const run = outcomeOf(
     member.run(() => {
@@ -148,7 +148,7 @@ it('closing waits for the handlers of a paused group as long as `closeTimeout` s
   )
   await w.cluster.until(() => begun === 1, 5000)
   await w.cluster.run(w.outside.tm.admin.groups.pause('billing'))
-  await w.cluster.until(() => told.includes('paused'), 1000)
+  await w.cluster.until(() => events.includes('paused'), 1000)
   const closed = outcomeOf(member.close())
   await w.cluster.advance(4500)
   expect([closed.isOver, run.isOver]).toEqual([false, false])

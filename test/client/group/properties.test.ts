@@ -1,39 +1,45 @@
-/** Random lives of the members of a group: whatever happens, no partition is in two hands, nothing is left out. On virtual time, from seeds. */
+/**
+ * Members join, leave, crash, are suspended and are disconnected at random. No partition may have two owners at once, and no record may be
+ * skipped. Runs on virtual time, from seeds.
+ */
 import { expect, it } from 'vitest'
 import type { SimClient } from '../../sim/cluster.ts'
-import { between, type Chance, chanceOf, pick } from '../../../scripts/random.ts'
+import { between, type Chance, chanceOf, pick } from '../../support/random.ts'
 import { committedOf, join, type Member, send, type World, world } from './sim-support.ts'
 
 const PARTITIONS = 4
 const STEPS = 25
 
-interface Life {
+interface SimMember {
   readonly client: SimClient
   readonly member: Member
   isClosing: boolean
 }
 
-interface Held {
-  readonly life: Life
+interface RunningHandler {
+  readonly life: SimMember
   readonly signal: AbortSignal
   readonly beganMs: number
-  /** Its member was told that the partition is gone. */
+  /** The member has emitted `lost` for the partition. */
   isLost: boolean
 }
 
-/** Work in hand may be given up after this: the close timeout is the shortest of what ends its time. */
-const PATIENCE_MS = 10_000
+/**
+ * The time after which a member may abandon a running handler. It equals the close timeout, which is the shortest of the applicable
+ * timeouts.
+ */
+const ABANDON_AFTER_MS = 10_000
 
 class Run {
   readonly #world: World
   readonly #chance: Chance
-  readonly lives: Life[] = []
+  readonly lives: SimMember[] = []
   readonly sent: number[] = Array<number>(PARTITIONS).fill(0)
   readonly handled: Set<number>[] = Array.from({ length: PARTITIONS }, () => new Set())
-  /** Who works on a partition. */
-  readonly #held = new Map<number, Held[]>()
+  /** Running handlers, by partition. */
+  readonly #held = new Map<number, RunningHandler[]>()
   readonly #owners = new Map<string, string>()
-  /** By member, partition and epoch, the offset that came last. */
+  /** The last delivered offset, by member, partition and epoch. */
   readonly #last = new Map<string, bigint>()
   readonly problems: string[] = []
   #count = 0
@@ -66,7 +72,7 @@ class Run {
     await cluster.advance(between(this.#chance, 10, 15_000))
   }
 
-  /** One member that stays finds everything that is left. */
+  /** Heals all faults, adds a member, and checks that every record is processed and committed. */
   async settle(): Promise<void> {
     const { cluster } = this.#world
     cluster.network.heal()
@@ -84,9 +90,9 @@ class Run {
 
   #join(): void {
     const { client, member } = join(this.#world, `m${this.#count++}`, { rebalanceTimeout: '20s' })
-    const life: Life = { client, member, isClosing: false }
+    const life: SimMember = { client, member, isClosing: false }
     this.lives.push(life)
-    // It goes back to what was committed, also where the coordinator never missed it.
+    // After `lost`, the member restarts from the committed offset, even if the coordinator never expired its session.
     member.on('lost', () => {
       for (const held of [...this.#held.values()].flat()) if (held.life === life) held.isLost = true
       for (const key of this.#last.keys()) if (key.startsWith(`${client.process.host} `)) this.#last.delete(key)
@@ -110,16 +116,19 @@ class Run {
       .catch((error: unknown) => void this.problems.push(`${member.memberId} ended with ${String(error)}`))
   }
 
-  #close(life: Life): void {
+  #close(life: SimMember): void {
     life.isClosing = true
     void life.member.close()
   }
 
-  /** Dead, stopped, without its partition, or told long ago that its time is over: it does not count as a hand. */
-  #take(partition: number, held: Held): void {
-    const isGivenUp = ({ signal, beganMs }: Held): boolean => signal.aborted && held.beganMs - beganMs >= PATIENCE_MS
+  /**
+   * Registers a handler and checks that no other handler is running on the partition. Another handler is ignored if its process is dead or
+   * suspended, if its member lost the partition, or if it was aborted and may have been abandoned.
+   */
+  #take(partition: number, held: RunningHandler): void {
+    const isAbandoned = ({ signal, beganMs }: RunningHandler): boolean => signal.aborted && held.beganMs - beganMs >= ABANDON_AFTER_MS
     const others = (this.#held.get(partition) ?? []).filter(
-      (one) => one.life.client.process.isAlive && !one.life.client.process.isPaused && !one.isLost && !isGivenUp(one),
+      (one) => one.life.client.process.isAlive && !one.life.client.process.isPaused && !one.isLost && !isAbandoned(one),
     )
     if (others.length > 0)
       this.problems.push(
@@ -128,7 +137,7 @@ class Run {
     this.#held.set(partition, [...others, held])
   }
 
-  #note(partition: number, epoch: number, offset: bigint, { client }: Life): void {
+  #note(partition: number, epoch: number, offset: bigint, { client }: SimMember): void {
     const owner = this.#owners.get(`${partition} ${epoch}`) ?? client.process.host
     if (owner !== client.process.host)
       this.problems.push(`${owner} and ${client.process.host} have partition ${partition} in epoch ${epoch}`)

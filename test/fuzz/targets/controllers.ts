@@ -1,22 +1,23 @@
 /**
- * What controllers answer a node that is none: from the bytes of an answer to the node's place in the cluster.
+ * Fuzz target that sends fuzzed controller responses to a broker-only node. It covers their decoding and their effect on the node's cluster
+ * membership.
  *
- * What an answer may be, and what is asked of the node then:
- * - No message of the contract, or one that no controller sends (an epoch of 0, another partition than was asked about): for the decoder and the caller to refuse.
- *   The node asks again, and gets what it wanted once it is answered soundly.
- * - Committed metadata, the records of FetchMetadata: a majority has agreed on it, so its meaning is trusted. What cannot follow on what the node knows is an
- *   invariant, and ends the node in order: with DATA_DIR_INVALID and the sentence that is broken.
- * - A decision about the node (it is of another cluster, another has its place): ends it with the code of that.
+ * The expected behavior depends on the response:
+ * - Malformed or impossible (an epoch of 0, a partition that was not requested): the decoder or the caller rejects it. The node retries,
+ *   and succeeds once it gets a valid response.
+ * - Committed metadata (the records of FetchMetadata): a majority has agreed on it, so it is trusted. If it contradicts the node's state,
+ *   the node shuts down cleanly with DATA_DIR_INVALID and reports the violated invariant.
+ * - A decision about the node (wrong cluster, replaced by another process): the node exits with that error code.
  */
-import { NodeLifecycle } from '../../../broker/node-lifecycle.ts'
-import { ClusterTime } from '../../../broker/cluster-time.ts'
-import { loadNodeConfig } from '../../../broker/config.ts'
-import { MetadataCatchUp } from '../../../broker/metadata-catch-up.ts'
-import { ProducerIds } from '../../../broker/producer-ids.ts'
-import { DamagedReplicas } from '../../../broker/replication/damaged-replicas.ts'
-import { IsrChanger, type IsrPartition } from '../../../broker/replication/isr-changer.ts'
+import { NodeLifecycle } from '../../../broker/node/node-lifecycle.ts'
+import { ClusterTime } from '../../../broker/membership/cluster-time.ts'
+import { loadNodeConfig } from '../../../broker/config/config.ts'
+import { MetadataCatchUp } from '../../../broker/membership/metadata-catch-up.ts'
+import { ProducerIds } from '../../../broker/membership/producer-ids.ts'
+import { DamagedReplicas } from '../../../broker/partitions/replication/damaged-replicas.ts'
+import { IsrChanger, type IsrPartition } from '../../../broker/partitions/replication/isr-changer.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { type Chance, streamOf } from '../../../scripts/random.ts'
+import { type Chance, streamOf } from '../../support/random.ts'
 import { idOf } from '../../controller/fixtures.ts'
 import { createWorld, TOPIC_ID, type TestWorld } from '../../log/support.ts'
 import {
@@ -38,10 +39,13 @@ const { config: CONFIG } = loadNodeConfig({ flags: { node_id: '1', roles: 'broke
 const IDENTITY = { clusterId: '', nodeId: 1, directoryId: idOf(2001), starts: 1, imageOf: '', madeAtMs: 0, claimedBy: '' }
 const NODE = { clusterId: CLUSTER_ID, nodeId: 1, nodeEpoch: NODE_EPOCH }
 
-/** In the second that a lie lasts. Heartbeats of a node that waits to be let in come more often. */
+/**
+ * Maximum number of requests that the node may send while the controller repeats a fuzzed response for one second. This checks that the
+ * node backs off. Heartbeats are exempt, because a fenced node sends them more often.
+ */
 const ASKED_MAX = 30
 
-/** What a node does that leads to a call; resolves when it has what it wanted. */
+/** A node operation that calls the controller. Resolves when the operation has succeeded. */
 type Use = (link: NodeLifecycle, world: TestWorld) => Promise<unknown>
 
 const live: Use = async (link) => {
@@ -55,7 +59,7 @@ const live: Use = async (link) => {
   await link.enter()
 }
 
-/** In a cluster already. */
+/** Wraps an operation so that the node has the cluster's metadata before the operation starts. */
 function knowing(use: Use): Use {
   return (link, world) => {
     for (const [offset, batch] of BATCHES.entries()) link.view.apply(offset, batch)
@@ -83,8 +87,8 @@ const USES: Readonly<Record<Call, Use>> = {
       isrRefused: () => resolve(),
     }
     const changer = new IsrChanger({ controller, runtime, node: () => NODE })
-    changer.want(partition, { leaderEpoch: 0, partitionEpoch: 0, isr: [{ nodeId: 1, nodeEpoch: 0 }] })
-    // Told that something newer is decided, it waits for the metadata.
+    changer.propose(partition, { leaderEpoch: 0, partitionEpoch: 0, isr: [{ nodeId: 1, nodeEpoch: 0 }] })
+    // If the request is rejected as stale, the node waits for new metadata instead of retrying.
     const isSuperseded = (): boolean => lines.some(({ event }) => event === 'isr.refused')
     runtime.timers.after(5000, () => isSuperseded() && resolve())
     await promise
@@ -103,7 +107,7 @@ const USES: Readonly<Record<Call, Use>> = {
     must(Number.isSafeInteger(id) && id >= 0, 'a producer id is a whole number')
     if (first?.status === 'rejected') throw first.reason
   }),
-  readMetadataVersion: knowing(({ controller, view }, { runtime }) => new MetadataCatchUp(controller, view, runtime.timers).present()),
+  readMetadataVersion: knowing(({ controller, view }, { runtime }) => new MetadataCatchUp(controller, view, runtime.timers).sync()),
 }
 
 class NodeAmongLiars {
@@ -138,13 +142,14 @@ class NodeAmongLiars {
       directory: { noteClaim: async () => {}, leaveCluster: async () => IDENTITY, hasLogs: async () => true },
       time: new ClusterTime(world.runtime),
     })
-    // What is loaded then takes time of the real clock, and the node's would be over.
+    // Preload the modules, because a lazy import takes real time, during which the node's virtual timeouts would expire.
     await link.loadChannels()
     let end: Error | undefined
     void link.failed.then((error) => (end = error))
     const work = USES[lie.call](link, world).catch((error: Error) => void (end ??= error))
     const isOver = await settles(world, work)
-    // What a majority has agreed on may leave a cluster without a name or a node without its registration, or go on and on.
+    // Fuzzed metadata is trusted, so it may change the cluster id, drop the node's registration or add batches. The operation then need not
+    // finish.
     const { clusterId, nodes, version } = link.view.image
     const isAstray = clusterId !== CLUSTER_ID || nodes.get(1)?.nodeEpoch !== NODE_EPOCH || version > BATCHES.length
     must(isOver || (isAstray && controllers.isAskedAgain), `after a lie about ${lie.call} a node gets what it wants, or ends`)
@@ -169,7 +174,10 @@ class NodeAmongLiars {
   }
 }
 
-/** Neither a code of the contract nor what another node said. A newer node's code, and an answer that cannot be decoded, are INTERNAL as well. */
+/**
+ * Whether an error indicates a bug in the node under test: it is neither an expected `TidemarkError` nor received from another node. Two
+ * kinds of INTERNAL error are not bugs: an unknown error code from a newer node, and an undecodable response.
+ */
 function isOurFault(error: unknown): boolean {
   if (error === undefined || isTypedError(error)) return false
   if (typeof error === 'string') return false
@@ -183,7 +191,10 @@ function describe(error: unknown): string {
 
 const VERSIONS = [undefined, undefined, undefined, '1', '5', '0', '-1', 'x', '9007199254740993'] as const
 
-/** The first byte says which call, the second how and when the lie is told; the rest is the lie. */
+/**
+ * Parses a fuzz input. The first byte selects the method, the second selects how and when the fuzzed response is sent, and the rest is the
+ * response.
+ */
 function lieOf(input: Buffer): Lie {
   const [call = 0, how = 0] = input
   return {
@@ -227,7 +238,7 @@ const node = new NodeAmongLiars()
 export const controllerTargets: readonly Target[] = [
   {
     name: 'controller-answers',
-    what: 'what controllers answer a node (NodeLifecycle and who asks through it): it comes into the cluster, or ends with a code that says why',
+    what: 'controller responses to a node (NodeLifecycle and its callers), which must join the cluster or exit with a typed error',
     isWhole: true,
     open: () => node.open(),
     close: () => node.close(),

@@ -1,17 +1,17 @@
-/** Requests of Kafka's protocol, in every version that is served. */
+/** Fuzz target for the decoding of Kafka protocol requests, in every supported version. */
 import { isDeepStrictEqual } from 'node:util'
-import { APIS, APIS_BY_KEY, type Api, isServed } from '../../../broker/transport/kafka/apis.ts'
+import { APIS, APIS_BY_KEY, type Api, supportsVersion } from '../../../broker/transport/kafka/apis.ts'
 import { readRequestHeader } from '../../../broker/transport/kafka/frames.ts'
 import { codecOf, type Draft, type Fields, type Message } from '../../../broker/transport/kafka/schema.ts'
 import { malformed, WireReader, WireWriter } from '../../../broker/transport/kafka/wire.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 import { anyMessage } from '../../broker/transport/kafka/any-message.ts'
-import { requestFrame } from '../../../scripts/raw-kafka-client.ts'
+import { requestFrame } from '../../support/raw-kafka-client.ts'
 import { must, type Target } from '../target.ts'
 
 const LENGTH_BYTES = 4
 
-/** A sound request for each version, without its length. */
+/** A valid request for each version, without the length prefix. */
 function seeds(seed: number): Buffer[] {
   return APIS.flatMap(({ schema, versions: [first, last] }) =>
     Array.from({ length: last - first + 1 }, (_, at) => {
@@ -25,12 +25,12 @@ function decode({ schema }: Api, version: number, reader: WireReader): Message<F
   return codecOf<Fields>(schema.request, version, version >= schema.flexible).read(reader)
 }
 
-/** Decoded, encoded and decoded again it is the same. */
+/** Decodes a request and checks that it survives a round trip. */
 function run(input: Buffer): void {
   const reader = new WireReader(input)
   const { apiKey, version } = readRequestHeader(reader)
   const api = APIS_BY_KEY.get(apiKey)
-  if (api === undefined || !isServed(api, version)) throw malformed(`version ${version} of API ${apiKey} is not served`)
+  if (api === undefined || !supportsVersion(api, version)) throw malformed(`version ${version} of API ${apiKey} is not served`)
   if (version >= api.schema.flexible) reader.tags(() => {})
   const message = decode(api, version, reader)
   const writer = new WireWriter()
@@ -39,7 +39,7 @@ function run(input: Buffer): void {
   must(isDeepStrictEqual(again, message), `${api.name} ${version} is another message when it is written and read`)
 }
 
-/** Records are written from a list of buffers. */
+/** Converts a decoded message to the form that the encoder accepts, in which a `records` field is a list of buffers. */
 function writable(value: unknown, name = ''): unknown {
   if (Buffer.isBuffer(value)) return name === 'records' ? [value] : value
   if (Array.isArray(value)) return value.map((one) => writable(one))

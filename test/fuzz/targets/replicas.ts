@@ -1,8 +1,11 @@
-/** What leaders answer their followers: from the bytes to the log of a follower, which goes on whatever it was told. */
-import type { Partition } from '../../../broker/partition.ts'
-import { PartitionRegistry } from '../../../broker/partition-registry.ts'
-import { ReplicaFetcher, type ReplicaStreamEvents } from '../../../broker/replication/replica-fetcher.ts'
-import { createThrottles } from '../../../broker/replication/throttle.ts'
+/**
+ * Fuzz target that sends fuzzed fetch responses to a follower. It covers their decoding and their effect on the follower's log, which must
+ * keep working.
+ */
+import type { Partition } from '../../../broker/partitions/partition.ts'
+import { PartitionRegistry } from '../../../broker/partitions/partition-registry.ts'
+import { ReplicaFetcher, type ReplicaStreamEvents } from '../../../broker/partitions/replication/replica-fetcher.ts'
+import { createThrottles } from '../../../broker/partitions/replication/throttle.ts'
 import { EMPTY_IMAGE, type MetadataImage } from '../../../controller/metadata/image.ts'
 import { patchBatch } from '../../../protocol/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -10,7 +13,7 @@ import { type ReplicaFetchRequest, ReplicaFetchResponse } from '../../../protoco
 import { decodeReplicaFetchResponse, type ReplicaFetchResponseMessage } from '../../../protocol/replica-codec.ts'
 import type { DataDir } from '../../../log/data-dir.ts'
 import type { PartitionLog } from '../../../log/partition-log.ts'
-import { type Chance, pick, streamOf } from '../../../scripts/random.ts'
+import { type Chance, pick, streamOf } from '../../support/random.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
 import { batchesOf } from '../../log/compaction-support.ts'
 import { batchOf, configOf, createWorld, openDir, openOrders, type TestWorld, TOPIC_ID } from '../../log/support.ts'
@@ -20,7 +23,7 @@ import { must, type Target } from '../target.ts'
 const FOLLOWER = 1
 const LEADER = 2
 const LEADER_EPOCH = 3
-/** The log begins at 0, has the epochs 0 and 1, and ends here. */
+/** The end offset of the follower's log, which starts at 0 and has the leader epochs 0 and 1. */
 const LOG_END = 4
 
 const METADATA = {
@@ -36,7 +39,10 @@ const METADATA = {
   changedVersion: 1,
 }
 
-/** More than a follower waits after any answer, in steps, so that its disk gets its turns. */
+/**
+ * Number and length of the steps in which virtual time advances, so that disk operations can complete in between. Their total exceeds any
+ * backoff of a follower.
+ */
 const STEPS = 40
 const STEP_MS = 100
 
@@ -62,7 +68,7 @@ async function followerFiles(): Promise<MemoryFiles> {
   return world.files.crash(() => true)
 }
 
-/** One follower of one partition; the run is its leader. */
+/** A follower of one partition. The fuzzer acts as its leader. */
 class Follower {
   readonly requests: ReplicaFetchRequest[] = []
   readonly #world: TestWorld
@@ -103,15 +109,15 @@ class Follower {
         hasRoom: () => true,
         addressOf: () => undefined,
         waiting() {},
-        isrWanted() {},
+        proposeIsr() {},
         flushed: (partition) => this.#fetcher.progressed(partition),
-        reviewed: (partition) => {
+        partitionUpdated: (partition) => {
           this.#partition = partition
           this.#fetcher.follow(partition)
         },
         closed() {},
         unreadable() {},
-        isGivenUp: () => false,
+        isRelinquished: () => false,
         metadataOf: () => undefined,
       },
     })
@@ -126,12 +132,12 @@ class Follower {
     return this.#partition
   }
 
-  /** Why its log could not be opened, or not again. */
+  /** The error with which the follower's log failed to open or reopen, if any. */
   get failure(): TidemarkError | undefined {
     return this.#registry.failures()[0]?.error
   }
 
-  /** Lets time pass until it has asked `count` times and nothing of it is under way; false when it never does. */
+  /** Advances virtual time until the follower has sent `count` requests and its partition is idle. Returns false on timeout. */
   async hasAsked(count: number): Promise<boolean> {
     for (let step = 0; step < STEPS; step++) {
       if (this.requests.length >= count && !this.partition.isChanging) return true
@@ -141,9 +147,12 @@ class Follower {
     return false
   }
 
-  /** `isMeant`: of what was asked. An answer to anything else is passed over, and the silence ends with the stream. */
+  /**
+   * Delivers a fetch response to the follower. With `isMeant`, the response gets the request's correlation id. Otherwise the follower would
+   * ignore it and keep waiting, so the stream is then failed.
+   */
   answer(response: ReplicaFetchResponseMessage, isMeant: boolean): void {
-    this.#events?.answered(isMeant ? { ...response, correlationId: this.requests[0]?.correlationId ?? 0 } : response)
+    this.#events?.received(isMeant ? { ...response, correlationId: this.requests[0]?.correlationId ?? 0 } : response)
     if (!isMeant) this.break(new TidemarkError('UNAVAILABLE', 'the leader is silent'))
   }
 
@@ -181,7 +190,7 @@ class FollowerUnderFire {
     await log.flush()
     await batchesOf(log)
     this.#note(world, log)
-    // A code that this version does not know is INTERNAL too.
+    // An INTERNAL error indicates a bug, unless the response contained an error: an unknown error code also maps to INTERNAL.
     const blamed = world.lines.find(
       ({ event, fields }) => event === 'replica.postponed' && (fields as { code: string }).code === 'INTERNAL',
     )
@@ -196,7 +205,7 @@ class FollowerUnderFire {
     return Object.fromEntries(this.#seen)
   }
 
-  /** What it has made of the answer. */
+  /** Counts the follower's reactions to the response. */
   #note({ lines }: TestWorld, log: PartitionLog): void {
     const events = new Set(lines.map(({ event }) => event).filter((event) => event.startsWith('replica.')))
     if (log.logEndOffset > LOG_END && !events.has('replica.begun-anew')) events.add('appended')
@@ -204,7 +213,7 @@ class FollowerUnderFire {
   }
 }
 
-/** As the stream does, which breaks over what cannot be decoded. */
+/** Decodes a fetch response. Undecodable data yields UNAVAILABLE, because a real replication stream fails on such data. */
 function decoded(input: Buffer): ReplicaFetchResponseMessage | TidemarkError {
   try {
     return decodeReplicaFetchResponse(input)
@@ -253,7 +262,7 @@ function answerOf(chance: Chance): Buffer {
 export const replicaTargets: readonly Target[] = [
   {
     name: 'replica-answers',
-    what: 'what a leader answers a follower (ReplicaFetcher): its log stays a log, and it asks again',
+    what: 'leader responses to a follower (ReplicaFetcher), which must keep its log consistent and fetch again',
     isWhole: true,
     open: () => follower.open(),
     seeds: (seed) => [
@@ -263,7 +272,7 @@ export const replicaTargets: readonly Target[] = [
     fresh: answerOf,
     run: (input) => follower.run(input),
     figures: () => follower.figures(),
-    // A data directory is opened each time.
+    // Allow extra memory, because each execution opens a data directory.
     outputBytesMax: 64 * 1024,
     weight: 0.01,
   },

@@ -1,10 +1,10 @@
-/** Quotas on real nodes: what users are told, who waits, and who does not. */
+/** Quotas on real nodes: which clients are throttled, and what their responses contain. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { FETCH, PRODUCE } from '../../../broker/transport/kafka/schemas/data.ts'
 import { API_VERSIONS } from '../../../broker/transport/kafka/schemas/metadata.ts'
 import { ALTER_CLIENT_QUOTAS, DESCRIBE_CLIENT_QUOTAS } from '../../../broker/transport/kafka/schemas/quotas.ts'
 import type { Tidemark } from '../../../client/index.ts'
-import { RawClient } from '../../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../../support/raw-kafka-client.ts'
 import { startTidemark, type TestTidemark } from '../../../testing/index.ts'
 import { batchOf, codeOf } from '../../client/support.ts'
 import { metricOf } from '../../faults/support.ts'
@@ -31,8 +31,8 @@ async function createTopic(of: Tidemark = tm): Promise<string> {
 
 const waits = (): Promise<number> => metricOf(node.address, 'tidemark_quota_waits_total')
 
-describe('a client of our own', () => {
-  it('that writes more than its quota waits, and loses and doubles nothing', async () => {
+describe('a library client', () => {
+  it('that exceeds its produce quota is throttled, without loss or duplicates', async () => {
     const name = await createTopic()
     await tm.admin.quotas.set({ clientId: 'eager' }, { produce: 100_000 })
     const before = await waits()
@@ -44,7 +44,7 @@ describe('a client of our own', () => {
     expect(read.map((message) => Number.parseInt(String(message.value), 10))).toEqual(Array.from({ length: 12 }, (_, n) => n))
   })
 
-  it('that reads more than its quota gets the rest later, without an error', async () => {
+  it('that exceeds its consume quota receives the remaining records later, without an error', async () => {
     const name = await createTopic()
     const value = 'x'.repeat(110_000)
     for (let n = 0; n < 12; n++) await tm.producer().send(name, { value })
@@ -56,7 +56,7 @@ describe('a client of our own', () => {
     expect(await waits()).toBeGreaterThan(before)
   })
 
-  it('whose quota is taken away writes on', async () => {
+  it('can produce again after its quota is deleted', async () => {
     const name = await createTopic()
     await tm.admin.quotas.set({ clientId: 'freed' }, { produce: 1 })
     const producer = (await node.connect({ clientId: 'freed' })).producer()
@@ -65,7 +65,7 @@ describe('a client of our own', () => {
     const held = producer.send(name, { value: 'later' })
     await expect.poll(waits).toBeGreaterThan(before)
     await tm.admin.quotas.delete({ clientId: 'freed' })
-    // It was told to wait for minutes: a producer that begins now need not.
+    // The first producer was throttled for minutes, but a new producer is not throttled.
     await (await node.connect({ clientId: 'freed' })).producer().send(name, { value: 'now' })
     held.catch(() => {})
   })
@@ -78,7 +78,7 @@ describe('a Kafka client', () => {
     return client.ask(PRODUCE, 11, { acks: -1, timeoutMs: 10_000, topicData })
   }
 
-  it('is told how long to wait, and its connection is not read meanwhile, while others are', async () => {
+  it('receives a throttle time, and its connection is muted meanwhile, while others are served', async () => {
     const name = await createTopic()
     using admin = await RawClient.connect(node.port)
     const entity = [{ entityType: 'client-id', entityName: 'raw' }]
@@ -95,7 +95,7 @@ describe('a Kafka client', () => {
     await admin.ask(ALTER_CLIENT_QUOTAS, 1, { entries: [{ entity, ops: remove }], validateOnly: false })
   })
 
-  it('that reads too much gets what it asked for, and the time to wait with it; the next one gets nothing yet', async () => {
+  it('that exceeds its consume quota receives its records and a throttle time, and the next fetch is empty', async () => {
     const name = await createTopic()
     await tm.producer().send(name, { value: 'x'.repeat(5000) })
     await tm.admin.quotas.set({ clientId: 'raw' }, { consume: 10 })
@@ -111,7 +111,7 @@ describe('a Kafka client', () => {
     await tm.admin.quotas.delete({ clientId: 'raw' })
   })
 
-  it('lists and changes quotas as Kafka has them, with defaults, filters and errors', async () => {
+  it('describes and alters quotas with Kafka semantics, including defaults, filters and errors', async () => {
     using client = await RawClient.connect(node.port)
     const alter = async (entity: object[], ops: object[], validateOnly = false) => {
       const { entries } = await client.ask(ALTER_CLIENT_QUOTAS, 0, { entries: [{ entity, ops }], validateOnly } as never)
@@ -123,8 +123,14 @@ describe('a Kafka client', () => {
     expect(await alter([user, each], [set(1024), set(5, 'producer_byte_rate')])).toMatchObject({ errorCode: 0, entity: [user, each] })
     expect(await alter([user], [set(7)])).toMatchObject({ errorCode: 0 })
     expect(await alter([user], [set(8)], true)).toMatchObject({ errorCode: 0 })
-    expect(await alter([user], [set(8, 'request_percentage')])).toMatchObject({ errorCode: 42, errorMessage: /there is no limit "request/ })
-    expect(await alter([user], [set(0.5)])).toMatchObject({ errorCode: 42, errorMessage: expect.stringContaining('a whole number') })
+    expect(await alter([user], [set(8, 'request_percentage')])).toMatchObject({
+      errorCode: 42,
+      errorMessage: expect.stringMatching(/unknown quota key "request/),
+    })
+    expect(await alter([user], [set(0.5)])).toMatchObject({
+      errorCode: 42,
+      errorMessage: expect.stringContaining('must be a positive integer'),
+    })
     expect(await alter([{ entityType: 'ip', entityName: '::1' }], [set(8)])).toMatchObject({ errorCode: 42 })
     const found = async (components: object[], strict: boolean) => {
       const { entries } = await client.ask(DESCRIBE_CLIENT_QUOTAS, 1, { components, strict } as never)
@@ -146,13 +152,13 @@ describe('a Kafka client', () => {
   })
 })
 
-it('a quota that nobody could mean is refused', async () => {
+it('an invalid quota is rejected', async () => {
   expect(await codeOf(tm.admin.quotas.set({}, { produce: 1 }))).toBe('INVALID_REQUEST')
   expect(await codeOf(tm.admin.quotas.set({ user: 'a\nb' }, { produce: 1 }))).toBe('INVALID_REQUEST')
   expect(await codeOf(tm.admin.quotas.set({ user: 'ann' }, { produce: 0 }))).toBe('INVALID_REQUEST')
 })
 
-it('nodes are not held up by quotas: what is written is committed on three while every client may read one byte a second', async () => {
+it('quotas do not throttle replication: writes commit on three replicas while clients are limited to reading one byte per second', async () => {
   const cluster = await clusterOf(3)
   await startAll(cluster)
   const writer = await clientOf(...cluster)

@@ -1,10 +1,10 @@
-/** Kafka and gRPC clients without a library in between, for one node of a secured deployment. They are closed after the test. */
+/** Raw Kafka and gRPC clients for one node of a secured deployment. They are closed after the test. */
 import { once } from 'node:events'
 import tls from 'node:tls'
 import * as grpc from '@grpc/grpc-js'
 import { expect, onTestFinished } from 'vitest'
 import { ERROR_TRAILER } from '../../../protocol/error-wire.ts'
-import { RawClient } from '../../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../../support/raw-kafka-client.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { authority } from '../tls-support.ts'
 import type { User } from '../topologies.ts'
@@ -20,7 +20,7 @@ export async function kafkaClient({ port }: TestNode, { token }: User): Promise<
   return client
 }
 
-/** Resolves with the undecoded first response, or with the status and the error trailer. */
+/** Makes a gRPC call. Resolves with the undecoded first response, or with the status and the error trailer. */
 export type RawCall = (method: Method<object, unknown>, request: object) => Promise<string>
 
 export function grpcClient({ port }: TestNode, { headers }: User): RawCall {

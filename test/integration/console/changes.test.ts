@@ -1,6 +1,6 @@
-/** What is changed from the console: each change says first what it will do. */
+/** Changes made from the console. Each one shows its effect before it is confirmed. */
 import { describe, expect, it } from 'vitest'
-import { Receiver } from '../push/push-support.ts'
+import { Receiver } from '../webhooks/push-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { open, shareConsole } from './console-support.ts'
 
@@ -33,8 +33,8 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await page.getByRole('row', { name: /^retention\.ms 2d 7d/ }).waitFor()
 
     await page.getByRole('button', { name: 'Add partitions' }).click()
-    await dialog.getByLabel('In all, now 3').fill('5')
-    await dialog.getByRole('button', { name: 'Make it 5' }).click()
+    await dialog.getByLabel('Total partitions (currently 3)').fill('5')
+    await dialog.getByRole('button', { name: 'Increase to 5' }).click()
     await dialog.waitFor({ state: 'detached' })
     expect((await tm.admin.describeTopic('orders')).partitions).toHaveLength(5)
 
@@ -45,11 +45,11 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await remove.isDisabled()).toBe(true)
     await dialog.getByRole('textbox').fill('orders')
     await remove.click()
-    await page.getByText('There is no topic yet.').waitFor()
+    await page.getByText('No topics yet.').waitFor()
     expect((await tm.admin.listTopics()).map(({ name }) => name)).not.toContain('orders')
   })
 
-  it('resets a group by keyboard alone: shows what will change, changes it, and takes it back', async (context) => {
+  it('previews, applies and undoes a group reset with the keyboard alone', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('orders', { partitions: 1 })
@@ -72,10 +72,10 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await keyboard.press('Enter')
     await page.getByRole('button', { name: 'Reset' }).focus()
     await keyboard.press('Enter')
-    await page.getByRole('cell', { name: '4 again' }).waitFor()
+    await page.getByRole('cell', { name: '4 replayed' }).waitFor()
     expect(await committed()).toBe(4n)
-    // From the choice of the target on: what is chosen with the arrows is shown at once.
-    await page.getByLabel('Go to').focus()
+    // Selecting a reset target with the arrow keys updates the preview immediately.
+    await page.getByLabel('Reset to').focus()
     await keyboard.press('ArrowDown')
     await page.getByRole('cell', { name: '6 skipped' }).waitFor()
     await page.getByRole('button', { name: 'Reset 1 partition' }).focus()
@@ -139,7 +139,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await tm.admin.queues.describe({ topic: 'emails', group: 'mailers' })).toMatchObject([{ ready: 0 }])
   })
 
-  it('writes the record of a schedule now, pauses the schedule and deletes it', async (context) => {
+  it('runs a schedule now, pauses it and deletes it', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('days', { partitions: 1 })
@@ -152,7 +152,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       await dialog.getByRole('button', { name: word }).click()
       await dialog.waitFor({ state: 'detached' })
     }
-    await change('Write now')
+    await change('Run now')
     for await (const { value } of tm.consumer('days', { start: 'earliest' })) {
       expect(String(value)).toBe('close the day')
       break
@@ -161,11 +161,11 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await page.getByText('paused').waitFor()
     await change('Resume')
     await change('Delete')
-    await page.getByText('There is none.').waitFor()
+    await page.getByText('No schedules yet.').waitFor()
     expect(await tm.admin.schedules.list()).toEqual([])
   })
 
-  it('makes a schedule, and shows before when it will come', async (context) => {
+  it('creates a schedule and previews its next run times', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('days', { partitions: 1 })
@@ -173,14 +173,14 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const dialog = page.getByRole('dialog')
     await page.getByRole('button', { name: 'New schedule' }).click()
     await dialog.getByLabel('Name').fill('nightly')
-    await dialog.getByLabel('Writes to the topic').fill('day')
+    await dialog.getByLabel('Topic').fill('day')
     await dialog.getByRole('alert').getByText('no topic named "day"').waitFor()
-    await dialog.getByLabel('Writes to the topic').fill('days')
-    await dialog.getByLabel('Minute hour').fill('30 2 1 1')
-    await dialog.getByRole('alert').getByText('is no cron line').waitFor()
-    await dialog.getByLabel('Minute hour').fill('30 2 1 1 *')
+    await dialog.getByLabel('Topic').fill('days')
+    await dialog.getByLabel('Cron').fill('30 2 1 1')
+    await dialog.getByRole('alert').getByText('invalid cron expression').waitFor()
+    await dialog.getByLabel('Cron').fill('30 2 1 1 *')
     await dialog.getByLabel('Time zone').fill('Europe/Berlin')
-    // An hour earlier in UTC, which is where the browser is.
+    // The browser's time zone is UTC, one hour behind Berlin.
     const year = new Date().getUTCFullYear() + 1
     await dialog.getByText(`${year + 1}-01-01 01:30:00`).waitFor()
     expect(await tm.admin.schedules.list()).toEqual([])
@@ -193,7 +193,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect([made?.topic, String(made?.rawKey), String(made?.raw)]).toEqual(['days', 'close', '“the day”'])
   })
 
-  it('makes a webhook and shows its secret once, changes it, pauses it and deletes it', async (context) => {
+  it('creates a webhook and shows its secret once, then edits, pauses and deletes it', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('orders', { partitions: 1 })
@@ -202,12 +202,12 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const dialog = page.getByRole('dialog')
     await page.getByRole('button', { name: 'New webhook' }).click()
     await dialog.getByLabel('Name').fill('invoices')
-    await dialog.getByLabel('Sends the records of the topic').fill('orders')
-    await dialog.getByLabel('To the address').fill('http://192.0.2.1/')
+    await dialog.getByLabel('Topic').fill('orders')
+    await dialog.getByLabel('URL').fill('http://192.0.2.1/')
     await dialog.getByRole('button', { name: 'Create' }).click()
     await dialog.getByRole('alert').getByText('push.allow').waitFor()
-    await dialog.getByLabel('To the address').fill(first.url)
-    await dialog.getByLabel('Only what meets').fill('key=c*')
+    await dialog.getByLabel('URL').fill(first.url)
+    await dialog.getByLabel('Filter').fill('key=c*')
     await dialog.getByRole('button', { name: 'Create' }).click()
     expect(await page.getByLabel('Signing secret', { exact: true }).inputValue()).toMatch(/^whsec_/)
     const producer = tm.producer()
@@ -217,14 +217,14 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
 
     await page.getByRole('link', { name: 'invoices' }).click()
     await page.getByRole('row', { name: /200$/ }).waitFor()
-    await page.getByRole('button', { name: 'Change' }).click()
-    await dialog.getByLabel('To the address').fill(second.url)
-    await dialog.getByRole('button', { name: 'Change' }).click()
+    await page.getByRole('button', { name: 'Edit' }).click()
+    await dialog.getByLabel('URL').fill(second.url)
+    await dialog.getByRole('button', { name: 'Save' }).click()
     await page.getByText(second.url).waitFor()
     await page.getByRole('button', { name: 'Test' }).click()
-    await page.getByRole('button', { name: 'Answered 200' }).waitFor()
+    await page.getByRole('button', { name: 'Status 200' }).waitFor()
     await page.getByRole('button', { name: 'New secret' }).click()
-    await dialog.getByRole('button', { name: 'Make it' }).click()
+    await dialog.getByRole('button', { name: 'Generate' }).click()
     expect(await page.getByLabel('Signing secret', { exact: true }).inputValue()).toMatch(/^whsec_/)
     await page.getByRole('button', { name: 'Pause' }).click()
     await dialog.getByRole('button', { name: 'Pause' }).click()
@@ -239,7 +239,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await page.getByRole('button', { name: 'Delete' }).click()
     await dialog.getByRole('textbox').fill('invoices')
     await dialog.getByRole('button', { name: 'Delete' }).click()
-    await page.getByText('The cluster sends records to no address yet.').waitFor()
+    await page.getByText('No webhooks yet.').waitFor()
     expect(await tm.admin.push.list()).toEqual([])
   })
 })

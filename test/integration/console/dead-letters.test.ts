@@ -4,7 +4,7 @@ import { forgedLetter, rejectAll, valuesOf } from '../dead-letters/support.ts'
 import { OPEN_NODE } from '../topologies.ts'
 import { deployConsole, open } from './console-support.ts'
 
-it('counts all letters, shows more on request, and reports progress and skipped letters', async (context) => {
+it('counts all dead letters, shows more on request, and reports redrive progress and skipped records', async (context) => {
   const cluster = await deployConsole(OPEN_NODE)
   const queue = { topic: 'emails', group: 'mailers' }
   await cluster.createTopic('emails', { partitions: 1 })
@@ -30,6 +30,6 @@ it('counts all letters, shows more on request, and reports progress and skipped 
   lastPage.resolve()
   await dialog.waitFor({ state: 'detached' })
   await page.getByText('1 record skipped: the original partition does not exist.').waitFor()
-  // The reason is matched exactly, so "timeout of 5 s" stays.
+  // The reason is matched exactly, so the dead letter with the reason "timeout of 5 s" is not redriven.
   expect(await valuesOf(cluster.tm, 'emails')).toHaveLength(1 + 1199)
 })

@@ -1,4 +1,4 @@
-/** The live view and the list of messages while the topic grows, loses records, or is written faster than they can be shown. */
+/** The console's live view and message list while a topic grows, loses records, or receives records faster than they can be shown. */
 import { describe, expect, it } from 'vitest'
 import { TOPOLOGIES } from '../topologies.ts'
 import { open, shareConsole, valuesOn } from './console-support.ts'
@@ -36,13 +36,13 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await page.getByRole('alert').count()).toBe(0)
   })
 
-  it('reads back to the oldest record that is left, and says when the live view skips ahead', async (context) => {
+  it('pages back to the oldest retained record, and reports when the live view skips ahead', async (context) => {
     const cluster = deployment()
     await cluster.createTopic('orders', { partitions: 1 })
     const producer = (await cluster.connect()).producer()
     await producer.send('orders', records(0, 300))
     const page = await open(context, cluster, '#/topics/orders?live=off', { expected: /400/ })
-    const more = page.getByRole('button', { name: 'More' })
+    const more = page.getByRole('button', { name: 'Load more' })
     await more.click()
     await expect.poll(() => valuesOn(page)).toHaveLength(100)
     await cluster.admin.admin.deleteRecords('orders', 0, 190n)

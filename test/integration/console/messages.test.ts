@@ -1,4 +1,4 @@
-/** The messages of a topic: found, followed, written, and never more than text. */
+/** The message browser: search, live view, and rendering of untrusted content as text. */
 import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { TOPOLOGIES } from '../topologies.ts'
@@ -8,11 +8,11 @@ import { faultsOf } from './visit.ts'
 describe.each(TOPOLOGIES)('$name', (topology) => {
   const deployment = shareConsole(topology)
 
-  it('shows a message that curl writes while somebody looks', async (context) => {
+  it('shows a message that is written over HTTP while the page is open', async (context) => {
     const cluster = deployment()
     await cluster.createTopic('orders', { partitions: 3 })
     const page = await open(context, cluster, '#/topics/orders')
-    await page.getByText('There is nothing here yet.').waitFor()
+    await page.getByText('No messages yet.').waitFor()
     const body = JSON.stringify({ key: 'c1', value: { total: 9007199254740993n.toString() } }).replace(/"(\d+)"/, '$1')
     const written = await cluster.fetch('/topics/orders/records', {
       method: 'POST',
@@ -24,7 +24,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await page.getByLabel('Value', { exact: true }).textContent()).toBe('{\n  "total": 9007199254740993\n}')
   })
 
-  it('reads from the newest back, and finds a text, a place and a time', async (context) => {
+  it('lists the newest messages first, and searches by text, offset and time', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('orders', { partitions: 2 })
@@ -39,7 +39,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const numbered = (from: number, count: number, step: number): string[] =>
       Array.from({ length: count }, (_, at) => `value ${from + at * step}`)
     await expect.poll(values).toEqual(numbered(399, 50, -1))
-    await page.getByRole('button', { name: 'More' }).click()
+    await page.getByRole('button', { name: 'Load more' }).click()
     await expect.poll(values).toEqual(numbered(399, 100, -1))
 
     await page.getByRole('searchbox').fill('VALUE 17')
@@ -117,7 +117,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await expect.poll(() => page.locator('.messages .key').allTextContents()).toEqual(['order', 'long'])
   })
 
-  it('opens a message of ten million bytes and goes on answering', async (context) => {
+  it('opens a 10 MB message and stays responsive', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('pictures', { partitions: 1, configs: { 'max.message.bytes': '16MiB' } })
@@ -129,7 +129,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     page.on('response', (response) => {
       loadedBytes += Number(response.headers()['content-length'] ?? 0)
     })
-    // The longest that the page did not answer to anything.
+    // Measures the longest stall of the page's event loop.
     await page.evaluate(() => {
       const seen = globalThis as unknown as { longestMs: number }
       seen.longestMs = 0
@@ -140,7 +140,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       }, 10)
     })
     await page.getByRole('button', { name: 'large' }).click()
-    await page.getByText('This is the beginning.').waitFor()
+    await page.getByText('The value is truncated.').waitFor()
     const longestMs = await page.evaluate(() => (globalThis as unknown as { longestMs: number }).longestMs)
     console.log(`the page stood still for at most ${Math.round(longestMs)} ms`)
     await page.getByLabel('Show as').selectOption('Hex')
@@ -150,7 +150,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(readFileSync(await download.path(), 'utf8') === text).toBe(true)
   })
 
-  it('lays out JSON that is cut off, and what is nothing but brackets', async (context) => {
+  it('formats truncated JSON and deeply nested brackets', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('orders', { partitions: 1 })
@@ -159,7 +159,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const page = await open(context, cluster, '#/topics/orders')
     const shown = async (key: string): Promise<string> => {
       await page.getByRole('button', { name: key }).click()
-      await page.getByText('This is the beginning.').waitFor()
+      await page.getByText('The value is truncated.').waitFor()
       const text = (await page.getByLabel('Value', { exact: true }).textContent()) ?? ''
       await page.getByRole('button', { name: key }).click()
       return text
@@ -168,7 +168,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect((await shown('deep')).slice(0, 11)).toBe('[\n  [\n    [')
   })
 
-  it('keeps a long table short: of thousands of partitions only those in sight are in the page', async (context) => {
+  it('renders only the visible rows of a table with thousands of partitions', async (context) => {
     const cluster = deployment()
     await cluster.createTopic('many', { partitions: 3000 })
     const page = await open(context, cluster, '#/topics/many?tab=partitions')

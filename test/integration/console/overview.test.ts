@@ -1,7 +1,7 @@
 /** The overview of a real cluster: problems, failed checks, limited permissions, and disk usage. */
 import type { Locator, Page } from 'playwright-core'
 import { describe, expect, it } from 'vitest'
-import { Receiver } from '../push/push-support.ts'
+import { Receiver } from '../webhooks/push-support.ts'
 import { type Deployment, OPEN_NODE, TOPOLOGIES } from '../topologies.ts'
 import { gapsOn, open, OUTAGE, shareConsole } from './console-support.ts'
 import { faultsOf } from './visit.ts'
@@ -61,7 +61,7 @@ async function causeProblems(cluster: Deployment): Promise<void> {
 describe.each(TOPOLOGIES)('$name', (topology) => {
   const deployment = shareConsole(topology, { settings: { pushAllow: ['127.0.0.1'], retentionCheckMs: 500 } })
 
-  it('says that everything is fine only when every check has succeeded', async (context) => {
+  it('shows "Everything is fine" only when every check has succeeded', async (context) => {
     const page = await open(context, deployment(), '', { expected: OUTAGE })
     await page.getByText('Everything is fine').waitFor()
     expect(await page.getByRole('list', { name: 'Legend of Throughput' }).textContent()).toMatch(/^Written .*Read /)
@@ -101,7 +101,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
   it('lists problems with links to their pages, even if the clock of the browser is wrong', async (context) => {
     const cluster = deployment()
     await causeProblems(cluster)
-    // Playwright's clock starts in 1970 before it is set, so the overview must not be loading yet.
+    // Open another page first. Playwright's clock starts in 1970, so the overview must not load until the clock is set.
     const page = await open(context, cluster, '#/topics')
     await page.clock.setSystemTime(Date.now() + 86_400_000)
     await page.reload()
@@ -115,7 +115,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await linkOf(problem(page, 'paused Group archive: 3 unread records'))).toBe('#/groups/archive')
     expect(await linkOf(problem(page, 'Queue orders (mailers): 1 in the last hour'))).toBe('#/queues/orders/mailers?tab=dead')
     expect(await linkOf(problem(page, 'Group billing (orders): 3 in the last hour'))).toBe('#/topics/orders.billing.dead')
-    // The health of the coordinator carries this warning too. A second match would fail the locator.
+    // The coordinator's health also contains this warning. The locator would fail if it were shown twice.
     expect(await linkOf(problem(page, 'QUEUE_JOBS_EXPIRED'))).toBe('#/queues/logs/indexers')
     expect(await faultsOf(page)).toEqual([])
     await page.goto(cluster.url('/#/queues'))
@@ -125,7 +125,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await page.getByRole('row', { name: /^logs indexers warning 0 0 0 .* 1 0 2$/ }).waitFor()
     if (!cluster.isSecured) return
 
-    // These pages fail the test if any of their requests is denied.
+    // The browser pages of these restricted users fail the test if any of their requests is denied.
     const printer = await cluster.createUser('printer', [
       { operation: 'describe', topic: 'reports' },
       { operation: 'describe', group: 'printers-0' },
@@ -135,15 +135,17 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await limited.getByText('Not checked, because you lack the describe permission: node warnings, other topics').waitFor()
     expect(await problem(limited, '').allTextContents()).toEqual([expect.stringContaining('printers-0')])
     const guest = await cluster.createUser('guest')
-    await (await open(context, cluster, '', { token: guest.token })).getByText('No problems found in what you may see').waitFor()
+    await (await open(context, cluster, '', { token: guest.token }))
+      .getByText('No problems found in the resources you can access')
+      .waitFor()
     const denied = await cluster.fetch('/tidemark.v1.Log/DescribeLogs', json({ diskUsageOnly: true }, printer.headers))
     expect(denied.status).toBe(403)
   })
 
-  // On three nodes, the limit would take three times as many groups.
+  // The next test runs only on a single node. On three nodes, it would need three times as many groups to reach the limit.
   if (topology !== OPEN_NODE) return
 
-  it('says when there are more consumer groups than it checks', async (context) => {
+  it('reports when there are more consumer groups than it checks', async (context) => {
     const cluster = deployment()
     await cluster.createTopic('empty', { partitions: 1 })
     for (let batch = 0; batch < 11; batch++)

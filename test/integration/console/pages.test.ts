@@ -1,11 +1,11 @@
-/** Each page of the console, as somebody finds it. */
+/** Opens every page and dialog of the console and checks its accessibility. */
 import { describe, expect, it } from 'vitest'
-import { Receiver } from '../push/push-support.ts'
+import { Receiver } from '../webhooks/push-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { deployConsole, open } from './console-support.ts'
 import { faultsOf } from './visit.ts'
 
-/** What opens a dialog, and where. */
+/** The buttons that open a dialog, and their pages. */
 const DIALOGS: readonly (readonly [hash: string, button: string])[] = [
   ['#/queues?tab=schedules', 'New schedule'],
   ['#/webhooks', 'New webhook'],
@@ -13,11 +13,11 @@ const DIALOGS: readonly (readonly [hash: string, button: string])[] = [
   ['#/access', 'New user'],
   ['#/access/clerk', 'New password'],
   ['#/access/clerk', 'New token'],
-  ['#/access/clerk', 'New rule'],
-  ['#/access/clerk', 'Take away'],
+  ['#/access/clerk', 'New ACL'],
+  ['#/access/clerk', 'Remove ACL'],
 ]
 
-/** Every page, and a text that is there once it is ready. */
+/** Every page, and a text that appears once it has loaded. */
 const PAGES: readonly (readonly [hash: string, text: string])[] = [
   ['', 'Webhook invoices'],
   ['#/topics', 'orders'],
@@ -26,24 +26,24 @@ const PAGES: readonly (readonly [hash: string, text: string])[] = [
   ['#/topics/orders?tab=settings', 'retention.ms'],
   ['#/topics/orders?tab=readers', 'billing'],
   ['#/groups', 'billing'],
-  ['#/groups/billing', 'Nobody is at work.'],
+  ['#/groups/billing', 'This group has no members.'],
   ['#/queues', 'mailers'],
   ['#/queues/orders/mailers', 'ready'],
   ['#/queues/orders/mailers?tab=dead', 'too late'],
-  ['#/queues/orders/mailers?tab=partitions', 'Done below'],
+  ['#/queues/orders/mailers?tab=partitions', 'Start offset'],
   ['#/queues?tab=schedules', 'nightly'],
   ['#/webhooks', 'invoices'],
-  ['#/webhooks/invoices', 'answered 422: no total'],
-  ['#/cluster', 'leads'],
-  ['#/cluster?tab=moves', 'Every replica is where it shall be.'],
+  ['#/webhooks/invoices', 'HTTP 422: no total'],
+  ['#/cluster', 'leader'],
+  ['#/cluster?tab=moves', 'No reassignments in progress.'],
   ['#/cluster?tab=settings', 'data_dir'],
   ['#/access', 'clerk'],
   ['#/access/clerk', 'nightly'],
-  ['#/access?tab=rules', 'may'],
+  ['#/access?tab=rules', 'allow'],
 ]
 
 describe.each(TOPOLOGIES)('$name', (topology) => {
-  it('opens every page without a fault, in light and dark, on wide and narrow screens, for those who hear it', {
+  it('opens every page without accessibility violations, in light and dark mode, on wide and narrow screens', {
     timeout: 180_000,
   }, async (context) => {
     const cluster = await deployConsole(topology, { settings: { pushAllow: ['127.0.0.1'] } })
@@ -65,14 +65,14 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await tm.admin.users.createToken('clerk', 'nightly')
     await tm.admin.rules.add([{ user: 'clerk', operation: 'read', topic: 'orders' }])
     if (cluster.isSecured) await cluster.admin.admin.rules.add([{ user: 'app', operation: 'read', topic: '__audit' }])
-    // The pages are the same in the dark; only their colours are not.
+    // Dark mode changes only the colours, so only the contrast is checked there.
     const looks = [
       { colorScheme: 'light', rules: undefined },
       { colorScheme: 'dark', width: 390, rules: ['color-contrast'] },
     ] as const
     const faults: string[] = []
-    const pages = [...PAGES, ['#/access?tab=audit', cluster.isSecured ? 'create topic orders' : 'The audit is off.'] as const]
-    // Colours do not depend on the topology.
+    const pages = [...PAGES, ['#/access?tab=audit', cluster.isSecured ? 'create topic orders' : 'The audit log is disabled.'] as const]
+    // Colours do not depend on the topology, so the secured cluster skips dark mode.
     for (const { rules, ...look } of cluster.isSecured ? looks.slice(0, 1) : looks) {
       const page = await open(context, cluster, '', look)
       for (const [hash, text] of pages) {

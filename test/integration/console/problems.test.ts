@@ -1,4 +1,7 @@
-/** The rules of the overview. These tests start no node; they are here because the console's types need the DOM library. */
+/**
+ * The rules by which the overview detects problems. These tests start no node, but are in this folder because the console's types need
+ * TypeScript's DOM library.
+ */
 import { describe, expect, it } from 'vitest'
 import { withTimeout } from '../../../console/api/failures.ts'
 import { type ClusterState, problemsOf, STALLED_MS } from '../../../console/api/problems.ts'
@@ -71,21 +74,21 @@ describe('queues', () => {
 })
 
 describe('webhooks', () => {
-  const failed = (agoMs: number) => webhook({ attempts: [attempt('answered 500', agoMs)] })
+  const failed = (agoMs: number) => webhook({ attempts: [attempt('HTTP 500', agoMs)] })
 
   it('reports a failing webhook once, not also as a stalled queue', () => {
     expect(lines({ webhooks: [failed(2 * RECENT_MS)], queues: [queue({ ...OLD_BACKLOG, delayed: 1 })] })).toEqual([
-      'failing Webhook mail: the last request failed (answered 500)',
+      'failing Webhook mail: the last request failed (HTTP 500)',
     ])
   })
 
-  it('forgets a failure after an hour if nothing is left to retry', () => {
+  it('stops reporting a failure after an hour if nothing is left to retry', () => {
     expect(lines({ webhooks: [failed(RECENT_MS - 1)] })).toHaveLength(1)
     expect(lines({ webhooks: [failed(RECENT_MS)] })).toEqual([])
   })
 
-  it('tells blocked, suspended, retrying, stalled and paused webhooks apart', () => {
-    const recovered = webhook({ attempts: [attempt('', 0), attempt('answered 500', 1)] })
+  it('distinguishes blocked, suspended, retrying, stalled and paused webhooks', () => {
+    const recovered = webhook({ attempts: [attempt('', 0), attempt('HTTP 500', 1)] })
     expect(lines({ webhooks: [recovered] })).toEqual([])
     expect([
       ...lines({ webhooks: [webhook({ trouble: 'the owner was deleted' })] }),

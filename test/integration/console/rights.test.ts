@@ -1,11 +1,11 @@
-/** Users, tokens and rules from the console, and who did what. */
+/** Users, tokens, ACLs and the audit log in the console. */
 import { describe, expect, it } from 'vitest'
 import { ADMIN, showing } from '../auth/auth-support.ts'
 import { SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 import { deployConsole, logIn, open, shareConsole } from './console-support.ts'
 import { visit } from './visit.ts'
 
-it('creates a user who can log in, a token that is shown once, and rules that say what they mean', async (context) => {
+it('creates a user who can log in, a token that is shown once, and ACLs with a preview of their effect', async (context) => {
   const cluster = await deployConsole(SECURED_CLUSTER)
   const tm = cluster.admin
   await tm.admin.rules.remove([{ user: 'app' }])
@@ -19,10 +19,10 @@ it('creates a user who can log in, a token that is shown once, and rules that sa
   await page.getByRole('button', { name: 'New user' }).click()
   await dialog.getByLabel('Name').fill('billing')
   await dialog.getByLabel('Password').fill('pässword 1')
-  await dialog.getByText('may do nothing until a rule allows it').waitFor()
+  await dialog.getByText('has no permissions until an ACL grants them').waitFor()
   await dialog.getByRole('button', { name: 'Create' }).click()
   await page.getByRole('heading', { name: 'billing' }).waitFor()
-  const isLetIn = async (password: string): Promise<boolean> => {
+  const canAuthenticate = async (password: string): Promise<boolean> => {
     try {
       await using one = await cluster.connect({ auth: { user: 'billing', password } })
       await one.admin.listTopics()
@@ -31,28 +31,28 @@ it('creates a user who can log in, a token that is shown once, and rules that sa
       return false
     }
   }
-  expect(await isLetIn('pässword 1')).toBe(true)
+  expect(await canAuthenticate('pässword 1')).toBe(true)
 
   await page.getByRole('button', { name: 'New password' }).click()
   await dialog.getByLabel('Password').fill('another')
-  await dialog.getByText('refused within a second').waitFor()
+  await dialog.getByText('rejected within a second').waitFor()
   await dialog.getByRole('button', { name: 'Set' }).click()
   await done()
-  await expect.poll(() => isLetIn('pässword 1')).toBe(false)
-  expect(await isLetIn('another')).toBe(true)
+  await expect.poll(() => canAuthenticate('pässword 1')).toBe(false)
+  expect(await canAuthenticate('another')).toBe(true)
 
-  await page.getByRole('button', { name: 'New rule' }).click()
-  await dialog.getByLabel('Named').fill('orders.*')
-  await dialog.getByText('billing may read topic orders.*').waitFor()
-  await dialog.getByText('Now it is refused, then allowed: by this rule.').waitFor()
+  await page.getByRole('button', { name: 'New ACL' }).click()
+  await dialog.getByLabel('Resource name').fill('orders.*')
+  await dialog.getByText('allow read on topic orders.* for billing').waitFor()
+  await dialog.getByText('Access changes from denied to allowed: this ACL applies.').waitFor()
   expect(await tm.admin.rules.list()).toEqual([])
   await dialog.getByRole('button', { name: 'Add' }).click()
   await done()
-  await page.getByRole('row', { name: /^billing \* may read topic orders\.\*/ }).waitFor()
+  await page.getByRole('row', { name: /^billing \* allow read topic orders\.\*/ }).waitFor()
   expect((await tm.admin.rules.check('billing', 'read', { topic: 'orders.eu' })).allowed).toBe(true)
 
   await page.getByRole('button', { name: 'New token' }).click()
-  await dialog.getByLabel('What it is for').fill('nightly')
+  await dialog.getByLabel('Name').fill('nightly')
   await dialog.getByRole('button', { name: 'Create' }).click()
   await done()
   const token = await page.getByLabel('Token', { exact: true }).inputValue()
@@ -68,20 +68,20 @@ it('creates a user who can log in, a token that is shown once, and rules that sa
   await expect.poll(statusWith).toBe(401)
 
   await tm.admin.rules.add([{ user: '*', operation: 'all', topic: '*' }])
-  await page.getByRole('button', { name: 'Take away' }).click()
-  await dialog.getByText('This is allowed now, and stays so: because * may all topic *.').waitFor()
-  await dialog.getByRole('button', { name: 'Take away' }).click()
-  await page.getByText('There is no rule yet.').waitFor()
+  await page.getByRole('button', { name: 'Remove ACL' }).click()
+  await dialog.getByText('Access stays allowed: the ACL “allow all on topic * for *” applies.').waitFor()
+  await dialog.getByRole('button', { name: 'Remove' }).click()
+  await page.getByText('No ACLs yet.').waitFor()
   expect((await tm.admin.rules.list()).map(({ user }) => user)).toEqual(['*'])
 
-  await page.getByRole('button', { name: 'Remove' }).click()
+  await page.getByRole('button', { name: 'Delete' }).click()
   await dialog.getByRole('textbox').fill('billing')
-  await dialog.getByRole('button', { name: 'Remove' }).click()
-  await page.getByText('There is no user yet.').waitFor()
-  expect(await isLetIn('another')).toBe(false)
+  await dialog.getByRole('button', { name: 'Delete' }).click()
+  await page.getByText('No users yet.').waitFor()
+  expect(await canAuthenticate('another')).toBe(false)
 })
 
-it('shows who did what, newest first, to those who may read it, and finds a text in it', async (context) => {
+it('shows the audit log, newest first, to users who may read it, and searches it', async (context) => {
   const cluster = await deployConsole(SECURED_CLUSTER)
   const tm = cluster.admin
   for (const name of ['orders', 'payments']) await cluster.createTopic(name, { partitions: 1 })
@@ -94,10 +94,10 @@ it('shows who did what, newest first, to those who may read it, and finds a text
   await logIn(page, ADMIN)
   const lines = page.getByRole('list', { name: 'Messages' }).getByRole('listitem')
   await lines.filter({ hasText: /User:admin\s*create topic orders/ }).waitFor()
-  await lines.filter({ hasText: /User:guest\s*refused: create topic mine/ }).waitFor()
+  await lines.filter({ hasText: /User:guest\s*denied: create topic mine/ }).waitFor()
   const texts = (await lines.allTextContents()).join('\n')
   expect(texts.indexOf('create topic payments')).toBeLessThan(texts.indexOf('create topic orders'))
-  await page.getByRole('searchbox').fill('refused: CREATE')
+  await page.getByRole('searchbox').fill('denied: CREATE')
   await expect.poll(() => lines.count()).toBe(1)
   await page.getByRole('searchbox').fill('')
   await tm.admin.deleteTopic('orders')
@@ -105,18 +105,18 @@ it('shows who did what, newest first, to those who may read it, and finds a text
 
   await page.getByRole('button', { name: 'Log out' }).click()
   await logIn(page, { user: 'guest', password: 'a password' })
-  await page.getByRole('link', { name: 'Rules' }).waitFor()
+  await page.getByRole('link', { name: 'ACLs' }).waitFor()
   await page.getByRole('alert').waitFor()
   expect(await page.getByRole('link', { name: 'Audit' }).count()).toBe(0)
   await page.goto(cluster.url('/#/access'))
   await page.getByRole('row', { name: /^guest / }).waitFor()
-  expect(await page.getByRole('button', { name: /New|Remove/ }).count()).toBe(0)
+  expect(await page.getByRole('button', { name: /New|Delete|Remove/ }).count()).toBe(0)
 })
 
 describe.each(TOPOLOGIES)('$name', (topology) => {
   const deployment = shareConsole(topology, { settings: { audit: 'off' } })
 
-  it('refuses to say what a rule would come to that there cannot be', async () => {
+  it('refuses to preview the effect of an invalid ACL', async () => {
     const cluster = deployment()
     const question = { principal: 'User:billing', operation: 'read', resourceType: 'topic', resourceName: 'orders' }
     const ask = async (added: object): Promise<{ readonly status: number; readonly text: string }> => {
@@ -128,13 +128,13 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       return { status: response.status, text: await response.text() }
     }
     expect(await ask({})).toMatchObject({ status: 200, text: expect.stringContaining('"allowed":true') })
-    expect(await ask({ operation: 'raed' })).toMatchObject({ status: 400, text: expect.stringContaining('no operation') })
+    expect(await ask({ operation: 'raed' })).toMatchObject({ status: 400, text: expect.stringContaining('unknown operation') })
   })
 
-  it('says how to turn the audit on where it is off', async (context) => {
+  it('explains how to enable the audit log when it is off', async (context) => {
     const cluster = deployment()
     const page = await open(context, cluster, '#/access?tab=audit')
-    await page.getByText('The audit is off.').waitFor()
+    await page.getByText('The audit log is disabled.').waitFor()
     await page.getByText('TIDEMARK_AUDIT=on').waitFor()
   })
 })

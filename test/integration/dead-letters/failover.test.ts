@@ -1,12 +1,13 @@
-/** A node stops between the write of a redriven batch and the commit that resolves its letters. */
+/** A node stops between the write of a redriven batch and the commit that resolves its dead letters. */
 import { afterEach, expect, it, vi } from 'vitest'
-import { Originals } from '../../../broker/dead-letters/originals.ts'
-import { DeadLetterPages } from '../../../broker/dead-letters/pages.ts'
+import { Originals } from '../../../broker/queues/dead-letters/originals.ts'
+import { DeadLetterPages } from '../../../broker/queues/dead-letters/pages.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { isrOf, type TestNode } from '../cluster-support.ts'
 import { type Deployment, OPEN_NODE, SECURED_CLUSTER } from '../topologies.ts'
 import { numbered, rejectAll, valuesOf } from './support.ts'
+import type { Broker } from '../../../broker/broker.ts'
 
 const { append } = Originals.prototype
 
@@ -19,7 +20,7 @@ async function failedQueue(cluster: Deployment, topic: string) {
   return { topic, group: 'g' }
 }
 
-it('each letter is redriven once when the coordinator, and then the leader, stops mid-page', async () => {
+it('each dead letter is redriven once when the coordinator, and then the leader, stops mid-page', async () => {
   const cluster = await SECURED_CLUSTER.deploy({ failover: true })
   const queue = await failedQueue(cluster, 'orders')
   const pages = vi.spyOn(DeadLetterPages.prototype, 'run')
@@ -35,7 +36,7 @@ it('each letter is redriven once when the coordinator, and then the leader, stop
       await append.apply(this, request)
       const node = role === 'leader' ? leader : coordinator()
       stopped.resolve(node.stop().then(() => node))
-      const { broker } = pages.mock.contexts.at(-1) as DeadLetterPages
+      const broker = (pages.mock.contexts.at(-1) as DeadLetterPages).broker as Broker
       if (role === 'coordinator') return expect.poll(() => broker.isStopping, { interval: 5 }).toBe(true)
       await expect.poll(() => broker.view.image.topics.get('orders')?.partitions[0]?.leader, { interval: 5 }).not.toBe(leader.nodeId)
       throw new TidemarkError('UNAVAILABLE', 'connection lost', { outcome: 'indeterminate' })

@@ -1,6 +1,6 @@
 /** JSON keys and values keep their numbers, member order and duplicate members from the writer to every kind of reader. */
 import { describe, expect, it } from 'vitest'
-import { Receiver } from '../push/push-support.ts'
+import { Receiver } from '../webhooks/push-support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 
 const MINE = '{"tenant":1541815603606036481,"sum":99999999999999.99,"2":[1.10,-0,1E+400],"1":0,"1":1,"__proto__":{"a":" b"}}'
@@ -58,7 +58,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const nested = (depth: number): string => '['.repeat(depth) + ']'.repeat(depth)
     const zeros = (count: number): string => `[${'0,'.repeat(count - 1)}0]`
     expect(await write(JSON.stringify(',{['.repeat(200_000)))).toEqual([200, undefined])
-    // The record and its array are values too.
+    // The record object and the array also count towards the limit of 500,000 values.
     expect(await write(zeros(499_998))).toEqual([200, undefined])
     expect(await write(zeros(499_999))).toEqual([413, 'the JSON has more than 500000 values'])
     expect(await write(nested(999))).toEqual([200, undefined])

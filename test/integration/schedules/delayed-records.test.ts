@@ -15,7 +15,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     return () => cluster.close()
   })
 
-  /** Creates a topic whose record `n` has the key `k(n % 3)` and is due `n` ms after `LATER`. They are sent in reverse order. */
+  /**
+   * Creates a topic with `count` delayed records, which are sent in reverse order. Record `n` has the key `k(n % 3)` and is due `n` ms
+   * after `LATER`.
+   */
   async function topicWith(name: string, count: number): Promise<void> {
     await cluster.createTopic(name, { partitions: 1 })
     const records = numbers(count).map((value, n) => ({ key: `k${n % 3}`, value, deliverAt: LATER + n }))
@@ -43,7 +46,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       expect(await deliveredValues(tm, 'ordered')).toEqual(values)
     })
 
-    it('records sent over HTTP keep their order, and report their due times, when the next request meets a slower clock', async () => {
+    it('records sent over HTTP keep their order, and report their due times, when the clock goes back between requests', async () => {
       const { entry, tm } = cluster
       await cluster.createTopic('clocks', { partitions: 1 })
       const send = async (value: string): Promise<object> => {

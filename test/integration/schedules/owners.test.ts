@@ -1,4 +1,4 @@
-/** A schedule writes with its owner's permissions, and tells nothing about a topic to a user without permissions on it. */
+/** A schedule writes with its owner's permissions, and reveals nothing about a topic to a user without permissions on it. */
 import { describe, expect, it } from 'vitest'
 import type { Tidemark } from '../../../client/index.ts'
 import type { Log } from '../../../runtime/runtime.ts'
@@ -21,7 +21,7 @@ function watch({ admin }: Deployment, name: string) {
       const { last = 0 } = await current()
       await poll(async () => (await current()).last).toBeGreaterThan(last)
     },
-    /** Resolves with the time of a run that was skipped. */
+    /** Waits until the schedule is blocked for `reason` and has skipped a run. Resolves with the time of the skipped run. */
     async skips(reason: string): Promise<number> {
       await poll(async () => (await current()).blocked).toContain(reason)
       const { last, next = 0 } = await current()
@@ -58,7 +58,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   })
 })
 
-it('a schedule skips its runs while its owner lacks the permission, and for good once the owner is deleted', async () => {
+it('a schedule skips its runs while its owner lacks the permission, and until it is adopted once the owner is deleted', async () => {
   const cluster = await SECURED_CLUSTER.deploy()
   const { admin } = cluster.admin
   await cluster.createTopic('payouts', { partitions: 1 })

@@ -1,25 +1,24 @@
 /**
- * One node with a replica, over its lives: the real `Partition` with the real rules of leader and follower on a log in memory, and
- * what a node does with them, one step at a time. As with Raft, a step is tried once for each state of a node and each input.
+ * One node of the replication model, across restarts: the production `Partition` and leader and follower logic on an in-memory log, driven
+ * one step at a time. As in the Raft model, each pair of node state and input is computed once.
  *
- * The rules have to be loaded with their private fields open (`open-core.ts`).
+ * The production code must be loaded with its private fields exposed (`open-core.ts`).
  *
- * What is simpler than in a node: a log writes at once what is appended and is cut at once, and metadata comes whole: a node hears of all that was
- * decided so far.
+ * The model simplifies a real node: appends and truncations complete immediately, and a metadata update delivers all decisions made so far.
  */
 import { hash } from 'node:crypto'
-import { Partition } from '../../../broker/partition.ts'
-import { nextFetch, stepFor } from '../../../broker/replication/follower-rules.ts'
-import { isAnswer, isPresent, settle } from '../../../broker/replication/isr-changer.ts'
-import { divergenceOf, noteProgress } from '../../../broker/replication/leader-rules.ts'
-import type { IsrProposal } from '../../../broker/replication/leader-state.ts'
+import { Partition } from '../../../broker/partitions/partition.ts'
+import { nextFetch, stepFor } from '../../../broker/partitions/replication/follower-rules.ts'
+import { isFromActiveController, isProposalCurrent, settle } from '../../../broker/partitions/replication/isr-changer.ts'
+import { divergenceOf, noteProgress } from '../../../broker/partitions/replication/leader-rules.ts'
+import type { IsrProposal } from '../../../broker/partitions/replication/leader-state.ts'
 import type { AlterPartitionResult } from '../../../controller/requests.ts'
 import { LeaderEpochs } from '../../../log/leader-epochs.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { toErrorDetail } from '../../../protocol/error-wire.ts'
 import type { ReplicaFetchPartition, ReplicaFetchResult } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import { Interned } from './interned.ts'
-import { aboutOf, type Kind, kindOf } from './replica-input.ts'
+import { argumentOf, type Kind, kindOf } from './replica-input.ts'
 import type { Images } from './replica-images.ts'
 import { CHARS, decodeRecords, encodeRecords, MemoryLog, type StoredRecord } from './replica-log.ts'
 import { copyOf, textOf } from './structure.ts'
@@ -31,18 +30,18 @@ export interface FetchRequest {
   readonly entry: ReplicaFetchPartition
 }
 
-export interface FetchAnswer {
+export interface FetchResponse {
   readonly to: number
   readonly nodeEpoch: number
-  /** As asked. */
+  /** The leader epoch and fetch offset of the request that this responds to. */
   readonly leaderEpoch: number
   readonly fetchOffset: number
   readonly result: ReplicaFetchResult
 }
 
-export interface IsrAnswer {
+export interface IsrResponse {
   readonly proposal: IsrProposal
-  /** Undefined: refused as a whole. */
+  /** The controller's result for the partition. Undefined if it rejected the whole request. */
   readonly result: AlterPartitionResult | undefined
 }
 
@@ -50,32 +49,32 @@ export interface View {
   readonly nodeId: number
   readonly isUp: boolean
   readonly nodeEpoch: number
-  /** Number of the image it has heard of last. */
+  /** Number of the last metadata image that the node applied. */
   readonly image: number
   readonly leaderEpoch: number
   readonly isLeader: boolean
   readonly highWatermark: number
   readonly records: readonly StoredRecord[]
   readonly flushedOffset: number
-  /** Who its high watermark waits for, whether the controller has decided so or not. */
+  /** The replicas that the high watermark waits for, including those in a pending ISR proposal. */
   readonly maximalIsr: readonly number[]
-  /** The controller shall be asked for it. */
-  readonly wanted: IsrProposal | undefined
-  /** Number of what it would ask its leader; 0: nothing. */
+  /** The ISR proposal to send to the controller, if any. */
+  readonly pendingProposal: IsrProposal | undefined
+  /** Id of the fetch request that the node would send next, or 0 for none. */
   readonly fetch: number
 }
 
 export interface Step {
   readonly next: number
-  /** Number of the answer to a fetch; 0: none. */
-  readonly answer: number
+  /** Id of the fetch response that the step produced, or 0 for none. */
+  readonly response: number
   readonly wrong: string | undefined
 }
 
-/** Long enough for everything to be over. */
+/** A simulated delay that is longer than any timeout. */
 const LONG_MS = 1e9
 
-/** What a partition asks of its node, and what the node is. */
+/** The model's `PartitionHost`, which also holds the node's identity and metadata. */
 class Host {
   readonly nodeId: number
   readonly nodeEpoch: number
@@ -83,7 +82,7 @@ class Host {
   readonly replicaLagMaxMs = 10_000
   readonly clock = { now: () => 0, monotonic: () => 0 }
   image: number
-  wanted: IsrProposal | undefined
+  pendingProposal: IsrProposal | undefined
 
   constructor(nodeId: number, nodeEpoch: number, images: Images, image: number) {
     this.nodeId = nodeId
@@ -107,8 +106,8 @@ class Host {
 
   waiting(): void {}
 
-  isrWanted(_partition: Partition, proposal: IsrProposal): void {
-    this.wanted = proposal
+  proposeIsr(_partition: Partition, proposal: IsrProposal): void {
+    this.pendingProposal = proposal
   }
 
   flushed(): void {}
@@ -117,7 +116,7 @@ class Host {
 interface Replica {
   readonly nodeId: number
   log: MemoryLog
-  /** Undefined while the node is down. */
+  /** The node's in-memory state. Undefined while the node is down. */
   running: Running | undefined
 }
 
@@ -126,8 +125,8 @@ interface Running {
   readonly partition: Partition
 }
 
-/** The same for all, or part of the replica besides. */
-const LEFT_OUT = new Set([
+/** Fields that are excluded from state comparison, because they are constant or reachable through another field. */
+const IGNORED_FIELDS = new Set([
   ...['images', 'config', 'private_config', 'clock', 'budget', 'topicId', 'topic'],
   ...['listener', 'private_log', 'private_host', 'private_rules'],
 ])
@@ -135,23 +134,23 @@ const LEFT_OUT = new Set([
 export class Replicas {
   readonly #images: Images
   readonly #states = new Interned<{ readonly replica: Replica; readonly view: View }>()
-  /** On their way; number 0 is none. */
+  /** The distinct fetch requests, fetch responses and ISR responses, each with a numeric id. For fetches, id 0 means none. */
   readonly requests = new Interned<FetchRequest | undefined>()
-  readonly answers = new Interned<FetchAnswer | undefined>()
-  readonly decisions = new Interned<IsrAnswer>()
+  readonly responses = new Interned<FetchResponse | undefined>()
+  readonly decisions = new Interned<IsrResponse>()
 
   constructor(images: Images) {
     Object.freeze(images)
     this.#images = images
     this.requests.add('none', () => undefined)
-    this.answers.add('none', () => undefined)
+    this.responses.add('none', () => undefined)
   }
 
   get count(): number {
     return this.#states.count
   }
 
-  /** An empty one, up and running. */
+  /** Returns the number of the initial state of a node, which is running and has an empty log. */
   begin(nodeId: number): number {
     return this.#add(this.#open(nodeId, this.#images.first, []))
   }
@@ -163,29 +162,29 @@ export class Replicas {
   step(state: number, input: number): Step {
     const replica = copyOf(this.#states.get(state).replica)
     try {
-      const answer = this.#perform(replica, kindOf(input), aboutOf(input))
-      const answerNumber = answer === undefined ? 0 : this.answers.add(JSON.stringify(answer), () => answer)
-      return { next: this.#add(replica), answer: answerNumber, wrong: undefined }
+      const response = this.#perform(replica, kindOf(input), argumentOf(input))
+      const responseNumber = response === undefined ? 0 : this.responses.add(JSON.stringify(response), () => response)
+      return { next: this.#add(replica), response: responseNumber, wrong: undefined }
     } catch (error) {
-      return { next: state, answer: 0, wrong: error instanceof Error ? error.message : String(error) }
+      return { next: state, response: 0, wrong: error instanceof Error ? error.message : String(error) }
     }
   }
 
-  #perform(replica: Replica, kind: Kind, about: number): FetchAnswer | undefined {
+  #perform(replica: Replica, kind: Kind, argument: number): FetchResponse | undefined {
     const { running, log } = replica
     if (kind === 'start' || kind === 'startEmpty') {
-      Object.assign(replica, this.#open(replica.nodeId, about, kind === 'start' ? log.records : []))
+      Object.assign(replica, this.#open(replica.nodeId, argument, kind === 'start' ? log.records : []))
       return undefined
     }
-    if (running === undefined) throw new Error('a node that is down does nothing')
+    if (running === undefined) throw new Error('a node that is down cannot receive an input')
     const { partition, host } = running
     switch (kind) {
-      case 'hear':
-        host.image = about
-        partition.follow(this.#images.partition(about))
+      case 'metadata':
+        host.image = argument
+        partition.applyMetadata(this.#images.partition(argument))
         return undefined
       case 'append':
-        append(partition, log, CHARS[about] as string)
+        append(partition, log, CHARS[argument] as string)
         return undefined
       case 'flush':
         log.flush()
@@ -198,46 +197,46 @@ export class Replicas {
         partition.reviewIsr()
         return undefined
       case 'fetch':
-        return this.#answer(log, running, this.requests.get(about) as FetchRequest)
-      case 'take':
-        this.#take(log, partition, this.answers.get(about) as FetchAnswer)
+        return this.#serveFetch(log, running, this.requests.get(argument) as FetchRequest)
+      case 'fetchResponse':
+        this.#handleFetchResponse(log, partition, this.responses.get(argument) as FetchResponse)
         return undefined
-      case 'decided':
-        this.#settle(running, this.decisions.get(about))
+      case 'isrResponse':
+        this.#handleIsrResponse(running, this.decisions.get(argument))
         return undefined
       case 'crash':
-        replica.log = this.#newLog(log.records.slice(0, about))
+        replica.log = this.#newLog(log.records.slice(0, argument))
         replica.running = undefined
         return undefined
     }
   }
 
-  /** As `broker/operations/replica-fetch.ts` does. */
-  #answer(log: MemoryLog, { host, partition }: Running, { from, nodeEpoch, entry }: FetchRequest): FetchAnswer {
-    const answered = (result: Partial<ReplicaFetchResult>): FetchAnswer => ({
+  /** Serves a follower's fetch on the leader, as `broker/partitions/operations/replica-fetch.ts` does. */
+  #serveFetch(log: MemoryLog, { host, partition }: Running, { from, nodeEpoch, entry }: FetchRequest): FetchResponse {
+    const respond = (result: Partial<ReplicaFetchResult>): FetchResponse => ({
       to: from,
       nodeEpoch,
       leaderEpoch: entry.leaderEpoch,
       fetchOffset: entry.fetchOffset,
-      result: { ...NOTHING, topicId: entry.topicId, ...result },
+      result: { ...EMPTY_RESULT, topicId: entry.topicId, ...result },
     })
     try {
-      if (nodeEpoch < this.#images.node(host.image, from).nodeEpoch) throw new TidemarkError('FENCED_NODE_EPOCH', 'an earlier run')
+      if (nodeEpoch < this.#images.node(host.image, from).nodeEpoch) throw new TidemarkError('FENCED_NODE_EPOCH', 'the node epoch is stale')
       partition.checkLeadership(entry.leaderEpoch)
       noteProgress(partition, entry, { nodeId: from, nodeEpoch })
       const { highWatermark } = partition
       const diverging = divergenceOf(partition, entry)
-      if (diverging !== undefined) return answered({ highWatermark, diverging })
-      return answered({ highWatermark, batches: encodeRecords(log.records.slice(entry.fetchOffset)) })
+      if (diverging !== undefined) return respond({ highWatermark, diverging })
+      return respond({ highWatermark, batches: encodeRecords(log.records.slice(entry.fetchOffset)) })
     } catch (error) {
       if (!TidemarkError.is(error)) throw error
-      return answered({ error: toErrorDetail(error) })
+      return respond({ error: toErrorDetail(error) })
     }
   }
 
-  /** As `broker/replication/replica-fetcher.ts` does. */
-  #take(log: MemoryLog, partition: Partition, { leaderEpoch, fetchOffset, result }: FetchAnswer): void {
-    // Since then it has begun to follow somebody else, or to lead.
+  /** Applies a fetch response on the follower, as `broker/partitions/replication/replica-fetcher.ts` does. */
+  #handleFetchResponse(log: MemoryLog, partition: Partition, { leaderEpoch, fetchOffset, result }: FetchResponse): void {
+    // Ignore the response if leadership has changed since the request was sent.
     if (leaderEpoch !== partition.leaderEpoch || partition.isLeader) return
     const step = stepFor(log, fetchOffset, { ...result, batches: result.batches.length > 0 ? [result.batches] : [] })
     switch (step.kind) {
@@ -255,17 +254,17 @@ export class Replicas {
       case 'nothing':
         break
     }
-    partition.told(result.highWatermark, result.replicatedBelow)
+    partition.applyLeaderOffsets(result.highWatermark, result.replicatedBelow)
   }
 
-  /** As `broker/replication/isr-changer.ts` does. */
-  #settle({ host, partition }: Running, { proposal, result }: IsrAnswer): void {
-    const { wanted } = host
-    const isOfThis = wanted !== undefined && JSON.stringify(wanted) === JSON.stringify(proposal)
-    if (isAnswer(result)) {
-      if (isOfThis) host.wanted = undefined
-      settle(partition, isOfThis ? wanted : proposal, result)
-    } else if (isOfThis && !isPresent(partition, wanted)) host.wanted = undefined
+  /** Applies the controller's response to an ISR proposal, as `broker/partitions/replication/isr-changer.ts` does. */
+  #handleIsrResponse({ host, partition }: Running, { proposal, result }: IsrResponse): void {
+    const { pendingProposal } = host
+    const isPending = pendingProposal !== undefined && JSON.stringify(pendingProposal) === JSON.stringify(proposal)
+    if (isFromActiveController(result)) {
+      if (isPending) host.pendingProposal = undefined
+      settle(partition, isPending ? pendingProposal : proposal, result)
+    } else if (isPending && !isProposalCurrent(partition, pendingProposal)) host.pendingProposal = undefined
   }
 
   #open(nodeId: number, image: number, records: readonly StoredRecord[]): Replica {
@@ -284,7 +283,7 @@ export class Replicas {
   }
 
   #add(replica: Replica): number {
-    const digest = hash('sha1', textOf(replica, LEFT_OUT), 'base64')
+    const digest = hash('sha1', textOf(replica, IGNORED_FIELDS), 'base64')
     return this.#states.add(digest, () => ({ replica, view: this.#viewOf(replica) }))
   }
 
@@ -294,7 +293,7 @@ export class Replicas {
     const { host, partition } = running
     const { isLeader, leaderEpoch, highWatermark } = partition
     const leaderState = (partition as unknown as OpenPartition).private_leader
-    const { wanted } = host
+    const { pendingProposal } = host
     return {
       nodeId,
       isUp: true,
@@ -306,7 +305,7 @@ export class Replicas {
       records,
       flushedOffset,
       maximalIsr: [...(leaderState?.private_isr ?? []), ...(leaderState?.private_proposal?.isr.map((member) => member.nodeId) ?? [])],
-      wanted: wanted !== undefined && isPresent(partition, wanted) ? wanted : undefined,
+      pendingProposal: pendingProposal !== undefined && isProposalCurrent(partition, pendingProposal) ? pendingProposal : undefined,
       fetch: this.#fetchOf(log, running),
     }
   }
@@ -329,11 +328,11 @@ const DOWN = {
   isLeader: false,
   highWatermark: 0,
   maximalIsr: [],
-  wanted: undefined,
+  pendingProposal: undefined,
   fetch: 0,
 }
 
-const NOTHING = {
+const EMPTY_RESULT = {
   topicId: '',
   partition: 0,
   error: undefined,
@@ -341,21 +340,21 @@ const NOTHING = {
   logStartOffset: 0,
   diverging: undefined,
   batches: Buffer.alloc(0),
-  // Nothing is compacted here.
+  // The model has no compaction.
   sparseBelow: 0,
   replicatedBelow: 0,
 }
 
 interface OpenProgress {
   caughtUpAtMs: number
-  goal: { readonly endOffset: number; atMs: number } | undefined
+  catchUpTarget: { readonly endOffset: number; atMs: number } | undefined
 }
 
 interface OpenPartition {
   readonly private_leader:
     | {
         private_startedAtMs: number
-        private_askAgainAtMs: number
+        private_retryAtMs: number
         readonly private_isr: readonly number[]
         readonly private_proposal: IsrProposal | undefined
         readonly private_progress: ReadonlyMap<number, OpenProgress>
@@ -375,14 +374,14 @@ function append(partition: Partition, log: MemoryLog, text: string): void {
   log.written()
 }
 
-/** The clock of a node stands still; instead, all that it remembers is long ago. */
+/** Simulates a long delay. The node's clock is fixed, so this moves the leader's timestamps into the past instead. */
 function letTimePass(partition: Partition): void {
   const leader = (partition as unknown as OpenPartition).private_leader
   if (leader === undefined) return
   leader.private_startedAtMs = -LONG_MS
-  leader.private_askAgainAtMs = -LONG_MS
+  leader.private_retryAtMs = -LONG_MS
   for (const progress of leader.private_progress.values()) {
     progress.caughtUpAtMs = Math.min(progress.caughtUpAtMs, -LONG_MS)
-    if (progress.goal !== undefined) progress.goal = { ...progress.goal, atMs: -LONG_MS }
+    if (progress.catchUpTarget !== undefined) progress.catchUpTarget = { ...progress.catchUpTarget, atMs: -LONG_MS }
   }
 }

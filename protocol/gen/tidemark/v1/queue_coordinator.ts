@@ -11,59 +11,62 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/queue_coordinator.proto";
 
-/** What workers want, and what the partition has. */
+/** One round: a batch of worker requests, and the offsets of the records that the partition leader has read from its log as candidate jobs. */
 export interface DecideJobsRequest {
   group: string;
   topic: string;
   /** 22 characters of URL-safe base64. */
   topicId: string;
   partition: number;
-  /** All that have asked by now: they share one commit. */
+  /** The worker requests of this round. They share one commit. */
   calls: WorkerCall[];
-  /** The records from seen_from to seen_up_to, the latter excluded: each offset that is there, and a hash of its key where order matters. */
+  /**
+   * The offset range that the leader has read from its log, from seen_from to seen_up_to (exclusive). `offsets` lists the records that
+   * exist in this range.
+   */
   seenFrom: number;
   seenUpTo: number;
   offsets: number[];
-  /** Empty: order does not matter. */
+  /** The key hash of each record in `offsets`. Empty if jobs are not ordered by key. */
   keys: number[];
   logStartOffset: number;
-  /** In which the node that asks leads the partition. Absent: it only settles, or is of an earlier version. */
+  /** The leader epoch of the caller. Absent if the request only settles jobs, or comes from an earlier version. */
   leaderEpoch?:
     | number
     | undefined;
   /**
-   * The log of the node is the one that the leader of this earlier epoch had, up to `inherited_up_to`. Absent: it does not know yet of which
-   * epoch the coordinator was told last.
+   * The caller's log matches the log of this earlier leader epoch up to `inherited_up_to`. Absent until the caller has learned which epoch
+   * the coordinator has stored.
    */
   inheritedEpoch?: number | undefined;
   inheritedUpTo: number;
-  /**
-   * Stands for this request. Whoever gets no answer asks the same again with the same id, and nothing is decided twice. Absent: as often as
-   * it is asked.
-   */
+  /** Idempotency key: a retry with the same id gets the same response and is not applied twice. If absent, every request is applied. */
   round?:
     | number
     | undefined;
-  /** The records from `rescan_offset` of the previous response on. */
+  /** The records that the leader has read again, starting at the `rescan_offset` of the previous response. */
   rescanned:
     | RescannedRange
     | undefined;
   /** The workers disagree on whether jobs are ordered by key. */
   hasMixedOrdering: boolean;
-  /** Whether a worker asks to start at the latest offset. Stored if the request creates the queue. */
+  /** Whether a worker requests to start at the latest offset. Stored if the request creates the queue. */
   fromEnd?: boolean | undefined;
 }
 
-/** The records of a range that was scanned before, for the keys that have a backlog. */
+/**
+ * An offset range that the leader has read a second time, so that the coordinator can track more jobs of the keys that have a backlog (see
+ * QueueKeyBacklog).
+ */
 export interface RescannedRange {
   from: number;
-  /** Exclusive. */
+  /** The end of the range (exclusive). */
   upTo: number;
   offsets: number[];
   keys: number[];
 }
 
-/** What one worker wants. */
+/** The request of one worker. */
 export interface WorkerCall {
   worker: string;
   settlements: Settlement[];
@@ -74,61 +77,67 @@ export interface WorkerCall {
   reportsStart: boolean;
 }
 
-/** What was decided, once it is committed. */
+/** The coordinator's result for a batch of worker requests, sent once the state change is committed. */
 export interface DecideJobsResponse {
-  /** One for each call, in order. */
+  /** One result for each entry of the request's `calls`, in the same order. */
   answers: WorkerAnswer[];
-  /** Where the records begin that nobody has looked at. */
+  /** The first offset that the coordinator has not yet taken in as a job. The leader continues reading the log here. */
   nextOffset: number;
-  /** Jobs that wait, also those that come after another one of their key. */
+  /** The number of waiting jobs, including those blocked by an earlier job with the same key. */
   ready: number;
-  /** More can be handed out at once. */
+  /** More jobs can be leased immediately. */
   hasMore: boolean;
-  /** How long until more may come by itself, as when a lease or a pause is over; absent: that is not so. */
+  /**
+   * Time until more jobs may become available without a request, for example because a lease or backoff expires. Absent if no such event is
+   * pending.
+   */
   nextChangeMs?:
     | number
     | undefined;
-  /** Workers have as many as they may: they have to settle some before there are more. */
+  /** The lease limit is reached: workers must settle jobs before more can be leased. */
   isFull: boolean;
-  /** Of the leader that told of the records below `next_offset`. When that is not the node that asks, nothing was handed out. */
+  /** The epoch of the leader that reported the records below `next_offset`. If it is not the caller's epoch, no jobs were leased. */
   leaderEpoch?:
     | number
     | undefined;
-  /** Some keys have a backlog, so the leader must report the key of every record. */
+  /** True if some keys have a backlog (see QueueKeyBacklog). The leader must then report the key hash of every record. */
   hasBacklogs: boolean;
-  /** Where to scan the log again for a key whose backlog is needed. Absent: nowhere. */
+  /**
+   * The offset from which the leader must read the log again, so that the coordinator can track more jobs of a key with a backlog (see
+   * QueueKeyBacklog). Absent if that is not needed.
+   */
   rescanOffset?: number | undefined;
 }
 
-/** What one worker gets. */
+/** The result for one worker. */
 export interface WorkerAnswer {
-  /** Settlements without effect, by their place in the call. */
+  /** The worker's settlements that had no effect because it no longer holds the lease, as indexes into `WorkerCall.settlements`. */
   lost: number[];
   leases: DecidedLease[];
 }
 
-/** A job that was handed out. */
+/** A job that was leased. */
 export interface DecidedLease {
   offset: number;
   attempt: number;
   leaseMs: number;
-  /** It may be what crashes its workers, and is the only job of its worker in this response. */
+  /** True if the job may be crashing its workers. The worker then gets no other job in this response. */
   isSuspect: boolean;
-  /** A retry would dead-letter the job. Absent in the responses of earlier versions. */
+  /** True if this is the job's last attempt, so that a failure dead-letters it. Earlier versions do not set this field. */
   isLast?: boolean | undefined;
 }
 
 /** Which queues to list. */
 export interface ListQueueStatesRequest {
-  /** Empty: all. */
+  /** An empty filter matches all queues. */
   group: string;
   topicId: string;
 }
 
-/** The queues of which the node keeps the state. */
+/** The queues that the node coordinates. */
 export interface ListQueueStatesResponse {
   queues: QueueSummary[];
-  /** Absent in the responses of earlier versions. */
+  /** The partitions of `__queue_state` that this listing covers. Earlier versions do not set this field. */
   loaded: LoadedPartitions | undefined;
 }
 
@@ -137,7 +146,7 @@ export interface LoadedPartitions {
   partitions: number[];
 }
 
-/** How far a group has come with a partition. */
+/** The progress of a group in one partition. */
 export interface QueueSummary {
   group: string;
   topicId: string;
@@ -154,11 +163,11 @@ export interface QueueSummary {
   initialPartitionCount?:
     | number
     | undefined;
-  /** Whether the worker that created the queue asked to start at the latest offset. Absent: unknown. */
+  /** Whether the worker that created the queue requested to start at the latest offset. Absent: unknown. */
   fromEnd?: boolean | undefined;
 }
 
-/** Whose jobs to show. */
+/** The queue to peek at. */
 export interface PeekQueueStateRequest {
   group: string;
   topicId: string;
@@ -166,10 +175,10 @@ export interface PeekQueueStateRequest {
   maxJobs: number;
 }
 
-/** Unfinished jobs, the oldest first. */
+/** Unfinished jobs, oldest first. */
 export interface PeekQueueStateResponse {
   jobs: KeptJob[];
-  /** Where the records begin that nobody has looked at; absent: nobody has begun. */
+  /** The first offset that has not been scanned. Absent if the queue does not exist yet. */
   nextOffset?:
     | number
     | undefined;
@@ -187,18 +196,18 @@ export interface KeptJob {
   reason: string;
 }
 
-/** Whose jobs to make an end of. */
+/** The queue to purge. */
 export interface PurgeQueueStateRequest {
   group: string;
   topic: string;
   topicId: string;
   partition: number;
-  /** The end of the log. */
+  /** Waiting jobs below this offset are discarded. The caller sets it to the end of the log. */
   upTo: number;
   logStartOffset: number;
 }
 
-/** What became of it. */
+/** The number of discarded jobs. */
 export interface PurgeQueueStateResponse {
   purged: number;
 }
@@ -209,11 +218,11 @@ export interface ResetQueueStateRequest {
   topic: string;
   topicId: string;
   partition: number;
-  /** Absent: the queue is deleted. */
+  /** The offset at which the queue restarts. If absent, the queue is deleted. */
   offset?: number | undefined;
 }
 
-/** The change is committed. */
+/** An empty response, sent once the reset or deletion is committed. */
 export interface ResetQueueStateResponse {
 }
 
@@ -225,17 +234,20 @@ export interface ReportRetentionRequest {
   logStartOffset: number;
   /** Retention will soon delete the records below this offset. */
   atRiskOffset: number;
-  /** For how long that holds unless it is reported again. */
+  /** How long `at_risk_offset` stays valid unless it is reported again. */
   validMs: number;
-  /** If no worker has reached the partition yet, its queue is created at this offset. Absent: it is not created. */
+  /**
+   * If the partition has no queue state yet because no worker has requested jobs from it, the coordinator creates the state at this offset.
+   * If absent, no state is created.
+   */
   createAtOffset?: number | undefined;
 }
 
-/** Expired jobs are counted. */
+/** An empty response, sent once the unfinished jobs below `log_start_offset` have been counted as expired. */
 export interface ReportRetentionResponse {
 }
 
-/** Whose cached position to drop. */
+/** The queue whose cached position to drop. */
 export interface RefreshQueueRequest {
   group: string;
   topic: string;
@@ -243,9 +255,9 @@ export interface RefreshQueueRequest {
   partition: number;
 }
 
-/** The position is dropped. */
+/** Confirms that the partition leader has discarded its cached position of the queue. */
 export interface RefreshQueueResponse {
-  /** Requests of workers that are waiting for jobs. */
+  /** The number of worker requests that are waiting for jobs. */
   waitingCount: number;
 }
 
@@ -2468,10 +2480,10 @@ export const RefreshQueueResponse: MessageFns<RefreshQueueResponse> = {
   },
 };
 
-/** Between nodes: the leader of a partition asks the node that keeps the state of the queue. For nodes only. */
+/** Inter-node service. A partition leader calls it on the queue's coordinator, the node that stores the queue state. */
 export type QueueCoordinatorService = typeof QueueCoordinatorService;
 export const QueueCoordinatorService = {
-  /** Settles jobs and hands out others. */
+  /** Processes one batch of worker requests (a round): settles the jobs that the workers report, and leases new jobs to them. */
   decide: {
     path: "/tidemark.v1.QueueCoordinator/Decide" as const,
     requestStream: false as const,
@@ -2481,7 +2493,7 @@ export const QueueCoordinatorService = {
     responseSerialize: (value: DecideJobsResponse): Buffer => Buffer.from(DecideJobsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DecideJobsResponse => DecideJobsResponse.decode(value),
   },
-  /** What the node keeps of queues. */
+  /** Lists the queues that the node coordinates. */
   list: {
     path: "/tidemark.v1.QueueCoordinator/List" as const,
     requestStream: false as const,
@@ -2493,7 +2505,7 @@ export const QueueCoordinatorService = {
       Buffer.from(ListQueueStatesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListQueueStatesResponse => ListQueueStatesResponse.decode(value),
   },
-  /** The oldest unfinished jobs that somebody has looked at. */
+  /** Returns the oldest unfinished jobs that the coordinator tracks for a queue. */
   peek: {
     path: "/tidemark.v1.QueueCoordinator/Peek" as const,
     requestStream: false as const,
@@ -2505,7 +2517,7 @@ export const QueueCoordinatorService = {
       Buffer.from(PeekQueueStateResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PeekQueueStateResponse => PeekQueueStateResponse.decode(value),
   },
-  /** Makes an end of all jobs below an offset that wait. */
+  /** Discards all waiting jobs below an offset. */
   purge: {
     path: "/tidemark.v1.QueueCoordinator/Purge" as const,
     requestStream: false as const,
@@ -2529,7 +2541,7 @@ export const QueueCoordinatorService = {
       Buffer.from(ResetQueueStateResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ResetQueueStateResponse => ResetQueueStateResponse.decode(value),
   },
-  /** Reports what retention has deleted, and whether it is about to delete unfinished jobs. */
+  /** Reports the log start offset, and the offset below which retention will soon delete records. */
   reportRetention: {
     path: "/tidemark.v1.QueueCoordinator/ReportRetention" as const,
     requestStream: false as const,
@@ -2541,7 +2553,10 @@ export const QueueCoordinatorService = {
       Buffer.from(ReportRetentionResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ReportRetentionResponse => ReportRetentionResponse.decode(value),
   },
-  /** Sent to the leader of the partition, not to the coordinator: drops the position that the leader has cached. */
+  /**
+   * Makes a partition leader discard its cached position of a queue. Unlike the other calls, it is sent to the leader, not to the
+   * coordinator.
+   */
   refresh: {
     path: "/tidemark.v1.QueueCoordinator/Refresh" as const,
     requestStream: false as const,
@@ -2555,19 +2570,22 @@ export const QueueCoordinatorService = {
 } as const;
 
 export interface QueueCoordinatorServer extends UntypedServiceImplementation {
-  /** Settles jobs and hands out others. */
+  /** Processes one batch of worker requests (a round): settles the jobs that the workers report, and leases new jobs to them. */
   decide: handleUnaryCall<DecideJobsRequest, DecideJobsResponse>;
-  /** What the node keeps of queues. */
+  /** Lists the queues that the node coordinates. */
   list: handleUnaryCall<ListQueueStatesRequest, ListQueueStatesResponse>;
-  /** The oldest unfinished jobs that somebody has looked at. */
+  /** Returns the oldest unfinished jobs that the coordinator tracks for a queue. */
   peek: handleUnaryCall<PeekQueueStateRequest, PeekQueueStateResponse>;
-  /** Makes an end of all jobs below an offset that wait. */
+  /** Discards all waiting jobs below an offset. */
   purge: handleUnaryCall<PurgeQueueStateRequest, PurgeQueueStateResponse>;
   /** Restarts a queue at an offset, or deletes it. */
   reset: handleUnaryCall<ResetQueueStateRequest, ResetQueueStateResponse>;
-  /** Reports what retention has deleted, and whether it is about to delete unfinished jobs. */
+  /** Reports the log start offset, and the offset below which retention will soon delete records. */
   reportRetention: handleUnaryCall<ReportRetentionRequest, ReportRetentionResponse>;
-  /** Sent to the leader of the partition, not to the coordinator: drops the position that the leader has cached. */
+  /**
+   * Makes a partition leader discard its cached position of a queue. Unlike the other calls, it is sent to the leader, not to the
+   * coordinator.
+   */
   refresh: handleUnaryCall<RefreshQueueRequest, RefreshQueueResponse>;
 }
 

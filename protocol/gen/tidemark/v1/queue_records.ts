@@ -8,14 +8,14 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/queue_records.proto";
 
-/** What becomes of a record in a queue. */
+/** The state of an unfinished job. */
 export const QueueRecordState = {
   UNSPECIFIED: 0,
-  /** READY - Waits for a worker. */
+  /** READY - Waiting for a worker. */
   READY: 1,
-  /** LEASED - A worker has it. */
+  /** LEASED - Leased to a worker. */
   LEASED: 2,
-  /** DEAD - Given up, and not set aside yet. */
+  /** DEAD - Rejected or out of attempts, and not yet copied to the dead-letter topic. */
   DEAD: 3,
 } as const;
 
@@ -28,7 +28,10 @@ export namespace QueueRecordState {
   export type DEAD = typeof QueueRecordState.DEAD;
 }
 
-/** What a record is about: a group's work on one partition, or a part of it. */
+/**
+ * The key of a queue state record. It identifies either a queue's progress in one partition, or one block of that queue: the jobs in a
+ * range of 64 offsets.
+ */
 export interface QueueRecordKey {
   group: string;
   /** 22 characters of URL-safe base64. */
@@ -36,34 +39,37 @@ export interface QueueRecordKey {
   partition: number;
   subject:
     | //
-    /** How far the work has come. True, always. */
+    /** Marks the record whose value is a QueueProgressValue. Always true if present. */
     { $case: "whole"; value: boolean }
     | //
-    /** The records of the partition in one block, by the number of the block. */
+    /** Marks the record whose value is the QueueBlockValue with this block number. */
     { $case: "block"; value: number }
     | undefined;
 }
 
-/** How far the work on a partition has come. */
+/** The progress of a queue in one partition. */
 export interface QueueProgressValue {
-  /** Every record below is done. */
+  /** All records below this offset are finished. */
   startOffset: number;
-  /** No record from here on was handed out or looked at. */
+  /** The first offset that has not been taken in as a job. No record from this offset on has been leased. */
   nextOffset: number;
-  /** In which the leader of the partition led it that told of `next_offset`. Absent: not known, as of earlier versions. */
+  /** The epoch of the partition leader that reported `next_offset`. Absent if unknown, as in records of earlier versions. */
   leaderEpoch?:
     | number
     | undefined;
-  /** What the leader of the partition was answered last, in case that it did not hear it. Absent: nothing that matters. */
+  /**
+   * The result of the last batch of worker requests. It is returned again if the partition leader retries after a lost response. Absent if
+   * there is nothing to replay.
+   */
   round:
     | QueueRound
     | undefined;
-  /** Absent in the records of versions that do not count. */
+  /** The counts of job outcomes. Absent in records written by versions that keep no totals. */
   totals: QueueTotals | undefined;
   backlogs: QueueKeyBacklog[];
   /**
-   * Present if there are backlogs: the end of the scanned records. `next_offset` is then the lowest offset of a backlog, so that a version
-   * that does not know backlogs loses none of their jobs.
+   * The first offset that has not been read from the log. Present only if `backlogs` is not empty. `next_offset` then holds the lowest
+   * backlog offset, so that a version without backlog support loses no jobs.
    */
   scannedOffset?:
     | number
@@ -72,79 +78,85 @@ export interface QueueProgressValue {
   initialPartitionCount?:
     | number
     | undefined;
-  /** A redrive that was begun and has to be completed after a failover. */
+  /** An encoded RedriveJournal, which records a redrive in progress so that a new coordinator can complete it after a failover. */
   intent?:
     | Buffer
     | undefined;
-  /** Whether the worker that created the queue asked to start at the latest offset. Absent: unknown. */
+  /** Whether the worker that created the queue requested to start at the latest offset. Absent: unknown. */
   fromEnd?: boolean | undefined;
 }
 
-/** What has become of the jobs of a queue since its creation or its last reset. */
+/** Job outcomes since the creation or the last reset of the queue. */
 export interface QueueTotals {
   completed: number;
   deadLettered: number;
   expired: number;
   compacted: number;
   purged: number;
-  /** Attempts, not jobs. */
+  /** The number of failed attempts. One job can fail several times. */
   failed: number;
-  /** This and the next two: in milliseconds since 1970; 0: never. */
+  /** When a job last completed, was dead-lettered, or expired (this field and the next two), in milliseconds since 1970. 0 means never. */
   lastCompletedMs: number;
   lastDeadLetterMs: number;
   lastExpiredMs: number;
 }
 
-/** The unfinished jobs of one key that have no entry in a block: all scanned records with that key from `offset` on. */
+/**
+ * The backlog of a key that has too many unfinished jobs to track individually. It represents the `count` records with that key from
+ * `offset` on that have been read from the log but have no entry in a block.
+ */
 export interface QueueKeyBacklog {
   /** The hash of the key. */
   key: number;
   offset: number;
   count: number;
-  /** The start of the log has passed `offset`, so `count` may include expired jobs. */
+  /** True if the log start offset has advanced past `offset`, so `count` may include jobs whose records were deleted. */
   isTrimmed: boolean;
 }
 
-/** A decision about what several workers asked for. */
+/** The result of one round: a batch of worker requests that share one commit. */
 export interface QueueRound {
-  /** Chosen by who asked. */
+  /** The idempotency key that the partition leader chose. */
   id: number;
-  /** One for each worker that asked, in order. */
+  /** One for each worker request, in order. */
   answers: QueueRoundAnswer[];
 }
 
-/** What was decided for one worker. */
+/** The result for one worker. */
 export interface QueueRoundAnswer {
-  /** Settlements without effect, by their place in the call. */
+  /** The worker's settlements that had no effect because it no longer held the lease, as indexes into its list of settlements. */
   lost: number[];
-  /** Offsets of the records that were handed out. */
+  /** Offsets of the jobs that were leased. */
   leased: number[];
 }
 
-/** What becomes of the records of one block. The n-th entry of each list belongs to the n-th offset. */
+/** The jobs in one block of 64 offsets, as parallel lists: the n-th entry of each list belongs to the n-th entry of `offsets`. */
 export interface QueueBlockValue {
   /**
-   * Below the first offset of `offsets` and between them: done.
-   * From the start of the block.
+   * The offsets of the unfinished jobs, relative to the start of the block. A record that the queue has taken in and that is not listed
+   * here is finished.
    */
   offsets: number[];
   states: QueueRecordState[];
-  /** How often it was handed out. */
+  /** The delivery count. */
   attempts: number[];
-  /** READY: not before. LEASED: until then. DEAD: since. In milliseconds since 1970; 0: no such time. */
+  /**
+   * A time for each job, in milliseconds since 1970, or 0 if not applicable. Its meaning depends on the job's state: the end of the backoff
+   * (READY), the lease expiry (LEASED), or when the job became dead (DEAD).
+   */
   timesMs: number[];
-  /** Hashes of the keys, where records of one key are handled in order; 0: it has none. Empty: order does not matter. */
+  /** Key hashes for ordering by key; 0 for a record without a key. Empty if jobs are not ordered by key. */
   keys: number[];
-  /** Who has it, as a place in `workers`; 0 for none. */
+  /** The lease holder, as a 1-based index into `workers`; 0 if the job is not leased. */
   workerPlaces: number[];
-  /** How often it may be handed out before it is dead. */
+  /** The number of failed attempts after which the job is dead-lettered. */
   attemptsMax: number[];
   workers: string[];
-  /** Why a record is dead, by its place in `offsets`. */
+  /** The failure reasons of dead jobs, by index into `offsets`. */
   reasons: { [key: number]: string };
-  /** For how long a worker has it. Empty: nobody has anything. */
+  /** The lease duration. Empty if no job is leased. */
   leasesMs: number[];
-  /** Absent in most blocks: it would have only zeros. */
+  /** Rarely used job fields. Omitted if they would all be zero, as in most blocks. */
   extras: QueueBlockExtras | undefined;
 }
 
@@ -153,13 +165,19 @@ export interface QueueBlockValue_ReasonsEntry {
   value: string;
 }
 
-/** The rarely used parts of a block. The first two lists have one entry for each of its `offsets`. */
+/** The rarely used fields of a QueueBlockValue. `excused_counts` and `flags` have one entry for each of the block's `offsets`. */
 export interface QueueBlockExtras {
-  /** Leases that expired while the worker may have had other jobs. */
+  /**
+   * For each job, the number of leases that expired while the worker may have been running other jobs. These expiries do not use up the
+   * job's attempts.
+   */
   excusedCounts: number[];
-  /** 1: the job is delivered alone. 2: its worker has not started it yet. 4: an expiry of the lease counts against it. */
+  /**
+   * Bit flags for each job. 1: the job is suspected of crashing workers and is delivered alone. 2: its worker has not started it yet. 4: a
+   * lease expiry counts as a failed attempt.
+   */
   flags: number[];
-  /** Offsets, from the start of the block, of records that were finished before they were scanned. */
+  /** Offsets, relative to the start of the block, of records that were marked finished before the queue had taken them in as jobs. */
   finished: number[];
 }
 

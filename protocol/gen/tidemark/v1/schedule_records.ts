@@ -10,7 +10,7 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/schedule_records.proto";
 
-/** A record that waits until it is due. */
+/** A delayed record that has not been delivered yet. */
 export interface WaitingRecordValue {
   /** 22 characters of URL-safe base64. */
   topicId: string;
@@ -18,27 +18,33 @@ export interface WaitingRecordValue {
   record:
     | Record
     | undefined;
-  /** When the record's delay began, in milliseconds since 1970. Absent: it was sent with a delivery time. */
+  /**
+   * When the record's delay began, in milliseconds since 1970. Absent if the record was sent with an absolute delivery time instead of a
+   * delay.
+   */
   delayStartMs?: number | undefined;
 }
 
-/** Records that are being written into a partition: whoever leads next repeats it, and the partition knows by the sequence what it has. */
+/**
+ * A move: a batch of due records that is being written to its target partition. After a failover, the new leader repeats the write, and the
+ * target partition deduplicates it by producer id and sequence.
+ */
 export interface MoveValue {
   /** 22 characters of URL-safe base64. */
   topicId: string;
   partition: number;
   producerId: number;
   baseSequence: number;
-  /** Where the records wait, in the order in which they are written. */
+  /** The offsets of the records in `__scheduled`, in the order in which they are written. */
   offsets: number[];
 }
 
-/** A schedule. Its key is eight bytes 0xff and the name. */
+/** A schedule. Its key is eight 0xff bytes followed by the name. */
 export interface ScheduleValue {
   schedule:
     | Schedule
     | undefined;
-  /** The number of the last request that wrote its record beside its times. */
+  /** The idempotency key of the last SCHEDULE_ACTION_RUN_NOW request. */
   changeId: number;
   /** Absent: the schedule has no owner. */
   owner: ScheduleOwnerValue | undefined;
@@ -50,9 +56,12 @@ export interface ScheduleOwnerValue {
   principal: string;
   /** The IP address that the owner connected from, for ACLs that name a host. */
   host: string;
-  /** The metadata key of the password or token that the owner authenticated with. Empty: the cluster does not store the credential. */
+  /**
+   * The key of the metadata entry for the password or token that the owner authenticated with. Empty if the cluster does not store that
+   * credential.
+   */
   credentialKey: string;
-  /** A digest of that metadata entry, which changes when the credential is replaced. */
+  /** A digest of the credential's metadata entry. It changes when the credential is replaced. */
   credentialDigest: string;
 }
 

@@ -1,20 +1,21 @@
 import net from 'node:net'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { FULL_ACCESS } from '../../../../broker/access/access.ts'
-import { ByteBudget } from '../../../../broker/backpressure.ts'
+import { ByteBudget } from '../../../../broker/limits/backpressure.ts'
 import type { Broker } from '../../../../broker/broker.ts'
-import { defaultNodeConfig } from '../../../../broker/config.ts'
-import { Counters } from '../../../../broker/counters.ts'
-import { Quotas, quotaKey } from '../../../../broker/quotas/quotas.ts'
-import { ResponseMemory } from '../../../../broker/response-memory.ts'
+import { defaultNodeConfig } from '../../../../broker/config/config.ts'
+import { Counters } from '../../../../broker/limits/counters.ts'
+import { Quotas, quotaKey } from '../../../../broker/access/quotas.ts'
+import { ResponseMemory } from '../../../../broker/limits/response-memory.ts'
 import type { Api } from '../../../../broker/transport/kafka/apis.ts'
-import { KafkaConnection, type Pending } from '../../../../broker/transport/kafka/connection.ts'
+import type { PendingResponse } from '../../../../broker/transport/kafka/call.ts'
+import { KafkaConnection } from '../../../../broker/transport/kafka/connection.ts'
 import { LAG_MAX_MS, ReceiveBudget, ReceiveShare } from '../../../../broker/transport/receive-budget.ts'
 import { silentLog } from '../../../../runtime/node.ts'
 import { VirtualTime } from '../../../sim/virtual-time.ts'
-import { RawClient, requestFrame } from '../../../../scripts/raw-kafka-client.ts'
+import { RawClient, requestFrame } from '../../../support/raw-kafka-client.ts'
 
-/** Requests and responses of a number and some bytes. */
+/** Test requests and responses consist of a number and some bytes. */
 const FIELDS = { n: 'int32', bytes: 'bytes' } as const
 
 function schemaOf(key: number) {
@@ -34,9 +35,9 @@ let client: RawClient
 let readBudget: ReceiveBudget
 let quotas: Quotas
 let stop: () => void
-/** Why connections were ended. */
+/** The reasons for which connections were closed. */
 let reasons: unknown[]
-/** What handlers were given and have not answered, by number. */
+/** Requests that the handlers have not answered yet, by number. */
 let open: Map<number, (bytes?: Buffer) => void>
 let begun: number[]
 let hurried: number[]
@@ -48,7 +49,7 @@ function api(schema: ReturnType<typeof schemaOf>, isPipelined = false): Api {
     versions: [1, 2],
     listedFrom: 1,
     isPipelined,
-    handle(call, request): Pending<unknown> {
+    handle(call, request): PendingResponse<unknown> {
       const { n, bytes: sent } = request as { n: number; bytes: Buffer }
       quotas.count('producer_byte_rate', call.context, sent.length)
       call.throttle('producer_byte_rate')
@@ -60,8 +61,8 @@ function api(schema: ReturnType<typeof schemaOf>, isPipelined = false): Api {
       })
       return {
         response: answer.promise,
-        ...(isPipelined && { begun: Promise.resolve() }),
-        ...(schema === PARKED && { hurry: () => void hurried.push(n) }),
+        ...(isPipelined && { started: Promise.resolve() }),
+        ...(schema === PARKED && { completeNow: () => void hurried.push(n) }),
       }
     },
   }
@@ -108,13 +109,13 @@ function send(schema: ReturnType<typeof schemaOf>, n: number, bytes = EMPTY): Pr
   return client.ask(schema, 1, { n, bytes })
 }
 
-/** Everything sent before has been read by the node, and has begun if it may. */
+/** Waits until the node has read all requests sent so far, and has started those that may start. */
 async function untilBegun(...expected: number[]): Promise<void> {
   await expect.poll(() => begun).toEqual(expected)
 }
 
 describe('requests of one connection', () => {
-  it('that may overlap begin at once, and are answered in the order they were sent', async () => {
+  it('that may overlap start immediately, and are answered in the order they were sent', async () => {
     const answers = [send(PIPELINED, 1), send(PIPELINED, 2), send(PIPELINED, 3)]
     await untilBegun(1, 2, 3)
     for (const n of [3, 2, 1]) open.get(n)?.()
@@ -122,7 +123,7 @@ describe('requests of one connection', () => {
     expect(client.answered).toEqual([1, 2, 3])
   })
 
-  it('are not read beyond the number that may be in hand', async () => {
+  it('are not read beyond the in-flight limit', async () => {
     for (let n = 1; n <= 5; n++) void send(PIPELINED, n)
     await untilBegun(1, 2, 3)
     open.get(2)?.()
@@ -142,7 +143,7 @@ describe('requests of one connection', () => {
     await untilBegun(1, 2, 3, 4)
   })
 
-  it('that wait for something are hurried when one of another kind comes, and only then', async () => {
+  it('that are parked complete early only when a request of another kind arrives', async () => {
     void send(PARKED, 1)
     void send(PARKED, 2)
     await untilBegun(1)
@@ -153,7 +154,7 @@ describe('requests of one connection', () => {
     await expect.poll(() => hurried).toEqual([2])
   })
 
-  it('begin no more while the client leaves its responses unread', async () => {
+  it('do not start while the client leaves its responses unread', async () => {
     client.socket.pause()
     const large = Buffer.alloc(8 * 1024 ** 2)
     for (let n = 1; n <= 10; n++) void send(PLAIN, n)
@@ -168,7 +169,7 @@ describe('requests of one connection', () => {
     await expect.poll(() => begun.length).toBe(begunUnread + 1)
   })
 
-  it('wait after one that was too much for a quota, until the average is the quota again', async () => {
+  it('are throttled after a quota violation, until the average is back at the quota', async () => {
     const value = { user: undefined, clientId: 'raw', limits: { producer_byte_rate: 100 } }
     quotas.apply([{ key: quotaKey(undefined, 'raw'), before: undefined, after: { $case: 'quota', value } }])
     const answer = send(PLAIN, 1, Buffer.alloc(2000))
@@ -182,7 +183,7 @@ describe('requests of one connection', () => {
     await untilBegun(1, 2)
   })
 
-  it('are answered before the connection ends with the node, and no more begin', async () => {
+  it('are answered before a shutdown closes the connection, and no more start', async () => {
     const answer = send(PLAIN, 1)
     void send(PLAIN, 2)
     await untilBegun(1)
@@ -197,7 +198,7 @@ describe('requests of one connection', () => {
 describe('a large request', () => {
   const large = Buffer.alloc(900_000)
 
-  it('is read only when there is room for it', async () => {
+  it('is read only when memory is available', async () => {
     const other = new ReceiveShare(() => {})
     readBudget.tryGrow(other, 3_500_000, 3_500_000)
     void send(PLAIN, 1)
@@ -213,7 +214,7 @@ describe('a large request', () => {
     await expect.poll(() => readBudget.usedBytes).toBe(0)
   })
 
-  it('gives its room back when the client vanishes in the middle of it', async () => {
+  it('releases its memory when the client disconnects partway through', async () => {
     client.socket.write(requestFrame(PLAIN, 1, 1, { n: 1, bytes: large }).subarray(0, 100_000))
     await expect.poll(() => readBudget.usedBytes).toBeGreaterThan(large.length)
     client.socket.destroy()
@@ -225,7 +226,10 @@ describe('while memory is short', () => {
   const frame = requestFrame(PLAIN, 1, 1, { n: 1, bytes: Buffer.alloc(3_000_000) })
   const SENT_BYTES = 1000
 
-  /** The first client sends the beginning of a frame, and a second one a request that does not fit beside it. */
+  /**
+   * Makes two clients compete for read memory. The first sends the beginning of a frame, and the second sends a request that exceeds the
+   * remaining budget.
+   */
   async function compete(): Promise<void> {
     client.socket.write(frame.subarray(0, SENT_BYTES))
     await expect.poll(() => readBudget.usedBytes).toBeGreaterThan(0)
@@ -268,8 +272,8 @@ describe('while memory is short', () => {
   })
 })
 
-describe('the connection is ended', () => {
-  it('when the rest of a request stays away for half a minute', async () => {
+describe('the connection is closed', () => {
+  it('when the rest of a request does not arrive for 30 seconds', async () => {
     client.socket.write(requestFrame(PLAIN, 1, 1, { n: 1, bytes: EMPTY }).subarray(0, 12))
     await expect
       .poll(async () => {
@@ -281,7 +285,7 @@ describe('the connection is ended', () => {
     expect(begun).toEqual([])
   })
 
-  it('when a request comes byte by byte, later the longer it is', async () => {
+  it('when a request arrives byte by byte, with a timeout that grows with its size', async () => {
     const frame = requestFrame(PLAIN, 1, 1, { n: 1, bytes: Buffer.alloc(900_000) })
     client.socket.write(frame.subarray(0, 1000))
     await expect.poll(() => readBudget.usedBytes).toBeGreaterThan(900_000)
@@ -290,12 +294,12 @@ describe('the connection is ended', () => {
       await new Promise((resolve) => setTimeout(resolve, 5))
       await time.advance(5000)
     }
-    expect(reasons).toEqual([expect.stringMatching(/^a request of 9\d{5} bytes comes more slowly than/)])
+    expect(reasons).toEqual([expect.stringMatching(/^a request of 9\d{5} bytes arrives at less than/)])
     expect(time.elapsedMs).toBeGreaterThan(80_000)
     expect(time.elapsedMs).toBeLessThan(130_000)
   })
 
-  it('when the client takes nothing of its responses for a minute', async () => {
+  it('when the client reads none of its responses for a minute', async () => {
     client.socket.pause()
     void send(PLAIN, 1)
     await untilBegun(1)
@@ -305,7 +309,7 @@ describe('the connection is ended', () => {
         await time.advance(20_000)
         return reasons
       })
-      .toEqual(['the client took nothing of its responses for 60 s'])
+      .toEqual(['the client read none of its responses for 60 s'])
     expect(time.elapsedMs).toBeGreaterThanOrEqual(60_000)
   })
 

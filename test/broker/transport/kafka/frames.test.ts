@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { FrameReader, REQUEST_BYTES_MIN, SMALL_FRAME_BYTES } from '../../../../broker/transport/kafka/frames.ts'
-import { fc } from '../../../../scripts/properties.ts'
+import { fc } from '../../../support/properties.ts'
 
 const MIB = 1024 ** 2
 
@@ -17,7 +17,7 @@ function readAll(reader: FrameReader): Buffer[] {
 }
 
 describe('frames', () => {
-  it('come out as they went in, however they were cut on the way, from memory that is used again', () => {
+  it('are decoded intact from a reused buffer, however they were chunked', () => {
     const bodies = fc.array(fc.uint8Array({ minLength: 10, maxLength: 300 }), { minLength: 1, maxLength: 10 })
     fc.assert(
       fc.property(bodies, fc.array(fc.integer({ min: 1, max: 200 }), { minLength: 1 }), (sent, cuts) => {
@@ -51,10 +51,10 @@ describe('frames', () => {
     const size = Buffer.alloc(4)
     size.writeInt32BE(claimed)
     reader.push(size)
-    expect(() => reader.next()).toThrow(`claims ${claimed} bytes`)
+    expect(() => reader.next()).toThrow(`the request size is ${claimed} bytes`)
   })
 
-  it('ask for room when they are large, until there is some', () => {
+  it('that are large request memory until it is granted', () => {
     const asked: number[] = []
     let hasRoom = false
     const reader = new FrameReader(

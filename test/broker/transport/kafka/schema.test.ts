@@ -5,10 +5,10 @@ import * as data from '../../../../broker/transport/kafka/schemas/data.ts'
 import * as groups from '../../../../broker/transport/kafka/schemas/groups.ts'
 import * as metadata from '../../../../broker/transport/kafka/schemas/metadata.ts'
 import { WireReader, WireWriter } from '../../../../broker/transport/kafka/wire.ts'
-import { fc } from '../../../../scripts/properties.ts'
+import { fc } from '../../../support/properties.ts'
 import { anyMessage } from './any-message.ts'
 
-/** Newer than any version that is served. */
+/** An API version that is newer than any that the node supports. */
 const VERSION_MAX = 20
 
 const SCHEMAS = Object.entries<unknown>({ ...admin, ...data, ...groups, ...metadata }).filter(
@@ -21,7 +21,7 @@ function written<const F extends Fields>(fields: F, version: number, isFlexible:
   return Buffer.concat(writer.finish())
 }
 
-/** Records are written from several buffers and read as one. */
+/** Returns `message` as it is expected after decoding: a records field is written as several buffers, but read as one. */
 function asRead(fields: Field, message: unknown): unknown {
   if (message === null) return message
   if (typeof fields === 'string') return fields.startsWith('records') ? Buffer.concat(message as Buffer[]) : message
@@ -45,7 +45,7 @@ describe.each(SCHEMAS)('%s', (_, schema) => {
     }
   })
 
-  it('never reads beyond the end of what is cut off, nor makes more of it than it has bytes', () => {
+  it('never reads past the end of a truncated message, or decodes more than its bytes allow', () => {
     const version = VERSION_MAX
     fc.assert(
       fc.property(anyMessage(schema.request, version), fc.nat(), fc.uint8Array({ maxLength: 4 }), (message, cut, noise) => {
@@ -72,7 +72,7 @@ describe('a message', () => {
     items: ['? 1+', { value: 'int8' }],
   } as const
 
-  it('has the type that its schema says', () => {
+  it('has the type that its schema defines', () => {
     const read: Message<typeof FIELDS> = { id: 1, late: '', name: null, epoch: 1, hint: { node: 1 }, items: null }
     const least: Draft<typeof FIELDS> = { id: 1 }
     // @ts-expect-error An id is a number.
@@ -80,7 +80,7 @@ describe('a message', () => {
     expect([read, least, wrong]).toHaveLength(3)
   })
 
-  it('has the default of what its version lacks, or of what was left out', () => {
+  it('uses defaults for omitted fields and for fields that its version lacks', () => {
     expect(codecOf(FIELDS, 0, false).read(new WireReader(written(FIELDS, 0, false, { id: 5, name: 'x', late: 'y' })))).toEqual({
       id: 5,
       late: 'none',
@@ -100,14 +100,16 @@ describe('a message', () => {
     ).toBe('0102050000000900')
   })
 
-  it('skips tagged fields that it does not know', () => {
+  it('skips unknown tagged fields', () => {
     const bytes = Buffer.concat([written({ id: 'int32' }, 5, false, { id: 3 }), Buffer.from([2, 1, 2, 9, 9, 30, 1, 9])])
     expect(codecOf({ id: 'int32' } as const, 5, true).read(new WireReader(bytes))).toEqual({ id: 3 })
   })
 
   it('is refused when it claims more elements than it has bytes for', () => {
     const bytes = Buffer.from('7fffffff0000000000000000', 'hex')
-    expect(() => codecOf({ items: ['int64'] } as const, 0, false).read(new WireReader(bytes))).toThrow(/claims 2147483647 elements/)
+    expect(() => codecOf({ items: ['int64'] } as const, 0, false).read(new WireReader(bytes))).toThrow(
+      /an array of 2147483647 elements does not fit/,
+    )
   })
 
   it('is refused when it has more tagged fields than any client sends, or a longer name', () => {
@@ -115,6 +117,6 @@ describe('a message', () => {
     const tags = Buffer.concat([Buffer.from([0xc1, 0x9a, 0x0c]), Buffer.alloc(400_002)])
     expect(() => empty.read(new WireReader(tags))).toThrow(/more than 200000 elements/)
     const name = Buffer.concat([Buffer.from([0x81, 0x80, 0x02]), Buffer.alloc(32_768), Buffer.from([0])])
-    expect(() => codecOf({ name: 'string' } as const, 0, true).read(new WireReader(name))).toThrow(/a string claims 32768 bytes/)
+    expect(() => codecOf({ name: 'string' } as const, 0, true).read(new WireReader(name))).toThrow(/a string has a length of 32768 bytes/)
   })
 })

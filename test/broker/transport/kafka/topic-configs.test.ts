@@ -12,7 +12,7 @@ describe('settings for Kafka', () => {
     ['message.timestamp.type', 'append', 'LogAppendTime'],
     ['min.insync.replicas', '2', '2'],
     ['flush.ms', '5', '5'],
-  ])('%s: %s is %s there, and comes back from both forms', (key, own, kafkas) => {
+  ])('%s: %s is %s in Kafka, and is parsed from both forms', (key, own, kafkas) => {
     expect(toKafkaValue(key, own)).toBe(kafkas)
     expect([own, kafkas].map((value) => fromKafkaValue(key, value))).toEqual([own, own])
   })
@@ -20,7 +20,7 @@ describe('settings for Kafka', () => {
   it.each(KAFKA_SETTINGS.map((setting) => [setting[0], setting] as const))(
     '%s is accepted, takes effect and is described as given (%#)',
     (_, [key, value, effect, described = value]) => {
-      // As stored for a Kafka client, and for the library.
+      // Test both stored forms of the value: converted, as when a Kafka client sets it, and unchanged, as when the client library does.
       for (const own of [{ [key]: fromKafkaValue(key, value) }, { [key]: value }]) {
         checkTopicConfig(own)
         expect(parseTopicConfig(own)).toEqual({ ...DEFAULT_TOPIC_CONFIG, ...effect })

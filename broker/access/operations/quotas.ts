@@ -1,0 +1,114 @@
+/** The operations that list, set and delete quotas. `broker/access/quotas.ts` enforces them. */
+import type { AccessEntry } from '../../../controller/metadata/access.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import { CLUSTER_NAME } from '../access.ts'
+import { QUOTA_KEYS, quotaKey } from '../quotas.ts'
+import type { RequestContext } from '../request-context.ts'
+
+export type QuotasDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'controller' | 'view'>
+
+export const QUOTAS_PER_REQUEST_MAX = 1000
+
+const NAME_LENGTH_MAX = 1024
+
+/**
+ * Identifies a quota by user, client id or both. An undefined field means that the quota is not specific to a user, or to a client id. An
+ * empty string selects the default quota for users, or for client ids.
+ */
+export interface QuotaSubject {
+  readonly user: string | undefined
+  readonly clientId: string | undefined
+}
+
+export interface QuotaDescription extends QuotaSubject {
+  /** The limits in bytes per second, keyed by the names in `QUOTA_KEYS`. */
+  readonly limits: Readonly<Record<string, number>>
+}
+
+export interface QuotaChange extends QuotaSubject {
+  readonly set: Readonly<Record<string, number>>
+  /** Limits to remove. */
+  readonly reset: readonly string[]
+}
+
+export interface QuotaResult {
+  readonly error: TidemarkError | undefined
+}
+
+/** Lists the quotas that match `filter`, sorted by user and client id. An undefined field matches any quota. */
+export async function describeQuotas(context: RequestContext, broker: QuotasDeps, filter: QuotaSubject): Promise<QuotaDescription[]> {
+  broker.checkServing()
+  context.access.check('describe-configs', 'cluster', CLUSTER_NAME)
+  await broker.catchUp.sync()
+  return [...broker.view.image.access.values()]
+    .flatMap(({ $case, value }): QuotaDescription[] =>
+      $case === 'quota' ? [{ user: value.user, clientId: value.clientId, limits: value.limits }] : [],
+    )
+    .filter(({ user, clientId }) => (filter.user ?? user) === user && (filter.clientId ?? clientId) === clientId)
+    .sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
+}
+
+/**
+ * Sets and removes quota limits, and returns one result per change in request order. If two concurrent requests change different limits of
+ * one quota, one update may be lost.
+ */
+export async function alterQuotas(
+  context: RequestContext,
+  broker: QuotasDeps,
+  { changes, validateOnly }: { readonly changes: readonly QuotaChange[]; readonly validateOnly: boolean },
+): Promise<QuotaResult[]> {
+  broker.checkServing()
+  context.access.check('alter-configs', 'cluster', CLUSTER_NAME)
+  checkCount('quotas', changes.length, QUOTAS_PER_REQUEST_MAX)
+  await broker.catchUp.sync()
+  const named = new Set<string>()
+  const outcomes = changes.map((change) => {
+    try {
+      const key = quotaKey(change.user, change.clientId)
+      checkChange(change)
+      if (named.has(key)) throw new TidemarkError('INVALID_REQUEST', 'the same quota appears more than once in the request')
+      named.add(key)
+      return { error: undefined, record: recordOf(broker.view.image.access.get(key), change) }
+    } catch (error) {
+      return { error: TidemarkError.from(error), record: undefined }
+    }
+  })
+  const records = outcomes.flatMap(({ record }) => (record === undefined ? [] : [record]))
+  if (records.length > 0 && !validateOnly) await broker.controller.send('alterAccess', { records, removedUsers: [] }, context)
+  return outcomes.map(({ error }) => ({ error }))
+}
+
+/** The metadata record for a change, or undefined if there is nothing to write. */
+function recordOf(
+  existing: AccessEntry | undefined,
+  { user, clientId, set, reset }: QuotaChange,
+): { entry: AccessEntry; removed: boolean } | undefined {
+  const before = existing?.$case === 'quota' ? existing.value.limits : {}
+  const limits = Object.fromEntries(Object.entries({ ...before, ...set }).filter(([key]) => !reset.includes(key)))
+  const removed = Object.keys(limits).length === 0
+  return removed && existing === undefined ? undefined : { entry: { $case: 'quota', value: { user, clientId, limits } }, removed }
+}
+
+/** Validates the names, keys and values of a quota change. Throws `INVALID_REQUEST` if any is invalid. */
+function checkChange({ user, clientId, set, reset }: QuotaChange): void {
+  const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_REQUEST', problem)
+  if (user === undefined && clientId === undefined) throw invalid('a quota must specify a user, a client id, or both')
+  for (const name of [user, clientId]) {
+    if (name !== undefined && (name.length > NAME_LENGTH_MAX || /\p{Cc}/u.test(name) || !name.isWellFormed()))
+      throw invalid(`a user name or client id must be valid Unicode of at most ${NAME_LENGTH_MAX} characters, without control characters`)
+  }
+  for (const key of [...Object.keys(set), ...reset]) {
+    if (!(QUOTA_KEYS as readonly string[]).includes(key))
+      throw invalid(`unknown quota key ${JSON.stringify(key.slice(0, 80))}; supported keys are ${QUOTA_KEYS.join(' and ')}`)
+  }
+  for (const [key, value] of Object.entries(set)) {
+    if (!Number.isSafeInteger(value) || value < 1) throw invalid(`${key} must be a positive integer in bytes per second, got ${value}`)
+    if (reset.includes(key)) throw invalid(`${key} cannot be set and removed in the same change`)
+  }
+}
+
+function sortKey({ user, clientId }: QuotaSubject): string {
+  return JSON.stringify([user ?? '', user !== undefined, clientId ?? '', clientId !== undefined])
+}

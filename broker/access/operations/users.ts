@@ -1,0 +1,226 @@
+/** The operations on users, passwords and tokens. The cluster stores only digests, which are not sufficient to authenticate. */
+import type { AccessEntry, AccessRecord, AccessToken, ScramCredential } from '../../../controller/metadata/access.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { ITERATIONS_MAX, ITERATIONS_MIN, isScramMechanism, type ScramMechanism } from '../../../protocol/scram.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import { CLUSTER_NAME } from '../access.ts'
+import { digestOfToken, TOKEN_PREFIX } from '../logins.ts'
+import type { RequestContext } from '../request-context.ts'
+import { secretsOf } from '../scram-exchange.ts'
+
+export type UsersDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'controller' | 'runtime' | 'time' | 'view'>
+
+export const USERS_PER_REQUEST_MAX = 1000
+
+const NAME_LENGTH_MAX = 256
+const SALT_BYTES_MAX = 256
+const TOKEN_BYTES = 32
+
+/** A password that the client has salted, so that the node does not receive the plaintext. */
+export interface PasswordChange {
+  readonly user: string
+  /** The SCRAM mechanism as the client sent it. `alterPasswords` rejects an unknown one with `UNSUPPORTED`. */
+  readonly mechanism: string
+  readonly iterations: number
+  readonly salt: Buffer
+  readonly saltedPassword: Buffer
+}
+
+export interface PasswordRemoval {
+  readonly user: string
+  readonly mechanism: string
+}
+
+export interface UserResult {
+  readonly user: string
+  readonly error: TidemarkError | undefined
+}
+
+export interface UserDescription {
+  readonly user: string
+  readonly error: TidemarkError | undefined
+  readonly passwords: readonly { readonly mechanism: ScramMechanism; readonly iterations: number }[]
+  readonly tokens: readonly Pick<AccessToken, 'name' | 'createdMs' | 'expiresMs'>[]
+  /** The number of ACLs for the user. */
+  readonly ruleCount: number
+}
+
+/** Sets and removes passwords. Returns one result per user, in order of first appearance. A user with an error is left unchanged. */
+export async function alterPasswords(
+  context: RequestContext,
+  broker: UsersDeps,
+  { set, removed }: { readonly set: readonly PasswordChange[]; readonly removed: readonly PasswordRemoval[] },
+): Promise<UserResult[]> {
+  broker.checkServing()
+  context.access.check('alter', 'cluster', CLUSTER_NAME)
+  checkCount('passwords', set.length + removed.length, USERS_PER_REQUEST_MAX)
+  await broker.catchUp.sync()
+  const changes = [
+    ...removed.map((one) => ({ ...one, isRemoved: true as const })),
+    ...set.map((one) => ({ ...one, isRemoved: false as const })),
+  ]
+  const users = new Map<string, { error: TidemarkError | undefined; records: AccessRecord[]; mechanisms: Set<string> }>()
+  for (const change of changes) {
+    const { user, mechanism } = change
+    const entry = users.get(user) ?? { error: undefined, records: [], mechanisms: new Set<string>() }
+    users.set(user, entry)
+    try {
+      if (entry.mechanisms.has(mechanism))
+        throw new TidemarkError('INVALID_REQUEST', `the ${mechanism} password of ${user} appears more than once in the request`)
+      entry.mechanisms.add(mechanism)
+      entry.records.push(change.isRemoved ? removalOf(broker, change) : passwordRecord(change))
+    } catch (error) {
+      entry.error ??= TidemarkError.from(error)
+    }
+  }
+  const records = [...users.values()].flatMap((entry) => (entry.error === undefined ? entry.records : []))
+  if (records.length > 0) await broker.controller.send('alterAccess', { records, removedUsers: [] }, context)
+  return [...users].map(([user, { error }]) => ({ user, error }))
+}
+
+/** Deletes users with their passwords, tokens, ACLs and quotas. Returns one result per user, in order. */
+export async function removeUsers(context: RequestContext, broker: UsersDeps, users: readonly string[]): Promise<UserResult[]> {
+  broker.checkServing()
+  context.access.check('alter', 'cluster', CLUSTER_NAME)
+  checkCount('users', users.length, USERS_PER_REQUEST_MAX)
+  await broker.catchUp.sync()
+  const known = describeAll(broker)
+  const results = users.map((user) => ({ user, error: known.has(user) ? undefined : unknownUser(user) }))
+  const removedUsers = results.filter(({ error }) => error === undefined).map(({ user }) => user)
+  if (removedUsers.length > 0) await broker.controller.send('alterAccess', { records: [], removedUsers }, context)
+  return results
+}
+
+/**
+ * Describes the given users in request order. If `users` is undefined, describes all users, sorted by name. A user exists while it has a
+ * password, a token or an ACL.
+ */
+export async function describeUsers(
+  context: RequestContext,
+  broker: UsersDeps,
+  users: readonly string[] | undefined,
+): Promise<UserDescription[]> {
+  broker.checkServing()
+  context.access.check('describe', 'cluster', CLUSTER_NAME)
+  await broker.catchUp.sync()
+  const known = describeAll(broker)
+  if (users === undefined) return [...known.values()].sort((a, b) => (a.user < b.user ? -1 : 1))
+  return users.map((user) => known.get(user) ?? { user, error: unknownUser(user), passwords: [], tokens: [], ruleCount: 0 })
+}
+
+/** Creates a token and returns it. Only its digest is stored. An `expiresMs` of 0 means no expiry. */
+export async function createToken(
+  context: RequestContext,
+  broker: UsersDeps,
+  { user, name, expiresMs }: { readonly user: string; readonly name: string; readonly expiresMs: number },
+): Promise<string> {
+  broker.checkServing()
+  context.access.check('alter', 'cluster', CLUSTER_NAME)
+  checkName('user', user)
+  checkName('token', name)
+  const nowMs = broker.time.atMost()
+  if (expiresMs > 0 && expiresMs <= nowMs)
+    throw unacceptable(`the expiry time ${new Date(expiresMs).toISOString()} of the token is in the past`)
+  await broker.catchUp.sync()
+  const entries = [...broker.view.image.access.values()]
+  const isTaken = entries.some(({ $case, value }) => $case === 'token' && value.user === user && value.name === name)
+  if (isTaken) throw unacceptable(`${user} already has a token named ${JSON.stringify(name)}: delete it first, or choose another name`)
+  const token = `${TOKEN_PREFIX}${Buffer.from(broker.runtime.random.bytes(TOKEN_BYTES)).toString('base64url')}`
+  const value = { user, name, digest: digestOfToken(token), createdMs: nowMs, expiresMs }
+  await broker.controller.send(
+    'alterAccess',
+    { records: [{ entry: { $case: 'token', value }, removed: false }], removedUsers: [] },
+    context,
+  )
+  return token
+}
+
+/** Revokes a user's API token. Rejects with `UNKNOWN_USER` if the user has no token with that name. */
+export async function removeToken(
+  context: RequestContext,
+  broker: UsersDeps,
+  { user, name }: { readonly user: string; readonly name: string },
+): Promise<void> {
+  broker.checkServing()
+  context.access.check('alter', 'cluster', CLUSTER_NAME)
+  await broker.catchUp.sync()
+  const entry = [...broker.view.image.access.values()].find(
+    ({ $case, value }) => $case === 'token' && value.user === user && value.name === name,
+  )
+  if (entry === undefined) throw new TidemarkError('UNKNOWN_USER', `${user} has no token ${JSON.stringify(name)}`)
+  await broker.controller.send('alterAccess', { records: [{ entry, removed: true }], removedUsers: [] }, context)
+}
+
+function describeAll(broker: UsersDeps): Map<string, UserDescription> {
+  const users = new Map<
+    string,
+    { user: string; error: undefined; passwords: UserDescription['passwords'][number][]; tokens: AccessToken[]; ruleCount: number }
+  >()
+  const entryOf = (user: string) => {
+    const found = users.get(user) ?? { user, error: undefined, passwords: [], tokens: [], ruleCount: 0 }
+    users.set(user, found)
+    return found
+  }
+  for (const entry of broker.view.image.access.values()) addTo(entryOf, entry)
+  return users
+}
+
+function addTo(
+  entryOf: (user: string) => { passwords: { mechanism: ScramMechanism; iterations: number }[]; tokens: AccessToken[]; ruleCount: number },
+  { $case, value }: AccessEntry,
+): void {
+  if ($case === 'scram') entryOf(value.user).passwords.push({ mechanism: value.mechanism as ScramMechanism, iterations: value.iterations })
+  else if ($case === 'token') entryOf(value.user).tokens.push(value)
+  else if ($case === 'acl' && value.principal !== 'User:*') entryOf(value.principal.replace(/^User:/, '')).ruleCount++
+}
+
+function removalOf(broker: UsersDeps, { user, mechanism }: PasswordRemoval): AccessRecord {
+  if (!isScramMechanism(mechanism)) throw unknownMechanism(mechanism)
+  const entry = [...broker.view.image.access.values()].find(
+    ({ $case, value }) => $case === 'scram' && value.user === user && value.mechanism === mechanism,
+  )
+  if (entry === undefined) throw new TidemarkError('UNKNOWN_USER', `${user} has no password for ${mechanism}`)
+  return { entry, removed: true }
+}
+
+function passwordRecord({ user, mechanism, iterations, salt, saltedPassword }: PasswordChange): AccessRecord {
+  checkName('user', user)
+  if (!isScramMechanism(mechanism)) throw unknownMechanism(mechanism)
+  if (iterations < ITERATIONS_MIN || iterations > ITERATIONS_MAX)
+    throw unacceptable(`the iteration count must be between ${ITERATIONS_MIN} and ${ITERATIONS_MAX}, got ${iterations}`)
+  const expectedBytes = mechanism === 'SCRAM-SHA-256' ? 32 : 64
+  if (saltedPassword.length !== expectedBytes)
+    throw unacceptable(`a salted password for ${mechanism} must have ${expectedBytes} bytes, got ${saltedPassword.length}`)
+  if (salt.length === 0 || salt.length > SALT_BYTES_MAX)
+    throw unacceptable(`the salt must have 1 to ${SALT_BYTES_MAX} bytes, got ${salt.length}`)
+  const value: ScramCredential = { user, mechanism, ...secretsOf(mechanism, saltedPassword, salt, iterations) }
+  return { entry: { $case: 'scram', value }, removed: false }
+}
+
+/** Validates a user name or token name. Throws `UNACCEPTABLE_CREDENTIAL` if it is invalid. */
+function checkName(kind: string, name: string): void {
+  const problem =
+    name === ''
+      ? 'is empty'
+      : name.length > NAME_LENGTH_MAX
+        ? `has ${name.length} characters, at most ${NAME_LENGTH_MAX} are allowed`
+        : name === '*'
+          ? 'must not be the wildcard *'
+          : /\p{Cc}/u.test(name) || !name.isWellFormed()
+            ? 'contains control characters or invalid Unicode'
+            : undefined
+  if (problem !== undefined) throw unacceptable(`the name of the ${kind} ${problem}`)
+}
+
+function unknownUser(user: string): TidemarkError {
+  return new TidemarkError('UNKNOWN_USER', `user ${JSON.stringify(user.slice(0, NAME_LENGTH_MAX))} does not exist`)
+}
+
+function unknownMechanism(name: string): TidemarkError {
+  return new TidemarkError('UNSUPPORTED', `unsupported mechanism ${JSON.stringify(name.slice(0, 80))}: use SCRAM-SHA-256 or SCRAM-SHA-512`)
+}
+
+function unacceptable(problem: string): TidemarkError {
+  return new TidemarkError('UNACCEPTABLE_CREDENTIAL', problem)
+}

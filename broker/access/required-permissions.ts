@@ -1,0 +1,174 @@
+/**
+ * The permissions that each gRPC method, Kafka API and HTTP route requires. Tests verify these tables against a running node, and the table
+ * in docs/security.md is generated from them. When ACLs are enforced, a gRPC method that is not listed here is denied.
+ *
+ * The checks themselves are in the operations, which all transports share. A single check before dispatch would not be enough: results are
+ * authorized per topic or partition, lists are filtered, and parked requests are authorized again after a revocation.
+ */
+import type { AclOperation, ResourceType } from './access.ts'
+
+export interface RequiredPermission {
+  readonly operation: AclOperation
+  readonly type: ResourceType
+  /** Marks alternatives: among permissions that have the same `or` value, any one is sufficient. */
+  readonly or?: string
+}
+
+const topic = (operation: AclOperation): RequiredPermission => ({ operation, type: 'topic' })
+const group = (operation: AclOperation): RequiredPermission => ({ operation, type: 'group' })
+const cluster = (operation: AclOperation): RequiredPermission => ({ operation, type: 'cluster' })
+const either = (...permissions: readonly RequiredPermission[]): readonly RequiredPermission[] =>
+  permissions.map((permission) => ({ ...permission, or: 'either' }))
+
+/** No permission is required. Used for requests that reveal nothing about other users' resources. */
+const NONE: readonly RequiredPermission[] = []
+
+const CREATE = either(topic('create'), cluster('create'))
+const INIT_PRODUCER = either(topic('write'), cluster('idempotent-write'))
+/** The permission for describing a topic's settings. Node settings require the same operation on the cluster resource. */
+const DESCRIBE_CONFIGS = [topic('describe-configs')]
+const ALTER_CONFIGS = [topic('alter-configs')]
+const COMMIT = [group('read'), topic('read')]
+
+/**
+ * The permissions for each gRPC method, keyed by its path without `/tidemark.v1.`. `Access/Authenticate` is not listed, because it needs no
+ * credentials.
+ */
+export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermission[]>> = {
+  'Cluster/DescribeCluster': NONE,
+  'Cluster/DescribeTopics': [topic('describe')],
+  'Cluster/CreateTopics': CREATE,
+  'Cluster/DeleteTopics': [topic('delete')],
+  'Cluster/GrowTopics': [topic('alter')],
+  'Cluster/DescribeConfigs': DESCRIBE_CONFIGS,
+  'Cluster/AlterConfigs': ALTER_CONFIGS,
+  'Cluster/InitProducer': INIT_PRODUCER,
+  'Cluster/ElectLeaders': [cluster('alter')],
+  'Cluster/Reassign': [cluster('alter')],
+  'Cluster/ListReassignments': [cluster('describe')],
+  'Cluster/AlterNodes': [cluster('alter')],
+  'Cluster/DescribeQuorum': [cluster('describe')],
+  'Cluster/AlterQuorum': [cluster('alter')],
+  'Log/Produce': [topic('write')],
+  'Log/ProduceStream': [topic('write')],
+  'Log/Fetch': [topic('read')],
+  'Log/FetchStream': [topic('read')],
+  'Log/ListOffsets': [topic('describe')],
+  'Log/DeleteRecords': [topic('delete')],
+  'Log/DescribeLogs': [topic('describe')],
+  'Groups/FindCoordinators': [group('describe')],
+  'Groups/Heartbeat': [group('read'), topic('describe')],
+  'Groups/CommitOffsets': COMMIT,
+  'Groups/FetchOffsets': [group('describe'), topic('describe')],
+  'Groups/ListGroups': [group('describe')],
+  'Groups/DescribeGroups': [group('describe')],
+  'Groups/ResetOffsets': COMMIT,
+  'Groups/DeleteGroups': [group('delete')],
+  'Groups/DeleteOffsets': [group('delete'), topic('read')],
+  'Quotas/DescribeQuotas': [cluster('describe-configs')],
+  'Quotas/AlterQuotas': [cluster('alter-configs')],
+  'Access/DescribeUsers': [cluster('describe')],
+  'Access/AlterPasswords': [cluster('alter')],
+  'Access/RemoveUsers': [cluster('alter')],
+  'Access/CreateToken': [cluster('alter')],
+  'Access/RemoveToken': [cluster('alter')],
+  'Access/ListRules': [cluster('describe')],
+  'Access/AddRules': [cluster('alter')],
+  'Access/RemoveRules': [cluster('alter')],
+  'Access/CheckAccess': [cluster('describe')],
+  'Queues/Work': [group('read'), topic('read')],
+  'Queues/WorkStream': [group('read'), topic('read')],
+  'Queues/DescribeQueues': [group('describe'), topic('describe')],
+  'Queues/DeleteQueue': [group('delete'), topic('read')],
+  'Queues/ResetQueue': [group('delete'), topic('read')],
+  'Queues/PeekJobs': [group('describe'), topic('read')],
+  'Queues/PurgeQueues': [group('delete'), topic('read')],
+  // In the `DeadLetters` methods, the topic permission `read` refers to the dead-letter topic, and `write` to the queue's own topic.
+  'DeadLetters/ListDeadLetters': [group('describe'), topic('read')],
+  'DeadLetters/RedriveDeadLetters': [group('read'), topic('read'), topic('write')],
+  'DeadLetters/DropDeadLetters': [group('read'), topic('read')],
+  'Push/CreateSubscription': [group('read'), topic('read')],
+  'Push/UpdateSubscription': [group('read'), topic('read')],
+  'Push/ListSubscriptions': [group('describe'), topic('describe')],
+  'Push/PauseSubscription': [group('read'), topic('read')],
+  'Push/ResumeSubscription': [group('read'), topic('read')],
+  'Push/TestSubscription': [group('read'), topic('read')],
+  'Push/DeleteSubscription': [group('read'), topic('read')],
+  'Schedules/DelayRecords': [topic('write')],
+  'Schedules/CreateSchedule': [topic('write')],
+  'Schedules/ListSchedules': [topic('describe')],
+  'Schedules/ChangeSchedule': [topic('write')],
+  'Schedules/PreviewSchedule': [topic('write')],
+  'Schedules/CountDelayedRecords': [topic('describe')],
+  'Schedules/ListDelayedRecords': [topic('read')],
+  'Schedules/CancelDelayedRecords': [topic('delete')],
+}
+
+/** The permissions for each Kafka API, keyed by its name. */
+export const KAFKA_PERMISSIONS: Readonly<Record<string, readonly RequiredPermission[]>> = {
+  Produce: [topic('write')],
+  Fetch: [topic('read')],
+  ListOffsets: [topic('describe')],
+  Metadata: [topic('describe')],
+  OffsetCommit: COMMIT,
+  OffsetFetch: [group('describe'), topic('describe')],
+  FindCoordinator: [group('describe')],
+  JoinGroup: [group('read')],
+  Heartbeat: [group('read')],
+  LeaveGroup: [group('read')],
+  SyncGroup: [group('read')],
+  DescribeGroups: [group('describe')],
+  ListGroups: [group('describe')],
+  SaslHandshake: NONE,
+  SaslAuthenticate: NONE,
+  ApiVersions: NONE,
+  CreateTopics: CREATE,
+  DeleteTopics: [topic('delete')],
+  DeleteRecords: [topic('delete')],
+  InitProducerId: INIT_PRODUCER,
+  OffsetForLeaderEpoch: [topic('describe')],
+  DescribeAcls: [cluster('describe')],
+  CreateAcls: [cluster('alter')],
+  DeleteAcls: [cluster('alter')],
+  DescribeUserScramCredentials: [cluster('describe')],
+  AlterUserScramCredentials: [cluster('alter')],
+  DescribeConfigs: DESCRIBE_CONFIGS,
+  AlterConfigs: ALTER_CONFIGS,
+  DescribeLogDirs: [cluster('describe')],
+  CreatePartitions: [topic('alter')],
+  DeleteGroups: [group('delete')],
+  ElectLeaders: [cluster('alter')],
+  IncrementalAlterConfigs: ALTER_CONFIGS,
+  AlterPartitionReassignments: [cluster('alter')],
+  ListPartitionReassignments: [cluster('describe')],
+  OffsetDelete: [group('delete'), topic('read')],
+  DescribeClientQuotas: [cluster('describe-configs')],
+  AlterClientQuotas: [cluster('alter-configs')],
+  DescribeQuorum: [cluster('describe')],
+  DescribeCluster: NONE,
+  ConsumerGroupHeartbeat: [group('read'), topic('describe')],
+  ConsumerGroupDescribe: [group('describe')],
+  ShareGroupHeartbeat: [group('read'), topic('describe')],
+  ShareGroupDescribe: [group('describe')],
+  ShareFetch: [group('read'), topic('read')],
+  ShareAcknowledge: [group('read'), topic('read')],
+  DescribeShareGroupOffsets: [group('describe'), topic('describe')],
+  AlterShareGroupOffsets: [group('read'), topic('read')],
+  DeleteShareGroupOffsets: [group('delete'), topic('read')],
+}
+
+const WORK = [group('read'), topic('read')]
+
+/**
+ * The permissions for each HTTP route, keyed by method and path. A gRPC method that is called over HTTP requires the permissions in
+ * `GRPC_PERMISSIONS`.
+ */
+export const HTTP_PERMISSIONS: Readonly<Record<string, readonly RequiredPermission[]>> = {
+  'GET /topics/{topic}/records': [topic('read')],
+  'POST /topics/{topic}/records': [topic('write')],
+  'POST /queues/{topic}/receive': WORK,
+  'POST /queues/{topic}/ack': WORK,
+  'POST /queues/{topic}/retry': WORK,
+  'POST /queues/{topic}/reject': WORK,
+  'POST /queues/{topic}/extend': WORK,
+}

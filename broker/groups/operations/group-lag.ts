@@ -1,0 +1,115 @@
+/** Computes the lag of groups on demand, by requesting log offsets from the partition leaders. */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import type { LogPositionsDeps } from '../../records/log-positions.ts'
+import { lookUpPositions, type PositionQuery } from '../../records/log-positions.ts'
+import type { GroupCoordinator } from '../coordinator.ts'
+import { groupConfigOf } from '../group-config.ts'
+import type { GroupState, StoredOffset } from '../group-state.ts'
+import { type GroupLag, lagOf, type PartitionLag } from '../lag.ts'
+import type { LiveGroup } from '../live-group.ts'
+import { type PartitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
+import { holdersOf } from '../readers.ts'
+import type { TopicView } from '../topic-view.ts'
+
+export type GroupLagDeps = Pick<NodeServices, 'time' | 'view'> & LogPositionsDeps & { readonly groups: GroupCoordinator }
+
+/** Returns lag by group id. Results are cached for one second, or until one of the groups changes. */
+export function recentLags(broker: GroupLagDeps, groups: readonly LiveGroup[]): Promise<ReadonlyMap<string, GroupLag>> {
+  const name = groups.map(({ state, writtenOffset }) => `${writtenOffset} ${state.group}`).join('\n')
+  return broker.groups.lags.get(name, () =>
+    groupLags(
+      broker,
+      groups.map(({ state }) => state),
+    ),
+  )
+}
+
+export interface GroupMetric {
+  readonly group: string
+  readonly topic: string
+  readonly partition: number
+  readonly lagRecords: number
+  readonly lagMs: number
+  readonly noProgressMs: number
+  readonly isPaused: boolean
+}
+
+export interface GroupMetrics {
+  /** The lag of each group in each partition. Partitions whose leader did not respond are omitted. */
+  readonly metrics: readonly GroupMetric[]
+  readonly groupCount: number
+  readonly memberCount: number
+  /** The number of partitions omitted because of `limits.group_metrics`. */
+  readonly unnamedCount: number
+}
+
+/** Per-partition lag of the groups that this node coordinates, for `/metrics`. The values match those of DescribeGroups. */
+export async function groupMetrics(_context: RequestContext, broker: GroupLagDeps): Promise<GroupMetrics> {
+  const states = broker.groups.shards().flatMap((shard) => [...shard.entities.values()].map(({ state }) => state))
+  const { named, unnamedCount } = selectWithinLimit(states, broker.groups.topics, broker.config.limits.groupMetricsMax)
+  const lags = await broker.groups.lags.get(' ', () => groupLags(broker, named))
+  const { topics } = broker.groups
+  const metrics = named.flatMap(({ group }) => {
+    const { paused: isPaused } = groupConfigOf(broker.view.image, group)
+    return [...(lags.get(group) ?? [])].flatMap(([key, lag]) => {
+      const topic = topics.byId(topicIdOf(key))?.name
+      return topic === undefined || TidemarkError.is(lag) ? [] : [{ group, topic, partition: partitionOf(key), isPaused, ...lag }]
+    })
+  })
+  const memberCount = states.reduce((sum, { members, classic }) => sum + members.size + (classic?.members.length ?? 0), 0)
+  return { metrics, groupCount: states.length, memberCount, unnamedCount }
+}
+
+/** Selects groups in id order, up to `max` partitions in total. A group is included with all its partitions or not at all. */
+function selectWithinLimit(
+  states: readonly GroupState[],
+  topics: TopicView,
+  max: number,
+): { readonly named: readonly GroupState[]; readonly unnamedCount: number } {
+  let namedCount = 0
+  let unnamedCount = 0
+  const named = [...states]
+    .sort((a, b) => (a.group < b.group ? -1 : 1))
+    .filter((state) => {
+      const count = partitionsOf(state, topics).length
+      const fits = namedCount + count <= max
+      if (fits) namedCount += count
+      else unnamedCount += count
+      return fits
+    })
+  return { named, unnamedCount }
+}
+
+/** Returns lag by group id. Sends one request per leader for all groups. */
+async function groupLags(broker: GroupLagDeps, states: readonly GroupState[]): Promise<ReadonlyMap<string, GroupLag>> {
+  const lags = new Map<string, Map<PartitionKey, PartitionLag | TidemarkError>>()
+  const requested: { readonly state: GroupState; readonly key: PartitionKey; readonly stored: StoredOffset | undefined }[] = []
+  const queries: PositionQuery[] = []
+  for (const state of states) {
+    const lag = new Map<PartitionKey, PartitionLag | TidemarkError>()
+    lags.set(state.group, lag)
+    for (const key of partitionsOf(state, broker.groups.topics)) {
+      const topic = broker.groups.topics.byId(topicIdOf(key))?.name
+      const stored = state.offsets.get(key)
+      if (topic === undefined) lag.set(key, new TidemarkError('UNKNOWN_TOPIC_ID', 'the topic was deleted'))
+      else {
+        requested.push({ state, key, stored })
+        queries.push({ topic, partition: partitionOf(key), target: { kind: 'offset', offset: stored?.offset ?? 0 } })
+      }
+    }
+  }
+  const positions = await lookUpPositions(broker, queries)
+  const nowMs = broker.time.atMost()
+  requested.forEach(({ state, key, stored }, index) => {
+    const position = positions[index]
+    if (position !== undefined) lags.get(state.group)?.set(key, TidemarkError.is(position) ? position : lagOf(stored, position, nowMs))
+  })
+  return lags
+}
+
+/** The partitions that have a committed offset or an owner. */
+export function partitionsOf(state: GroupState, topics: TopicView): PartitionKey[] {
+  return [...new Set([...state.offsets.keys(), ...holdersOf(state, topics).keys()])]
+}

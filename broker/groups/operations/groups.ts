@@ -1,0 +1,512 @@
+/** Group operations other than heartbeats: finding coordinators, committing and fetching offsets, listing, and deletion. */
+import type { MetadataImage } from '../../../controller/metadata/image.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/internal-topics.ts'
+import { validateGroupId } from '../../../protocol/names.ts'
+import type { Access, AclOperation } from '../../access/access.ts'
+import { audited } from '../../access/audit/audited.ts'
+import { onlyAllowed } from '../../access/only-allowed.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { indirectRefusal, type TopicFilter, visibleTo } from '../../access/topic-visibility.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import type { LogPosition } from '../../records/log-position.ts'
+import type { LogPositionsDeps } from '../../records/log-positions.ts'
+import { lookUpPositions } from '../../records/log-positions.ts'
+import { addressedFor } from '../../topics/operations/topics.ts'
+import { GROUP_DELETION, OFFSET_DELETION } from '../audit-changes.ts'
+import { groupConfigOf } from '../group-config.ts'
+import { type GroupState, type Member, pendingOf, type StoredOffset } from '../group-state.ts'
+import type { GroupType, LiveGroup } from '../live-group.ts'
+import { unknownMember } from '../member-changes.ts'
+import {
+  type Commit,
+  type CommitResult,
+  commitOffsets as decideCommit,
+  deleteGroup,
+  deleteOffset,
+  fetchOffset,
+  knownTopic,
+  type NamedPartition,
+  type PartitionCommit,
+} from '../offsets.ts'
+import { type PartitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
+import { readersOf } from '../readers.ts'
+import type { TopicView } from '../topic-view.ts'
+import { checkGroupLimit } from './group-limit.ts'
+import type { HeartbeatDeps } from './heartbeat.ts'
+
+export type GroupsDeps = HeartbeatDeps & LogPositionsDeps
+
+/** The group operations of another node. */
+export interface RemoteGroups {
+  fetchOffsets(request: FetchOffsetsRequest): Promise<CommittedOffsets>
+}
+
+export const GROUPS_PER_REQUEST_MAX = 1000
+export const PARTITIONS_PER_REQUEST_MAX = 10_000
+
+export interface GroupCoordinator {
+  readonly group: string
+  readonly error: TidemarkError | undefined
+  /** The coordinator node, or undefined on error. `partition` is the group's partition of `__consumer_offsets`. */
+  readonly node: { readonly partition: number; readonly nodeId: number; readonly host: string; readonly port: number } | undefined
+}
+
+/** An offset commit in which `earliest` and `latest` have not been resolved to log offsets yet. */
+export interface UnresolvedCommit extends Omit<PartitionCommit, 'offset'> {
+  readonly offset: number | 'earliest' | 'latest'
+}
+
+export interface CommitOffsetsRequest {
+  readonly group: string
+  /** The id of the committing member. Undefined for a commit by a non-member. */
+  readonly memberId: string | undefined
+  readonly instanceId: string | undefined
+  /** A Kafka consumer's generation or member epoch. Negative if it has not joined. */
+  readonly generation?: number | undefined
+  readonly partitions: readonly UnresolvedCommit[]
+  readonly mayGoBack: boolean
+}
+
+/**
+ * A partition whose committed offset is requested. `assignedEpoch` is the epoch in which the partition was assigned to the requesting
+ * member.
+ */
+export type OffsetQuery = NamedPartition & { readonly assignedEpoch: number }
+
+export interface FetchOffsetsRequest {
+  readonly group: string
+  /** The id of the requesting member, if a member is looking up the offsets to start from. Undefined for other callers. */
+  readonly memberId: string | undefined
+  /** The member epoch of a Kafka consumer. */
+  readonly memberEpoch?: number | undefined
+  /** The partitions to look up. An empty list selects every partition with a committed offset. */
+  readonly partitions: readonly OffsetQuery[]
+}
+
+export type CommittedOffset = Pick<StoredOffset, 'offset' | 'leaderEpoch' | 'metadata' | 'commitTimeMs'>
+
+export interface FetchOffsetsResult {
+  readonly topic: string
+  /** The topic id. Undefined if the partition has an error and the request had no topic id. */
+  readonly topicId: string | undefined
+  readonly partition: number
+  readonly error: TidemarkError | undefined
+  /** The committed offset, or undefined if the partition has none. */
+  readonly committed: CommittedOffset | undefined
+}
+
+export interface CommittedOffsets {
+  readonly partitions: readonly FetchOffsetsResult[]
+  /** The group's current version. A later request can pass it as `asOfVersion` to fail if the group has changed in between. */
+  readonly version: number | undefined
+}
+
+/**
+ * `stable`: every member owns its target assignment. `reconciling`: a rebalance is in progress. `joining` and `syncing` are the rebalance
+ * phases of the classic protocol.
+ */
+export type GroupStateName = 'empty' | 'stable' | 'reconciling' | 'joining' | 'syncing'
+
+export interface GroupSummary {
+  readonly group: string
+  readonly state: GroupStateName
+  readonly type: GroupType
+  /** The protocol type of a classic group. Undefined if the group has no classic members. */
+  readonly protocolType: string | undefined
+  readonly memberCount: number
+  readonly offsetCount: number
+  readonly idleMemberCount: number
+  /** The names of the topics that the group subscribes to or has offsets for. */
+  readonly topics: readonly string[]
+  readonly isPaused: boolean
+}
+
+export interface GroupList {
+  readonly groups: readonly GroupSummary[]
+  /** Partitions of `__consumer_offsets` that this node is still loading. Their groups are missing from `groups`. */
+  readonly loadingPartitions: readonly number[]
+}
+
+export interface GroupResult {
+  readonly group: string
+  readonly error: TidemarkError | undefined
+}
+
+export interface TopicSelection {
+  readonly topic: string
+  /** The partition numbers. An empty list selects all partitions of the topic. */
+  readonly partitions: readonly number[]
+}
+
+export interface DeleteOffsetsRequest {
+  readonly group: string
+  readonly topics: readonly TopicSelection[]
+  /** If set, the request fails when the group has changed since this version. */
+  readonly asOfVersion?: number | undefined
+}
+
+export interface DeletedOffset {
+  readonly topic: string
+  /** The partition number. Undefined if the result applies to the whole topic. */
+  readonly partition: number | undefined
+  readonly error: TidemarkError | undefined
+  /** The committed offset before the deletion, if any. */
+  readonly offset: number | undefined
+}
+
+/** Finds the coordinator node of each group. Returns one result per group, in request order. */
+export async function findCoordinators(
+  context: RequestContext,
+  broker: GroupsDeps,
+  groups: readonly string[],
+): Promise<GroupCoordinator[]> {
+  broker.checkServing()
+  checkCount('groups', groups.length, GROUPS_PER_REQUEST_MAX)
+  await broker.groups.topic.ensure()
+  const describe = addressedFor(broker, context)
+  return groups.map((group) => {
+    try {
+      context.access.check('describe', 'group', group)
+      validateGroupId(group)
+      const keyPartition = broker.groups.topic.partitionOf(group)
+      const node = keyPartition && broker.view.image.nodes.get(keyPartition.metadata.leader)
+      if (keyPartition === undefined || node === undefined)
+        throw new TidemarkError(
+          'COORDINATOR_NOT_AVAILABLE',
+          `partition ${keyPartition?.number} of ${CONSUMER_OFFSETS_TOPIC} has no leader`,
+          {
+            retryAfterMs: 50,
+          },
+        )
+      const { nodeId, host, port } = describe(node)
+      return { group, error: undefined, node: { partition: keyPartition.number, nodeId, host, port } }
+    } catch (error) {
+      return { group, error: TidemarkError.from(error), node: undefined }
+    }
+  })
+}
+
+/** Commits offsets for a group. Returns one result per partition, in request order. */
+export async function commitOffsets(
+  { access }: RequestContext,
+  broker: GroupsDeps,
+  request: CommitOffsetsRequest,
+): Promise<readonly CommitResult[]> {
+  const { group, partitions } = request
+  broker.checkServing()
+  access.check('read', 'group', group)
+  validateGroupId(group)
+  checkCount('partitions', partitions.length, PARTITIONS_PER_REQUEST_MAX)
+  await refreshMetadataFor(broker, access, 'read', partitions)
+  return onlyAllowed(
+    partitions,
+    (commit) => topicAuthorizationError(access, 'read', commit, broker.groups.topics),
+    (allowed) => commitAllowed(broker, { ...request, partitions: allowed }),
+    ({ topic, partition }, error) => ({ topic, partition, error, offset: 0 }),
+  )
+}
+
+/**
+ * Refreshes stale metadata, so that an existing partition is not reported as unknown. Call it before `topicAuthorizationError`, which has
+ * to resolve topic ids. Topic names that the caller is not authorized for are skipped, so that a failure does not reveal whether they
+ * exist.
+ */
+function refreshMetadataFor(
+  { catchUp }: GroupsDeps,
+  access: Access,
+  operation: AclOperation,
+  partitions: readonly NamedPartition[],
+): Promise<void> {
+  return catchUp.ensureAll(partitions.filter(({ topic, topicId }) => topicId !== undefined || access.allows(operation, 'topic', topic)))
+}
+
+/**
+ * Returns an error if the caller may not perform `operation` on the partition's topic. The topic id in the request takes precedence over
+ * the name.
+ */
+function topicAuthorizationError(
+  access: Access,
+  operation: AclOperation,
+  { topic, topicId }: NamedPartition,
+  topics: TopicView,
+): TidemarkError | undefined {
+  const name = (topicId === undefined ? undefined : topics.byId(topicId)?.name) ?? topic
+  return name === topic
+    ? access.refusal(operation, 'topic', name)
+    : indirectRefusal(access, operation, name, `the topic with id ${topicId}`)
+}
+
+async function commitAllowed(
+  broker: GroupsDeps,
+  { group, partitions: requested, mayGoBack, ...sender }: CommitOffsetsRequest,
+): Promise<readonly CommitResult[]> {
+  const partitions = await resolveOffsets(broker, requested)
+  const shard = await broker.groups.shardOf(group)
+  return shard.change(group, ({ state, classic }) => {
+    // As in Kafka, a consumer that assigns its own partitions may commit to an empty group under any member id. librdkafka sends a made-up
+    // id in that case.
+    const isStandalone = (sender.generation ?? 0) < 0 && state.members.size + classic.members.size === 0
+    const { memberId = '', instanceId = '', generation } = isStandalone ? {} : sender
+    const isClassic = generation !== undefined && state.members.size === 0
+    if (isClassic || memberId === '')
+      classic.checkCommit(isClassic ? { memberId, instanceId, generation } : undefined, broker.runtime.clock.monotonic())
+    const commit: Commit = isClassic
+      ? { memberId: '', instanceId: '', partitions, mayGoBack }
+      : { memberId, instanceId, memberEpoch: generation, partitions, mayGoBack }
+    if (state.epoch === 0) checkGroupLimit(broker)
+    let capacity: number | undefined
+    const committed = decideCommit(state, commit, {
+      nowMs: broker.time.atMost(),
+      topics: broker.groups.topics,
+      offsetsMax: () => state.offsets.size + (capacity ??= remainingOffsetCapacity(broker)),
+      retentionMs: broker.config.groups.offsetsRetentionMs,
+    })
+    return {
+      records: committed.records,
+      respond: () => committed.results,
+      isProgress: memberId !== '' && (generation !== undefined || !mayGoBack),
+    }
+  })
+}
+
+async function resolveOffsets(broker: GroupsDeps, commits: readonly UnresolvedCommit[]): Promise<PartitionCommit[]> {
+  const queries = commits.flatMap(({ topic, partition, offset }) =>
+    typeof offset === 'number' ? [] : [{ topic, partition, target: { kind: offset } }],
+  )
+  const positions = (queries.length === 0 ? [] : await lookUpPositions(broker, queries)).values()
+  return commits.map(({ offset, ...commit }) => {
+    if (typeof offset === 'number') return { ...commit, offset }
+    const position = positions.next().value as LogPosition | TidemarkError
+    if (TidemarkError.is(position)) {
+      // If the partition does not exist, report that instead of the missing leader.
+      knownTopic(commit, broker.groups.topics)
+      throw position
+    }
+    return { ...commit, offset: offset === 'earliest' ? position.logStartOffset : position.highWatermark }
+  })
+}
+
+/**
+ * Returns a group's committed offsets, in request order. If the request lists no partitions, returns all offsets, sorted by topic and
+ * partition.
+ */
+export async function fetchOffsets(
+  { access }: RequestContext,
+  broker: GroupsDeps,
+  { group, memberId, memberEpoch, partitions }: FetchOffsetsRequest,
+): Promise<CommittedOffsets> {
+  broker.checkServing()
+  access.check('describe', 'group', group)
+  validateGroupId(group)
+  checkCount('partitions', partitions.length, PARTITIONS_PER_REQUEST_MAX)
+  await refreshMetadataFor(broker, access, 'describe', partitions)
+  const shard = await broker.groups.shardOf(group)
+  return shard.change(group, ({ state, type, changedOffset }) => {
+    const { topics } = broker.groups
+    const isKafka = memberEpoch !== undefined
+    if (isKafka && type === 'consumer') checkEpoch(memberOf(state, memberId), memberEpoch)
+    const member = isKafka ? undefined : memberOf(state, memberId)
+    const offsets = (): FetchOffsetsResult[] =>
+      partitions.length === 0
+        ? allOffsets(state, topics).filter(({ topic }) => access.allows('describe', 'topic', topic))
+        : partitions.map((selected) => fetchOneOffset(state, selected, member, topics, access))
+    return { records: [], respond: () => ({ partitions: offsets(), version: changedOffset }) }
+  })
+}
+
+/** Lists the groups that this node coordinates, sorted by id. An empty `states` matches all groups, and an unknown state matches none. */
+export async function listGroups({ access }: RequestContext, broker: GroupsDeps, states: readonly string[]): Promise<GroupList> {
+  broker.checkServing()
+  const { topics } = broker.groups
+  const isVisible = visibleTo(access)
+  const groups = broker.groups
+    .shards()
+    .flatMap((shard) => [...shard.entities.values()].map((live) => summaryOf(live, topics, broker.view.image, isVisible)))
+    .filter(({ state, group }) => (states.length === 0 || states.includes(state)) && access.allows('describe', 'group', group))
+    .sort((a, b) => (a.group < b.group ? -1 : 1))
+  return { groups, loadingPartitions: broker.groups.loadingPartitions() }
+}
+
+interface GroupDeletion {
+  readonly group: string
+  readonly asOfVersion: number | undefined
+}
+
+/** Deletes groups, and returns one result per group, in request order. A group that has changed since its `asOfVersion` is not deleted. */
+export async function deleteGroups(context: RequestContext, broker: GroupsDeps, groups: readonly GroupDeletion[]): Promise<GroupResult[]> {
+  broker.checkServing()
+  checkCount('groups', groups.length, GROUPS_PER_REQUEST_MAX)
+  return Promise.all(
+    groups.map((selected) =>
+      deleteOneGroup(context, broker, selected).then(
+        () => ({ group: selected.group, error: undefined }),
+        (error: unknown) => ({ group: selected.group, error: TidemarkError.from(error) }),
+      ),
+    ),
+  )
+}
+
+const deleteOneGroup = audited(
+  async (context: RequestContext, broker: GroupsDeps, { group, asOfVersion }: GroupDeletion): Promise<void> => {
+    context.access.check('delete', 'group', group)
+    validateGroupId(group)
+    const shard = broker.groups.existingShardOf(group)
+    shard.checkActive()
+    checkKnown(shard.entities.get(group), group)
+    let knownVersion = asOfVersion
+    await shard.changeInPieces(group, (live) => {
+      live.checkUnchanged(knownVersion)
+      // Check the version only for the first batch of tombstones, because writing that batch changes the version.
+      knownVersion = undefined
+      live.classic.checkEmpty()
+      return deleteGroup(live.state)
+    })
+  },
+  GROUP_DELETION,
+)
+
+/** Deletes committed offsets. Returns one result per selected offset, and one per topic that failed as a whole. */
+export const deleteOffsets = audited(deleteSelectedOffsets, OFFSET_DELETION)
+
+async function deleteSelectedOffsets(
+  context: RequestContext,
+  broker: GroupsDeps,
+  { group, topics: selection, asOfVersion }: DeleteOffsetsRequest,
+): Promise<DeletedOffset[]> {
+  const { access } = context
+  broker.checkServing()
+  access.check('delete', 'group', group)
+  validateGroupId(group)
+  await broker.catchUp.requireSync()
+  const shard = broker.groups.existingShardOf(group)
+  return shard.change(group, (live) => {
+    live.checkUnchanged(asOfVersion)
+    checkKnown(live, group)
+    const { state } = live
+    const { topics } = broker.groups
+    const results: DeletedOffset[] = []
+    const records = selection.flatMap((selected) => {
+      const { topic } = selected
+      const denial = access.refusal('read', 'topic', topic)
+      if (denial !== undefined) {
+        results.push({ topic, partition: undefined, error: denial, offset: undefined })
+        return []
+      }
+      const offsets = selectedOffsets(state, selected, topics)
+      if (offsets.length === 0 && topics.byName(topic) === undefined) {
+        const error = new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
+        results.push({ topic, partition: undefined, error, offset: undefined })
+      }
+      return offsets.flatMap(({ key, stored: { offset } }) => {
+        const partition = partitionOf(key)
+        try {
+          const record = deleteOffset(state, key, topics)
+          results.push({ topic, partition, error: undefined, offset })
+          return [record]
+        } catch (error) {
+          results.push({ topic, partition, error: TidemarkError.from(error), offset })
+          return []
+        }
+      })
+    })
+    return { records, respond: () => results }
+  })
+}
+
+/** Throws `GROUP_ID_NOT_FOUND` if the group does not exist. */
+export function checkKnown<Known extends { readonly isGone: boolean }>(known: Known | undefined, group: string): asserts known is Known {
+  if (known === undefined || known.isGone) throw new TidemarkError('GROUP_ID_NOT_FOUND', `no group named ${JSON.stringify(group)}`)
+}
+
+export function stateNameOf({ state: { members }, classic }: LiveGroup): GroupStateName {
+  if (members.size === 0) return classic.state.phase
+  const isSettled = [...members.values()].every((member) => pendingOf(member).length === 0 && member.held.size === member.target.size)
+  return isSettled ? 'stable' : 'reconciling'
+}
+
+/** The number of additional offsets that this node may store. */
+function remainingOffsetCapacity({ groups, config }: GroupsDeps): number {
+  let count = 0
+  for (const shard of groups.shards()) for (const { state } of shard.entities.values()) count += state.offsets.size
+  return Math.max(0, config.limits.groupOffsetsMax - count)
+}
+
+function allOffsets(state: GroupState, topics: TopicView): FetchOffsetsResult[] {
+  return [...state.offsets]
+    .map(([key, stored]) => offsetResult(topics.byId(topicIdOf(key))?.name ?? stored.topic, key, stored))
+    .sort((a, b) => (a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1))
+}
+
+function fetchOneOffset(
+  state: GroupState,
+  selected: OffsetQuery,
+  member: Member | undefined,
+  topics: TopicView,
+  access: Access,
+): FetchOffsetsResult {
+  try {
+    const denial = topicAuthorizationError(access, 'describe', selected, topics)
+    if (denial !== undefined) throw denial
+    const { topic, key, stored } = fetchOffset(state, selected, member, topics)
+    return offsetResult(topic, key, stored)
+  } catch (error) {
+    const { topic, topicId, partition } = selected
+    return { topic, topicId, partition, error: TidemarkError.from(error), committed: undefined }
+  }
+}
+
+function offsetResult(topic: string, key: PartitionKey, committed: StoredOffset | undefined): FetchOffsetsResult {
+  return { topic, topicId: topicIdOf(key), partition: partitionOf(key), error: undefined, committed }
+}
+
+/** Returns the member with this id, or undefined if no id is given. Throws `UNKNOWN_MEMBER_ID` if the member is not in the group. */
+function memberOf({ group, members }: GroupState, memberId: string | undefined): Member | undefined {
+  if (memberId === undefined) return undefined
+  const member = members.get(memberId)
+  if (member === undefined) throw unknownMember(group, memberId)
+  return member
+}
+
+/**
+ * Throws `STALE_MEMBER_EPOCH` if the request's epoch is not the member's. Either the member is out of date, or this coordinator has been
+ * deposed and may lack the latest commits.
+ */
+function checkEpoch(member: Member | undefined, memberEpoch: number): void {
+  if (member === undefined || member.epoch === memberEpoch) return
+  throw new TidemarkError('STALE_MEMBER_EPOCH', `member ${member.memberId} is at epoch ${member.epoch}, not ${memberEpoch}`)
+}
+
+function summaryOf(live: LiveGroup, topics: TopicView, image: MetadataImage, isVisible: TopicFilter): GroupSummary {
+  const { state, classic } = live
+  const readers = readersOf(state, topics)
+  const read = readers.flatMap((reader) => (reader.topics ?? []).map(({ name }) => name))
+  const committed = [...state.offsets].map(([key, stored]) => topics.byId(topicIdOf(key))?.name ?? stored.topic).filter(isVisible)
+  return {
+    group: state.group,
+    state: stateNameOf(live),
+    type: live.type,
+    protocolType: classic.members.size === 0 ? undefined : classic.state.protocolType,
+    memberCount: state.members.size + classic.members.size,
+    offsetCount: committed.length,
+    idleMemberCount:
+      state.classic === undefined
+        ? [...state.members.values()].filter(({ target }) => target.size === 0).length
+        : readers.filter((reader) => reader.topics !== undefined && reader.held.length === 0).length,
+    topics: [...new Set([...read.filter(isVisible), ...committed])].sort(),
+    isPaused: groupConfigOf(image, state.group).paused,
+  }
+}
+
+/** Returns the selected offsets of a topic, even if the topic was deleted. */
+function selectedOffsets(
+  state: GroupState,
+  { topic, partitions }: TopicSelection,
+  topics: TopicView,
+): { readonly key: PartitionKey; readonly stored: StoredOffset }[] {
+  const topicId = topics.byName(topic)?.topicId
+  return [...state.offsets].flatMap(([key, stored]) => {
+    const isOfTopic = topicId === undefined ? stored.topic === topic : topicIdOf(key) === topicId
+    return isOfTopic && (partitions.length === 0 || partitions.includes(partitionOf(key))) ? [{ key, stored }] : []
+  })
+}

@@ -1,0 +1,84 @@
+/** The heartbeat operation: authorizes the member, applies the heartbeat to its group, and long-polls for a change if there is none. */
+import { validateGroupId } from '../../../protocol/names.ts'
+import { hostOf } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { AccessServices } from '../../access/services.ts'
+import type { Decision } from '../../coordinator/shard.ts'
+import type { GroupCoordinator, GroupShard } from '../coordinator.ts'
+import type { GroupRecord } from '../group-state.ts'
+import type { LiveGroup } from '../live-group.ts'
+import type { Heartbeat } from '../member-changes.ts'
+import { checkGroupLimit } from './group-limit.ts'
+import { type HeartbeatRequest, parseHeartbeat } from './heartbeat-request.ts'
+import { type HeartbeatResult, heartbeatResponse } from './heartbeat-response.ts'
+
+export type HeartbeatDeps = Pick<AccessServices, 'catchUp' | 'checkServing' | 'config' | 'guard' | 'runtime' | 'time' | 'view'> & {
+  readonly groups: GroupCoordinator
+}
+
+export async function heartbeat(context: RequestContext, broker: HeartbeatDeps, request: HeartbeatRequest): Promise<HeartbeatResult> {
+  broker.checkServing()
+  authorizeMember(context, request)
+  validateGroupId(request.group)
+  const { runtime, config } = broker
+  const beat = parseHeartbeat(request, config.groups)
+  const shard = await prepareHeartbeat(broker, request.group, beat)
+  const response = await shard.change(request.group, (group) => applyHeartbeat(context, broker, group, beat))
+  const waitMs = Math.min(request.maxWaitMs, response.heartbeatIntervalMs)
+  const hasChanged = response.memberEpoch !== beat.memberEpoch || response.isPaused !== (request.lastPaused ?? response.isPaused)
+  if (beat.intent !== 'stay' || hasChanged || waitMs === 0) return response
+  await shard.entities.get(request.group)?.park(beat.memberId, beat.memberEpoch, { signal: context.signal, waitMs, timers: runtime.timers })
+  return shard.change(request.group, (group) => ({
+    records: [],
+    respond: () => heartbeatResponse(group, beat, group.state.members.get(beat.memberId), broker),
+  }))
+}
+
+/** Requires `read` on the group and `describe` on each named topic. A pattern matches only topics that the member may read. */
+export function authorizeMember(
+  { access }: RequestContext,
+  { group, topics = [] }: { readonly group: string; readonly topics?: readonly string[] | undefined },
+): void {
+  access.check('read', 'group', group)
+  for (const topic of topics) access.check('describe', 'topic', topic)
+}
+
+/**
+ * Does the asynchronous preparation for a heartbeat, and returns the group's shard. Throws `INVALID_REGULAR_EXPRESSION` if the topic
+ * pattern is invalid.
+ */
+export async function prepareHeartbeat(
+  { groups, catchUp }: HeartbeatDeps,
+  group: string,
+  { memberEpoch, intent, topicPattern = '' }: Pick<Heartbeat, 'memberEpoch' | 'intent'> & { readonly topicPattern: string | undefined },
+): Promise<GroupShard> {
+  if (topicPattern !== '') {
+    await groups.patterns.load()
+    groups.patterns.check(topicPattern)
+  }
+  // Refresh the metadata before a join. Otherwise an existing partition could appear later, be mistaken for a new one, and be read from
+  // its start.
+  if (memberEpoch === 0 && intent === 'stay') await catchUp.sync()
+  return groups.shardOf(group)
+}
+
+/** Applies a heartbeat to its group. Call it inside `Shard.change`. */
+export function applyHeartbeat(
+  context: RequestContext,
+  broker: HeartbeatDeps,
+  group: LiveGroup,
+  beat: Heartbeat,
+): Decision<GroupRecord, HeartbeatResult> {
+  const { groups, runtime, time, config } = broker
+  const hasIdentity = beat.topicPattern !== '' && broker.guard !== undefined
+  const identified = hasIdentity ? { ...beat, principal: context.access.principal, host: hostOf(context.peer) } : beat
+  const { records, respond: updatedMember } = group.heartbeat(identified, {
+    nowMs: time.atMost(),
+    monotonicMs: runtime.clock.monotonic(),
+    topics: groups.topics,
+    membersMax: config.limits.groupMembersMax,
+    peer: context.peer,
+  })
+  if (records.length > 0 && group.state.epoch === 0) checkGroupLimit(broker)
+  return { records, respond: () => heartbeatResponse(group, beat, updatedMember(), broker) }
+}

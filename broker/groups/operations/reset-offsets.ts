@@ -1,0 +1,276 @@
+/**
+ * Resets the committed offsets of a group. Log offsets are requested from the partition leaders first. The reset is then computed and
+ * written in one step against the current group state, so each result's previous offset is the one that was replaced.
+ */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { validateGroupId } from '../../../protocol/names.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import type { LogPosition } from '../../records/log-position.ts'
+import { lookUpPositions } from '../../records/log-positions.ts'
+import type { OffsetTarget } from '../../records/operations/logs.ts'
+import type { Router } from '../../records/router.ts'
+import type { GroupState } from '../group-state.ts'
+import { resetOffsets as decideReset } from '../offsets.ts'
+import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
+import { holdersOf } from '../readers.ts'
+import { filteredTopics, type TopicView } from '../topic-view.ts'
+import { partitionsOf } from './group-lag.ts'
+import { checkGroupLimit } from './group-limit.ts'
+import type { GroupsDeps, RemoteGroups } from './groups.ts'
+import { checkKnown, fetchOffsets, PARTITIONS_PER_REQUEST_MAX, type TopicSelection } from './groups.ts'
+
+export type ResetOffsetsDeps = { readonly router: Router<RemoteGroups> } & GroupsDeps
+
+const FETCH_OFFSETS_TIMEOUT_MS = 5000
+
+export type ResetTarget =
+  | { readonly kind: 'earliest' | 'latest' }
+  /** Resets to the first record with this timestamp or a later one, or to the end of the partition if there is none. */
+  | { readonly kind: 'timestamp'; readonly timestampMs: number }
+  /** Moves by `by` records from the committed offset, or from the log start offset if none is committed. Negative values move backwards. */
+  | { readonly kind: 'shift'; readonly by: number }
+  | { readonly kind: 'offsets'; readonly partitions: readonly ExplicitOffset[] }
+  /** Copies the committed offsets of another group. */
+  | { readonly kind: 'group'; readonly group: string }
+
+export interface ExplicitOffset {
+  readonly topic: string
+  readonly partition: number
+  readonly offset: number
+}
+
+export interface ResetOffsetsRequest {
+  readonly group: string
+  /**
+   * The partitions to reset. An empty list selects all partitions that are assigned or have a committed offset. Ignored if the target has
+   * explicit offsets.
+   */
+  readonly topics: readonly TopicSelection[]
+  readonly target: ResetTarget
+  /** Computes the new offsets without applying them. */
+  readonly isDryRun: boolean
+  /** If set, the request fails when the group has changed since this version. */
+  readonly asOfVersion: number | undefined
+}
+
+export interface ResetOffsetsResult {
+  readonly topic: string
+  /** The topic id. Undefined if the partition was rejected before its log offsets were looked up, for example because it does not exist. */
+  readonly topicId: string | undefined
+  readonly partition: number
+  readonly error: TidemarkError | undefined
+  readonly previousOffset: number | undefined
+  /** The new committed offset. Undefined on error. */
+  readonly offset: number | undefined
+  /** True if the requested offset was outside the log, so that `offset` is the start or the end of the log instead. */
+  readonly isClamped: boolean
+  /** The member that owns the partition, if any. The reset fences its earlier commits. */
+  readonly memberId: string | undefined
+}
+
+interface PartitionToReset {
+  readonly topic: string
+  readonly key: PartitionKey
+  /** The new offset, if the request states it or it is copied from another group. Undefined if it must be derived from the log. */
+  readonly explicit: number | undefined
+}
+
+/** A partition to reset, or the error result for one that cannot be reset. */
+type Selected = PartitionToReset | ResetOffsetsResult
+
+/** Resets a group's committed offsets. Returns one result per partition, sorted by topic and partition. */
+export async function resetOffsets(
+  context: RequestContext,
+  broker: ResetOffsetsDeps,
+  request: ResetOffsetsRequest,
+): Promise<ResetOffsetsResult[]> {
+  broker.checkServing()
+  const { group, target } = request
+  context.access.check('read', 'group', group)
+  validateGroupId(group)
+  // Refresh the metadata first. With stale metadata, a reset of whole topics would skip their newest partitions.
+  await broker.catchUp.requireSync()
+  const shard = await broker.groups.shardOf(group)
+  shard.checkActive()
+  const selected = (await select(context, broker, request, shard.entities.get(group)?.state)).map((one) => {
+    const denial = context.access.refusal('read', 'topic', one.topic)
+    return denial === undefined ? one : errorResult(one.topic, 'key' in one ? partitionOf(one.key) : one.partition, denial)
+  })
+  const toReset = selected.filter((one): one is PartitionToReset => 'key' in one)
+  const positions = await lookUpPositions(
+    broker,
+    toReset.map(({ topic, key }) => ({ topic, partition: partitionOf(key), target: lookupFor(target) })),
+  )
+  return shard.change(group, (live) => {
+    live.checkUnchanged(request.asOfVersion)
+    const { state } = live
+    if (state.epoch === 0) checkGroupLimit(broker)
+    live.checkMayReset()
+    const owners = holdersOf(state, broker.groups.topics)
+    const results = toReset.map((partitionInfo, index) => resultOf(partitionInfo, positions[index], target, state, owners))
+    const offsets = new Map(
+      toReset.flatMap(({ topic, key }, index) => {
+        const offset = results[index]?.offset
+        return offset === undefined ? [] : [[key, { topic, offset }] as const]
+      }),
+    )
+    const now = { nowMs: broker.time.atMost(), topics: broker.groups.topics }
+    const failed = selected.filter((one): one is ResetOffsetsResult => !('key' in one))
+    return {
+      records: request.isDryRun ? [] : decideReset(state, offsets, now),
+      respond: () => [...results, ...failed].sort(byPartition),
+    }
+  })
+}
+
+async function select(
+  context: RequestContext,
+  broker: ResetOffsetsDeps,
+  { group, topics: selection, target }: ResetOffsetsRequest,
+  state: GroupState | undefined,
+): Promise<Selected[]> {
+  // Topics that the caller may neither read nor describe are treated as absent, so that the results reveal nothing about them.
+  const { access } = context
+  const topics = filteredTopics(
+    broker.groups.topics,
+    (topic) => access.allows('read', 'topic', topic) || access.allows('describe', 'topic', topic),
+  )
+  if (target.kind === 'offsets') {
+    checkCount('partitions', target.partitions.length, PARTITIONS_PER_REQUEST_MAX)
+    const selected = target.partitions.map(({ topic, partition, offset }) => selectPartition(topics, topic, partition, offset))
+    checkNoDuplicates(selected)
+    return selected
+  }
+  const selected = selection.length > 0 ? selectNamed(topics, selection) : selectKnown(topics, state, group)
+  checkNoDuplicates(selected)
+  if (target.kind !== 'group') return selected
+  const offsets = await fetchGroupOffsets(context, broker, target.group)
+  return selected.map((one) => {
+    if (!('key' in one)) return one
+    const explicit = offsets.get(one.key)
+    if (explicit !== undefined) return { ...one, explicit }
+    const partition = partitionOf(one.key)
+    const detail = `group ${target.group} has no committed offset for ${one.topic}-${partition}`
+    return errorResult(one.topic, partition, new TidemarkError('OFFSET_OUT_OF_RANGE', detail))
+  })
+}
+
+function selectNamed(topics: TopicView, selection: readonly TopicSelection[]): Selected[] {
+  return selection.flatMap(({ topic, partitions }) => {
+    const count = topics.byName(topic)?.partitionCount ?? 1
+    const numbers = partitions.length > 0 ? partitions : Array.from({ length: count }, (_, number) => number)
+    return numbers.map((partition) => selectPartition(topics, topic, partition, undefined))
+  })
+}
+
+/**
+ * Selects the partitions that the group owns or has offsets for, omitting deleted topics. Throws `GROUP_ID_NOT_FOUND` if the group does not
+ * exist.
+ */
+function selectKnown(topics: TopicView, state: GroupState | undefined, group: string): Selected[] {
+  checkKnown(state, group)
+  return partitionsOf(state, topics).flatMap((key) => {
+    const topic = topics.byId(topicIdOf(key))?.name
+    return topic === undefined ? [] : [{ topic, key, explicit: undefined }]
+  })
+}
+
+function selectPartition(topics: TopicView, topic: string, partition: number, explicit: number | undefined): Selected {
+  const known = topics.byName(topic)
+  if (known === undefined)
+    return errorResult(topic, partition, new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`))
+  if (partition < 0 || partition >= known.partitionCount)
+    return errorResult(
+      topic,
+      partition,
+      new TidemarkError('UNKNOWN_PARTITION', `topic ${topic} has no partition ${partition}: it has ${known.partitionCount} partitions`),
+    )
+  return { topic, key: partitionKey(known.topicId, partition), explicit }
+}
+
+function checkNoDuplicates(selected: readonly Selected[]): void {
+  const keys = selected.flatMap((one) => ('key' in one ? [one.key] : []))
+  if (new Set(keys).size < keys.length) throw new TidemarkError('INVALID_REQUEST', 'a partition appears twice in the request')
+}
+
+/** Fetches the committed offsets of another group from its coordinator. */
+async function fetchGroupOffsets(
+  context: RequestContext,
+  broker: ResetOffsetsDeps,
+  group: string,
+): Promise<ReadonlyMap<PartitionKey, number>> {
+  const { topic } = broker.groups
+  const coordinator = { topic: topic.name, partition: topic.partitionOf(group)?.number ?? 0 }
+  const request = { group, partitions: [], memberId: undefined }
+  const { partitions } = await broker.router.toLeader(context, coordinator, {
+    kind: 'read',
+    permissions: [['describe', 'group', group]],
+    timeoutMs: FETCH_OFFSETS_TIMEOUT_MS,
+    local: () => fetchOffsets(context, broker, request),
+    remote: (node) => node.fetchOffsets(request),
+  })
+  return new Map(
+    partitions.flatMap(({ topicId, partition, committed }) =>
+      topicId === undefined || committed === undefined ? [] : [[partitionKey(topicId, partition), committed.offset] as const],
+    ),
+  )
+}
+
+function lookupFor(target: ResetTarget): OffsetTarget {
+  return target.kind === 'timestamp' ? target : { kind: 'latest' }
+}
+
+function resultOf(
+  { topic, key, explicit }: PartitionToReset,
+  position: LogPosition | TidemarkError | undefined,
+  target: ResetTarget,
+  state: GroupState,
+  owners: ReadonlyMap<PartitionKey, string>,
+): ResetOffsetsResult {
+  const previousOffset = state.offsets.get(key)?.offset
+  const partitionInfo = { topic, topicId: topicIdOf(key), partition: partitionOf(key), previousOffset, memberId: owners.get(key) }
+  if (position === undefined || TidemarkError.is(position))
+    return {
+      ...partitionInfo,
+      error: position ?? new TidemarkError('INTERNAL', 'the log offsets were not requested'),
+      offset: undefined,
+      isClamped: false,
+    }
+  const unclamped = explicit ?? resolveTarget(target, position, previousOffset)
+  const offset = Math.min(Math.max(unclamped, position.logStartOffset), position.highWatermark)
+  return { ...partitionInfo, error: undefined, offset, isClamped: offset !== unclamped }
+}
+
+function resolveTarget(target: ResetTarget, { logStartOffset, highWatermark, found }: LogPosition, previous: number | undefined): number {
+  switch (target.kind) {
+    case 'earliest':
+      return logStartOffset
+    case 'latest':
+      return highWatermark
+    case 'timestamp':
+      return found?.offset ?? highWatermark
+    case 'shift':
+      return (previous ?? logStartOffset) + target.by
+    case 'offsets':
+    case 'group':
+      throw new TidemarkError('INTERNAL', 'an explicit reset target has no offset')
+  }
+}
+
+function errorResult(topic: string, partition: number, error: TidemarkError): ResetOffsetsResult {
+  return {
+    topic,
+    topicId: undefined,
+    partition,
+    error,
+    previousOffset: undefined,
+    offset: undefined,
+    isClamped: false,
+    memberId: undefined,
+  }
+}
+
+function byPartition(a: ResetOffsetsResult, b: ResetOffsetsResult): number {
+  return a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1
+}

@@ -1,0 +1,225 @@
+/**
+ * Registers this node with the active controller, sends its heartbeats, and requests a controlled shutdown.
+ *
+ * ```
+ * registered, fenced ──registration applied──> unfenced ──session timeout──> fenced ──> unfenced again
+ *                                                  └── shutting down: leadership is transferred ──> may stop
+ * ```
+ */
+import type { ActiveController } from '../../controller/active-controller.ts'
+import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { HeartbeatResponse, RegisterNodeRequest } from '../../controller/requests.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
+import type { Runtime, Timer } from '../../runtime/runtime.ts'
+import type { ClusterTime } from './cluster-time.ts'
+import { MetadataLease } from './metadata-lease.ts'
+
+/** Heartbeat interval while the node waits to be unfenced or for permission to shut down. */
+const FAST_HEARTBEAT_INTERVAL_MS = 20
+
+/** How long a shutdown waits for an unresponsive controller. */
+const SHUTDOWN_CONTACT_TIMEOUT_MS = 2000
+
+/** Backoff before retrying a registration after a transient error. */
+const RETRY_MS = 100
+
+/**
+ * The node registers again if its registration is not in the metadata after this time, because the controller that confirmed it may have
+ * lost leadership.
+ */
+const APPLY_TIMEOUT_MS = 30_000
+
+export interface RegistrationParts {
+  readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
+  readonly controller: ActiveController
+  readonly view: MetadataView
+  readonly heartbeatIntervalMs: number
+  readonly sessionTimeoutMs: number
+  readonly node: Omit<RegisterNodeRequest, 'clusterId'>
+  /** True if the node's disk has failed, so it must not lead partitions. */
+  readonly wantFence: () => boolean
+  /** Bytes that must be freed before the node accepts records again. Undefined if there is enough space. */
+  readonly diskMissingBytes: () => number | undefined
+  /** Updated with the cluster time from each heartbeat response. */
+  readonly time: Pick<ClusterTime, 'update'>
+}
+
+export class Registration {
+  readonly #parts: RegistrationParts
+  readonly #failed: Deferred<Error> = createDeferred<Error>()
+  readonly #lease: MetadataLease
+  #nodeEpoch = 0
+  #isFenced = true
+  /** Time of the last controller response (monotonic). */
+  #lastResponseAtMs = 0
+  #wantShutdown = false
+  #isDuplicateLogged = false
+  #timer: Timer | undefined
+  #heartbeatInFlight: Promise<void> | undefined
+  #changed: Deferred<void> = createDeferred<void>()
+  #mayShutDown = false
+  #isClosed = false
+
+  constructor(parts: RegistrationParts) {
+    this.#parts = parts
+    this.#lease = new MetadataLease(parts.runtime.clock, parts.view, parts.sessionTimeoutMs)
+  }
+
+  /** The epoch that the controller assigned to this node's registration. 0 until the node is registered. */
+  get nodeEpoch(): number {
+    return this.#nodeEpoch
+  }
+
+  get isFenced(): boolean {
+    return this.#isFenced
+  }
+
+  /** True if the node has applied every metadata change older than one session timeout. */
+  get isUpToDate(): boolean {
+    return this.#lease.isValid
+  }
+
+  /** Milliseconds since the last controller response; 0 until the node is registered. */
+  get silenceMs(): number {
+    return this.#nodeEpoch === 0 ? 0 : this.#parts.runtime.clock.monotonic() - this.#lastResponseAtMs
+  }
+
+  /** Resolves with the error if the registration is lost because another process registered with this node id or the node was removed. */
+  get failed(): Promise<Error> {
+    return this.#failed.promise
+  }
+
+  /**
+   * Registers the node with the controller, retrying after transient errors and rejecting on any other. If `isFollowing` is true, also
+   * waits until the registration appears in this node's metadata.
+   */
+  async register({ isFollowing }: { readonly isFollowing: boolean }): Promise<void> {
+    while (!this.#isClosed) {
+      try {
+        const { view, controller, node } = this.#parts
+        const { nodeEpoch } = await controller.send('registerNode', { ...node, clusterId: view.image.clusterId })
+        if (nodeEpoch <= 0) throw new TidemarkError('UNAVAILABLE', 'the controller returned no node epoch')
+        this.#nodeEpoch = nodeEpoch
+        this.#lastResponseAtMs = this.#parts.runtime.clock.monotonic()
+        if (isFollowing) await this.#whenApplied(nodeEpoch)
+        return
+      } catch (error) {
+        await this.#waitToRetry(TidemarkError.from(error))
+      }
+    }
+  }
+
+  /** Starts sending heartbeats. */
+  start(): void {
+    this.#heartbeatNow()
+  }
+
+  /** Resolves once the node may lead partitions, or is closed. */
+  async whenUnfenced(): Promise<void> {
+    while (this.#isFenced && !this.#isClosed) await this.#changed.promise
+  }
+
+  /**
+   * Requests a controlled shutdown. Resolves when the node no longer leads any partition, after `timeoutMs`, or when the controller stops
+   * responding.
+   */
+  async shutDown(timeoutMs: number): Promise<void> {
+    if (this.#nodeEpoch === 0 || this.#isClosed) return
+    this.#wantShutdown = true
+    const { clock } = this.#parts.runtime
+    this.#lastResponseAtMs = clock.monotonic()
+    const late = createDeferred<'late'>()
+    const deadline = this.#parts.runtime.timers.after(timeoutMs, () => late.resolve('late'))
+    this.#heartbeatNow()
+    while (!this.#mayShutDown && !this.#isClosed && clock.monotonic() - this.#lastResponseAtMs < SHUTDOWN_CONTACT_TIMEOUT_MS) {
+      if ((await Promise.race([this.#changed.promise, late.promise])) === 'late') break
+    }
+    deadline.cancel()
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true
+    this.#timer?.cancel()
+    this.#notify()
+    await this.#heartbeatInFlight
+  }
+
+  /** Waits until this node's metadata reaches `version`. Rejects after `APPLY_TIMEOUT_MS`. */
+  async #whenApplied(version: number): Promise<void> {
+    const { runtime, view } = this.#parts
+    const untilMs = runtime.clock.monotonic() + APPLY_TIMEOUT_MS
+    while (!this.#isClosed && view.image.version < version) {
+      if (runtime.clock.monotonic() >= untilMs)
+        throw new TidemarkError('UNAVAILABLE', `timed out waiting for metadata version ${version}, which contains this node's registration`)
+      await view.waitForVersion(view.image.version, { timeoutMs: 1000 })
+    }
+  }
+
+  async #waitToRetry(error: TidemarkError): Promise<void> {
+    // Retry the registration only after a transient error. All other errors need operator action.
+    const isTransient = error.retriable || error.code === 'NOT_CONTROLLER' || error.code === 'UNAVAILABLE'
+    if (!isTransient) throw error
+    // `DUPLICATE_NODE` means that two processes use this node id, and the operator must stop one. Log a warning the first time.
+    const isWarning = error.code === 'DUPLICATE_NODE' && !this.#isDuplicateLogged
+    this.#isDuplicateLogged ||= isWarning
+    this.#parts.runtime.log[isWarning ? 'warn' : 'debug']('registration.retried', { error })
+    await new Promise<void>((resolve) => {
+      this.#timer = this.#parts.runtime.timers.after(RETRY_MS * (0.5 + this.#parts.runtime.random.float()), resolve)
+      void this.#changed.promise.then(resolve)
+    })
+  }
+
+  #heartbeatNow(): void {
+    this.#timer?.cancel()
+    this.#heartbeatInFlight ??= this.#sendHeartbeat().finally(() => {
+      this.#heartbeatInFlight = undefined
+      if (this.#isClosed) return
+      const isUrgent = this.#isFenced || (this.#wantShutdown && !this.#mayShutDown)
+      const { heartbeatIntervalMs, runtime } = this.#parts
+      this.#timer = runtime.timers.after(isUrgent ? Math.min(FAST_HEARTBEAT_INTERVAL_MS, heartbeatIntervalMs) : heartbeatIntervalMs, () =>
+        this.#heartbeatNow(),
+      )
+    })
+  }
+
+  async #sendHeartbeat(): Promise<void> {
+    const { controller, view, node, runtime, wantFence, diskMissingBytes } = this.#parts
+    const { image } = view
+    const sentAtMs = runtime.clock.monotonic()
+    try {
+      const response = await controller.send('heartbeat', {
+        clusterId: image.clusterId,
+        nodeId: node.nodeId,
+        nodeEpoch: this.#nodeEpoch,
+        metadataVersion: image.version,
+        wantFence: wantFence(),
+        wantShutdown: this.#wantShutdown,
+        diskMissingBytes: diskMissingBytes(),
+        clockMs: Math.max(0, runtime.clock.now()),
+      })
+      this.#onHeartbeatResponse(response)
+      this.#lease.onHeartbeat(sentAtMs, response)
+    } catch (error) {
+      const failure = TidemarkError.from(error)
+      if (failure.code === 'FENCED_NODE_EPOCH' && !this.#isClosed) this.#failed.resolve(failure)
+      runtime.log.debug('heartbeat.lost', { error: failure })
+      this.#notify()
+    }
+  }
+
+  #onHeartbeatResponse({ fenced, mayShutDown, time }: HeartbeatResponse): void {
+    this.#parts.time.update(time)
+    if (fenced !== this.#isFenced) this.#parts.runtime.log.info(fenced ? 'node.fenced' : 'node.unfenced', { nodeEpoch: this.#nodeEpoch })
+    this.#lastResponseAtMs = this.#parts.runtime.clock.monotonic()
+    this.#isFenced = fenced
+    this.#mayShutDown = mayShutDown
+    this.#notify()
+  }
+
+  #notify(): void {
+    const changed = this.#changed
+    this.#changed = createDeferred<void>()
+    changed.resolve()
+  }
+}

@@ -1,0 +1,18 @@
+/** Assembles the node's audit log. Loaded only if auditing or authentication is enabled. */
+import type { ActiveController } from '../../controller/active-controller.ts'
+import type { Runtime } from '../../runtime/runtime.ts'
+import { Audit } from '../access/audit/audit.ts'
+import { auditedController } from '../access/audit/controller-changes.ts'
+import { type AuditTopicParts, auditTopic } from './audit-topic.ts'
+
+export interface NodeAudit {
+  readonly audit: Audit
+  /** A controller client that records each change in the audit log. */
+  readonly controller: Pick<ActiveController, 'send'>
+}
+
+export function openAudit(runtime: Runtime, parts: Omit<AuditTopicParts, 'clock'>): NodeAudit {
+  const { config, controller } = parts
+  const audit = new Audit(runtime, config.nodeId, config.audit === 'off' ? undefined : auditTopic({ ...parts, clock: runtime.clock }))
+  return { audit, controller: auditedController(controller, audit) }
+}

@@ -1,0 +1,460 @@
+/**
+ * The lifecycle of a node's cluster membership. `server.ts` calls these methods in order:
+ *
+ * ```
+ * open ──> join ──────────────────────> enter ──────────────> leave ────────────────────────> close
+ *          finds the cluster, joins     waits until the       transfers leadership
+ *          the quorum, registers        node is unfenced      to other nodes
+ * ```
+ *
+ * The class owns the node's metadata view (`view`), its client for the active controller (`controller`), its registration and, if the node
+ * has the controller role, its local controller.
+ */
+import { ActiveController } from '../../controller/active-controller.ts'
+import { LazyChannels } from '../../controller/lazy-channels.ts'
+import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
+import { MetadataObserver } from '../../controller/metadata-observer.ts'
+import { MetadataView } from '../../controller/metadata-view.ts'
+import type { PeerAddress, PeerChannels } from '../../controller/peer-channels.ts'
+import type { RaftStore } from '../../controller/raft-store.ts'
+import type { DataDirIdentity } from '../../log/directory-owner.ts'
+import { formatAddress } from '../../protocol/addresses.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { ControllerService, type VoterDescription } from '../../protocol/gen/tidemark/v1/controller.ts'
+import type { Dial } from '../../protocol/grpc-dial.ts'
+import { encodeUuid } from '../../protocol/ids.ts'
+import { sleep } from '../../protocol/retry.ts'
+import { VERSION } from '../../protocol/version.ts'
+import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
+import { invariant } from '../../runtime/invariant.ts'
+import type { Runtime } from '../../runtime/runtime.ts'
+import type { NodeConfig } from '../config/node-config.ts'
+import { isWildcard } from '../config/setting-values.ts'
+import type { ClusterTime } from '../membership/cluster-time.ts'
+import { type ControllerNode, openControllerNode } from '../membership/controller-node.ts'
+import { type ClaimedDirectory, OtherCluster } from '../membership/other-cluster.ts'
+import { Registration } from '../membership/registration.ts'
+
+/** Interval between `quorum.awaited` log events during startup. */
+const WAIT_LOG_INTERVAL_MS = 5000
+
+/** The fraction of `shutdown_timeout` allowed for transferring partition leadership. */
+const HANDOVER_FRACTION = 0.5
+
+/** A controller detects the loss of its quorum within this many election timeouts. */
+const DEPOSED_ELECTIONS = 2
+
+/** Backoff between attempts to join the quorum. */
+const JOIN_RETRY_MS = 200
+
+/** Timeout for fetching the voters from one `join` address. */
+const CONTACT_TIMEOUT_MS = 3000
+const CONTACT_RETRY_MS = 200
+/**
+ * A failure to reach the cluster is logged once per this many attempts. That is about every five seconds if connections are refused
+ * immediately.
+ */
+const CONTACTS_PER_REPORT = 25
+
+export interface LifecycleOptions {
+  /** Connects to other nodes. Undefined selects the default gRPC transport. */
+  readonly dial: Dial | undefined
+  /** Number of metadata batches between snapshots. Undefined selects the default. */
+  readonly snapshotEvery: number | undefined
+  /** Aborts when the node must stop, including while it is still looking for the cluster. */
+  readonly signal: AbortSignal | undefined
+  readonly directory: ClaimedDirectory
+  /** The cluster time, which is updated from heartbeat responses. */
+  readonly time: ClusterTime
+}
+
+export class NodeLifecycle {
+  readonly view: MetadataView
+  readonly controller: ActiveController
+  readonly #config: NodeConfig
+  readonly #runtime: Runtime
+  #identity: DataDirIdentity
+  /** A random id that distinguishes this run of the process from earlier runs of the same node. */
+  readonly #incarnationId: string
+  readonly #options: LifecycleOptions
+  readonly #failed: Deferred<Error> = createDeferred<Error>()
+  #controllerNode: ControllerNode | undefined
+  #observer: MetadataObserver | undefined
+  #registration: Registration | undefined
+  #otherCluster: OtherCluster | undefined
+  readonly #channels: LazyChannels
+  /**
+   * The address that other nodes connect to. It stays empty until this node is listening, because the address from its previous run may now
+   * belong to another node.
+   */
+  #address: PeerAddress = { host: '', port: 0 }
+  readonly #closing = new AbortController()
+  /** Aborts all waits when the node closes or must stop. */
+  readonly #stopSignal: AbortSignal
+  readonly #stopped: Deferred<void> = createDeferred<void>()
+
+  constructor(config: NodeConfig, runtime: Runtime, identity: DataDirIdentity, options: LifecycleOptions) {
+    this.#config = config
+    this.#runtime = runtime
+    this.#identity = identity
+    this.#incarnationId = encodeUuid(runtime.random.bytes(16))
+    this.#options = options
+    this.#stopSignal = options.signal === undefined ? this.#closing.signal : AbortSignal.any([this.#closing.signal, options.signal])
+    if (this.#stopSignal.aborted) this.#stopped.resolve()
+    this.#stopSignal.addEventListener('abort', () => this.#stopped.resolve())
+    this.view = new MetadataView(runtime.timers)
+    this.#channels = new LazyChannels(async () => {
+      const { PeerChannels } = await import('../../controller/peer-channels.ts')
+      return new PeerChannels(runtime.clock, options.dial)
+    }, runtime.log)
+    this.controller = new ActiveController({
+      runtime,
+      local: () => this.#controllerNode?.controller,
+      view: this.view,
+      channels: () => this.loadChannels(),
+      leader: () => this.#addressOf(this.controllerId),
+      contacts: () => this.#contacts(),
+    })
+  }
+
+  get controllerNode(): ControllerNode | undefined {
+    return this.#controllerNode
+  }
+
+  /** The id of the active controller as known to this node, or -1. */
+  get controllerId(): number {
+    return this.#controllerNode?.log.leadership.leaderId ?? this.#observer?.controllerId ?? -1
+  }
+
+  get nodeEpoch(): number {
+    return this.#registration?.nodeEpoch ?? 0
+  }
+
+  /** Milliseconds since the last response from a controller. */
+  get controllerSilenceMs(): number {
+    return this.#registration?.silenceMs ?? 0
+  }
+
+  /** A description of the conflict if another cluster treats this node as one of its members. Otherwise undefined. */
+  get claim(): string | undefined {
+    return this.#otherCluster?.conflict
+  }
+
+  get isFenced(): boolean {
+    return this.#registration?.isFenced ?? true
+  }
+
+  /** True if the node has applied every metadata change older than one session timeout, including any failover of its partitions. */
+  get isUpToDate(): boolean {
+    return this.#registration?.isUpToDate ?? false
+  }
+
+  /** Upper bound, in milliseconds, on how long a former leader can keep acting after a failover. */
+  get staleLeaderMaxMs(): number {
+    const { sessionTimeoutMs, electionTimeoutMs } = this.#config
+    // A single-node cluster has no former leader on another node.
+    if (this.view.image.nodes.size <= 1) return 0
+    // A former leader stops when its metadata lease expires, after one session timeout. A controller that has lost its quorum may renew
+    // that lease until it notices the loss, so add that time.
+    return sessionTimeoutMs + DEPOSED_ELECTIONS * electionTimeoutMs
+  }
+
+  /** Resolves with the error if the node permanently loses its cluster membership. */
+  get failed(): Promise<Error> {
+    return this.#failed.promise
+  }
+
+  /** Opens the local controller or, on a broker-only node, starts following the metadata log as an observer. */
+  async open(openStore: () => Promise<RaftStore>): Promise<void> {
+    const { roles, join, voters, nodeId } = this.#config
+    if (!roles.includes('controller')) {
+      const contacts = join.length > 0 ? join : voters
+      const observer = new MetadataObserver({
+        runtime: this.#runtime,
+        nodeId,
+        view: this.view,
+        channels: () => this.loadChannels(),
+        contacts,
+        clusterId: this.#identity.clusterId,
+      })
+      this.#observer = observer
+      void observer.failed.then((error) => this.#failed.resolve(error))
+      return
+    }
+    const address = this.#ownAddress(this.#config.listen)
+    const otherCluster = new OtherCluster(this.#identity, {
+      config: this.#config,
+      runtime: this.#runtime,
+      directory: this.#options.directory,
+      channels: () => this.loadChannels(),
+      address,
+      fail: (error) => this.#failed.resolve(error),
+    })
+    this.#otherCluster = otherCluster
+    const store = await openStore()
+    this.#identity = await closeOnError(store, () => otherCluster.resolveIdentity(store))
+    // Fetches the voters from the `join` addresses, and is called only if the store has no quorum state. If every start fetched them,
+    // controllers that all use `join` would deadlock waiting for each other.
+    const contacts = async () => (join.length > 0 ? this.#fetchVoters(await this.loadChannels()) : [])
+    this.#controllerNode = await openControllerNode({
+      config: this.#config,
+      runtime: this.#runtime,
+      view: this.view,
+      directoryId: this.#identity.directoryId,
+      run: { starts: this.#identity.starts, incarnationId: this.#incarnationId },
+      clusterId: () => this.view.image.clusterId || this.#identity.clusterId,
+      store,
+      snapshotEvery: this.#options.snapshotEvery,
+      channels: () => this.loadChannels(),
+      addressOf: (id) => (id === nodeId ? this.#address : this.registeredAddress(id)),
+      claimed: (sender) => otherCluster.claimed(sender),
+      contacts,
+      address,
+    })
+    void this.#controllerNode.log.failed.then((error) => this.#failed.resolve(error))
+    this.#controllerNode.log.start()
+  }
+
+  /** Finds the cluster and registers with it. Resolves once this node has applied its own registration. */
+  async join(node: {
+    readonly listening: readonly PeerAddress[]
+    readonly cleanShutdownEpoch: number
+    readonly wantFence: () => boolean
+    readonly diskMissingBytes: () => number | undefined
+  }): Promise<void> {
+    const { nodeId, rack, roles, join, heartbeatIntervalMs, sessionTimeoutMs } = this.#config
+    const address = this.#ownAddress(node.listening)
+    this.#address = address
+    const registration = new Registration({
+      runtime: this.#runtime,
+      controller: this.controller,
+      view: this.view,
+      heartbeatIntervalMs,
+      sessionTimeoutMs,
+      wantFence: node.wantFence,
+      diskMissingBytes: node.diskMissingBytes,
+      time: this.#options.time,
+      node: {
+        nodeId,
+        incarnationId: this.#incarnationId,
+        directoryId: this.#identity.directoryId,
+        starts: this.#identity.starts,
+        imageOf: this.#identity.imageOf,
+        ...address,
+        alternatives: this.#alternativeAddresses(node.listening),
+        rack,
+        version: versionWithLevel(VERSION),
+        roles: [...roles],
+        cleanShutdownEpoch: node.cleanShutdownEpoch,
+      },
+    })
+    this.#registration = registration
+    const report = this.#runtime.timers.every(WAIT_LOG_INTERVAL_MS, () => this.#logAwaitedVoters())
+    try {
+      if (this.#controllerNode !== undefined && join.length > 0) {
+        // Register before joining the quorum. If the cluster rejects this data directory, the node must not replace the voter that has the
+        // required data.
+        await this.#orFailure(registration.register({ isFollowing: false }))
+        void this.#joinQuorum({ nodeId, directoryId: this.#identity.directoryId, ...address })
+      }
+      await this.#orFailure(this.#whenClusterIdKnown())
+      assertReachable([...this.view.image.nodes.values()].filter((other) => other.nodeId !== nodeId))
+      await this.#orFailure(this.#whenControllerKnown())
+      await this.#orFailure(registration.register({ isFollowing: true }))
+    } finally {
+      report.cancel()
+    }
+    void registration.failed.then((error) => this.#failed.resolve(error))
+  }
+
+  /** Resolves once the node may lead partitions. */
+  async enter(): Promise<void> {
+    this.#registration?.start()
+    await this.#orFailure(this.#registration?.whenUnfenced())
+  }
+
+  /** Transfers partition and quorum leadership, if other nodes are available. */
+  async leave(): Promise<void> {
+    const others = [...this.view.image.nodes.values()].filter(({ nodeId, fenced }) => nodeId !== this.#config.nodeId && !fenced)
+    if (others.length > 0) await this.#registration?.shutDown(this.#config.shutdownTimeoutMs * HANDOVER_FRACTION)
+    const log = this.#controllerNode?.log
+    const successor = log?.status.confState.voters.find((id) => id !== this.#config.nodeId && others.some(({ nodeId }) => nodeId === id))
+    if (log?.leadership.isActive && successor !== undefined) await log.transferLeadership(successor)
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort()
+    this.view.close()
+    this.#otherCluster?.close()
+    await this.#registration?.close()
+    await this.#observer?.close()
+    await this.#controllerNode?.controller.close()
+    await this.#channels.close()
+  }
+
+  /**
+   * Tries the `join` addresses until one returns the cluster's voters. Throws `SHUTTING_DOWN` if the node must stop, and rethrows errors
+   * that need operator action.
+   */
+  async #fetchVoters(channels: PeerChannels): Promise<readonly VoterDescription[]> {
+    const { join, nodeId } = this.#config
+    const { timers, log } = this.#runtime
+    const options = { timeoutMs: CONTACT_TIMEOUT_MS, signal: this.#stopSignal }
+    const request = { clusterId: this.#identity.clusterId, nodeId, fromOffset: 0, maxWaitMs: 0 }
+    for (let attempt = 0; !this.#stopSignal.aborted; attempt++) {
+      const address = join[attempt % join.length] as PeerAddress
+      try {
+        const { response } = await channels.call(address, ControllerService.fetchMetadata, request, options)
+        assertReachable(response.voters)
+        return response.voters
+      } catch (error) {
+        const known = TidemarkError.from(error)
+        if (known.code === 'INCONSISTENT_CLUSTER_ID' || known.code === 'INVALID_CONFIG') throw known
+        if (this.#stopSignal.aborted) break
+        if (attempt % CONTACTS_PER_REPORT === 0)
+          log.info('cluster.unreached', { address: formatAddress(address.host, address.port), error: known.message })
+        await sleep(CONTACT_RETRY_MS, timers)
+      }
+    }
+    throw new TidemarkError('SHUTTING_DOWN')
+  }
+
+  /**
+   * Requests that this node be added to the quorum, and retries until the request succeeds. The request is sent even if this node appears
+   * to be a voter, because only the quorum leader knows that reliably; for an existing voter it succeeds immediately. The local state may
+   * list the node as an initial voter although its data directory was later rejected, and other nodes may lag.
+   */
+  async #joinQuorum(self: VoterDescription): Promise<void> {
+    const { timers, log } = this.#runtime
+    while (!this.#stopSignal.aborted) {
+      try {
+        // `asOfIndex` prevents a delayed request from adding back a node that was removed in the meantime.
+        const { committedIndex: asOfIndex } = await this.controller.send('describeQuorum', {})
+        const { error } = await this.controller.send('alterQuorum', { action: 'add', ...self, asOfIndex })
+        if (error === undefined) return
+        throw error
+      } catch (error) {
+        const known = TidemarkError.from(error)
+        log.debug('quorum.joining', { error: known })
+        await sleep(known.retryAfterMs ?? JOIN_RETRY_MS, timers)
+      }
+    }
+  }
+
+  /** Resolves when the local controller knows which controller is active. A request to the active controller would fail before then. */
+  async #whenControllerKnown(): Promise<void> {
+    const log = this.#controllerNode?.log
+    if (log === undefined) return
+    const hasLeader = (): boolean =>
+      log.leadership.isActive || (log.leadership.leaderId >= 0 && log.leadership.leaderId !== this.#config.nodeId)
+    if (hasLeader()) return
+    const leaderKnown = createDeferred<void>()
+    const stop = log.onLeadership(() => {
+      if (hasLeader()) leaderKnown.resolve()
+    })
+    await Promise.race([leaderKnown.promise, this.#stopped.promise])
+    stop()
+  }
+
+  /**
+   * Logs the voters that this node is waiting for at startup, with troubleshooting hints. A controller that was removed from the quorum
+   * while it was stopped is never notified of the removal, so it also keeps waiting for them.
+   */
+  #logAwaitedVoters(): void {
+    const { nodeId, join, tls } = this.#config
+    const nodeIds = this.#controllerNode?.log.status.confState.voters.filter((id) => id !== nodeId) ?? []
+    if (this.controllerId >= 0 || nodeIds.length === 0) return
+    const hints = [
+      ...(tls === undefined ? ['if they require TLS, set tls.ca, tls.cert and tls.key on this node'] : []),
+      ...(join.length === 0
+        ? ['if their addresses changed, update voters', 'if this node was removed from the quorum, start it with join']
+        : []),
+    ]
+    this.#runtime.log.info('quorum.awaited', { nodeIds, ...(hints.length > 0 && { hint: hints.join('; ') }) })
+  }
+
+  /** Resolves when the metadata contains the cluster id. */
+  async #whenClusterIdKnown(): Promise<void> {
+    while (!this.#stopSignal.aborted && this.view.image.clusterId === '')
+      await this.view.waitForVersion(this.view.image.version, { timeoutMs: 1000 })
+  }
+
+  async #orFailure(work: Promise<void> | undefined): Promise<void> {
+    const failure = this.#failed.promise.then((error) => {
+      throw error
+    })
+    await Promise.race([work, failure, this.#stopped.promise])
+    if (this.#stopSignal.aborted) throw new TidemarkError('SHUTTING_DOWN')
+  }
+
+  /**
+   * Returns the addresses of nodes that may know the active controller. These are the other voters, and also the configured addresses in
+   * case all voters changed their address while this node was stopped.
+   */
+  #contacts(): readonly PeerAddress[] {
+    const log = this.#controllerNode?.log
+    const voters = log === undefined ? (this.#observer?.voters ?? []) : log.members.describe(log.status.confState.voters)
+    const known = voters
+      .filter(({ nodeId }) => nodeId !== this.#config.nodeId)
+      .map((voter) => this.registeredAddress(voter.nodeId) ?? voter)
+      .filter(({ host }) => host !== '')
+    const { join, voters: configured } = this.#config
+    return known.length > 0 ? [...known, ...join] : [...join, ...configured]
+  }
+
+  #addressOf(nodeId: number): PeerAddress | undefined {
+    if (nodeId < 0 || nodeId === this.#config.nodeId) return undefined
+    const voter = this.#controllerNode?.log.members.get(nodeId) ?? this.#observer?.voters.find((known) => known.nodeId === nodeId)
+    return this.registeredAddress(nodeId) ?? voter
+  }
+
+  registeredAddress(nodeId: number): PeerAddress | undefined {
+    const node = this.view.image.nodes.get(nodeId)
+    return node && { host: node.host, port: node.port }
+  }
+
+  /** The address that other nodes connect to. */
+  #ownAddress([listening]: readonly PeerAddress[]): PeerAddress {
+    invariant(listening !== undefined, 'a node has at least one listener')
+    const { advertise, voters, nodeId } = this.#config
+    const asVoter = isWildcard(listening.host) ? voters.find((voter) => voter.nodeId === nodeId) : undefined
+    const { host, port } = advertise[0] ?? asVoter ?? listening
+    return { host, port }
+  }
+
+  /**
+   * Returns this node's advertised addresses except the first, for clients on other networks. A wildcard address becomes an empty string,
+   * so that the other addresses keep their index.
+   */
+  #alternativeAddresses(listening: readonly PeerAddress[]): string[] {
+    const { advertise } = this.#config
+    const addresses = advertise.length > 0 ? advertise : listening
+    return addresses.slice(1).map(({ host, port }) => (isWildcard(host) ? '' : formatAddress(host, port)))
+  }
+
+  loadChannels(): Promise<PeerChannels> {
+    return this.#channels.load()
+  }
+}
+
+/** Runs `use` and closes the store if it throws. */
+async function closeOnError<Result>(store: RaftStore, use: () => Promise<Result>): Promise<Result> {
+  try {
+    return await use()
+  } catch (error) {
+    await store.close().catch(() => {})
+    throw error
+  }
+}
+
+/**
+ * Throws `INVALID_CONFIG` if a node is registered with a wildcard address. That works for a single node, but not once another node joins.
+ */
+function assertReachable(nodes: readonly { readonly nodeId: number; readonly host: string; readonly port: number }[]): void {
+  const node = nodes.find(({ host }) => isWildcard(host))
+  if (node !== undefined)
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      `node ${node.nodeId} of that cluster is registered as ${formatAddress(node.host, node.port)}, which other nodes cannot connect to: restart it with advertise`,
+    )
+}

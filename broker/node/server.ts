@@ -1,0 +1,472 @@
+/**
+ * The composition root of a node: the only place that creates its components, wires them together and shuts them down.
+ *
+ * Startup: lock and open the data directory, listen, open the controller or metadata observer, register, open the partitions, serve. Until
+ * the last step, the port serves only `/livez` and other controllers, and rejects other calls with a retriable `UNAVAILABLE`.
+ *
+ * Shutdown: transfer leadership, reject new requests, finish in-flight calls, close the logs, and finally write the clean-shutdown marker.
+ */
+
+import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
+import type { MetadataImage } from '../../controller/metadata/image.ts'
+import type { RaftStore } from '../../controller/raft-store.ts'
+import { DataDir } from '../../log/data-dir.ts'
+import { formatAddress } from '../../protocol/addresses.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Dial } from '../../protocol/grpc-dial.ts'
+import { sleep } from '../../protocol/retry.ts'
+import { VERSION } from '../../protocol/version.ts'
+import { createDeferred } from '../../runtime/deferred.ts'
+import type { Log, Runtime } from '../../runtime/runtime.ts'
+import type { Guard } from '../access/guard.ts'
+import type { NodeSecret } from '../access/node-secret.ts'
+import { Broker } from '../broker.ts'
+import type { ConfigSourceEntry } from '../config/config.ts'
+import type { NodeConfig } from '../config/node-config.ts'
+import type { ListenAddress } from '../config/setting-values.ts'
+import { quietLog } from '../limits/quiet-log.ts'
+import { ClusterTime } from '../membership/cluster-time.ts'
+import { ProducerIds } from '../membership/producer-ids.ts'
+import type { LagHistory } from '../monitoring/lag-history.ts'
+import type { NodeAudit } from '../monitoring/node-audit.ts'
+import type { NodeStatus, PortStats } from '../monitoring/node-status.ts'
+import { Traffic } from '../monitoring/traffic.ts'
+import { CompactionLoop } from '../partitions/compaction-loop.ts'
+import type { Partition } from '../partitions/partition.ts'
+import { PartitionRegistry } from '../partitions/partition-registry.ts'
+import { GrpcReplicaChannel } from '../partitions/replication/grpc-channel.ts'
+import { NodeReplication } from '../partitions/replication/node-replication.ts'
+import { RetentionLoop } from '../partitions/retention-loop.ts'
+import { ScrubLoop } from '../partitions/scrub-loop.ts'
+import { GrpcRemoteNode } from '../transport/grpc/remote-node.ts'
+import type { ConsoleFiles, Listening, NodeNetwork } from '../transport/node-network.ts'
+import { tcpNetwork } from '../transport/tcp-network.ts'
+import type { NodeTls } from '../transport/tls/node-tls.ts'
+import { NodeLifecycle } from './node-lifecycle.ts'
+
+/** Grace period for in-flight calls at shutdown, after parked requests have been completed. */
+const CALL_GRACE_MS = 2000
+
+/** Grace period for in-flight webhook requests at shutdown. */
+const PUSH_GRACE_MS = 5000
+
+/** Time allowed for writing pending audit records at shutdown. */
+const AUDIT_GRACE_MS = 2000
+
+/** Backoff between writes to the Raft store while the disk is full. */
+const DISK_FULL_RETRY_MS = 1000
+
+/** The statistics reported before the node is listening. */
+const NO_CONNECTIONS: PortStats = {
+  connectionCount: 0,
+  refusedCount: 0,
+  refusedByAddressCount: 0,
+  unknownCount: 0,
+  tlsCount: 0,
+  protocols: { grpc: 0, http: 0, kafka: 0 },
+}
+
+export interface RunningNode {
+  readonly nodeId: number
+  readonly clusterId: string
+  readonly host: string
+  readonly port: number
+  /** Resolves with the error if the node fails fatally. The caller should then close the node and exit. */
+  readonly failed: Promise<Error>
+  /** Shuts down gracefully. Idempotent. If a step fails, for example on a full disk, rejects after everything has been closed. */
+  close(): Promise<void>
+}
+
+export interface StartOptions {
+  /** The value and source of each setting, for `DescribeConfigs`. */
+  readonly configEntries?: readonly ConfigSourceEntry[]
+  /** Replaces the Raft store in the data directory. Used by in-memory nodes. */
+  readonly quorumStore?: RaftStore
+  /** Number of metadata batches between snapshots. Tests lower it to force frequent snapshots. */
+  readonly snapshotEvery?: number
+  /** The network on which the node listens and connects to other nodes. Defaults to TCP. */
+  readonly network?: NodeNetwork
+  /** Loads the console's static files on the first console request. Omit it to run without a console. */
+  readonly openConsole?: () => Promise<ConsoleFiles>
+  /** Aborts a startup in progress. `startNode` then closes everything and rejects with `SHUTTING_DOWN`. */
+  readonly signal?: AbortSignal
+}
+
+/** An in-memory Raft store. Pass the same store again to restart an in-memory node with its state. */
+export function memoryQuorum(): RaftStore {
+  return new MemoryRaftStore()
+}
+
+export type { RaftStore } from '../../controller/raft-store.ts'
+
+export async function startNode(config: NodeConfig, runtime: Runtime, options: StartOptions = {}): Promise<RunningNode> {
+  const node = new Node(config, runtime, options)
+  try {
+    await node.start()
+  } catch (error) {
+    // Ignore a close error, which would only be a consequence of the startup error.
+    await node.close().catch(() => {})
+    throw error
+  }
+  return node
+}
+
+class Node implements RunningNode {
+  readonly #config: NodeConfig
+  readonly #runtime: Runtime
+  readonly #options: StartOptions
+  readonly #network: NodeNetwork
+  readonly #time: ClusterTime
+  readonly #failed = createDeferred<Error>()
+  #dataDir: DataDir | undefined
+  #cluster: NodeLifecycle | undefined
+  #broker: Broker | undefined
+  #listening: Listening | undefined
+  #tls: NodeTls | undefined
+  #secret: NodeSecret | undefined
+  #guard: Guard | undefined
+  #audit: NodeAudit | undefined
+  /** Background tasks such as retention, compaction and scrubbing. */
+  #backgroundTasks: readonly { close(): Promise<void> }[] = []
+  #replication: NodeReplication | undefined
+  #traffic: Traffic | undefined
+  /** The lag history for the console. It is created when the first group or queue is used. */
+  #lags: LagHistory | undefined
+  #unsubscribe: (() => void) | undefined
+  #closing: Promise<void> | undefined
+
+  constructor(config: NodeConfig, runtime: Runtime, options: StartOptions) {
+    this.#config = config
+    this.#runtime = runtime
+    this.#options = options
+    this.#network = options.network ?? tcpNetwork
+    this.#time = new ClusterTime(runtime)
+  }
+
+  get nodeId(): number {
+    return this.#config.nodeId
+  }
+
+  get clusterId(): string {
+    return this.#cluster?.view.image.clusterId ?? ''
+  }
+
+  get host(): string {
+    return this.#addresses[0]?.host ?? ''
+  }
+
+  get port(): number {
+    return this.#addresses[0]?.port ?? 0
+  }
+
+  /** The listen addresses, with the actual port in place of port 0. */
+  get #addresses(): readonly ListenAddress[] {
+    return this.#config.listen.map(({ host, port }, at) => ({ host, port: this.#listening?.ports[at] ?? port }))
+  }
+
+  get failed(): Promise<Error> {
+    return this.#failed.promise
+  }
+
+  /** The function that loads the console's files. Undefined if the console is disabled or unavailable. */
+  get #openConsole(): StartOptions['openConsole'] {
+    return this.#config.console === 'off' ? undefined : this.#options.openConsole
+  }
+
+  async start(): Promise<void> {
+    const startedMs = this.#runtime.clock.monotonic()
+    await this.#openTls()
+    await this.#readSecret()
+    const dataDir = await this.#openDataDir()
+    const cluster = new NodeLifecycle(this.#config, this.#runtime, await dataDir.owner.claim(this.#config.nodeId), {
+      dial: await this.#dial(),
+      snapshotEvery: this.#options.snapshotEvery,
+      signal: this.#options.signal,
+      directory: {
+        noteClaim: (address) => dataDir.owner.noteClaim(address),
+        leaveCluster: () => dataDir.owner.leaveCluster(),
+        hasLogs: async () => (await dataDir.presentLogs()).length > 0,
+      },
+      time: this.#time,
+    })
+    this.#cluster = cluster
+    void cluster.failed.then((error) => this.#fail(error))
+    await this.#openGuard(cluster)
+    // Wait until both the controller and the listeners have finished opening, even if one fails, so that `close` can release the other.
+    const opened = await Promise.allSettled([cluster.open(() => this.#quorumStore()), this.#listen(cluster)])
+    for (const result of opened) if (result.status === 'rejected') throw result.reason
+    await this.#join(cluster, dataDir)
+    await dataDir.owner.joinCluster(cluster.view.image.clusterId)
+    dataDir.owner.nodeEpoch = cluster.nodeEpoch
+    const broker = this.#createBroker(dataDir, cluster)
+    this.#unsubscribe = cluster.view.subscribe((_image, delta) => broker.partitions.apply(delta))
+    await broker.partitions.openAll(cluster.view.image)
+    await reportStrays(dataDir, cluster.view.image, this.#runtime.log)
+    if (!dataDir.owner.wasCleanShutdown) reportUnclean(broker.partitions, this.#runtime.log)
+    this.#backgroundTasks = [...this.#startBackgroundTasks(broker), broker.partitions.keepOpening(cluster.view, dataDir.health)]
+    broker.serve()
+    await cluster.enter()
+    this.#audit?.audit.open()
+    this.#runtime.log.info('node.started', {
+      nodeId: this.nodeId,
+      clusterId: this.clusterId,
+      address: this.#addresses.map(({ host, port }) => formatAddress(host, port)).join(', '),
+      dataDir: this.#config.dataDir,
+      partitionCount: broker.partitions.count,
+      cleanStart: dataDir.owner.wasCleanShutdown,
+      tookMs: Math.round(this.#runtime.clock.monotonic() - startedMs),
+    })
+  }
+
+  close(): Promise<void> {
+    this.#closing ??= this.#stop()
+    return this.#closing
+  }
+
+  #fail(error: Error): void {
+    if (this.#closing !== undefined) return
+    this.#runtime.log.error('cluster.lost', { error })
+    this.#failed.resolve(error)
+  }
+
+  async #openTls(): Promise<void> {
+    const { tls } = this.#config
+    if (tls === undefined) return
+    const { NodeTls } = await import('../transport/tls/node-tls.ts')
+    this.#tls = await NodeTls.open(tls, this.#runtime)
+  }
+
+  async #readSecret(): Promise<void> {
+    const { auth } = this.#config
+    if (auth.clusterSecretFile === '') return
+    const { NodeSecret } = await import('../access/node-secret.ts')
+    this.#secret = await NodeSecret.read(auth, this.#runtime.files)
+  }
+
+  /** The connector for other nodes, with TLS and the cluster secret if configured. Undefined selects the default gRPC transport. */
+  async #dial(): Promise<Dial | undefined> {
+    const dial = this.#tls?.dial ?? this.#network.dial
+    if (this.#secret === undefined) return dial
+    const { dialGrpc } = await import('../../protocol/grpc-dial.ts')
+    const log = quietLog(this.#runtime.log, this.#runtime.clock)
+    const hint =
+      "this node's auth.cluster_secret_file must match that node's auth.cluster_secret_file or auth.secondary_cluster_secret_file"
+    return this.#secret.dial(dial ?? dialGrpc, (address) => log.warn('node.refuses-this-one', { address, hint }))
+  }
+
+  async #openGuard({ view, controller }: NodeLifecycle): Promise<void> {
+    const config = this.#config
+    const { auth: settings, audit } = config
+    if (settings.mode === 'off' && audit !== 'on') return
+    const { openAudit } = await import('../monitoring/node-audit.ts')
+    this.#audit = openAudit(this.#runtime, { config, view, controller, broker: () => this.#broker })
+    if (settings.mode === 'off') return
+    const { Guard } = await import('../access/guard.ts')
+    this.#guard = await Guard.open({
+      settings,
+      runtime: this.#runtime,
+      view,
+      time: this.#time,
+      nodes: this.#secret,
+      audit: this.#audit.audit,
+      requestsClientCertificates: config.tls !== undefined && config.tls.clientAuth !== 'none',
+    })
+  }
+
+  async #openDataDir(): Promise<DataDir> {
+    const { limits } = this.#config
+    this.#dataDir = await DataDir.open(this.#config.dataDir, {
+      runtime: this.#runtime,
+      time: this.#time,
+      tailCacheBytes: limits.tailCacheBytes,
+      openFilesMax: limits.openFilesMax,
+      diskMinFreeBytes: limits.diskMinFreeBytes,
+      damaged: (log, error) => this.#replication?.damaged(log, error),
+    })
+    return this.#dataDir
+  }
+
+  async #quorumStore(): Promise<RaftStore> {
+    if (this.#options.quorumStore !== undefined) return this.#options.quorumStore
+    const { openLevelRaftStore } = await import('../../controller/level-raft-store.ts')
+    return openLevelRaftStore(`${this.#config.dataDir}/controller`, this.#runtime.files, (error) => this.#waitForDiskSpace(error))
+  }
+
+  /**
+   * Called when the Raft store hits a full disk. Marks the disk as full and waits before the store's next retry, while the rest of the node
+   * keeps running. Throws if the node is stopping, which ends the retries.
+   */
+  async #waitForDiskSpace(error: unknown): Promise<void> {
+    if (this.#closing !== undefined) throw error
+    this.#dataDir?.health.markFull(error)
+    await sleep(DISK_FULL_RETRY_MS, this.#runtime.timers)
+  }
+
+  async #listen(cluster: NodeLifecycle): Promise<void> {
+    const open = this.#openConsole
+    const served = {
+      broker: () => this.#broker,
+      controllerNode: () => cluster.controllerNode,
+      guard: this.#guard,
+      console: open && { open, traffic: () => this.#traffic, lags: () => this.#lags },
+    }
+    this.#listening = await this.#network.listen(served, this.#config, this.#runtime, this.#tls)
+  }
+
+  /**
+   * Registers the node with the cluster. Rejects with `DATA_DIR_OUTDATED` if the data directory is an older copy, such as a restored
+   * backup. The directory then gets a new id, so the next start registers it as a replaced disk.
+   */
+  async #join(cluster: NodeLifecycle, dataDir: DataDir): Promise<void> {
+    const { owner } = dataDir
+    const wantFence = (): boolean => dataDir.failure !== undefined
+    const diskMissingBytes = (): number | undefined => dataDir.health.missingBytes
+    try {
+      const { cleanShutdownEpoch } = owner
+      await cluster.join({ listening: this.#addresses, cleanShutdownEpoch, wantFence, diskMissingBytes })
+    } catch (error) {
+      if (TidemarkError.is(error) && error.code === 'DATA_DIR_OUTDATED') {
+        await owner.renew()
+        this.#runtime.log.warn('directory.renewed', { nodeId: this.nodeId, ...owner.identity })
+      }
+      throw error
+    }
+  }
+
+  #createBroker(dataDir: DataDir, cluster: NodeLifecycle): Broker {
+    const config = this.#config
+    this.#broker = new Broker({
+      runtime: this.#runtime,
+      time: this.#time,
+      config,
+      configEntries: this.#options.configEntries ?? [],
+      view: cluster.view,
+      controller: this.#audit?.controller ?? cluster.controller,
+      controllerId: () => cluster.controllerId,
+      producerIds: new ProducerIds(cluster.controller, () => ({
+        clusterId: this.clusterId,
+        nodeId: this.nodeId,
+        nodeEpoch: cluster.nodeEpoch,
+      })),
+      status: this.#status(dataDir, cluster),
+      guard: this.#guard,
+      audit: this.#audit?.audit,
+      damage: () => this.#replication?.damage,
+      createPartitions: (waiting) => this.#createPartitions(dataDir, cluster, waiting),
+      connect: (hop) => new GrpcRemoteNode(hop, cluster.registeredAddress(hop.nodeId), () => cluster.loadChannels()),
+      createGroups: async (partitions) => {
+        await this.#startLagHistory()
+        const { createCoordinator } = await import('../groups/coordinator.ts')
+        return createCoordinator({ config, runtime: this.#runtime, time: this.#time, cluster, partitions, acls: this.#guard?.control })
+      },
+      createQueues: async (broker) => {
+        await this.#startLagHistory()
+        const { Queues } = await import('../queues/queues.ts')
+        return new Queues(broker, { isUpToDate: () => cluster.isUpToDate, graceMs: () => cluster.staleLeaderMaxMs })
+      },
+      createSchedules: async (broker) => {
+        const { Schedules } = await import('../schedules/schedules.ts')
+        return new Schedules(broker)
+      },
+    })
+    return this.#broker
+  }
+
+  #status(dataDir: DataDir, cluster: NodeLifecycle): NodeStatus {
+    return {
+      version: VERSION,
+      portStats: () => this.#listening?.stats ?? NO_CONNECTIONS,
+      certificate: () => this.#tls?.status,
+      storageStats: () => ({
+        syncCount: dataDir.health.syncCount,
+        syncTotalMs: dataDir.health.syncTotalMs,
+        tailCacheBytes: dataDir.tailCacheBytes,
+        openFileCount: dataDir.openFileCount,
+      }),
+      storageError: () => dataDir.health.error,
+      isFenced: () => cluster.isFenced,
+      controllerSilenceMs: () => cluster.controllerSilenceMs,
+      hasVote: () => cluster.controllerNode?.log.status.confState.voters.includes(this.nodeId) ?? true,
+      foreignClaim: () => cluster.claim,
+    }
+  }
+
+  #createPartitions(dataDir: DataDir, cluster: NodeLifecycle, waiting: (partition: Partition) => void): PartitionRegistry {
+    const { nodeId, replicaLagMaxMs, limits } = this.#config
+    const host = new NodeReplication({
+      nodeId,
+      nodeEpoch: () => cluster.nodeEpoch,
+      runtime: this.#runtime,
+      view: cluster.view,
+      controller: cluster.controller,
+      channel: new GrpcReplicaChannel(
+        (id) => cluster.registeredAddress(id),
+        () => cluster.loadChannels(),
+      ),
+      replicaLagMaxMs,
+      partitions: () => partitions,
+      waiting,
+    })
+    this.#replication = host
+    const partitionBudgetBytes = limits.produceInflightBytesPerPartitionMax
+    const partitions = new PartitionRegistry({ dataDir, runtime: this.#runtime, partitionBudgetBytes, host })
+    return partitions
+  }
+
+  #startBackgroundTasks({ partitions, counters, lazyQueues }: Broker): { close(): Promise<void> }[] {
+    const { retentionCheckMs, scrubPeriodMs: periodMs, limits } = this.#config
+    const retention = new RetentionLoop(partitions, counters, this.#runtime, retentionCheckMs, () => lazyQueues.present?.retentionGuard)
+    const compaction = new CompactionLoop(partitions, counters.compaction, this.#runtime, this.#config)
+    const pace = { periodMs, bytesPerSecondMax: limits.scrubBytesPerSecondMax }
+    const loops = [retention, compaction, new ScrubLoop(() => partitions.all(), this.#runtime, pace, counters)]
+    if (this.#openConsole === undefined) return loops
+    this.#traffic = new Traffic(counters, this.#runtime)
+    return [...loops, this.#traffic]
+  }
+
+  async #startLagHistory(): Promise<void> {
+    if (this.#openConsole === undefined) return
+    const { LagHistory } = await import('../monitoring/lag-history.ts')
+    if (this.#broker !== undefined && this.#closing === undefined) this.#lags ??= new LagHistory(this.#broker)
+  }
+
+  async #stop(): Promise<void> {
+    await this.#cluster?.leave()
+    await this.#broker?.lazyWebhooks.present?.finish(PUSH_GRACE_MS)
+    this.#listening?.stop()
+    this.#lags?.close()
+    this.#broker?.stopServing()
+    await this.#listening?.drain(CALL_GRACE_MS)
+    await this.#audit?.audit.close(AUDIT_GRACE_MS)
+    for (const loop of this.#backgroundTasks) await loop.close()
+    this.#unsubscribe?.()
+    await this.#replication?.close()
+    this.#broker?.partitions.retireAll(new TidemarkError('SHUTTING_DOWN'))
+    this.#broker?.close()
+    try {
+      await this.#cluster?.close()
+    } finally {
+      // Even if leaving the cluster failed, flush the logs and destroy the connections so that the process can exit.
+      try {
+        await this.#dataDir?.close()
+      } finally {
+        this.#listening?.destroy()
+        this.#tls?.close()
+      }
+    }
+    if (this.#backgroundTasks.length > 0) this.#runtime.log.info('node.stopped', { nodeId: this.nodeId })
+  }
+}
+
+/** Logs partition directories that belong to no topic. They are kept, because only an explicit metadata change may delete data. */
+async function reportStrays(dataDir: DataDir, { topics }: MetadataImage, log: Log): Promise<void> {
+  for (const { topic, partition, topicId } of await dataDir.presentLogs()) {
+    if (topics.get(topic)?.topicId !== topicId) log.warn('partition.stray', { topic, partition, topicId })
+  }
+}
+
+/** Logs partitions that may have lost unflushed writes in an unclean shutdown. */
+function reportUnclean(partitions: PartitionRegistry, log: Log): void {
+  const unsynced = partitions.all().filter(({ config }) => config.durability !== 'fsync')
+  if (unsynced.length > 0) log.warn('partitions.unsure', { partitionCount: unsynced.length, example: unsynced[0]?.name })
+}

@@ -1,0 +1,394 @@
+/**
+ * One partition replica on this node: its log, its role (leader or follower) and its high watermark.
+ *
+ * Records below the high watermark are committed: all in-sync replicas have stored them as the topic's `durability` requires. Consumers
+ * read only below it, acknowledgements wait for it, and it never decreases. The leader computes it (`replication/leader-state.ts`), and
+ * followers receive it in fetch responses.
+ */
+
+import type { PartitionMetadata } from '../../controller/metadata/image.ts'
+import { minInsyncOf } from '../../controller/metadata/lookup.ts'
+import type { Appended, LogListener, PartitionLog } from '../../log/partition-log.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { TopicConfig } from '../../protocol/topic-config.ts'
+import type { Clock } from '../../runtime/runtime.ts'
+import type { ByteBudget } from '../limits/backpressure.ts'
+import { type AckCondition, Acknowledgements } from './acknowledgements.ts'
+import type { Reached } from './offset-waiters.ts'
+import * as errors from './partition-errors.ts'
+import type { ParkedFetch, ParkingPlace } from './purgatory.ts'
+import { type IsrProposal, type IsrState, LeaderState, type ReplicaFetched } from './replication/leader-state.ts'
+import { ReplicaStarts } from './replication/replica-starts.ts'
+
+/** The node services that a partition depends on. */
+export interface PartitionHost {
+  readonly nodeId: number
+  readonly clock: Clock
+  readonly replicaLagMaxMs: number
+  /** True if the node is alive, is not shutting down, and still has the epoch `nodeEpoch`. */
+  isEligible(nodeId: number, nodeEpoch: number): boolean
+  /** False if the node's disk is full. */
+  hasRoom(nodeId: number): boolean
+  /** The address at which clients reach a node. */
+  addressOf(nodeId: number): { readonly host: string; readonly port: number } | undefined
+  /** Called when the partition gets its first pending acknowledgement. The node must then call `expireWaiters` periodically. */
+  waiting(partition: Partition): void
+  /** Sends an ISR change to the controller. */
+  proposeIsr(partition: Partition, proposal: IsrProposal): void
+  /** Called when a follower's log has made progress that must be reported to the leader. */
+  flushed(partition: Partition): void
+}
+
+export class Partition implements LogListener, ParkingPlace {
+  readonly budget: ByteBudget
+  readonly parked: Set<ParkedFetch> = new Set()
+  /** Follower fetches that are waiting for new records. */
+  readonly parkedReplicas: ParkedReplicas = new ParkedReplicas()
+  readonly #host: PartitionHost
+  #log: PartitionLog
+  #config: TopicConfig
+  #metadata: PartitionMetadata
+  #leader: LeaderState | undefined
+  #starts: ReplicaStarts = new ReplicaStarts()
+  #highWatermark: number
+  #isChanging = false
+  readonly #acks = new Acknowledgements()
+  #retired: TidemarkError | undefined
+
+  constructor(parts: {
+    readonly log: PartitionLog
+    readonly config: TopicConfig
+    readonly metadata: PartitionMetadata
+    readonly budget: ByteBudget
+    readonly host: PartitionHost
+  }) {
+    this.#log = parts.log
+    this.budget = parts.budget
+    this.#config = parts.config
+    this.#metadata = parts.metadata
+    this.#host = parts.host
+    // Recovery has made the whole log durable, but the progress of the other replicas is not known yet.
+    this.#highWatermark = parts.metadata.replicas.length === 1 ? parts.log.logEndOffset : parts.log.logStartOffset
+    parts.log.setListener(this)
+    this.#takeRole(parts.metadata)
+  }
+
+  get log(): PartitionLog {
+    return this.#log
+  }
+
+  get topic(): string {
+    return this.#log.topic
+  }
+
+  get partition(): number {
+    return this.#log.partition
+  }
+
+  get name(): string {
+    return `${this.topic}-${this.partition}`
+  }
+
+  get topicId(): string {
+    return this.#log.topicId
+  }
+
+  get config(): TopicConfig {
+    return this.#config
+  }
+
+  get metadata(): PartitionMetadata {
+    return this.#metadata
+  }
+
+  get leaderEpoch(): number {
+    return this.#metadata.leaderEpoch
+  }
+
+  get isLeader(): boolean {
+    return this.#leader !== undefined
+  }
+
+  /** True while the log is being truncated or reset. It can be neither read nor appended to meanwhile. */
+  get isChanging(): boolean {
+    return this.#isChanging
+  }
+
+  get isRetired(): boolean {
+    return this.#retired !== undefined
+  }
+
+  get highWatermark(): number {
+    return this.#highWatermark
+  }
+
+  /** The offset below which every replica has reported all records as fsynced. 0 on a follower. */
+  get replicatedBelow(): number {
+    return this.#leader?.replicatedOffset(this.#log.flushedOffset) ?? 0
+  }
+
+  get isWaiting(): boolean {
+    return this.#acks.size > 0
+  }
+
+  configure(config: TopicConfig): void {
+    this.#config = config
+    this.#log.configure(config)
+    // The new settings may commit pending records, or make it impossible to commit them.
+    this.advanced()
+    this.#failIfUnderMinIsr()
+  }
+
+  /** Applies new partition metadata from the controller. Stale metadata is ignored. */
+  applyMetadata(metadata: PartitionMetadata): void {
+    if (metadata.partitionEpoch <= this.#metadata.partitionEpoch) return
+    this.#metadata = metadata
+    this.#takeRole(metadata)
+  }
+
+  /** Throws unless this node is the leader in `leaderEpoch`. An undefined epoch matches any. */
+  checkLeadership(leaderEpoch: number | undefined): void {
+    if (this.#retired !== undefined) throw this.#retired
+    if (this.#leader === undefined) throw this.#notLeader()
+    if (leaderEpoch !== undefined && leaderEpoch !== this.leaderEpoch) throw errors.wrongEpoch(this.name, leaderEpoch, this.leaderEpoch)
+  }
+
+  /**
+   * Throws a retriable error while a new leader's high watermark is below the start offset of its epoch. Until then, an earlier leader may
+   * have committed records above that high watermark.
+   */
+  checkWatermarkKnown(): void {
+    if (this.#leader === undefined || this.#highWatermark >= this.#leader.epochStartOffset) return
+    throw errors.watermarkUnknown(this.name, this.#host.nodeId)
+  }
+
+  /** Throws if the ISR is smaller than `min.insync.replicas`. */
+  checkEnoughReplicas(): void {
+    const { isr, minIsr } = this.#insync()
+    if (isr.length < minIsr) throw errors.notEnoughReplicas(this.name, isr.length, minIsr)
+  }
+
+  /** Appends one batch, and the log takes ownership of the buffer. If this throws a `TidemarkError`, nothing was appended. */
+  append(batch: Buffer): Appended {
+    const appended = this.#log.append(batch, { leaderEpoch: this.leaderEpoch })
+    if (!appended.duplicate) {
+      this.#acks.appended(appended.lastOffset + 1, batch.length)
+      if (this.#config.durability === 'none') this.advanced()
+    }
+    return appended
+  }
+
+  /** Calls `reached` once `condition` holds for all records below `offset`, or with an error at `deadlineMs` (monotonic). */
+  when(condition: AckCondition, offset: number, deadlineMs: number, reached: Reached): void {
+    if (this.#reachedBy(condition) >= offset) {
+      reached(undefined)
+      return
+    }
+    if (!this.isWaiting) this.#host.waiting(this)
+    this.#acks.add(condition, offset, deadlineMs, reached)
+  }
+
+  /** Fails acknowledgements whose deadline (monotonic) has passed. Their records may still be committed. */
+  expireWaiters(nowMs: number): void {
+    this.#acks.expire(nowMs, () => errors.timedOut(this.name))
+  }
+
+  /** Records the progress that a follower reported in a fetch. Throws `INELIGIBLE_REPLICA` if that node is not a replica. */
+  replicaFetched(fetched: ReplicaFetched): void {
+    if (this.#leader?.isReplica(fetched.nodeId) !== true) throw errors.noReplica(this.name, fetched.nodeId)
+    this.#leader.logStartOffsetMax = this.#starts.logStartOffsetMax(this.#log)
+    this.#leader.fetched(fetched, this.#log.writtenOffset, countsFlushed(this.#config))
+    this.reviewIsr()
+  }
+
+  /** True if the follower lacks committed records although it is an eligible leader replica (ELR), and so could be elected. */
+  lacksCommitted(fetched: ReplicaFetched): boolean {
+    return this.#leader?.lacksCommitted(fetched, this.#highWatermark, countsFlushed(this.#config)) === true
+  }
+
+  /**
+   * Detects a follower whose log start offset is too high, so that it lacks records that must be retained. Returns undefined if the offset
+   * is acceptable or this cannot be determined. `isCountedOn` is true if the follower is in the ISR, a proposed ISR or the eligible leader
+   * replicas (ELR).
+   */
+  lacksBeginning({
+    nodeId,
+    logStartOffset,
+  }: Pick<ReplicaFetched, 'nodeId' | 'logStartOffset'>): { readonly isCountedOn: boolean } | undefined {
+    if (this.#leader === undefined || !this.#starts.isTooLate(this.#log, logStartOffset)) return undefined
+    return { isCountedOn: this.#leader.isCountedOn(nodeId) }
+  }
+
+  /** True if the high watermark waits for the replica, because it is in the ISR or about to join. */
+  awaits(nodeId: number): boolean {
+    return this.#leader?.awaits(nodeId) === true
+  }
+
+  /** Advances the high watermark, and proposes an ISR change if a replica has fallen behind or caught up. */
+  reviewIsr(): void {
+    if (this.#leader === undefined) return
+    this.advanced()
+    const proposal = this.#leader.propose(this.#highWatermark, this.#log.writtenOffset, countsFlushed(this.#config))
+    if (proposal !== undefined) this.#host.proposeIsr(this, proposal)
+  }
+
+  /**
+   * Applies the ISR that the controller returned for an accepted proposal, without waiting for the metadata update that carries the same
+   * change.
+   */
+  isrDecided(state: IsrState): void {
+    this.#leader?.update(state)
+    this.advanced()
+    this.#failIfUnderMinIsr()
+  }
+
+  /** Called when the controller has rejected an ISR proposal. */
+  isrRefused(proposal: IsrProposal): void {
+    this.#leader?.refused(proposal)
+    this.advanced()
+  }
+
+  /** Applies the offsets from the leader's fetch response. */
+  applyLeaderOffsets(highWatermark: number, replicatedBelow: number): void {
+    this.#log.compactor.setReplicatedOffset(replicatedBelow)
+    if (this.#leader === undefined) this.#advanceHighWatermark(Math.min(highWatermark, this.#log.logEndOffset))
+  }
+
+  /**
+   * Marks the start of a truncation or reset of the log, which lasts until `replaceLog` is called. If this node is elected leader in the
+   * meantime, it starts leading only after `replaceLog`.
+   */
+  beginChange(): void {
+    this.#isChanging = true
+  }
+
+  /** Installs the truncated or reset log. It has all committed records, except those that the leader has deleted. */
+  replaceLog(log: PartitionLog): void {
+    this.#isChanging = false
+    this.#log = log
+    this.#highWatermark = Math.max(log.logStartOffset, Math.min(this.#highWatermark, log.logEndOffset))
+    if (this.#retired !== undefined) return
+    log.setListener(this)
+    if (log.config !== this.#config) log.configure(this.#config)
+    this.#takeRole(this.#metadata)
+    if (this.#leader === undefined) this.#host.flushed(this)
+  }
+
+  /** Re-evaluates the high watermark and the pending requests, after the log made progress or the commit conditions changed. */
+  advanced(): void {
+    if (this.#leader === undefined) {
+      this.#host.flushed(this)
+      return
+    }
+    this.parkedReplicas.written(this.#log.writtenOffset)
+    const own = durableOffset(this.#log, this.#config)
+    this.#acks.durable(own)
+    if (this.#acks.awaitsDeletion) this.#acks.deleted(this.#reachedBy('deleted'))
+    const offset = this.#leader.committable(own, this.#insync().minIsr, countsFlushed(this.#config))
+    if (offset !== undefined) this.#advanceHighWatermark(offset)
+  }
+
+  /** Called when the log has rolled back appends that never reached the disk. */
+  undone(fromOffset: number, error: TidemarkError): void {
+    this.#acks.undone(fromOffset, error)
+    // After a storage failure, records that were only in the page cache are lost, although they may have counted toward a commit. Take the
+    // partition out of service, because if this node remained leader, its followers would truncate committed records.
+    if (error.code === 'STORAGE_FAILED' && this.#metadata.replicas.length > 1) this.retire(errors.recordsLost(this.name, this.#host.nodeId))
+    else if (this.#leader === undefined) this.#host.flushed(this)
+    else this.#leader.undone(fromOffset)
+  }
+
+  /** Takes the partition out of service and fails pending requests with `reason`. The caller closes or deletes the log. */
+  retire(reason: TidemarkError): void {
+    this.#retired = reason
+    this.#failPending(reason)
+  }
+
+  #takeRole(metadata: PartitionMetadata): void {
+    if (metadata.leader !== this.#host.nodeId || this.#isChanging) {
+      const wasLeader = this.#leader !== undefined
+      this.#leader = undefined
+      if (wasLeader) this.#failPending(this.#notLeader())
+      return
+    }
+    if (this.#leader?.leaderEpoch === metadata.leaderEpoch) this.#leader.update(metadata)
+    else {
+      this.#starts = new ReplicaStarts()
+      this.#leader = new LeaderState(this.#host.nodeId, metadata, this.#log.logEndOffset, this.#host)
+      // Complete the fetches that were parked in an earlier epoch.
+      this.parkedReplicas.wakeAll()
+    }
+    this.advanced()
+    this.#failIfUnderMinIsr()
+  }
+
+  /** Fails the requests that wait for a commit if the ISR is too small. Their records are in the log and may still be committed. */
+  #failIfUnderMinIsr(): void {
+    const { isr, minIsr } = this.#insync()
+    if (isr.length < minIsr) this.#acks.rejectCommitted(errors.notEnoughReplicasAfterAppend(this.name, isr.length, minIsr))
+  }
+
+  /** The ISR, and the minimum size that it needs to commit records. */
+  #insync(): { readonly isr: readonly number[]; readonly minIsr: number } {
+    return { isr: this.#leader?.isr ?? this.#metadata.isr, minIsr: minInsyncOf(this.#config, this.#metadata.replicas.length) }
+  }
+
+  #failPending(reason: TidemarkError): void {
+    this.#acks.rejectAll(errors.afterAppend(reason))
+    for (const fetch of [...this.parked]) fetch.wake()
+    this.parkedReplicas.wakeAll()
+  }
+
+  #notLeader(): TidemarkError {
+    return errors.notLeader(this.name, this.#host.nodeId, this.#metadata, this.#host.addressOf(this.#metadata.leader))
+  }
+
+  #reachedBy(condition: AckCondition): number {
+    if (condition === 'committed') return this.#highWatermark
+    return condition === 'durable' ? durableOffset(this.#log, this.#config) : (this.#leader?.deletedBelow(this.#log.logStartOffset) ?? 0)
+  }
+
+  #advanceHighWatermark(offset: number): void {
+    if (offset <= this.#highWatermark) return
+    this.#highWatermark = offset
+    const bytes = this.#acks.committed(offset)
+    for (const fetch of [...this.parked]) fetch.bytesCommitted(bytes)
+  }
+}
+
+/** Follower fetches that are waiting for new records. */
+class ParkedReplicas {
+  readonly #wakes = new Set<() => void>()
+  /** The written offset at the last wake-up. */
+  #notifiedOffset = -1
+
+  add(wake: () => void): void {
+    this.#wakes.add(wake)
+  }
+
+  delete(wake: () => void): void {
+    this.#wakes.delete(wake)
+  }
+
+  /** Wakes the fetches if the log's written offset has changed. */
+  written(offset: number): void {
+    if (offset === this.#notifiedOffset) return
+    this.#notifiedOffset = offset
+    this.wakeAll()
+  }
+
+  wakeAll(): void {
+    for (const wake of [...this.#wakes]) wake()
+  }
+}
+
+/** The offset up to which the local log meets the topic's `durability`. */
+function durableOffset(log: PartitionLog, config: TopicConfig): number {
+  if (countsFlushed(config)) return log.flushedOffset
+  return config.durability === 'replicated' ? log.writtenOffset : log.logEndOffset
+}
+
+/** True if a replica's progress is its flushed offset rather than its written offset. */
+function countsFlushed({ durability }: TopicConfig): boolean {
+  return durability === 'fsync'
+}

@@ -1,0 +1,98 @@
+/**
+ * Parked fetches: long polls that found fewer than `minBytes` and wait for more records to be committed.
+ *
+ * A fetch is registered with each of its partitions. When a high watermark advances, the partition notifies its fetches of the newly
+ * readable bytes, and a fetch that reaches `minBytes` completes in the same turn of the event loop. Completion reads the logs again. A
+ * parked fetch holds no data, so a node can park very many.
+ */
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Clock, Timers } from '../../runtime/runtime.ts'
+import { type Deadline, Deadlines } from '../limits/deadlines.ts'
+
+/** A partition at which fetches can be parked. */
+export interface ParkingPlace {
+  readonly parked: Set<ParkedFetch>
+}
+
+export class ParkedFetch implements Deadline {
+  readonly atMs: number
+  readonly places: readonly ParkingPlace[]
+  #missingBytes: number
+  readonly #purgatory: Purgatory
+  readonly #complete: () => void
+
+  constructor(purgatory: Purgatory, places: readonly ParkingPlace[], missingBytes: number, atMs: number, complete: () => void) {
+    this.#purgatory = purgatory
+    this.places = places
+    this.#missingBytes = missingBytes
+    this.atMs = atMs
+    this.#complete = complete
+  }
+
+  /** Called when `bytes` more have become readable in one of the partitions. */
+  bytesCommitted(bytes: number): void {
+    this.#missingBytes -= bytes
+    if (this.#missingBytes <= 0) this.wake()
+  }
+
+  /** Completes the fetch regardless of `minBytes`, for example because an error or a leader change must be returned immediately. */
+  wake(): void {
+    if (this.#purgatory.remove(this)) this.#complete()
+  }
+
+  expired(): void {
+    this.wake()
+  }
+}
+
+export class Purgatory {
+  readonly #deadlines: Deadlines
+  readonly #parkedMax: number
+  readonly #fetches = new Set<ParkedFetch>()
+
+  constructor(clock: Clock, timers: Timers, parkedMax: number) {
+    this.#deadlines = new Deadlines(clock, timers)
+    this.#parkedMax = parkedMax
+  }
+
+  get parkedCount(): number {
+    return this.#fetches.size
+  }
+
+  get isFull(): boolean {
+    return this.#fetches.size >= this.#parkedMax
+  }
+
+  /**
+   * Parks a fetch until `missingBytes` more are readable in its partitions, its deadline (monotonic) passes, or it is woken or removed.
+   * Throws `BUSY` if too many fetches are parked.
+   */
+  park(places: readonly ParkingPlace[], missingBytes: number, deadlineMs: number, complete: () => void): ParkedFetch {
+    if (this.isFull) {
+      throw new TidemarkError('BUSY', `the node has reached its limit of parked fetches (${this.#fetches.size})`, { retryAfterMs: 1000 })
+    }
+    const fetch = new ParkedFetch(this, places, missingBytes, deadlineMs, complete)
+    this.#fetches.add(fetch)
+    for (const place of places) place.parked.add(fetch)
+    this.#deadlines.add(fetch)
+    return fetch
+  }
+
+  /** Removes a fetch without completing it, as when its request is cancelled. Returns false if it was no longer parked. */
+  remove(fetch: ParkedFetch): boolean {
+    if (!this.#fetches.delete(fetch)) return false
+    for (const place of fetch.places) place.parked.delete(fetch)
+    this.#deadlines.remove(fetch)
+    return true
+  }
+
+  /** Wakes all parked fetches, at shutdown or when a permission or quota has changed. */
+  wakeAll(): void {
+    for (const fetch of [...this.#fetches]) fetch.wake()
+  }
+
+  close(): void {
+    this.wakeAll()
+    this.#deadlines.close()
+  }
+}

@@ -1,0 +1,67 @@
+/**
+ * The follower's replication logic: builds fetch requests and decides how to apply responses. Performs no I/O.
+ *
+ * When the leader reports a divergence, the follower truncates by leader epoch and fetches again, until its log is a prefix of the
+ * leader's. It never truncates to the high watermark.
+ */
+import type { PartitionLog } from '../../../log/partition-log.ts'
+import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import type { TidemarkError } from '../../../protocol/errors.ts'
+import type { EpochEnd, ReplicaFetchPartition } from '../../../protocol/gen/tidemark/v1/replica.ts'
+import type { ReplicaFetchResultMessage } from '../../../protocol/replica-codec.ts'
+
+/** The action that a fetch response requires. */
+export type Step =
+  | { readonly kind: 'append'; readonly batches: readonly Buffer[] }
+  | { readonly kind: 'truncate'; readonly offset: number }
+  /** The leader does not have the records that the follower needs next, so the follower restarts at the leader's log start offset. */
+  | { readonly kind: 'reset'; readonly offset: number }
+  | { readonly kind: 'nothing' }
+  /** Retry later: one of the two nodes has stale metadata, or the leader has failed to serve the partition. */
+  | { readonly kind: 'wait'; readonly error: TidemarkError }
+
+export type FollowerLog = Pick<PartitionLog, 'logStartOffset' | 'logEndOffset' | 'flushedOffset' | 'leaderEpochs' | 'epochEnd'>
+
+export function nextFetch(
+  log: FollowerLog,
+  partition: { readonly topicId: string; readonly partition: number; readonly leaderEpoch: number; readonly suspect: boolean },
+  maxBytes: number,
+): ReplicaFetchPartition {
+  return {
+    ...partition,
+    fetchOffset: log.logEndOffset,
+    lastFetchedEpochPlusOne: log.leaderEpochs.latest + 1,
+    flushedOffset: log.flushedOffset,
+    logStartOffset: log.logStartOffset,
+    maxBytes,
+  }
+}
+
+/**
+ * Decides what the follower must do with the leader's response for one partition. `fetchOffset` is the follower's log end offset when the
+ * request was sent. If the log has changed since, the response's batches and divergence are ignored.
+ */
+export function stepFor(
+  log: FollowerLog,
+  fetchOffset: number,
+  { error, diverging, batches, logStartOffset }: ReplicaFetchResultMessage,
+): Step {
+  if (error !== undefined) {
+    if (error.code !== 'OFFSET_OUT_OF_RANGE') return { kind: 'wait', error: fromErrorDetail(error) }
+    // The leader has deleted the requested records, or never had them. In both cases no in-sync replica has them, so restart at the
+    // leader's log start offset.
+    return { kind: 'reset', offset: logStartOffset }
+  }
+  if (fetchOffset !== log.logEndOffset) return { kind: 'nothing' }
+  if (diverging !== undefined) return truncationFor(log, diverging, logStartOffset)
+  return batches.length === 0 ? { kind: 'nothing' } : { kind: 'append', batches }
+}
+
+function truncationFor(log: FollowerLog, leader: EpochEnd, leaderStart: number): Step {
+  const own = log.epochEnd(leader.epoch)
+  // If both logs have the epoch, they agree up to the lower end offset. Otherwise truncate to the end of the follower's preceding epoch.
+  const offset = own.epoch === leader.epoch ? Math.min(own.endOffset, leader.endOffset) : own.endOffset
+  if (offset < log.logStartOffset || leader.epoch < 0) return { kind: 'reset', offset: leaderStart }
+  // If the logs agree up to the follower's end, only the recorded epochs differ, and there is nothing to truncate.
+  return offset >= log.logEndOffset ? { kind: 'nothing' } : { kind: 'truncate', offset }
+}

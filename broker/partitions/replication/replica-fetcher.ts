@@ -1,0 +1,447 @@
+/**
+ * Replicates the partitions that this node follows, with one fetcher per leader.
+ *
+ * A fetcher has one fetch in flight, a long poll over all of its partitions. It sends the next fetch once the previous response is written
+ * to the logs, so that the offsets it reports survive a process crash. The fsync takes longer, and the leader's acknowledgements wait for
+ * it. An fsync that completes while a fetch is parked is therefore reported immediately, in a separate request that fetches no records.
+ *
+ * A throttled replica stays in the fetch request with a byte limit, which may be 0. The leader ignores that limit once the high watermark
+ * starts to wait for the replica. The follower cannot make that decision itself, because only the leader knows when the wait starts.
+ */
+
+import { AdaptiveFetchSize } from '../../../protocol/adaptive-fetch-size.ts'
+import { splitBatches } from '../../../protocol/batch-reader.ts'
+import { totalBytes } from '../../../protocol/buffers.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
+import type { ReplicaFetchResponseMessage, ReplicaFetchResultMessage } from '../../../protocol/replica-codec.ts'
+import type { Runtime, Timer } from '../../../runtime/runtime.ts'
+import type { Partition } from '../partition.ts'
+import { nextFetch, stepFor } from './follower-rules.ts'
+import type { Grant, Throttle } from './throttle.ts'
+
+const WAIT_MS = 500
+const RESPONSE_BYTES = 8 * 1024 * 1024
+const PARTITION_BYTES = 2 * 1024 * 1024
+
+/** The initial backoff after a retriable error or a broken stream. Jitter is added. */
+const RETRY_MS = 50
+const RETRY_MAX_MS = 1000
+
+/**
+ * The initial response timeout. It doubles after each timeout, because the cause may be a large batch on a slow link rather than a stalled
+ * leader or a network failure.
+ */
+const RESPONSE_TIMEOUT_MS = 5000
+const RESPONSE_TIMEOUT_MAX_MS = 600_000
+
+/** The node services that fetchers depend on. */
+export interface FollowerNode {
+  readonly nodeId: number
+  readonly clusterId: () => string
+  readonly nodeEpoch: () => number
+  readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
+  readonly channel: ReplicaChannel
+  readonly throttle: Pick<Throttle, 'grant'>
+  truncate(partition: Partition, offset: number): Promise<void>
+  /** Quarantines the log of a partition and starts an empty one at `offset`. */
+  reset(partition: Partition, offset: number): Promise<void>
+}
+
+/** The transport from fetchers to leaders. */
+export interface ReplicaChannel {
+  /** Opens a stream to a node. If the node cannot be reached, the stream breaks soon. */
+  open(nodeId: number, events: ReplicaStreamEvents): ReplicaStream
+}
+
+/** A stream to a leader. Requests are sent in order, and responses are matched by correlation id. */
+export interface ReplicaStream {
+  send(request: ReplicaFetchRequest): void
+  close(): void
+}
+
+export interface ReplicaStreamEvents {
+  received(response: ReplicaFetchResponseMessage): void
+  /** The stream has failed and is unusable. Called at most once, and not after `close`. */
+  broken(error: Error): void
+}
+
+/** The fetchers of a node. */
+export class ReplicaFetchers {
+  readonly #node: FollowerNode
+  readonly #fetchers = new Map<number, ReplicaFetcher>()
+  readonly #leaders = new Map<Partition, number>()
+  #isClosed = false
+
+  constructor(node: FollowerNode) {
+    this.#node = node
+  }
+
+  /** Assigns a partition to the fetcher of its current leader. Call it when the partition has been opened or its metadata has changed. */
+  review(partition: Partition): void {
+    // A partition that was still being opened when shutdown began can arrive here after `close`.
+    if (this.#isClosed) return
+    const { leader } = partition.metadata
+    const isFollowed = leader >= 0 && leader !== this.#node.nodeId && !partition.isRetired
+    const before = this.#leaders.get(partition)
+    if (before !== undefined && (!isFollowed || before !== leader)) this.forget(partition)
+    if (!isFollowed) return
+    this.#leaders.set(partition, leader)
+    let fetcher = this.#fetchers.get(leader)
+    if (fetcher === undefined) {
+      fetcher = new ReplicaFetcher(leader, this.#node)
+      this.#fetchers.set(leader, fetcher)
+    }
+    fetcher.follow(partition)
+  }
+
+  forget(partition: Partition): void {
+    const leader = this.#leaders.get(partition)
+    if (leader === undefined) return
+    this.#leaders.delete(partition)
+    const fetcher = this.#fetchers.get(leader)
+    fetcher?.unfollow(partition)
+    if (fetcher?.isIdle !== true) return
+    fetcher.close()
+    this.#fetchers.delete(leader)
+  }
+
+  /** Called when the log of a followed partition has written or fsynced records. */
+  progressed(partition: Partition): void {
+    const leader = this.#leaders.get(partition)
+    if (leader !== undefined) this.#fetchers.get(leader)?.progressed(partition)
+  }
+
+  close(): void {
+    this.#isClosed = true
+    for (const fetcher of this.#fetchers.values()) fetcher.close()
+    this.#fetchers.clear()
+    this.#leaders.clear()
+  }
+}
+
+/** The fetch state of one partition. */
+interface FetchState {
+  readonly partition: Partition
+  leaderEpoch: number
+  /** The partition is left out of fetches until this time (monotonic). */
+  retryAtMs: number
+  /** True if the last batches could not be appended. The next fetch makes the leader verify its copy on disk. */
+  isSuspect: boolean
+  /** True once corruption has been logged at level error in this leader epoch. */
+  hasLoggedCorruption: boolean
+  /** The flushed offset that was last reported to the leader. */
+  reportedOffset: number
+}
+
+interface PendingFetch {
+  readonly correlationId: number
+  /** The log end offset of each partition when the fetch was sent. */
+  readonly fetchOffsets: ReadonlyMap<Partition, number>
+  readonly sentMs: number
+  /** The byte allowance of each throttled replica, keyed by `keyOf`. */
+  readonly grants: ReadonlyMap<string, Grant>
+}
+
+/** Fetches from one leader. */
+export class ReplicaFetcher {
+  readonly #leaderId: number
+  readonly #node: FollowerNode
+  /** The followed partitions, in the order in which they are requested. A partition that receives records moves to the end. */
+  readonly #followed = new Map<Partition, FetchState>()
+  readonly #byKey = new Map<string, FetchState>()
+  readonly #unreported = new Set<FetchState>()
+  #stream: ReplicaStream | undefined
+  #retryMs = RETRY_MS
+  #retry: Timer | undefined
+  #timeout: Timer | undefined
+  #timeoutMs = RESPONSE_TIMEOUT_MS
+  readonly #pace = new AdaptiveFetchSize(RESPONSE_BYTES)
+  #correlationId = 0
+  #fetch: PendingFetch | undefined
+  /** The correlation id of the progress report in flight. */
+  #reportId: number | undefined
+  #isRestartDue = false
+  #isClosed = false
+
+  constructor(leaderId: number, node: FollowerNode) {
+    this.#leaderId = leaderId
+    this.#node = node
+  }
+
+  get isIdle(): boolean {
+    return this.#followed.size === 0
+  }
+
+  /** Adds a partition, or refreshes one whose metadata has changed. */
+  follow(partition: Partition): void {
+    const { leaderEpoch } = partition
+    const known = this.#followed.get(partition)
+    if (known?.leaderEpoch === leaderEpoch) {
+      known.retryAtMs = 0
+      this.#fetchNext()
+      return
+    }
+    const followed = known ?? { partition, leaderEpoch, retryAtMs: 0, isSuspect: false, hasLoggedCorruption: false, reportedOffset: -1 }
+    followed.leaderEpoch = leaderEpoch
+    followed.isSuspect = false
+    followed.hasLoggedCorruption = false
+    followed.retryAtMs = 0
+    this.#followed.set(partition, followed)
+    this.#byKey.set(keyOf(partition), followed)
+    this.#restart()
+  }
+
+  unfollow(partition: Partition): void {
+    const known = this.#followed.get(partition)
+    if (known === undefined) return
+    this.#followed.delete(partition)
+    this.#byKey.delete(keyOf(partition))
+    this.#unreported.delete(known)
+    // Try to fetch again, because the next fetch may have been waiting only for the removed partition's records to be written.
+    this.#node.runtime.timers.nextTurn(() => this.#fetchNext())
+  }
+
+  /** Called when the log of a partition has written or fsynced records. */
+  progressed(partition: Partition): void {
+    const known = this.#followed.get(partition)
+    if (known === undefined || partition.isChanging) return
+    if (partition.log.flushedOffset > known.reportedOffset) this.#unreported.add(known)
+    if (this.#fetch === undefined) this.#fetchNext()
+    else this.#report()
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#followed.clear()
+    this.#byKey.clear()
+    this.#retry?.cancel()
+    this.#timeout?.cancel()
+    this.#stream?.close()
+    this.#stream = undefined
+  }
+
+  /**
+   * Abandons the long poll in flight and sends a new fetch, so that a newly followed partition does not wait for the old one to return. All
+   * changes in one turn of the event loop share one restart.
+   */
+  #restart(): void {
+    if (this.#isRestartDue) return
+    this.#isRestartDue = true
+    this.#node.runtime.timers.nextTurn(() => {
+      this.#isRestartDue = false
+      // The response to the abandoned fetch is ignored.
+      this.#fetch = undefined
+      this.#fetchNext()
+    })
+  }
+
+  #fetchNext(): void {
+    if (this.#isClosed || this.#fetch !== undefined || this.#followed.size === 0) return
+    const now = this.#node.runtime.clock.monotonic()
+    const active = [...this.#followed.values()].filter(({ partition }) => !partition.isChanging)
+    // Wait until all fetched records are written to the logs. `progressed` then calls this method again.
+    if (!active.every(isWritten)) return
+    const ready = active.filter(({ retryAtMs }) => retryAtMs <= now)
+    if (ready.length === 0) {
+      this.#fetchLater(RETRY_MS)
+      return
+    }
+    const stream = this.#openStream()
+    const correlationId = ++this.#correlationId
+    const fetchOffsets = new Map(ready.map(({ partition }) => [partition, partition.log.logEndOffset]))
+    const grants = this.#grantsFor(ready)
+    this.#fetch = { correlationId, fetchOffsets, sentMs: now, grants }
+    // Shorten the long poll so that it returns when a throttled replica may fetch again.
+    const maxWaitMs = [...grants.values()].reduce((least, { waitMs }) => Math.min(least, waitMs || least), WAIT_MS)
+    stream.send(this.#requestOf(correlationId, ready, { maxWaitMs, maxBytes: this.#pace.bytes }, grants))
+    this.#timeout?.cancel()
+    this.#timeout = this.#node.runtime.timers.after(this.#timeoutMs, () => {
+      this.#timeoutMs = Math.min(2 * this.#timeoutMs, RESPONSE_TIMEOUT_MAX_MS)
+      this.#broken(new TidemarkError('REQUEST_TIMED_OUT', `the replica fetch from node ${this.#leaderId} timed out`))
+    })
+  }
+
+  #grantsFor(followed: readonly FetchState[]): Map<string, Grant> {
+    const { nodeId, throttle } = this.#node
+    const grants = new Map<string, Grant>()
+    for (const { partition } of followed) {
+      const grant = partition.metadata.isr.includes(nodeId) ? undefined : throttle.grant(partition, this.#leaderId)
+      if (grant !== undefined) grants.set(keyOf(partition), grant)
+    }
+    return grants
+  }
+
+  #report(): void {
+    if (this.#reportId !== undefined || this.#stream === undefined || this.#unreported.size === 0) return
+    const now = this.#node.runtime.clock.monotonic()
+    const unreported = [...this.#unreported].filter((one) => !one.partition.isChanging && one.retryAtMs <= now && isWritten(one))
+    if (unreported.length === 0) return
+    this.#reportId = ++this.#correlationId
+    this.#stream.send(this.#requestOf(this.#reportId, unreported, { maxWaitMs: 0, maxBytes: 0 }))
+  }
+
+  #requestOf(
+    correlationId: number,
+    followed: readonly FetchState[],
+    limits: { maxWaitMs: number; maxBytes: number },
+    grants?: PendingFetch['grants'],
+  ): ReplicaFetchRequest {
+    const { nodeId, clusterId, nodeEpoch } = this.#node
+    const partitions = followed.map((one) => {
+      const { topicId, partition, leaderEpoch, log } = one.partition
+      one.reportedOffset = log.flushedOffset
+      this.#unreported.delete(one)
+      const entry = nextFetch(log, { topicId, partition, leaderEpoch, suspect: one.isSuspect }, PARTITION_BYTES)
+      const grant = grants?.size ? grants.get(keyOf(entry)) : undefined
+      return grant === undefined ? entry : { ...entry, throttledMaxBytes: Math.min(grant.bytes, RESPONSE_BYTES) }
+    })
+    return { correlationId, clusterId: clusterId(), nodeId, nodeEpoch: nodeEpoch(), minBytes: 1, ...limits, partitions }
+  }
+
+  #openStream(): ReplicaStream {
+    if (this.#stream !== undefined) return this.#stream
+    const stream: ReplicaStream = this.#node.channel.open(this.#leaderId, {
+      received: (response) => {
+        if (this.#stream === stream) this.#handleResponse(response)
+      },
+      broken: (error) => {
+        if (this.#stream === stream) this.#broken(error)
+      },
+    })
+    this.#stream = stream
+    return stream
+  }
+
+  #handleResponse(response: ReplicaFetchResponseMessage): void {
+    this.#retryMs = RETRY_MS
+    if (response.correlationId === this.#reportId) {
+      this.#reportId = undefined
+      this.#applyResponse(response, undefined)
+      this.#report()
+      return
+    }
+    if (response.correlationId !== this.#fetch?.correlationId) return
+    const { fetchOffsets, sentMs, grants } = this.#fetch
+    this.#fetch = undefined
+    this.#timeout?.cancel()
+    const nowMs = this.#node.runtime.clock.monotonic()
+    const bytes = response.partitions.reduce((sum, { batches }) => sum + totalBytes(batches), 0)
+    if (grants.size > 0) for (const result of response.partitions) grants.get(keyOf(result))?.charge(totalBytes(result.batches))
+    this.#pace.onResponse({ bytes, requestedAtMs: sentMs, nowMs, mayHaveWaited: false })
+    this.#timeoutMs = Math.max(RESPONSE_TIMEOUT_MS, 2 * (nowMs - sentMs))
+    this.#applyResponse(response, fetchOffsets)
+    if (response.error === undefined) this.#fetchNext()
+    else this.#fetchLater(this.#backoff())
+  }
+
+  /**
+   * Applies a leader's response to each partition in it. `fetchOffsets` is undefined if the request only reported progress, in which case
+   * the response has no records.
+   */
+  #applyResponse({ error, partitions }: ReplicaFetchResponseMessage, fetchOffsets: ReadonlyMap<Partition, number> | undefined): void {
+    if (error !== undefined)
+      this.#node.runtime.log.debug('replica.refused', { leaderId: this.#leaderId, code: error.code, message: error.message })
+    for (const result of partitions) {
+      const followed = this.#byKey.get(keyOf(result))
+      if (followed === undefined || followed.partition.isChanging || followed.leaderEpoch !== followed.partition.leaderEpoch) continue
+      try {
+        this.#applyResult(followed, result, fetchOffsets?.get(followed.partition))
+      } catch (caught) {
+        this.#postpone(followed, TidemarkError.from(caught))
+      }
+    }
+  }
+
+  #applyResult(followed: FetchState, result: ReplicaFetchResultMessage, fetchOffset: number | undefined): void {
+    const { partition } = followed
+    const { log } = partition
+    if (fetchOffset === undefined) {
+      if (result.error === undefined && result.diverging === undefined)
+        partition.applyLeaderOffsets(result.highWatermark, result.replicatedBelow)
+      return
+    }
+    const step = stepFor(log, fetchOffset, result)
+    switch (step.kind) {
+      case 'append':
+        followed.isSuspect = true
+        for (const batch of step.batches.flatMap(splitBatches))
+          log.appendAsFollower(batch, followed.leaderEpoch, result.sparseBelow, result.lateAppendMs)
+        followed.isSuspect = false
+        // Move the partition to the end, because a response may fill up before it reaches the last partitions.
+        this.#followed.delete(partition)
+        this.#followed.set(partition, followed)
+        break
+      case 'truncate':
+        this.#node.runtime.log.info('replica.truncated', {
+          topic: partition.topic,
+          partition: partition.partition,
+          from: log.logEndOffset,
+          to: step.offset,
+        })
+        this.#change(followed, this.#node.truncate(partition, step.offset))
+        return
+      case 'reset':
+        this.#node.runtime.log.warn('replica.begun-anew', { topic: partition.topic, partition: partition.partition, at: step.offset })
+        this.#change(followed, this.#node.reset(partition, step.offset))
+        return
+      case 'wait':
+        this.#postpone(followed, step.error)
+        return
+      case 'nothing':
+        break
+    }
+    partition.applyLeaderOffsets(result.highWatermark, result.replicatedBelow)
+    if (result.logStartOffset > log.logStartOffset && result.logStartOffset <= log.flushedOffset)
+      log.deleteRecordsBefore(result.logStartOffset).catch((error: unknown) => this.#postpone(followed, TidemarkError.from(error)))
+  }
+
+  #change(followed: FetchState, change: Promise<void>): void {
+    // Only a failed truncation or reset needs handling here. After a successful one, the partition notifies its current fetcher, which
+    // resumes fetching.
+    change.catch((error: unknown) => this.#postpone(followed, TidemarkError.from(error)))
+  }
+
+  #postpone(followed: FetchState, error: TidemarkError): void {
+    const { runtime } = this.#node
+    followed.retryAtMs = runtime.clock.monotonic() + RETRY_MS * (1 + runtime.random.float())
+    const { topic, partition } = followed.partition
+    // Corruption may need an operator, so log it at level error, but only once.
+    const isDamage = error.code === 'CORRUPT_BATCH' || error.code === 'CORRUPT_LOG'
+    const level = isDamage && !followed.hasLoggedCorruption ? 'error' : 'debug'
+    followed.hasLoggedCorruption ||= isDamage
+    runtime.log[level]('replica.postponed', { topic, partition, leaderId: this.#leaderId, code: error.code, error: error.message })
+    this.#fetchLater(2 * RETRY_MS)
+  }
+
+  #broken(error: Error): void {
+    this.#node.runtime.log.debug('replica.stream-broken', { leaderId: this.#leaderId, error })
+    this.#stream?.close()
+    this.#stream = undefined
+    this.#fetch = undefined
+    this.#reportId = undefined
+    this.#timeout?.cancel()
+    this.#fetchLater(this.#backoff())
+  }
+
+  #backoff(): number {
+    const delay = this.#retryMs * (0.5 + this.#node.runtime.random.float())
+    this.#retryMs = Math.min(RETRY_MAX_MS, this.#retryMs * 2)
+    return delay
+  }
+
+  #fetchLater(delayMs: number): void {
+    if (this.#isClosed) return
+    this.#retry?.cancel()
+    this.#retry = this.#node.runtime.timers.after(delayMs, () => this.#fetchNext())
+  }
+}
+
+/** True if all appended records have been written to the segment file. */
+function isWritten({ partition: { log } }: FetchState): boolean {
+  return log.writtenOffset === log.logEndOffset
+}
+
+function keyOf({ topicId, partition }: { readonly topicId: string; readonly partition: number }): string {
+  return `${topicId}-${partition}`
+}

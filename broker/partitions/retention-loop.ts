@@ -1,0 +1,78 @@
+/** Periodically applies the retention settings to the partitions that this node leads. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Runtime, Timer } from '../../runtime/runtime.ts'
+import type { Counters } from '../limits/counters.ts'
+import type { Partition } from './partition.ts'
+import type { PartitionRegistry } from './partition-registry.ts'
+
+/** The hook through which queues take part in retention. They can limit which records are deleted, and account for the jobs that are. */
+export interface RetentionHook {
+  /** Called once before each pass over the partitions. */
+  beginPass(): void
+  /** Applies retention to the partition, and resolves with the number of deleted segments. */
+  applyRetention(partition: Partition): Promise<number>
+}
+
+export class RetentionLoop {
+  readonly #partitions: PartitionRegistry
+  readonly #runtime: Runtime
+  readonly #counters: Counters
+  readonly #guard: () => RetentionHook | undefined
+  readonly #timer: Timer
+  #pass: Promise<void> | undefined
+  #isClosed = false
+
+  /** `guard` returns the hook through which queues limit retention, or undefined while the cluster has no queues. */
+  constructor(
+    partitions: PartitionRegistry,
+    counters: Counters,
+    runtime: Runtime,
+    periodMs: number,
+    guard: () => RetentionHook | undefined,
+  ) {
+    this.#guard = guard
+    this.#partitions = partitions
+    this.#counters = counters
+    this.#runtime = runtime
+    this.#timer = runtime.timers.every(periodMs, () => {
+      this.#pass ??= this.#run().finally(() => {
+        this.#pass = undefined
+      })
+    })
+  }
+
+  /** Stops the loop, and resolves when any retention pass in progress has ended. */
+  async close(): Promise<void> {
+    this.#isClosed = true
+    this.#timer.cancel()
+    await this.#pass
+  }
+
+  async #run(): Promise<void> {
+    const guard = this.#guard()
+    guard?.beginPass()
+    for (const partition of this.#partitions.all()) {
+      if (this.#isClosed) return
+      // Skip a partition whose log is being truncated or reset, or that is out of service.
+      if (partition.isChanging || partition.isRetired) continue
+      try {
+        // Followers take their log start offset from the leader, so that all replicas retain the same records.
+        if (partition.isLeader) {
+          const deletedCount = await (guard?.applyRetention(partition) ?? applyWithoutQueues(partition))
+          this.#counters.retentionDeletedSegmentCount += deletedCount
+        } else await partition.log.expireAndRoll()
+      } catch (error) {
+        const { code, message } = TidemarkError.from(error)
+        this.#runtime.log.error('retention.failed', { topic: partition.topic, partition: partition.partition, code, error: message })
+      }
+    }
+  }
+}
+
+/**
+ * Applies retention while the cluster has no queues. No job can have been finished then, so a topic that is configured to retain unfinished
+ * jobs keeps all of its records.
+ */
+function applyWithoutQueues({ log, highWatermark }: Partition): Promise<number> {
+  return log.applyRetention(log.config.holdsUnfinished ? log.logStartOffset : highWatermark)
+}

@@ -1,0 +1,53 @@
+/** Audit records for changes to queues and dead letters. */
+import type { TidemarkError } from '../../protocol/errors.ts'
+import { afterFailure, type Change, type ChangeDescriber } from '../access/audit/audited.ts'
+import type { Page, PageRequest } from './dead-letters/page.ts'
+import type { PurgeResult } from './operations/describe-queues.ts'
+import type { PartitionOutcome, QueueName, ResetQueueRequest, TopicPositions } from './operations/reset-queues.ts'
+
+export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly topic: string }, readonly PurgeResult[]> = {
+  requested: ({ group, topic }) => ({ action: 'purge', type: 'group', name: group, details: `of ${topic}` }),
+  applied(requested, results) {
+    const purged = results.filter(({ error }) => error === undefined)
+    const count = purged.reduce((sum, result) => sum + result.purged, 0)
+    const partitions = purged.map(({ partition }) => partition).join(', ')
+    const change =
+      purged.length === 0 ? undefined : { ...requested, details: `${count} jobs ${requested.details}, partitions ${partitions}` }
+    return uncertain(change ?? requested, results) ?? change
+  },
+}
+
+/**
+ * Audits a redrive or drop of dead letters, with one audit record for each page that changed any. The filter is not recorded, because it
+ * can contain a record key.
+ */
+export const DEAD_LETTER_CHANGE: ChangeDescriber<PageRequest, Page> = {
+  requested: ({ action, group, topic, isDryRun }) =>
+    isDryRun ? undefined : { action: `${action}-dead-letters`, type: 'group', name: group, details: `of ${topic}` },
+  applied: (requested, { count }) => (count === 0 ? undefined : { ...requested, details: `${count} letters ${requested.details}` }),
+}
+
+export const QUEUE_RESET: ChangeDescriber<ResetQueueRequest, unknown> = {
+  requested({ group, topic, partitions, target, isDryRun }) {
+    const where = partitions.length === 0 ? '' : `, partitions ${partitions.join(', ')}`
+    const details = `of ${topic}${where} to ${Object.values(target).join(' ')}`
+    return isDryRun ? undefined : { action: 'reset-queue', type: 'group', name: group, details }
+  },
+}
+
+export const SHARE_OFFSET_RESET: ChangeDescriber<QueueName & TopicPositions, readonly PartitionOutcome[]> = {
+  requested: ({ group, topic }) => ({ action: 'reset-queue', type: 'group', name: group, details: `of ${topic}` }),
+  applied(requested, results) {
+    const partitions = results.flatMap(({ partition, error }) => (error === undefined ? [partition] : []))
+    return partitions.length === 0 ? undefined : { ...requested, details: `${requested.details}, partitions ${partitions.join(', ')}` }
+  },
+}
+
+export const QUEUE_DELETION: ChangeDescriber<QueueName, void> = {
+  requested: ({ group, topic }) => ({ action: 'delete-queue', type: 'group', name: group, details: `of ${topic}` }),
+}
+
+/** Returns the change marked as uncertain if one of its parts failed but may still have been applied. Otherwise returns undefined. */
+function uncertain(change: Change, parts: readonly { readonly error: TidemarkError | undefined }[]): Change | undefined {
+  return parts.map(({ error }) => error && afterFailure(change, error)).find((marked) => marked !== undefined)
+}

@@ -1,0 +1,164 @@
+/**
+ * Executes one page of a dead-letter list, redrive or drop request, on the coordinator of the dead-letter partition. Pages that change the
+ * same partition run one after the other.
+ */
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { queueKey } from '../queue-records.ts'
+import type { LetterQueueDeps } from './letter-queue.ts'
+import { LetterQueue, type LetterQueueName, queueIdOf, resolvedBy, type Scan, withReceipt } from './letter-queue.ts'
+import { Originals } from './originals.ts'
+import { type Cursor, type Letter, type ListedLetter, matches, PAGE_SIZE_MAX, type Page, type PageRequest, sizeOf } from './page.ts'
+import type { PlanDeps } from './plan.ts'
+import { type AcceptedLetter, type Plan, planRedrive, planSelection } from './plan.ts'
+import { Redrive } from './redrive.ts'
+
+export type PagesDeps = PlanDeps & LetterQueueDeps
+
+/** Maximum number of page requests that are running or queued on one node. Each holds its dead letters in memory. */
+const PAGES_MAX = 32
+
+/** Maximum total size of the dead letters in one page. It is well below 4 MiB, the default message limit of gRPC clients. */
+const PAGE_BYTES = 2 * 1024 * 1024
+
+/**
+ * A page scans up to this many dead letters even if its page size is smaller, so that it can advance past letters that have to be skipped.
+ */
+const LOOKAHEAD_MIN = 100
+
+export interface PageResult extends Pick<Page, 'letters' | 'count' | 'reasons' | 'skipped'> {
+  /** Where the next page starts. */
+  readonly upTo: number
+  /** The offset at which paging through this partition ends. See `Cursor.endOffset`. */
+  readonly endOffset: number
+}
+
+const instances = new WeakMap<PagesDeps, DeadLetterPages>()
+
+export class DeadLetterPages {
+  readonly broker: PagesDeps
+  readonly originals: Originals
+  /** For each queue, a promise that settles when its last queued page is done. */
+  readonly #lastPage = new Map<string, Promise<unknown>>()
+  #pageCount = 0
+
+  private constructor(broker: PagesDeps) {
+    this.broker = broker
+    this.originals = new Originals(broker)
+  }
+
+  /** Returns the node's only instance, which its gRPC and HTTP listeners share. */
+  static of(broker: PagesDeps): DeadLetterPages {
+    const pages = instances.get(broker) ?? new DeadLetterPages(broker)
+    instances.set(broker, pages)
+    return pages
+  }
+
+  async run(context: RequestContext, name: LetterQueueName, cursor: Cursor, request: PageRequest): Promise<PageResult> {
+    if (this.#pageCount >= PAGES_MAX)
+      throw new TidemarkError('BUSY', `this node is serving ${PAGES_MAX} pages of dead letters`, { retryAfterMs: 100, outcome: 'failed' })
+    const run = (): Promise<PageResult> => this.#run(context, name, cursor, request)
+    this.#pageCount++
+    try {
+      return await (request.isDryRun ? run() : this.#runSerially(queueKey(queueIdOf(name)), run))
+    } finally {
+      this.#pageCount--
+    }
+  }
+
+  async #runSerially<Result>(key: string, run: () => Promise<Result>): Promise<Result> {
+    const turn = (this.#lastPage.get(key) ?? Promise.resolve()).then(run, run)
+    this.#lastPage.set(key, turn)
+    try {
+      return await turn
+    } finally {
+      if (this.#lastPage.get(key) === turn) this.#lastPage.delete(key)
+    }
+  }
+
+  async #run(context: RequestContext, name: LetterQueueName, cursor: Cursor, request: PageRequest): Promise<PageResult> {
+    const { quotas } = this.broker
+    const { action, isDryRun, detail, requestId } = request
+    if (context.signal.aborted) throw new TidemarkError('CANCELLED', 'the caller cancelled the request', { outcome: 'failed' })
+    const overQuota = detail === 'none' ? undefined : quotas.refusal(context, 'consumer_byte_rate')
+    if (overQuota !== undefined) throw overQuota
+    const queue = await LetterQueue.open(this.broker, name)
+    const endOffset = Math.min(cursor.endOffset ?? Number.POSITIVE_INFINITY, queue.log.highWatermark)
+    if (!isDryRun && !(await new Redrive(this, queue).recover()))
+      throw new TidemarkError('BUSY', 'an interrupted redrive of these dead letters is being completed', {
+        retryAfterMs: 10,
+        outcome: 'failed',
+      })
+    const earlierCount = isDryRun ? 0 : resolvedBy(queue.journal, requestId)
+    const limit = Math.max(0, Math.min(request.pageSize || PAGE_SIZE_MAX, PAGE_SIZE_MAX) - earlierCount)
+    const scan = await queue.scan({
+      from: cursor.offset,
+      upTo: Math.min(endOffset, cursor.stopOffset ?? endOffset),
+      maxLetters: Math.max(limit, LOOKAHEAD_MIN),
+      maxBytes: detail === 'full' ? Math.min(PAGE_BYTES, quotas.readableBytes(context)) : PAGE_BYTES,
+      isWanted: (letter) => matches(request.filter, letter),
+    })
+    const source = this.broker.view.image.topics.get(name.topic)
+    const selection = { letters: scan.letters, limit, isLeased: (letter: Letter) => action !== 'list' && queue.isLeased(letter) }
+    const plan =
+      action === 'redrive'
+        ? await planRedrive(this, required(source, name.topic), selection)
+        : await planSelection(this, detail === 'none' ? undefined : source, selection)
+    if (!isDryRun) await this.#apply(context, queue, request, { source, scan, plan })
+    const letters = detail === 'none' ? [] : plan.accepted.map((letter) => listed(name, letter, detail))
+    const bytes = letters.reduce((sum, { record }) => sum + sizeOf(record), 0)
+    quotas.count('consumer_byte_rate', context, bytes)
+    const byReason = action === 'list' ? [...Map.groupBy(plan.accepted, ({ origin }) => origin.reason)] : []
+    const reasons = byReason.map(([reason, all]) => ({ reason, count: all.length }))
+    const count = earlierCount + plan.accepted.length
+    return { letters, count, reasons, skipped: plan.skipped, upTo: plan.cutOffset ?? scan.upTo, endOffset }
+  }
+
+  async #apply(
+    context: RequestContext,
+    queue: LetterQueue,
+    { action, topic, requestId }: PageRequest,
+    { source, scan, plan }: { readonly source: TopicMetadata | undefined; readonly scan: Scan; readonly plan: Plan },
+  ): Promise<void> {
+    const redrive = new Redrive(this, queue)
+    let hasChanged = false
+    try {
+      for (const batch of plan.batches) {
+        await redrive.write(context, required(source, topic), requestId, batch)
+        hasChanged = true
+      }
+      const dropped = action === 'drop' ? plan.accepted.map(({ record }) => record.offset) : []
+      const offsets = [...dropped, ...queue.strayOffsets(scan, dropped)]
+      if (offsets.length > 0) await queue.commit((journal) => ({ offsets, journal: withReceipt(journal, requestId, dropped.length) }))
+    } catch (error) {
+      if (!hasChanged) throw error
+      // Some batches were already written, so report an indeterminate outcome. A forwarding node would take the original error as proof
+      // that nothing changed. If the cause persists, the retry reports the original error.
+      const { message, retryAfterMs } = TidemarkError.from(error)
+      throw new TidemarkError('UNAVAILABLE', `the page was redriven only in part: ${message}`, { retryAfterMs, outcome: 'indeterminate' })
+    }
+  }
+}
+
+function required(source: TopicMetadata | undefined, name: string): TopicMetadata {
+  if (source !== undefined) return source
+  throw new TidemarkError('UNKNOWN_TOPIC', `cannot redrive dead letters: no topic named ${JSON.stringify(name)}`, { outcome: 'failed' })
+}
+
+function listed(
+  { deadTopic, partition }: LetterQueueName,
+  { record, origin, history }: AcceptedLetter,
+  detail: 'keys' | 'full',
+): ListedLetter {
+  return {
+    topic: deadTopic.name,
+    partition,
+    record: detail === 'full' ? record : { ...record, value: null, headers: [] },
+    originPartition: origin.partition,
+    originOffset: origin.offset,
+    attempts: origin.attempts,
+    reason: origin.reason,
+    redriven: history.redriven,
+  }
+}

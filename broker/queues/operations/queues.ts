@@ -1,0 +1,176 @@
+/**
+ * The Work operation on a partition leader: validates and authorizes a worker's request, applies its quota, and submits it to the queue.
+ */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { validateGroupId } from '../../../protocol/names.ts'
+import { authorize, type Permission } from '../../access/access.ts'
+import { checkLength, checkRange, invalidRequest } from '../../limits/request-checks.ts'
+import type { ResponseShare } from '../../limits/response-memory.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
+import type { Caller } from '../../records/router.ts'
+import { changesQueue, type JobRequest, type JobResponse } from '../job-request.ts'
+import type { PartitionQueue } from '../partition-queue.ts'
+import type { Queues } from '../queues.ts'
+import type { Settlement, SettlementOutcome } from '../round.ts'
+
+export type QueueOperationDeps = Pick<PartitionServices, 'checkServing' | 'config' | 'partitions' | 'purgatory' | 'quotas' | 'runtime'> & {
+  readonly queues: Queues
+}
+
+const WORKER_ID_LENGTH_MAX = 64
+const JOBS_MAX = 1000
+const ATTEMPTS_MAX = 1_000_000
+const LEASE_DEFAULT_MS = 30_000
+const LEASE_MIN_MS = 1000
+const LEASE_MAX_MS = 12 * 3_600_000
+const ATTEMPTS_DEFAULT = 5
+const DELAY_MAX_MS = 366 * 86_400_000
+
+/** Failure reasons are truncated to this length. */
+const REASON_LENGTH_MAX = 500
+
+/** The response size limit if the worker sets none. Fits into the default message limit of gRPC clients. */
+const DEFAULT_RESPONSE_BYTES = 3 * 1024 * 1024
+
+export interface PartitionWorkRequest {
+  readonly group: string
+  readonly topic: string
+  readonly partition: number
+  readonly worker: string
+  readonly settlements: readonly Settlement[]
+  readonly maxJobs: number
+  /** Maximum size of the response. For this field, `leaseMs` and `attemptsMax`, 0 selects the default. */
+  readonly maxBytes: number
+  readonly leaseMs: number
+  readonly attemptsMax: number
+  readonly maxWaitMs: number
+  readonly isOrdered: boolean
+  readonly fromEnd: boolean
+  /** Ends the backoff of all delayed jobs. */
+  readonly retryNow: boolean
+  /** True if the worker reports when it starts a job that is suspected of crashing workers. See `LeaseRequest`. */
+  readonly reportsStart?: boolean
+  /** True if the worker is shutting down, which ends its waiting long polls. See `JobRequest`. */
+  readonly isLeaving?: boolean
+}
+
+/** A request in progress. */
+export interface PendingWork {
+  /** Cancels the request. Jobs that were leased for it are released. */
+  cancel(): void
+}
+
+/**
+ * Settles the jobs listed in the request, and leases new ones. Calls `done` once, possibly synchronously. Throws if the request is invalid
+ * or unauthorized. The bytes of the response are reserved in `memory`, and the caller must release them after sending the response.
+ */
+export function work(
+  caller: Caller,
+  broker: QueueOperationDeps,
+  memory: ResponseShare,
+  request: PartitionWorkRequest,
+  done: (response: JobResponse | TidemarkError) => void,
+): PendingWork {
+  broker.checkServing()
+  const { quotas, purgatory, runtime } = broker
+  const check = (): void => authorize(caller.access, workPermissions(request))
+  check()
+  const jobRequest = toJobRequest(broker, request)
+  const startedMs = runtime.clock.monotonic()
+  const findQueue = (): PartitionQueue => {
+    const partition = broker.partitions.find(request.topic, request.partition, undefined)
+    partition.checkLeadership(undefined)
+    return broker.queues.at(request.group, partition)
+  }
+  let isCancelled = false
+  let pending: PendingWork | undefined
+  const submit = (queue: PartitionQueue): void => {
+    if (isCancelled) return
+    const nowMs = runtime.clock.monotonic()
+    const quotaBytes = quotas.readableBytes(caller)
+    // If the caller is over its quota, park the request, but only if it just asks for jobs. Settlements are applied without delay, and
+    // their response has no new jobs.
+    if (quotaBytes === 0 && jobRequest.wanted.max > 0 && !changesQueue(jobRequest) && nowMs < jobRequest.deadlineMs) {
+      quotas.recordThrottled()
+      if (purgatory.isFull) return done(new TidemarkError('BUSY', 'too many requests are parked on this node', { retryAfterMs: 1000 }))
+      const untilMs = Math.min(nowMs + quotas.waitMs('consumer_byte_rate', caller), jobRequest.deadlineMs)
+      const parked = purgatory.park([], Number.POSITIVE_INFINITY, untilMs, resume)
+      pending = { cancel: () => void purgatory.remove(parked) }
+      return
+    }
+    const maxBytes = Math.min(jobRequest.maxBytes, memory.responseBytesMax, quotaBytes)
+    pending = queue.submit(
+      { ...jobRequest, wanted: { ...jobRequest.wanted, ...(quotaBytes === 0 && { max: 0 }) }, maxBytes, check },
+      (response) => {
+        if (TidemarkError.is(response)) return done(response)
+        memory.take(response.bytes)
+        quotas.count('consumer_byte_rate', caller, response.bytes)
+        done({ ...response, waitedMs: response.waitedMs + nowMs - startedMs })
+      },
+    )
+  }
+  const begin = (): void => {
+    broker.queues.checkParkedLimit()
+    const queue = findQueue()
+    memory.whenRoom(() => submit(queue))
+  }
+  const resume = (): void => {
+    try {
+      broker.checkServing()
+      check()
+      begin()
+    } catch (error) {
+      done(TidemarkError.from(error))
+    }
+  }
+  begin()
+  return {
+    cancel: () => {
+      isCancelled = true
+      pending?.cancel()
+    },
+  }
+}
+
+export function workPermissions({ group, topic }: Pick<PartitionWorkRequest, 'group' | 'topic'>): readonly Permission[] {
+  return [
+    ['read', 'group', group],
+    ['read', 'topic', topic],
+  ]
+}
+
+/** Validates the request and applies the defaults. Throws `INVALID_REQUEST` for an invalid field. */
+function toJobRequest({ config, runtime }: QueueOperationDeps, request: PartitionWorkRequest): Omit<JobRequest, 'check'> {
+  const { group, topic, worker, settlements, maxJobs, isOrdered, fromEnd, retryNow } = request
+  validateGroupId(group)
+  if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal and cannot be read as a queue`)
+  if (worker === '') throw invalidRequest('the worker id is empty')
+  checkLength('worker', worker, WORKER_ID_LENGTH_MAX)
+  if (settlements.length > JOBS_MAX)
+    throw invalidRequest(`${settlements.length} settlements in one request, at most ${JOBS_MAX} are allowed`)
+  const leaseMs = request.leaseMs || LEASE_DEFAULT_MS
+  checkRange('max_jobs', maxJobs, 0, JOBS_MAX)
+  checkRange('lease_ms', leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
+  const attemptsMax = request.attemptsMax || ATTEMPTS_DEFAULT
+  checkRange('attempts_max', attemptsMax, 1, ATTEMPTS_MAX)
+  return {
+    worker,
+    settlements: settlements.map((settlement) => ({ ...settlement, outcome: boundedOutcome(settlement.outcome) })),
+    wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart: request.reportsStart ?? false },
+    maxBytes: Math.min(request.maxBytes || DEFAULT_RESPONSE_BYTES, config.limits.fetchBytesMax),
+    deadlineMs: runtime.clock.monotonic() + Math.min(request.maxWaitMs, config.limits.fetchMaxWaitMs),
+    isOrdered,
+    fromEnd,
+    retryNow,
+    isLeaving: request.isLeaving ?? false,
+  }
+}
+
+function boundedOutcome(outcome: SettlementOutcome): SettlementOutcome {
+  if (outcome.kind === 'gone') throw invalidRequest('record_gone can only be set by a node')
+  if (outcome.kind === 'extend') checkRange('after_ms of a lease extension', outcome.leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
+  if (outcome.kind === 'retry') checkRange('after_ms of a retry', outcome.delayMs, 0, DELAY_MAX_MS)
+  if (outcome.kind !== 'retry' && outcome.kind !== 'reject') return outcome
+  return { ...outcome, reason: outcome.reason.slice(0, REASON_LENGTH_MAX).toWellFormed() }
+}

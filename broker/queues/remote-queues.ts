@@ -1,0 +1,25 @@
+/** The queue coordinator operations of another node. */
+import type { PeekResult, QueueListing, RetentionReport } from './coordinator.ts'
+import type { QueueId } from './queue-state.ts'
+import type { RoundRequest, RoundResponse } from './round.ts'
+
+/** The offsets of a partition that a purge covers. */
+export interface PurgedRange {
+  readonly from: number
+  readonly upTo: number
+}
+
+export interface RemoteQueues {
+  decideJobs(topic: string, queueId: QueueId, request: RoundRequest): Promise<RoundResponse>
+  listQueues(group: string | undefined, topicId: string | undefined): Promise<QueueListing>
+  /** Restarts the queue at `offset`, or deletes the queue if `offset` is undefined. */
+  resetQueue(topic: string, queueId: QueueId, offset: number | undefined): Promise<void>
+  /**
+   * Makes the partition leader drop its cached position of the queue. Unlike the other calls, it goes to the leader instead of the
+   * coordinator: see `Queues.refresh`.
+   */
+  refreshQueue(topic: string, queueId: QueueId): Promise<number>
+  reportRetention(queueId: QueueId, report: RetentionReport): Promise<void>
+  peekQueue(queueId: QueueId, max: number): Promise<PeekResult>
+  purgeQueue(topic: string, queueId: QueueId, range: PurgedRange): Promise<number>
+}

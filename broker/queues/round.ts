@@ -1,0 +1,125 @@
+/** The messages of a round: the worker requests that a partition leader sends to the coordinator together, and the coordinator's response. */
+import type { ScannedRange } from './intake.ts'
+
+export type SettlementOutcome =
+  | { readonly kind: 'done' }
+  /** Redeliver the job after the delay. */
+  | { readonly kind: 'retry'; readonly delayMs: number; readonly reason: string }
+  /** Dead-letter the job without a retry. */
+  | { readonly kind: 'reject'; readonly reason: string }
+  /** Release a job that was not started. This does not count as an attempt. */
+  | { readonly kind: 'return' }
+  /**
+   * Extend the lease. `isStart` reports that the worker is about to run this job alone, because the job is suspected of crashing workers.
+   */
+  | { readonly kind: 'extend'; readonly leaseMs: number; readonly isStart?: boolean }
+  /** Sent by the partition leader: the record is no longer in the log. */
+  | { readonly kind: 'gone' }
+
+export interface Settlement {
+  readonly offset: number
+  /** The attempt number that the job was delivered with. 0 matches any lease that the worker holds on the job. */
+  readonly attempt: number
+  readonly outcome: SettlementOutcome
+}
+
+export interface LeaseRequest {
+  /** Maximum number of jobs to lease. May be 0. */
+  readonly max: number
+  readonly leaseMs: number
+  /** The number of failed attempts after which a job is dead-lettered. */
+  readonly attemptsMax: number
+  /**
+   * True if the worker reports when it starts a job that is suspected of crashing workers. Otherwise such a job counts as started when it
+   * is delivered.
+   */
+  readonly reportsStart?: boolean
+}
+
+/** The request of one worker. */
+export interface WorkerCall {
+  /** Ends the backoff of all delayed jobs. */
+  readonly retryNow?: boolean
+  readonly worker: string
+  readonly settlements: readonly Settlement[]
+  readonly wanted: LeaseRequest
+}
+
+/** The partition leader that sends a round. */
+export interface LeaderInfo {
+  readonly epoch: number
+  /**
+   * How much of an earlier leader epoch this leader has: its log matches that epoch's log below `upTo`. This includes all committed
+   * records, unless an unclean election lost some. Set only after the coordinator has reported that it has stored an earlier epoch.
+   */
+  readonly inherited?: { readonly epoch: number; readonly upTo: number } | undefined
+}
+
+/** Concurrent worker requests, which are decided together and share one commit. */
+export interface RoundRequest {
+  /**
+   * The partition leader that sends this request. Undefined if the sender runs an earlier version, or if it only settles jobs and may no
+   * longer be the leader.
+   */
+  readonly leader?: LeaderInfo | undefined
+  readonly calls: readonly WorkerCall[]
+  readonly scanned: ScannedRange
+  /** The records that were scanned again to refill key backlogs, starting at the previous response's `rescanOffset`. */
+  readonly rescanned?: ScannedRange | undefined
+  /** The workers of the queue disagree on whether jobs are ordered by key. */
+  readonly hasMixedOrdering?: boolean
+  /** True if a worker asked to start at the latest offset. The value is stored if this request creates the queue. */
+  readonly fromEnd?: boolean | undefined
+  readonly logStartOffset: number
+  /** Idempotency key: a retry with the same id gets the same response. Omitted if the sender never retries. */
+  readonly round?: number | undefined
+}
+
+export interface DecidedLease {
+  readonly offset: number
+  readonly attempt: number
+  readonly leaseMs: number
+  readonly isSuspect: boolean
+  /** True if this is the job's last attempt, so that a retry would dead-letter it. Undefined if the coordinator runs an earlier version. */
+  readonly isLast?: boolean | undefined
+}
+
+/** The coordinator's response for one worker. */
+export interface WorkerResponse {
+  /** The indexes, in the worker's `settlements`, of those that had no effect because the worker no longer holds the lease. */
+  readonly lost: readonly number[]
+  readonly leased: readonly DecidedLease[]
+}
+
+/**
+ * The state of the queue after a batch of worker requests. The partition leader uses it to decide when to call the coordinator again and
+ * which records to scan.
+ */
+export interface QueueStatus {
+  /** The first offset that has not been scanned. */
+  readonly nextOffset: number
+  /**
+   * The partition leader epoch that is stored in the queue state. If it differs from the requesting leader's epoch, no jobs were leased.
+   */
+  readonly leaderEpoch?: number | undefined
+  /** The number of waiting jobs, including those blocked by an earlier job with the same key. */
+  readonly readyCount: number
+  /** More jobs can be leased immediately. */
+  readonly hasMore: boolean
+  /** The lease limit is reached: workers must settle jobs before more can be leased. */
+  readonly isFull: boolean
+  /** Time until more jobs may become available without a request, for example because a lease expires. Undefined if no such event is due. */
+  readonly nextChangeMs: number | undefined
+  /** True if some keys have a backlog of untracked jobs (see `intake.ts`). The leader must then report the key of every scanned record. */
+  readonly hasBacklogs: boolean
+  /**
+   * The offset from which the leader must scan the log again, so that the coordinator can take more jobs from a key's backlog. Undefined if
+   * no rescan is needed.
+   */
+  readonly rescanOffset?: number | undefined
+}
+
+export interface RoundResponse extends QueueStatus {
+  /** One response for each worker request, in order. */
+  readonly answers: readonly WorkerResponse[]
+}

@@ -1,0 +1,352 @@
+/**
+ * The fetch operation: a long poll over any number of partitions, served in request order.
+ *
+ * A fetch completes immediately if `minBytes` are available, if the size limits are reached, if a partition has an error, or if `maxWaitMs`
+ * is 0. Otherwise it is parked until a commit satisfies it, and then reads again.
+ *
+ * Batches are never split. The first batch is returned even if it exceeds the limits, so that a large record cannot block a consumer.
+ */
+import { readBatchSize, readLastOffset } from '../../../protocol/batch-header.ts'
+import { totalBytes } from '../../../protocol/buffers.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { ResponseShare } from '../../limits/response-memory.ts'
+import type { Partition } from '../../partitions/partition.ts'
+import { leadershipUnknown, replicaCorrupt } from '../../partitions/partition-errors.ts'
+import type { ParkedFetch } from '../../partitions/purgatory.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
+
+export type FetchDeps = Pick<
+  PartitionServices,
+  'catchUp' | 'checkServing' | 'config' | 'counters' | 'damage' | 'isStopping' | 'partitions' | 'purgatory' | 'quotas' | 'runtime'
+>
+
+/** The response size for requests without `maxBytes`. By default, gRPC clients reject messages larger than 4 MiB. */
+const DEFAULT_RESPONSE_BYTES = 3 * 1024 * 1024
+
+/** Maximum partitions per request. A client with more must send several requests. */
+export const FETCH_PARTITIONS_MAX = 10_000
+
+export interface FetchPartition {
+  readonly topic: string
+  /** The expected id of the topic. If undefined, the topic is identified by name only. */
+  readonly topicId: string | undefined
+  readonly partition: number
+  /** The leader epoch that the client knows, which must match the partition's. Undefined skips the check. */
+  readonly leaderEpoch: number | undefined
+  /** The leader epoch of the last batch read, which ended just before `offset`. Undefined skips the truncation check. */
+  readonly lastEpoch: number | undefined
+  readonly offset: number
+  /** Maximum bytes to return for this partition. 0 means that only the request's limit applies. */
+  readonly maxBytes: number
+  /** Set if the client previously received a corrupt batch at `offset`. The read then bypasses the cache. */
+  readonly isSuspect: boolean
+}
+
+/** A fetch entry without a topic id, epoch checks or a size limit. */
+export function fetchPartition(topic: string, partition: number, offset: number): FetchPartition {
+  return { topic, topicId: undefined, partition, leaderEpoch: undefined, lastEpoch: undefined, offset, maxBytes: 0, isSuspect: false }
+}
+
+export interface FetchRequest {
+  readonly maxWaitMs: number
+  readonly minBytes: number
+  /** Maximum bytes in the response. 0 selects `DEFAULT_RESPONSE_BYTES`. */
+  readonly maxBytes: number
+  readonly partitions: readonly FetchPartition[]
+}
+
+export interface FetchResult {
+  readonly topic: string
+  readonly partition: number
+  readonly error: TidemarkError | undefined
+  readonly highWatermark: number
+  readonly logStartOffset: number
+  readonly batches: readonly Buffer[]
+}
+
+export interface FetchResponse {
+  readonly results: FetchResult[]
+  /** Total size of the batches, charged to the caller's `ResponseShare` until the caller releases it. */
+  readonly bytes: number
+}
+
+/** A fetch in progress. */
+export interface PendingFetch {
+  /** Cancels the fetch. `done` is not called afterwards. */
+  cancel(): void
+}
+
+/**
+ * Starts a fetch and calls `done` once, possibly synchronously. Throws if the node is not serving. The response bytes are charged to
+ * `memory`, and the caller must release them after sending the response.
+ */
+export function fetch(
+  context: RequestContext,
+  broker: FetchDeps,
+  memory: ResponseShare,
+  request: FetchRequest,
+  done: (response: FetchResponse) => void,
+): PendingFetch {
+  broker.checkServing()
+  const operation = new FetchOperation(context, broker, memory, request, done)
+  operation.start()
+  return operation
+}
+
+class FetchOperation implements PendingFetch {
+  readonly #context: RequestContext
+  readonly #broker: FetchDeps
+  readonly #memory: ResponseShare
+  readonly #request: FetchRequest
+  readonly #done: (response: FetchResponse) => void
+  readonly #deadlineMs: number
+  readonly #maxBytes: number
+  readonly #minBytes: number
+  #parked: ParkedFetch | undefined
+  /** Bytes that the caller's quota currently allows. At 0, not even a first batch is returned. */
+  #quotaBytes = Number.POSITIVE_INFINITY
+  #isDone = false
+
+  constructor(
+    context: RequestContext,
+    broker: FetchDeps,
+    memory: ResponseShare,
+    request: FetchRequest,
+    done: (response: FetchResponse) => void,
+  ) {
+    const { limits } = broker.config
+    this.#context = context
+    this.#broker = broker
+    this.#memory = memory
+    this.#request = request
+    this.#done = done
+    this.#maxBytes = Math.min(request.maxBytes || DEFAULT_RESPONSE_BYTES, limits.fetchBytesMax)
+    this.#minBytes = Math.min(Math.max(1, request.minBytes), this.#maxBytes)
+    this.#deadlineMs = broker.runtime.clock.monotonic() + Math.min(request.maxWaitMs, limits.fetchMaxWaitMs)
+  }
+
+  start(): void {
+    if (this.#request.partitions.length > FETCH_PARTITIONS_MAX) {
+      this.#respondWithError(
+        new TidemarkError(
+          'LIMIT_EXCEEDED',
+          `${this.#request.partitions.length} partitions in one fetch, at most ${FETCH_PARTITIONS_MAX} are allowed`,
+        ),
+      )
+      return
+    }
+    this.#readWhenMemoryAvailable()
+  }
+
+  cancel(): void {
+    this.#isDone = true
+    if (this.#parked !== undefined) this.#broker.purgatory.remove(this.#parked)
+    this.#parked = undefined
+  }
+
+  #readWhenMemoryAvailable(): void {
+    this.#memory.whenRoom(() => {
+      if (!this.#isDone && !this.#waitForQuota()) this.#read(0, [], 0)
+    })
+  }
+
+  /**
+   * Parks the fetch and returns true if the caller is over its quota. If the deadline passes first, the fetch completes without batches.
+   */
+  #waitForQuota(): boolean {
+    const { quotas, runtime, purgatory, isStopping } = this.#broker
+    this.#quotaBytes = quotas.readableBytes(this.#context)
+    if (this.#quotaBytes > 0 || isStopping) return false
+    const nowMs = runtime.clock.monotonic()
+    if (nowMs >= this.#deadlineMs || purgatory.isFull) return false
+    quotas.recordThrottled()
+    this.#park([], Number.POSITIVE_INFINITY, Math.min(nowMs + quotas.waitMs('consumer_byte_rate', this.#context), this.#deadlineMs))
+    return true
+  }
+
+  /**
+   * Reads the partitions starting at index `first`. Stays synchronous while the tail cache has the records, and resumes asynchronously
+   * after a disk read.
+   */
+  #read(first: number, results: FetchResult[], bytesBefore: number): void {
+    const { partitions } = this.#request
+    const maxBytes = Math.min(this.#maxBytes, this.#memory.responseBytesMax, this.#quotaBytes)
+    let bytes = bytesBefore
+    for (let index = first; index < partitions.length; index++) {
+      const entry = partitions[index] as FetchPartition
+      const budgetBytes = Math.min(maxBytes - bytes, entry.maxBytes || maxBytes)
+      const isFirst = bytes === 0 && this.#quotaBytes > 0
+      const result = this.#readCached(entry, budgetBytes, isFirst)
+      if (result === undefined) {
+        void this.#readAsync(entry, budgetBytes, isFirst).then((asyncResult) => this.#resume(index, asyncResult, results, bytes))
+        return
+      }
+      results.push(result)
+      bytes += totalBytes(result.batches)
+    }
+    this.#finish(results, bytes)
+  }
+
+  #resume(index: number, asyncResult: FetchResult, results: FetchResult[], bytesBefore: number): void {
+    if (this.#isDone) return
+    results.push(asyncResult)
+    this.#read(index + 1, results, bytesBefore + totalBytes(asyncResult.batches))
+  }
+
+  /**
+   * Reads one partition synchronously from the tail cache. Returns undefined if the result requires a disk read or a check with the
+   * controller.
+   */
+  #readCached(entry: FetchPartition, budgetBytes: number, isFirst: boolean): FetchResult | undefined {
+    try {
+      // Authorize on every read, because the permission may have been revoked while the fetch was parked.
+      this.#context.access.check('read', 'topic', entry.topic)
+      const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
+      partition.checkLeadership(entry.leaderEpoch)
+      partition.checkWatermarkKnown()
+      if (isBeyondEnd(partition, entry)) return undefined
+      partition.log.checkOffset(entry.offset)
+      checkNotTruncated(partition, entry)
+      if (entry.offset >= partition.highWatermark || (budgetBytes <= 0 && !isFirst)) return resultOf(partition, [])
+      const batches = entry.isSuspect ? undefined : partition.log.readCached(entry.offset, budgetBytes, partition.highWatermark)
+      return batches === undefined ? undefined : resultOf(partition, withinBudget(batches, budgetBytes, isFirst))
+    } catch (error) {
+      return failedResult(entry, TidemarkError.from(error))
+    }
+  }
+
+  #readAsync(entry: FetchPartition, budgetBytes: number, isFirst: boolean): Promise<FetchResult> {
+    const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
+    return isBeyondEnd(partition, entry) ? this.#confirmOutOfRange(entry) : this.#readFromDisk(entry, budgetBytes, isFirst)
+  }
+
+  /**
+   * Handles a fetch offset beyond the log end offset. Confirms with the controller that this node is still the leader before it reports the
+   * offset as out of range, because a former leader that is cut off from the cluster lacks the records that its successor has committed.
+   */
+  async #confirmOutOfRange(entry: FetchPartition): Promise<FetchResult> {
+    try {
+      const isCurrent = await this.#broker.catchUp.sync()
+      const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
+      partition.checkLeadership(entry.leaderEpoch)
+      partition.checkWatermarkKnown()
+      if (!isCurrent) throw leadershipUnknown(partition.name, this.#broker.config.nodeId)
+      partition.log.checkOffset(entry.offset)
+      return resultOf(partition, [])
+    } catch (error) {
+      return failedResult(entry, TidemarkError.from(error))
+    }
+  }
+
+  async #readFromDisk(entry: FetchPartition, budgetBytes: number, isFirst: boolean): Promise<FetchResult> {
+    // Reserve the memory before reading, so that many concurrent disk reads stay within the budget.
+    this.#memory.take(budgetBytes)
+    try {
+      const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
+      const batches = await partition.log.read(entry.offset, budgetBytes, partition.highWatermark, entry.isSuspect)
+      this.#broker.counters.coldReadCount++
+      return resultOf(partition, withinBudget(batches, budgetBytes, isFirst))
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      const isRelinquished = error.code === 'CORRUPT_LOG' && this.#broker.damage()?.isRelinquished(entry) === true
+      return failedResult(entry, isRelinquished ? replicaCorrupt(`${entry.topic}-${entry.partition}`) : error)
+    } finally {
+      this.#memory.release(budgetBytes)
+    }
+  }
+
+  #finish(results: FetchResult[], bytes: number): void {
+    const isDue =
+      bytes >= this.#minBytes ||
+      results.length === 0 ||
+      results.some(({ error }) => error !== undefined) ||
+      (bytes > 0 && results.some((result, index) => isCutShort(result, this.#request.partitions[index] as FetchPartition)))
+    if (isDue || this.#broker.runtime.clock.monotonic() >= this.#deadlineMs || this.#broker.isStopping) {
+      this.#respond(results, bytes)
+      return
+    }
+    try {
+      const partitions = this.#request.partitions.map((entry) => this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId))
+      // Another partition may have committed new records during a disk read.
+      if (partitions.some((partition, index) => partition.highWatermark !== results[index]?.highWatermark)) {
+        this.#readWhenMemoryAvailable()
+        return
+      }
+      this.#park(partitions, this.#minBytes - bytes, this.#deadlineMs)
+    } catch (error) {
+      this.#respondWithError(TidemarkError.from(error))
+    }
+  }
+
+  /**
+   * Parks the fetch until more records are committed or `untilMs` passes. This is a separate method because a closure created in `#finish`
+   * would retain the read results while the fetch is parked.
+   */
+  #park(partitions: readonly Partition[], missingBytes: number, untilMs: number): void {
+    this.#parked = this.#broker.purgatory.park(partitions, missingBytes, untilMs, () => {
+      this.#parked = undefined
+      this.#readWhenMemoryAvailable()
+    })
+  }
+
+  #respond(results: FetchResult[], bytes: number): void {
+    this.#isDone = true
+    this.#memory.take(bytes)
+    this.#broker.counters.fetchedBytes += bytes
+    this.#broker.quotas.count('consumer_byte_rate', this.#context, bytes)
+    this.#done({ results, bytes })
+  }
+
+  #respondWithError(error: TidemarkError): void {
+    const [first] = this.#request.partitions
+    this.#respond(first === undefined ? [] : [failedResult(first, error)], 0)
+  }
+}
+
+function isBeyondEnd({ log }: Partition, { offset }: FetchPartition): boolean {
+  return offset > log.logEndOffset
+}
+
+/** Throws `LOG_TRUNCATED` if the log has diverged from what the consumer read, which happens when it is truncated and then grows again. */
+function checkNotTruncated({ log, name }: Partition, { offset, lastEpoch }: FetchPartition): void {
+  if (lastEpoch === undefined || offset <= log.logStartOffset) return
+  const { endOffset } = log.epochEnd(lastEpoch)
+  if (endOffset >= offset && lastEpoch <= log.leaderEpochs.latest) return
+  throw new TidemarkError(
+    'LOG_TRUNCATED',
+    `the records read from ${name} up to offset ${offset} in leader epoch ${lastEpoch} were truncated: the log diverges at offset ${Math.min(endOffset, offset)}`,
+  )
+}
+
+/** Returns the batches, or none if they exceed `budgetBytes`. Only the first batch of a response may exceed the limit. */
+function withinBudget(batches: Buffer[], budgetBytes: number, isFirst: boolean): Buffer[] {
+  return !isFirst && totalBytes(batches) > budgetBytes ? [] : batches
+}
+
+/**
+ * True if the size limits left committed records out of the result. Such a fetch must not be parked: batches are never split, so it might
+ * never reach `minBytes`.
+ */
+function isCutShort({ batches, highWatermark }: FetchResult, { offset }: FetchPartition): boolean {
+  const last = batches.at(-1)
+  if (last === undefined) return offset < highWatermark
+  let at = 0
+  while (at + readBatchSize(last, at) < last.length) at += readBatchSize(last, at)
+  return readLastOffset(last, at) + 1 < highWatermark
+}
+
+function resultOf(partition: Partition, batches: readonly Buffer[]): FetchResult {
+  return {
+    topic: partition.topic,
+    partition: partition.partition,
+    error: undefined,
+    highWatermark: partition.highWatermark,
+    logStartOffset: partition.log.logStartOffset,
+    batches,
+  }
+}
+
+function failedResult(entry: FetchPartition, error: TidemarkError): FetchResult {
+  return { topic: entry.topic, partition: entry.partition, error, highWatermark: 0, logStartOffset: 0, batches: [] }
+}

@@ -1,0 +1,301 @@
+/** Log operations: ListOffsets, leader epoch end offsets, DeleteRecords and DescribeLogs. */
+import type { LogDescription } from '../../../log/partition-log.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { createDeferred } from '../../../runtime/deferred.ts'
+import { CLUSTER_NAME } from '../../access/access.ts'
+import { onlyAllowed } from '../../access/only-allowed.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { visibleTo } from '../../access/topic-visibility.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import type { Partition } from '../../partitions/partition.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
+import type { OffsetLookups } from '../offset-lookups.ts'
+
+export type LogsDeps = Pick<PartitionServices, 'audit' | 'catchUp' | 'checkServing' | 'config' | 'partitions' | 'runtime'> & {
+  readonly offsetLookups: OffsetLookups
+}
+
+/**
+ * How long DeleteRecords waits for the followers to delete the records. It is slightly less than the client's request timeout. A client
+ * that retries either finds the records deleted or waits again.
+ */
+const DELETE_TIMEOUT_MS = 4000
+
+/** Maximum partitions per request. */
+const PARTITIONS_MAX = 10_000
+
+/** A log position to resolve to an offset. */
+export type OffsetTarget =
+  /** The log start offset, the high watermark, or the record with the largest timestamp. */
+  | { readonly kind: 'earliest' | 'latest' | 'max-timestamp' }
+  /** The first record with a timestamp at or after this one. */
+  | { readonly kind: 'timestamp'; readonly timestampMs: number }
+  /** The first record at or after this offset, used to get its timestamp. */
+  | { readonly kind: 'offset'; readonly offset: number }
+  /**
+   * A position type that only a newer version supports. The lookup fails for that partition, and the other partitions of the request are
+   * still served.
+   */
+  | { readonly kind: 'unknown'; readonly name: string }
+
+export interface ListOffsetsPartition {
+  readonly topic: string
+  readonly partition: number
+  /** The leader epoch that the client knows, which must match the partition's. Undefined skips the check. */
+  readonly leaderEpoch: number | undefined
+  readonly target: OffsetTarget
+}
+
+export interface ListOffsetsResult {
+  readonly topic: string
+  readonly partition: number
+  readonly error: TidemarkError | undefined
+  /**
+   * The offset and timestamp that were found, or undefined if there is no such record. `timestampMs` is undefined for `earliest` and
+   * `latest`.
+   */
+  readonly found: { readonly offset: number; readonly timestampMs: number | undefined } | undefined
+  /** The partition's current leader epoch. Undefined on error. */
+  readonly leaderEpoch: number | undefined
+}
+
+export interface DeleteRecordsPartition {
+  readonly topic: string
+  /** The expected id of the topic. If undefined, the topic is identified by name only. */
+  readonly topicId: string | undefined
+  readonly partition: number
+  /** Records below this offset are deleted. Undefined if the request omits it, which is an error. */
+  readonly before: number | 'high-watermark' | undefined
+}
+
+export interface DeleteRecordsResult {
+  readonly topic: string
+  readonly partition: number
+  readonly error: TidemarkError | undefined
+  /** The new log start offset. Undefined on error. */
+  readonly logStartOffset: number | undefined
+}
+
+export interface PartitionLogDescription extends LogDescription {
+  readonly topic: string
+  readonly partition: number
+  /** Set if the high watermark may be too low: this node is not the leader, or is a new leader that has not established it yet. */
+  readonly error: TidemarkError | undefined
+  readonly highWatermark: number
+}
+
+/**
+ * Resolves positions such as `earliest` or a timestamp to offsets, on partitions that this node leads. Returns one result per partition, in
+ * request order.
+ */
+export async function listOffsets(
+  { access }: RequestContext,
+  broker: LogsDeps,
+  partitions: readonly ListOffsetsPartition[],
+): Promise<readonly ListOffsetsResult[]> {
+  return onlyAllowed(
+    partitions,
+    ({ topic }) => access.refusal('describe', 'topic', topic),
+    (allowed) => findOffsets(broker, allowed),
+    ({ topic, partition }, error) => ({ topic, partition, error, found: undefined, leaderEpoch: undefined }),
+  )
+}
+
+/** Like `listOffsets`, but without authorization, for the node's own lookups. */
+export async function findOffsets(broker: LogsDeps, partitions: readonly ListOffsetsPartition[]): Promise<ListOffsetsResult[]> {
+  broker.checkServing()
+  checkCount('partitions', partitions.length, PARTITIONS_MAX)
+  return Promise.all(
+    partitions.map(async ({ topic, partition: number, leaderEpoch, target }): Promise<ListOffsetsResult> => {
+      try {
+        await broker.catchUp.ensureAll([{ topic, partition: number }])
+        const partition = broker.partitions.find(topic, number, undefined)
+        partition.checkLeadership(leaderEpoch)
+        const found = await findOffset(broker, partition, target)
+        return { topic, partition: number, error: undefined, found, leaderEpoch: partition.leaderEpoch }
+      } catch (error) {
+        return { topic, partition: number, error: TidemarkError.from(error), found: undefined, leaderEpoch: undefined }
+      }
+    }),
+  )
+}
+
+async function findOffset({ offsetLookups }: LogsDeps, partition: Partition, target: OffsetTarget): Promise<ListOffsetsResult['found']> {
+  const { log } = partition
+  if (target.kind === 'earliest') return { offset: log.logStartOffset, timestampMs: undefined }
+  partition.checkWatermarkKnown()
+  const { highWatermark } = partition
+  switch (target.kind) {
+    case 'latest':
+      return { offset: highWatermark, timestampMs: undefined }
+    case 'max-timestamp':
+      return offsetLookups.runLimited(() => log.offsetOfMaxTimestamp(highWatermark))
+    case 'timestamp':
+      return offsetLookups.runLimited(() => log.offsetForTimestamp(target.timestampMs, highWatermark))
+    case 'offset':
+      return offsetLookups.recordAt(partition, target.offset)
+    case 'unknown':
+      throw new TidemarkError('INVALID_REQUEST', `unknown offset position ${target.name}`)
+  }
+}
+
+export interface EpochQuery {
+  readonly topic: string
+  readonly partition: number
+  /** The client's known leader epoch. Undefined skips the check. */
+  readonly leaderEpoch: number | undefined
+  /** The epoch whose end offset is requested. */
+  readonly epoch: number
+}
+
+export interface EpochEnd {
+  readonly partition: number
+  readonly error: TidemarkError | undefined
+  /** The largest epoch not above the requested one, and the start offset of the next epoch. Undefined if the requested epoch is unknown. */
+  readonly end: { readonly epoch: number; readonly endOffset: number } | undefined
+}
+
+/**
+ * Returns the end offsets of leader epochs, for truncation detection: records that a consumer read beyond the end of their epoch are no
+ * longer in the log. One result per entry, in order.
+ */
+export async function epochEnds({ access }: RequestContext, broker: LogsDeps, queries: readonly EpochQuery[]): Promise<EpochEnd[]> {
+  broker.checkServing()
+  checkCount('partitions', queries.length, PARTITIONS_MAX)
+  const ends = queries.map(async ({ topic, partition: number, leaderEpoch, epoch }): Promise<EpochEnd> => {
+    try {
+      access.check('describe', 'topic', topic)
+      await broker.catchUp.ensureAll([{ topic, partition: number }])
+      const partition = broker.partitions.find(topic, number, undefined)
+      partition.checkLeadership(leaderEpoch)
+      const isKnown = epoch >= 0 && epoch <= partition.leaderEpoch
+      return { partition: number, error: undefined, end: isKnown ? partition.log.epochEnd(epoch) : undefined }
+    } catch (error) {
+      return { partition: number, error: TidemarkError.from(error), end: undefined }
+    }
+  })
+  return Promise.all(ends)
+}
+
+/** Advances log start offsets. One result per entry, in order. */
+export async function deleteRecords(
+  context: RequestContext,
+  broker: LogsDeps,
+  partitions: readonly DeleteRecordsPartition[],
+): Promise<DeleteRecordsResult[]> {
+  broker.checkServing()
+  checkCount('partitions', partitions.length, PARTITIONS_MAX)
+  return Promise.all(
+    partitions.map(async ({ topic, topicId, partition: number, before }): Promise<DeleteRecordsResult> => {
+      try {
+        context.access.check('delete', 'topic', topic)
+        if (isInternalTopic(topic)) throw new TidemarkError('INVALID_REQUEST', `topic ${topic} is internal: only tidemark deletes from it`)
+        await broker.catchUp.ensureAll([{ topic, topicId, partition: number }])
+        const partition = broker.partitions.find(topic, number, topicId)
+        partition.checkLeadership(undefined)
+        const logStartOffset = await partition.log.deleteRecordsBefore(newLogStart(partition, before))
+        // Audit now: the records are deleted on the leader even if waiting for the followers fails.
+        const details = `partition ${number} below ${logStartOffset}`
+        broker.audit?.changed(context, { action: 'delete-records', type: 'topic', name: topic, details })
+        await waitForReplicasToDelete(broker, partition, logStartOffset)
+        return { topic, partition: number, error: undefined, logStartOffset }
+      } catch (error) {
+        return { topic, partition: number, error: TidemarkError.from(error), logStartOffset: undefined }
+      }
+    }),
+  )
+}
+
+/** Resolves when every in-sync replica has deleted the records. Without this wait, deleted records could reappear after a failover. */
+function waitForReplicasToDelete({ runtime }: LogsDeps, partition: Partition, logStartOffset: number): Promise<void> {
+  const { promise, resolve, reject } = createDeferred<void>()
+  partition.when('deleted', logStartOffset, runtime.clock.monotonic() + DELETE_TIMEOUT_MS, (error) => (error ? reject(error) : resolve()))
+  return promise
+}
+
+function newLogStart(partition: Partition, before: DeleteRecordsPartition['before']): number {
+  if (before === undefined) throw new TidemarkError('INVALID_REQUEST', 'deleting records requires either an offset or `all`')
+  const { highWatermark, name } = partition
+  partition.checkWatermarkKnown()
+  if (before === 'high-watermark') return highWatermark
+  if (before < 0 || before > highWatermark)
+    throw new TidemarkError(
+      'OFFSET_OUT_OF_RANGE',
+      `cannot delete records below offset ${before}: ${name} has records from 0 to its high watermark, ${highWatermark}`,
+    )
+  return before
+}
+
+/** Describes this node's logs of `topics`, or of all topics if the list is empty. Omits topics that the caller may not describe. */
+export async function describeLogs(
+  { access }: RequestContext,
+  broker: LogsDeps,
+  topics: readonly string[],
+): Promise<PartitionLogDescription[]> {
+  broker.checkServing()
+  await broker.catchUp.ensureTopics(topics)
+  const isVisible = visibleTo(access)
+  if (topics.length === 0)
+    return broker.partitions
+      .all()
+      .filter(({ topic }) => isVisible(topic))
+      .map(describePartition)
+  // Remove the topics that the caller may not describe first. `ofTopic` throws for an unknown topic, which would reveal whether such a
+  // topic exists.
+  return topics.filter(isVisible).flatMap((topic) => broker.partitions.ofTopic(topic).map(describePartition))
+}
+
+export interface DataDirDescription {
+  readonly path: string
+  /** Free and total space of the file system. Each is undefined if the file system does not report it. */
+  readonly freeBytes: number | undefined
+  readonly totalBytes: number | undefined
+}
+
+/** The path and disk space of this node's data directory. */
+export async function describeDataDir({ access }: RequestContext, { config, runtime }: LogsDeps): Promise<DataDirDescription> {
+  access.check('describe', 'cluster', CLUSTER_NAME)
+  const path = config.dataDir
+  const [freeBytes, totalBytes] = await Promise.all([
+    runtime.files.freeBytes(path).catch(() => undefined),
+    runtime.files.totalBytes(path).catch(() => undefined),
+  ])
+  return { path, freeBytes, totalBytes }
+}
+
+export interface DiskUsage extends Omit<DataDirDescription, 'path'> {
+  /** Size of the segments of all replicas on this node. */
+  readonly logBytes: number
+}
+
+/**
+ * Returns the size of this node's logs and the free and total disk space. The segment sizes are already in memory, so no directory is read.
+ */
+export async function describeDiskUsage(context: RequestContext, broker: LogsDeps): Promise<DiskUsage> {
+  broker.checkServing()
+  const { freeBytes, totalBytes } = await describeDataDir(context, broker)
+  let logBytes = 0
+  for (const { log } of broker.partitions.open()) logBytes += log.describe().sizeBytes
+  return { logBytes, freeBytes, totalBytes }
+}
+
+export function describePartition(partition: Partition): PartitionLogDescription {
+  return {
+    topic: partition.topic,
+    partition: partition.partition,
+    error: highWatermarkError(partition),
+    highWatermark: partition.highWatermark,
+    ...partition.log.describe(),
+  }
+}
+
+function highWatermarkError(partition: Partition): TidemarkError | undefined {
+  try {
+    partition.checkLeadership(undefined)
+    partition.checkWatermarkKnown()
+    return undefined
+  } catch (error) {
+    return TidemarkError.from(error)
+  }
+}

@@ -1,0 +1,105 @@
+/** Validates and stores delayed records. */
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { BatchBuilder, type ProducerStamp } from '../../../protocol/batch-builder.ts'
+import { DELAY_MAX_MS, DELAYED_RECORDS_MAX, delayTooLongError } from '../../../protocol/delays.ts'
+import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { AccessServices } from '../../access/services.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import { refusalOf } from '../../records/new-records.ts'
+import { headersWhenMoved, withoutReservedHeaders } from '../reserved-headers.ts'
+import type { Schedules } from '../schedules.ts'
+import type { WaitingRecord } from '../waiting-record.ts'
+
+export type DelayedRecordsDeps = Pick<AccessServices, 'catchUp' | 'checkServing' | 'quotas' | 'view'> & {
+  readonly lazySchedules: LazyCoordinator<Schedules>
+}
+
+/** A record with its due time: a delay from now, or a time in milliseconds since 1970. */
+export interface DelayedRecord extends Omit<WaitingRecord, 'topicId' | 'delayStartMs'> {
+  readonly due: { readonly afterMs: number } | { readonly atMs: number }
+  /** The delay that the application originally requested, if `due` was computed from it. Defaults to `due.afterMs`. */
+  readonly originalDelayMs?: number | undefined
+}
+
+export interface DelayRecordsRequest {
+  readonly topic: string
+  /** The expected topic id. If undefined, the topic is identified by name only. */
+  readonly topicId: string | undefined
+  /** The producer id and sequence number that deduplicate retries. If undefined, retries are not deduplicated. */
+  readonly producer: ProducerStamp | undefined
+  readonly records: readonly DelayedRecord[]
+}
+
+/**
+ * Stores records for later delivery, and resolves with their due times once they are durable. If any record is invalid, rejects and stores
+ * none of them.
+ */
+export async function delayRecords(context: RequestContext, broker: DelayedRecordsDeps, request: DelayRecordsRequest): Promise<number[]> {
+  broker.checkServing()
+  const { producer, records } = request
+  context.access.check('write', 'topic', request.topic)
+  if (records.length > DELAYED_RECORDS_MAX)
+    throw invalidRequest(`${records.length} delayed records in one request, at most ${DELAYED_RECORDS_MAX} are allowed`, 'LIMIT_EXCEEDED')
+  // Skip the quota check for a forwarded request, because the forwarding node has already done it.
+  const overQuota = context.isForwarded ? undefined : broker.quotas.refusal(context)
+  if (overQuota !== undefined) throw overQuota
+  await broker.catchUp.ensurePartitions(request.topic, records)
+  const topic = await topicOf(broker, request)
+  const schedules = broker.lazySchedules.loaded
+  const nowMs = schedules.nowMs()
+  const timed = records.map(({ due, originalDelayMs, ...sent }) => {
+    const record = { ...sent, headers: withoutReservedHeaders(sent.headers) }
+    const dueMs = 'afterMs' in due ? nowMs + due.afterMs : due.atMs
+    if (dueMs - nowMs > DELAY_MAX_MS) throw delayTooLongError(dueMs)
+    checkRecord(topic, record)
+    const delayMs = originalDelayMs ?? ('afterMs' in due ? due.afterMs : undefined)
+    if (delayMs !== undefined && delayMs > Math.min(DELAY_MAX_MS, dueMs))
+      throw invalidRequest(
+        `the original delay of a record is ${delayMs} ms: it must be at most ten years, and begin after 1970`,
+        'INVALID_TIMESTAMP',
+      )
+    return { ...record, topicId: topic.topicId, dueMs, delayStartMs: delayMs === undefined ? undefined : dueMs - delayMs }
+  })
+  if (timed.length === 0) return []
+  const dueTimes = await schedules.store({ topic: topic.name, topicId: topic.topicId, producer, records: timed }, context)
+  if (!context.isForwarded)
+    broker.quotas.count(
+      'producer_byte_rate',
+      context,
+      timed.reduce((sum, record) => sum + bytesOf(record), 0),
+    )
+  return dueTimes
+}
+
+/** Looks up the target topic. Throws if it does not exist, is internal, or has an id other than the given `topicId`. */
+export async function topicOf(
+  { view, catchUp }: Pick<NodeServices, 'catchUp' | 'view'>,
+  { topic, topicId }: Pick<DelayRecordsRequest, 'topic' | 'topicId'>,
+): Promise<TopicMetadata> {
+  if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal: only tidemark writes to it`)
+  const known = view.image.topics.get(topic)
+  // Refresh the metadata before reporting an error, because it may be stale.
+  if (known === undefined || (topicId !== undefined && known.topicId !== topicId)) await catchUp.sync()
+  const found = view.image.topics.get(topic)
+  if (found === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic)}`, 'UNKNOWN_TOPIC')
+  if (topicId !== undefined && found.topicId !== topicId)
+    throw invalidRequest(
+      `topic ${topic} was deleted and recreated: its id is ${found.topicId}, but the request has ${topicId}`,
+      'UNKNOWN_TOPIC_ID',
+    )
+  return found
+}
+
+/** Validates the record against the topic's settings now, because there is no caller to report an error to when it is due. */
+export function checkRecord(topic: TopicMetadata, record: Omit<WaitingRecord, 'topicId'>): void {
+  const refusal = refusalOf(topic, { ...record, headers: headersWhenMoved(record) })
+  if (refusal !== undefined) throw refusal
+}
+
+/** An upper bound on the record's size in its topic. */
+function bytesOf(record: Omit<WaitingRecord, 'topicId'>): number {
+  return BatchBuilder.sizeBoundBytes(record.key, record.value, headersWhenMoved(record))
+}

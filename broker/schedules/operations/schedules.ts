@@ -1,0 +1,101 @@
+/** Schedule administration: create, change, list and preview. */
+import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import { checkUnambiguous } from '../cron-ambiguity.ts'
+import { recordOf, type ScheduleChange, type ScheduleDefinition, type ScheduleDescription } from '../recurring.ts'
+import { authorizeChange, redacted } from '../schedule-access.ts'
+import type { Schedules } from '../schedules.ts'
+import { checkRecord, topicOf } from './delayed-records.ts'
+
+export type ScheduleOperationDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'time' | 'view'> & {
+  readonly lazySchedules: LazyCoordinator<Schedules>
+}
+
+/** A valid schedule name. The rule is the same as for topic names. */
+const NAME = /^[a-zA-Z0-9._-]{1,249}$/
+
+const CRON_LENGTH_MAX = 1000
+const PREVIEW_RUNS_MAX = 5
+
+/**
+ * Creates, changes or deletes a schedule. Resolves once the change is durable, with the updated schedule, or with undefined if it was
+ * deleted.
+ */
+export async function changeSchedule(
+  context: RequestContext,
+  broker: ScheduleOperationDeps,
+  request: ScheduleChange,
+): Promise<ScheduleDescription | undefined> {
+  broker.checkServing()
+  const { access, isForwarded } = context
+  const schedules = broker.lazySchedules.loaded
+  const change = request.kind === 'create' ? { ...request, definition: await validated(context, broker, request.definition) } : request
+  // Normally the leader of the schedule's shard authorizes the change. During a rolling upgrade, authorize it here too, because an older
+  // leader trusts the node that forwards the request.
+  if (change.kind !== 'create' && !isForwarded && !allNodesSupport(broker.view.image, 'schedule-owners')) {
+    const current = (await schedules.list(false)).find(({ name }) => name === change.name)
+    authorizeChange(access, change, current)
+    if (change.kind === 'adopt') checkAllNodesSupport(broker.view.image, 'schedule-owners')
+  }
+  const changed = await schedules.change(change, context)
+  return changed && redacted(access, changed)
+}
+
+/** Lists the schedules whose topic the caller may describe, sorted by name. */
+export async function listSchedules(
+  { access, isForwarded }: RequestContext,
+  broker: ScheduleOperationDeps,
+): Promise<readonly ScheduleDescription[]> {
+  broker.checkServing()
+  const all = await broker.lazySchedules.loaded.list(isForwarded)
+  return all
+    .filter(({ topic }) => access.allows('describe', 'topic', topic))
+    .map((schedule) => redacted(access, schedule))
+    .sort((a, b) => (a.name < b.name ? -1 : 1))
+}
+
+/**
+ * Returns the next run times of a cron expression, at most five. Throws `INVALID_SCHEDULE` if the expression or the time zone is invalid or
+ * ambiguous.
+ */
+export async function previewSchedule(
+  { access }: RequestContext,
+  broker: ScheduleOperationDeps,
+  { topic, cron, zone }: Pick<ScheduleDefinition, 'topic' | 'cron' | 'zone'>,
+): Promise<number[]> {
+  broker.checkServing()
+  access.check('write', 'topic', topic)
+  checkCron(cron)
+  checkUnambiguous({ cron, zone })
+  await topicOf(broker, { topic, topicId: undefined })
+  const { nextRun } = await import('../cron.ts')
+  const times: number[] = []
+  let next = nextRun(cron, zone || 'UTC', broker.time.atMost())
+  for (; next !== undefined && times.length < PREVIEW_RUNS_MAX; next = nextRun(cron, zone || 'UTC', next)) times.push(next)
+  return times
+}
+
+/** Validates the definition now, because there is no caller to report an error to when the schedule runs. */
+async function validated(
+  { access }: RequestContext,
+  broker: ScheduleOperationDeps,
+  definition: ScheduleDefinition,
+): Promise<ScheduleDefinition> {
+  const { name, topic, cron, zone } = definition
+  access.check('write', 'topic', topic)
+  if (!NAME.test(name))
+    throw invalidRequest(`invalid schedule name ${JSON.stringify(name)}: use 1 to 249 letters, digits, dots, hyphens and underscores`)
+  checkCron(cron)
+  await broker.catchUp.ensurePartitions(topic, [definition])
+  const target = await topicOf(broker, { topic, topicId: undefined })
+  checkRecord(target, recordOf(definition, target.topicId, broker.time.atMost()))
+  return { ...definition, zone: zone || 'UTC' }
+}
+
+function checkCron(cron: string): void {
+  if (cron.length > CRON_LENGTH_MAX)
+    throw invalidRequest(`the cron expression has ${cron.length} characters, at most ${CRON_LENGTH_MAX} are allowed`, 'INVALID_SCHEDULE')
+}

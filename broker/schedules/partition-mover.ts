@@ -1,0 +1,248 @@
+/**
+ * Moves due records from `__scheduled` to one target partition, exactly once. It handles one batch (a "move") at a time, which preserves
+ * the due order:
+ *
+ * ```
+ * begin   commit the move to `__scheduled`: the offsets of its records, a producer id and a sequence
+ * write   produce the batch to the target partition's leader, retrying until it is committed; the leader deduplicates retries
+ * end     append tombstones for the records and the move to `__scheduled`
+ * ```
+ * After a failover, the new leader of the `__scheduled` partition repeats the moves that have begun but not ended.
+ */
+import type { TopicMetadata } from '../../controller/metadata/image.ts'
+import { topicById } from '../../controller/metadata/lookup.ts'
+import { BatchBuilder } from '../../protocol/batch-builder.ts'
+import { BATCH_HEADER_BYTES, sequenceAfter } from '../../protocol/batch-header.ts'
+import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import type { NodeServices } from '../membership/services.ts'
+import type { AppendDeps } from '../records/append.ts'
+import { writeAsNode } from '../records/append.ts'
+import type { Position } from './due-index.ts'
+import { headersWhenMoved } from './reserved-headers.ts'
+import type { Move } from './schedule-records.ts'
+import type { WaitingRecord } from './waiting-record.ts'
+
+export type PartitionMoverDeps = Pick<NodeServices, 'catchUp' | 'time'> & AppendDeps
+
+/** The maximum record count and size of one batch that is written to the target partition. */
+const RECORDS_MAX = 500
+const BATCH_BYTES_MAX = 1024 * 1024
+
+/** Backoff between attempts to write a batch. */
+const BACKOFF_MIN_MS = 10
+const BACKOFF_MAX_MS = 1000
+
+/** Errors that are caused by the producer state and not by the records. Retrying with a new producer id resolves them. */
+const PRODUCER_ERRORS: readonly ErrorCode[] = ['OUT_OF_ORDER_SEQUENCE', 'INVALID_PRODUCER_EPOCH']
+
+/** After these errors the batch was not appended, and retrying the same batch would fail again. */
+const BATCH_REJECTIONS: ReadonlySet<ErrorCode> = new Set([
+  'RECORD_TOO_LARGE',
+  'INVALID_RECORD',
+  'INVALID_TIMESTAMP',
+  'CORRUPT_BATCH',
+  ...PRODUCER_ERRORS,
+])
+
+/** A delayed record that was read from the log for delivery. */
+export interface DueRecord extends WaitingRecord, Position {}
+
+export interface FirstRecords {
+  readonly records: readonly DueRecord[]
+  /** How many of the requested offsets were read. It can exceed the length of `records`, which omits deleted records. */
+  readonly count: number
+}
+
+/** The part of `ScheduleShard` that a `PartitionMover` uses. */
+export interface MoverHost {
+  readonly isClosed: boolean
+  /** The records at these offsets, in this order. Omits cancelled records that compaction has removed. */
+  read(offsets: readonly number[]): Promise<DueRecord[]>
+  /** Like `read`, but reads only as many of the leading offsets as fit into a few MiB, and at least one. */
+  readFirst(offsets: readonly number[]): Promise<FirstRecords>
+  /** Whether the record still has to be delivered. False once it is cancelled or the shard is closed. */
+  isPending(record: Position): boolean
+  /**
+   * Records the start of a move (one batch for the target partition) in `__scheduled`. Resolves with the entry's offset once it is
+   * committed. The move's records cannot be cancelled after this call.
+   */
+  begin(move: Move): Promise<number>
+  /**
+   * Ends a move by appending tombstones for its entry and for the delivered `records`. Resolves when they are appended, without waiting for
+   * the commit.
+   */
+  end(moveOffset: number, records: readonly DueRecord[]): Promise<void>
+  pause(ms: number): Promise<void>
+}
+
+interface OpenMove {
+  readonly offset: number
+  readonly move: Move
+}
+
+export class PartitionMover {
+  readonly #broker: PartitionMoverDeps
+  readonly #host: MoverHost
+  readonly #topicId: string
+  readonly #partition: number
+  readonly #onRejected: (offset: number) => void
+  /** Batches whose delivery has begun but not ended, including those of a previous leader. */
+  readonly #openMoves: OpenMove[] = []
+  #offsets: number[] = []
+  #isRunning = false
+  #producer: { readonly id: number; readonly sequence: number } | undefined
+  /**
+   * The current record limit per batch. It drops to 1 after a batch is rejected, to isolate the offending record so that it does not block
+   * the others.
+   */
+  #recordsMax = RECORDS_MAX
+
+  /** `onRejected` is called with the offset of a record that the topic rejects. The caller is then responsible for retrying that record. */
+  constructor(
+    broker: PartitionMoverDeps,
+    host: MoverHost,
+    { topicId, partition }: Pick<Move, 'topicId' | 'partition'>,
+    onRejected: (offset: number) => void,
+  ) {
+    this.#onRejected = onRejected
+    this.#broker = broker
+    this.#host = host
+    this.#topicId = topicId
+    this.#partition = partition
+  }
+
+  get isIdle(): boolean {
+    return !this.#isRunning
+  }
+
+  resume(offset: number, move: Move): void {
+    this.#openMoves.push({ offset, move })
+    this.#start()
+  }
+
+  add(offsets: readonly number[]): void {
+    for (const offset of offsets) this.#offsets.push(offset)
+    this.#start()
+  }
+
+  #start(): void {
+    if (this.#isRunning) return
+    this.#isRunning = true
+    void this.#moveAll()
+  }
+
+  /** Delivers batches until no records are left, retrying failures with backoff. Never rejects. */
+  async #moveAll(): Promise<void> {
+    for (let attempt = 0; !this.#host.isClosed && this.#openMoves.length + this.#offsets.length > 0; attempt++) {
+      try {
+        const openMove = this.#openMoves[0]
+        if (openMove === undefined) await this.#moveNext()
+        else {
+          await this.#completeMove(openMove, await this.#host.read(openMove.move.offsets))
+          this.#openMoves.shift()
+        }
+        attempt = -1
+      } catch (error) {
+        this.#logFailure(error)
+        await this.#host.pause(Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** attempt))
+      }
+    }
+    this.#isRunning = false
+  }
+
+  async #moveNext(): Promise<void> {
+    const topic = await this.#topic()
+    const producer = (this.#producer ??= { id: await this.#broker.producerIds.take(), sequence: 0 })
+    const first = await this.#host.readFirst(this.#offsets.slice(0, this.#recordsMax))
+    const candidates = this.#offsets.slice(0, first.count)
+    // There must be no `await` between this check and `begin`: a record could be cancelled in between.
+    const pending = first.records.filter((record) => this.#host.isPending(record))
+    if (pending.length === 0) {
+      this.#offsets = this.#offsets.slice(candidates.length)
+      return
+    }
+    const records = firstBatch(pending, topic)
+    const offsets = records.map(({ offset }) => offset)
+    const move = { topicId: this.#topicId, partition: this.#partition, producerId: producer.id, baseSequence: producer.sequence, offsets }
+    const offset = await this.#host.begin(move)
+    this.#offsets = this.#offsets.slice(candidates.indexOf(offsets.at(-1) as number) + 1)
+    this.#producer = { id: producer.id, sequence: sequenceAfter(producer.sequence, offsets.length) }
+    // Once the batch is in `#openMoves`, `#moveAll` retries it after any failure until it has ended.
+    this.#openMoves.push({ offset, move })
+    await this.#completeMove({ offset, move }, records)
+    this.#openMoves.shift()
+  }
+
+  async #completeMove({ offset, move }: OpenMove, records: readonly DueRecord[]): Promise<void> {
+    const topic = await this.#topic()
+    if (topic !== undefined) {
+      try {
+        await writeAsNode(this.#broker, 'delayed records', {
+          topic: topic.name,
+          partition: this.#partition,
+          batch: batchOf(records, move, this.#broker.time.atMost()),
+        })
+      } catch (caught) {
+        const error = TidemarkError.from(caught)
+        if (!BATCH_REJECTIONS.has(error.code) || this.#host.isClosed) throw error
+        await this.#abortMove(offset, records, error)
+        return
+      }
+    }
+    if (this.#host.isClosed) return
+    await this.#host.end(offset, records)
+    this.#recordsMax = Math.min(RECORDS_MAX, this.#recordsMax * 2)
+  }
+
+  /**
+   * Handles a batch that the target partition rejected: ends the move, and requeues its records to be tried one at a time. If the batch had
+   * a single record and the topic rejected that record, it is passed to `onRejected` instead.
+   */
+  async #abortMove(moveOffset: number, records: readonly DueRecord[], error: TidemarkError): Promise<void> {
+    await this.#host.end(moveOffset, [])
+    // The rejected batch leaves a gap in the sequence, so the producer id cannot be reused.
+    this.#producer = undefined
+    this.#recordsMax = 1
+    const [first] = records
+    if (records.length > 1 || first === undefined || PRODUCER_ERRORS.includes(error.code)) {
+      this.#offsets = [...records.map(({ offset }) => offset), ...this.#offsets]
+      return
+    }
+    this.#onRejected(first.offset)
+    const { code, message } = error
+    this.#broker.runtime.log.warn('schedule.refused', { topicId: this.#topicId, partition: this.#partition, code, error: message })
+  }
+
+  /** Returns the target topic, or undefined if it was deleted. Rejects if this node cannot confirm the deletion with the controller. */
+  async #topic(): Promise<TopicMetadata | undefined> {
+    const { view, catchUp } = this.#broker
+    const find = (): TopicMetadata | undefined => topicById(view.image, this.#topicId)
+    const known = find()
+    if (known !== undefined) return known
+    if (!(await catchUp.sync()))
+      throw new TidemarkError('UNAVAILABLE', `cannot reach the controller to check whether topic ${this.#topicId} still exists`)
+    return find()
+  }
+
+  #logFailure(caught: unknown): void {
+    if (this.#host.isClosed) return
+    const { code, message } = TidemarkError.from(caught)
+    this.#broker.runtime.log.debug('schedule.delayed', { topicId: this.#topicId, partition: this.#partition, code, error: message })
+  }
+}
+
+/** The longest prefix of `records` that fits into one batch, and at least one record. */
+function firstBatch(records: readonly DueRecord[], topic: TopicMetadata | undefined): readonly DueRecord[] {
+  const bytesMax = Math.min(BATCH_BYTES_MAX, topic?.config.maxMessageBytes ?? BATCH_BYTES_MAX)
+  let bytes = BATCH_HEADER_BYTES
+  const count = records.findIndex(
+    (record) => (bytes += BatchBuilder.sizeBoundBytes(record.key, record.value, headersWhenMoved(record))) > bytesMax,
+  )
+  return count < 0 ? records : records.slice(0, Math.max(1, count))
+}
+
+function batchOf(records: readonly DueRecord[], { producerId, baseSequence }: Move, nowMs: number): Buffer {
+  const builder = new BatchBuilder()
+  for (const record of records) builder.append(record.key, record.value, nowMs, headersWhenMoved(record))
+  return builder.buildSync('none', { id: producerId, epoch: 0, baseSequence })
+}

@@ -1,0 +1,132 @@
+/**
+ * Serves the unary client methods of the gRPC API over the Connect protocol, such as `POST /tidemark.v1.Cluster/DescribeTopics` with a JSON
+ * or protobuf body. It uses the same handlers as the gRPC server.
+ */
+import type http from 'node:http'
+import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
+import { encodeErrorDetail } from '../../../protocol/error-wire.ts'
+import { ERRORS, TidemarkError } from '../../../protocol/errors.ts'
+import { type CallMessages, messagesOf } from '../../../protocol/json-messages.ts'
+import { PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/request-bounds.ts'
+import { invariant } from '../../../runtime/invariant.ts'
+import { Lazy } from '../../../runtime/lazy.ts'
+import type { Access } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { GRPC_PERMISSIONS } from '../../access/required-permissions.ts'
+import type { Broker } from '../../broker.ts'
+import { clientIdOf, type UnaryMethod } from '../grpc/calls.ts'
+import { type LoadedService, methodOf } from '../grpc/lazy-service.ts'
+import { decodeRequest } from '../grpc/requests.ts'
+import { loadService } from '../grpc/services.ts'
+import { httpMethods } from './connect-methods.ts'
+import { accessOf, contextOf, type Exchange, pathOf, reply, replyJson, setErrorHeaders } from './exchange.ts'
+import { parseJson } from './json.ts'
+import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'
+import { connectStatusOf, errorBody } from './status.ts'
+
+const PREFIX = '/tidemark.v1.'
+const AUTHENTICATE = 'Access/Authenticate'
+
+/** Whether clients may call the method `name`, such as `Cluster/DescribeTopics`. */
+export function isForClients(name: string): boolean {
+  return name === AUTHENTICATE || Object.hasOwn(GRPC_PERMISSIONS, name)
+}
+
+export class ConnectCalls {
+  readonly #broker: Broker
+  readonly #descriptors: ApiDescriptors
+  readonly #overrides: Readonly<Record<string, unknown>>
+  /** The lazily loaded gRPC services, by full service name. */
+  readonly #services = new Map<string, Lazy<LoadedService>>()
+
+  constructor(broker: Broker, descriptors: ApiDescriptors) {
+    this.#broker = broker
+    this.#descriptors = descriptors
+    this.#overrides = httpMethods(broker)
+  }
+
+  async handle(exchange: BodyExchange): Promise<void> {
+    try {
+      await this.#invoke(exchange)
+    } catch (error) {
+      replyConnectError(exchange, TidemarkError.from(error))
+    }
+  }
+
+  async #invoke(exchange: BodyExchange): Promise<void> {
+    const { request } = exchange
+    const path = pathOf(request)
+    const messages = this.#messagesOf(path)
+    const access = path === `${PREFIX}${AUTHENTICATE}` ? this.#broker.accessOf(exchange.peer) : await accessOf(this.#broker, exchange)
+    const isJson = isJsonCall(request)
+    const body = await exchange.body.read(bytesMaxOf(path, this.#broker.config.limits.requestBytesMax))
+    const bytes = isJson ? messages.encodeRequest(parseJson(body)) : body
+    const context = connectContext(exchange, this.#broker, access)
+    const response = await this.#call(context, path, bytes)
+    if (isJson) replyJson(exchange, 200, messages.decodeResponse(response))
+    else reply(exchange, 200, 'application/proto', response)
+  }
+
+  /**
+   * Returns the converters between JSON and protobuf for the method at `path`. Throws `UNSUPPORTED` unless it is a unary method that
+   * clients may call.
+   */
+  #messagesOf(path: string): CallMessages {
+    const isKnown = path.startsWith(PREFIX) && isForClients(path.slice(PREFIX.length))
+    const messages = messagesOf(this.#descriptors, path)
+    if (isKnown && messages !== undefined) return messages
+    throw new TidemarkError('UNSUPPORTED', isKnown ? `${path} is a streaming method, which requires gRPC` : `unknown method ${path}`)
+  }
+
+  /** Invokes the gRPC method at `path`. The request and the response are encoded as protobuf. */
+  async #call(context: RequestContext, path: string, request: Buffer): Promise<Buffer> {
+    const [, serviceName = '', methodName = ''] = path.split('/')
+    const service = this.#services.get(serviceName) ?? new Lazy(() => loadService(this.#broker, serviceName))
+    this.#services.set(serviceName, service)
+    const { definition, implementation } = await service.load()
+    const codec = definition[methodOf(methodName)]
+    const method = this.#overrides[path.slice(PREFIX.length)] ?? implementation[methodOf(methodName)]
+    invariant(codec !== undefined && isUnaryMethod(method), `${path} is created with handlersFor`)
+    return codec.responseSerialize(await method.invoke(context, decodeRequest(codec, request)))
+  }
+}
+
+function isUnaryMethod(method: unknown): method is UnaryMethod<unknown, unknown> {
+  return typeof method === 'function' && 'invoke' in method
+}
+
+/**
+ * Creates the request context of a Connect call. As in gRPC, the request can have a deadline, and the client id is the user agent without
+ * the name of the gRPC library.
+ */
+function connectContext(exchange: Exchange, broker: Broker, access: Access): RequestContext {
+  const { headers } = exchange.request
+  const timeoutMs = Number(headers['connect-timeout-ms'])
+  const deadlineMs = timeoutMs > 0 ? broker.runtime.clock.now() + timeoutMs : Number.POSITIVE_INFINITY
+  return Object.assign(contextOf(exchange, broker, access), { deadlineMs, clientId: clientIdOf(headers['user-agent']) })
+}
+
+/** Sends an error in the Connect format: a Connect code, with the tidemark error in `details`. */
+function replyConnectError(exchange: Exchange, error: TidemarkError): void {
+  const { code, message } = error
+  const [connectCode, status] = connectStatusOf(ERRORS[code].grpc)
+  const value = encodeErrorDetail(error).toString('base64').replace(/=+$/, '')
+  const details = [{ type: 'tidemark.v1.ErrorDetail', value, debug: errorBody(error) }]
+  setErrorHeaders(exchange, error)
+  replyJson(exchange, status, { code: connectCode, message: `${code}: ${message}`, details })
+}
+
+function isJsonCall(request: http.IncomingMessage): boolean {
+  const type = contentType(request)
+  if (type !== 'application/json' && type !== 'application/proto') throw unsupportedContentType(request)
+  return type === 'application/json'
+}
+
+/**
+ * Returns the size limit of the request body. The limit for `Produce` is 40% above `requestBytesMax`, because JSON encodes batches in
+ * base64.
+ */
+function bytesMaxOf(path: string, requestBytesMax: number): number {
+  if (path === `${PREFIX}${AUTHENTICATE}`) return UNAUTHENTICATED_REQUEST_BYTES_MAX
+  return path === `${PREFIX}Log/Produce` ? Math.ceil(1.4 * requestBytesMax) : PLAIN_REQUEST_BYTES_MAX
+}

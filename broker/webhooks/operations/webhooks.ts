@@ -1,0 +1,369 @@
+/** Webhook administration: create, update, list, pause, resume, test and delete. `../delivery.ts` sends the records. */
+import type { StoredSubscription } from '../../../controller/metadata/webhooks.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { validateGroupId } from '../../../protocol/names.ts'
+import { hostOf } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { checkIndirect } from '../../access/topic-visibility.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import { groupConfigOf, setPaused } from '../../groups/group-config.ts'
+import { checkRange } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import type { JobsDeps } from '../../queues/operations/jobs.ts'
+import { beginAtEnd, retryNow } from '../../queues/operations/jobs.ts'
+import type { Router } from '../../records/router.ts'
+import type { WebhookProgress } from '../delivery.ts'
+import { Destinations } from '../destinations.ts'
+import { Filter } from '../filter.ts'
+import type { WebhookAttempt } from '../history.ts'
+import { isHeaderName } from '../message.ts'
+import { FORMER_SECRET_MS, formatSecret, parseSecret } from '../signature.ts'
+import type { Webhooks } from '../webhooks.ts'
+
+export type WebhookOperationDeps = { readonly lazyWebhooks: LazyCoordinator<Webhooks>; readonly router: Router<RemoteWebhooks> } & Pick<
+  NodeServices,
+  'controller'
+> &
+  JobsDeps
+
+/** The webhook operations of another node. */
+export interface RemoteWebhooks {
+  /** The node's delivery progress for one webhook, or for all if `name` is empty. */
+  listSubscriptions(name: string): Promise<readonly WebhookDescription[]>
+}
+
+const URL_LENGTH_MAX = 2000
+const HEADERS_MAX = 20
+const HEADER_NAME_LENGTH_MAX = 100
+const HEADER_LENGTH_MAX = 2000
+const CONCURRENCY_DEFAULT = 10
+const CONCURRENCY_MAX = 500
+const ATTEMPTS_DEFAULT = 10
+const ATTEMPTS_MAX = 1000
+const TIMEOUT_DEFAULT_MS = 15_000
+const TIMEOUT_MIN_MS = 100
+const TIMEOUT_MAX_MS = 600_000
+const BACKOFF_DEFAULT_MS = 5000
+const BACKOFF_MIN_MS = 10
+const BACKOFF_MAX_MS = 3_600_000
+const SECRET_BYTES = 32
+
+/** The worker id for the queue requests that are sent when a webhook is created or resumed. This worker never processes jobs. */
+const WORKER = 'push-begins'
+
+const PROGRESS_TIMEOUT_MS = 5000
+
+/** The maximum number of attempts at a change that conflicts with concurrent changes. */
+const CHANGE_ATTEMPTS_MAX = 5
+
+export interface WebhookSettings {
+  /** The webhook's name, which is also the group id of its queue. */
+  readonly name: string
+  readonly topic: string
+  readonly url: string
+  readonly filter: readonly string[]
+  readonly headers: Readonly<Record<string, string>>
+  /** The maximum number of concurrent requests per node. For this field and the next three, 0 selects the default. */
+  readonly concurrency: number
+  readonly attemptsMax: number
+  readonly timeoutMs: number
+  readonly backoffMs: number
+}
+
+export interface CreateWebhookRequest {
+  readonly subscription: WebhookSettings
+  /** The secret with which requests are signed. If empty, the node generates one. */
+  readonly secret: string
+  /** If true, the topic's existing records are delivered too, not only new ones. */
+  readonly fromStart: boolean
+}
+
+/** A change to a webhook's settings. Undefined fields keep their current values. */
+export interface UpdateWebhookRequest {
+  readonly name: string
+  readonly url?: string | undefined
+  readonly filter?: readonly string[] | undefined
+  /** Headers to add or replace. An empty value removes the header. */
+  readonly headers: Readonly<Record<string, string>>
+  readonly concurrency?: number | undefined
+  readonly attemptsMax?: number | undefined
+  readonly timeoutMs?: number | undefined
+  readonly backoffMs?: number | undefined
+  /** A new signing secret. If empty, the secret is unchanged. */
+  readonly newSecret: string
+}
+
+export interface CreatedWebhook {
+  readonly subscription: WebhookSettings
+  /** The signing secret. Empty if an identical webhook already existed and the request did not contain its secret. */
+  readonly secret: string
+}
+
+export interface WebhookDescription {
+  readonly subscription: WebhookSettings
+  readonly owner: string
+  readonly paused: boolean
+  /** The reason why delivery has stopped on all nodes. Empty if it has not. */
+  readonly trouble: string
+  readonly nodes: readonly WebhookProgress[]
+}
+
+/** Creates a webhook, and resolves when it is durable. All matching records that are produced after that are delivered. */
+export async function createWebhook(
+  context: RequestContext,
+  broker: WebhookOperationDeps,
+  request: CreateWebhookRequest,
+): Promise<CreatedWebhook> {
+  broker.checkServing()
+  const { subscription: requested, secret, fromStart } = request
+  const { name, topic } = requested
+  checkPermissions(context, requested)
+  validateGroupId(name)
+  if (isInternalTopic(topic)) throw invalidRequest(`cannot create a webhook for the internal topic ${topic}`)
+  await broker.catchUp.ensureTopics([topic])
+  if (!broker.view.image.topics.has(topic)) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
+  const given = secret === '' ? undefined : parseSecret(secret)
+  const { concurrency, attemptsMax, timeoutMs, backoffMs } = requested
+  const settings = {
+    ...requested,
+    filter: [...requested.filter],
+    headers: { ...requested.headers },
+    concurrency: concurrency || CONCURRENCY_DEFAULT,
+    attemptsMax: attemptsMax || ATTEMPTS_DEFAULT,
+    timeoutMs: timeoutMs || TIMEOUT_DEFAULT_MS,
+    backoffMs: backoffMs || BACKOFF_DEFAULT_MS,
+  }
+  checkSettings(broker, settings)
+  const existing = await findWebhook(broker, name)
+  if (existing !== undefined) {
+    if (isSame(existing, settings))
+      return { subscription: redact(existing), secret: given?.equals(existing.secret) ? formatSecret(given) : '' }
+    throw new TidemarkError('SUBSCRIPTION_ALREADY_EXISTS', `webhook ${name} already exists with different settings`, { outcome: 'failed' })
+  }
+  // Start the webhook's queue at the end of the log. If the group already has a queue on this topic, that queue keeps its position.
+  if (!fromStart) await beginAtEnd(context, broker, { topic, group: name, worker: WORKER })
+  const created = {
+    ...settings,
+    secret: given ?? broker.runtime.random.bytes(SECRET_BYTES),
+    formerSecret: Buffer.alloc(0),
+    formerUntilMs: 0,
+    resumedMs: 0,
+    ...ownerOf(context),
+  }
+  await broker.controller.send('alterPush', { name, before: undefined, after: created }, context)
+  return { subscription: redact(created), secret: formatSecret(created.secret) }
+}
+
+export async function updateWebhook(
+  context: RequestContext,
+  broker: WebhookOperationDeps,
+  request: UpdateWebhookRequest,
+): Promise<WebhookSettings> {
+  broker.checkServing()
+  const after = await change(context, broker, request.name, (before) => {
+    const changed = updated(broker, before, request)
+    checkSettings(broker, changed)
+    return { ...changed, ...ownerOf(context) }
+  })
+  return redact(after)
+}
+
+export async function deleteWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<void> {
+  broker.checkServing()
+  await change(context, broker, name, () => undefined)
+  // Clear the group's paused state, so that a new webhook with this name does not start paused.
+  if (groupConfigOf(broker.view.image, name).paused) await setPaused(broker, name, false)
+}
+
+export async function pauseWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<void> {
+  broker.checkServing()
+  await authorizedWebhook(context, broker, name)
+  await setPaused(broker, name, true)
+}
+
+/** Resumes a paused webhook. Also ends the retry backoffs of its records, and resets its circuit breaker on every node. */
+export async function resumeWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<void> {
+  broker.checkServing()
+  const { topic } = await authorizedWebhook(context, broker, name)
+  await setPaused(broker, name, false)
+  await retryNow(context, broker, { topic, group: name, worker: WORKER })
+  await change(context, broker, name, (before) => ({ ...before, resumedMs: broker.runtime.clock.now() }))
+}
+
+/** Sends a test request without a record, and resolves with the result. */
+export async function testWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<WebhookAttempt> {
+  broker.checkServing()
+  const webhook = await authorizedWebhook(context, broker, name)
+  return (await broker.lazyWebhooks.load()).test(webhook)
+}
+
+/** Returns the webhook `name` or, if `name` is empty, all webhooks that the caller may describe, sorted by name. */
+export async function listWebhooks(
+  context: RequestContext,
+  broker: WebhookOperationDeps,
+  name: string,
+): Promise<readonly WebhookDescription[]> {
+  broker.checkServing()
+  const { access, isForwarded } = context
+  if (name !== '') access.check('describe', 'group', name)
+  if (!isForwarded) await broker.catchUp.sync()
+  const { image } = broker.view
+  const named = image.pushes.get(name)
+  if (named !== undefined) checkIndirect(access, 'describe', named.topic, topicAlias(name))
+  const requested = [...image.pushes.values()].filter(
+    (one) =>
+      (name === '' || one.name === name) && access.allows('describe', 'group', one.name) && access.allows('describe', 'topic', one.topic),
+  )
+  if (requested.length === 0) {
+    if (name !== '') throw unknownWebhook(name)
+    return []
+  }
+  const progress = await progressOf(context, broker, name)
+  return requested
+    .sort((a, b) => (a.name < b.name ? -1 : 1))
+    .map((webhook) => ({
+      subscription: redact(webhook),
+      owner: webhook.owner,
+      paused: groupConfigOf(image, webhook.name).paused,
+      trouble: image.topics.has(webhook.topic) ? '' : `topic ${webhook.topic} does not exist`,
+      nodes: progress.get(webhook.name) ?? [],
+    }))
+}
+
+/** Collects the statistics of all nodes, keyed by webhook name. A node that does not respond is omitted. */
+async function progressOf(
+  context: RequestContext,
+  broker: WebhookOperationDeps,
+  requested: string,
+): Promise<ReadonlyMap<string, WebhookProgress[]>> {
+  const { config, view, lazyWebhooks, router } = broker
+  const others = [...view.image.nodes.values()].filter(({ nodeId, fenced }) => !context.isForwarded && nodeId !== config.nodeId && !fenced)
+  const responses = await Promise.allSettled(
+    [config, ...others].map(({ nodeId }) =>
+      router.toNode(context, nodeId, {
+        kind: 'read',
+        timeoutMs: PROGRESS_TIMEOUT_MS,
+        local: () => (lazyWebhooks.present?.progress ?? []).map(({ name, progress }) => ({ name, nodes: [progress] })),
+        remote: async (node) =>
+          (await node.listSubscriptions(requested)).map((one) => ({ name: one.subscription.name, nodes: [...one.nodes] })),
+      }),
+    ),
+  )
+  const found = responses.flatMap((response) => (response.status === 'fulfilled' ? response.value : []))
+  return new Map([...Map.groupBy(found, ({ name }) => name)].map(([name, entries]) => [name, entries.flatMap(({ nodes }) => nodes)]))
+}
+
+/**
+ * Changes a webhook by compare-and-set on the controller, and recomputes the change after a conflict. Resolves with the updated webhook or,
+ * after a deletion, with the deleted one.
+ */
+async function change(
+  context: RequestContext,
+  broker: WebhookOperationDeps,
+  name: string,
+  changed: (before: StoredSubscription) => StoredSubscription | undefined,
+): Promise<StoredSubscription> {
+  for (let tries = 1; ; tries++) {
+    const before = await authorizedWebhook(context, broker, name)
+    const after = changed(before)
+    try {
+      await broker.controller.send('alterPush', { name, before, after }, context)
+      return after ?? before
+    } catch (error) {
+      if (tries === CHANGE_ATTEMPTS_MAX || !TidemarkError.is(error) || error.code !== 'INVALID_UPDATE_VERSION') throw error
+    }
+  }
+}
+
+/** Returns the webhook if it exists and the caller may change it, and throws otherwise. */
+async function authorizedWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<StoredSubscription> {
+  const existing = await findWebhook(broker, name)
+  context.access.check('read', 'group', name)
+  if (existing === undefined) throw unknownWebhook(name)
+  checkIndirect(context.access, 'read', existing.topic, topicAlias(name))
+  return existing
+}
+
+function topicAlias(webhook: string): string {
+  return `the topic of webhook ${JSON.stringify(webhook)}`
+}
+
+function updated(broker: WebhookOperationDeps, before: StoredSubscription, request: UpdateWebhookRequest): StoredSubscription {
+  // Drop the stored headers if the URL's origin changes, because they may contain credentials for the old origin.
+  const isNewOrigin = request.url !== undefined && URL.parse(request.url)?.origin !== URL.parse(before.url)?.origin
+  const headers = Object.entries({ ...(isNewOrigin ? {} : before.headers), ...request.headers }).filter(([, value]) => value !== '')
+  const secret = request.newSecret === '' ? before.secret : parseSecret(request.newSecret)
+  const formerUntilMs = broker.runtime.clock.now() + FORMER_SECRET_MS
+  return {
+    ...before,
+    url: request.url ?? before.url,
+    filter: [...(request.filter ?? before.filter)],
+    headers: Object.fromEntries(headers),
+    concurrency: request.concurrency || before.concurrency,
+    attemptsMax: request.attemptsMax || before.attemptsMax,
+    timeoutMs: request.timeoutMs || before.timeoutMs,
+    backoffMs: request.backoffMs || before.backoffMs,
+    // Rotate only if the secret differs. If a retried request rotated again, it would drop the previous secret, which receivers still use.
+    ...(secret.equals(before.secret) ? {} : { secret, formerSecret: before.secret, formerUntilMs }),
+  }
+}
+
+async function findWebhook(broker: WebhookOperationDeps, name: string): Promise<StoredSubscription | undefined> {
+  await broker.catchUp.sync()
+  return broker.view.image.pushes.get(name)
+}
+
+/** Requires `read` permission on the group and the topic, because a webhook exports the topic's records. */
+function checkPermissions({ access }: RequestContext, { name, topic }: { readonly name: string; readonly topic: string }): void {
+  access.check('read', 'group', name)
+  access.check('read', 'topic', topic)
+}
+
+function ownerOf({ access, peer }: RequestContext): Pick<StoredSubscription, 'owner' | 'ownerHost'> {
+  return { owner: access.principal, ownerHost: hostOf(peer) }
+}
+
+/** Validates the settings now, because during delivery there is no caller to report an error to. */
+function checkSettings({ config }: WebhookOperationDeps, { url, filter, headers, ...numbers }: WebhookSettings): void {
+  if (url.length > URL_LENGTH_MAX)
+    throw invalidRequest(`the webhook URL has ${url.length} characters, at most ${URL_LENGTH_MAX} are allowed`)
+  new Destinations(config.pushAllow).check(url)
+  new Filter(filter)
+  const entries = Object.entries(headers)
+  if (entries.length > HEADERS_MAX) throw invalidRequest(`the webhook has ${entries.length} headers, at most ${HEADERS_MAX} are allowed`)
+  for (const [name, value] of entries) checkHeader(name, value)
+  checkRange('concurrency', numbers.concurrency, 1, CONCURRENCY_MAX)
+  checkRange('attempts_max', numbers.attemptsMax, 1, ATTEMPTS_MAX)
+  checkRange('timeout_ms', numbers.timeoutMs, TIMEOUT_MIN_MS, TIMEOUT_MAX_MS)
+  checkRange('backoff_ms', numbers.backoffMs, BACKOFF_MIN_MS, BACKOFF_MAX_MS)
+}
+
+function checkHeader(name: string, value: string): void {
+  if (name.length > HEADER_NAME_LENGTH_MAX || !isHeaderName(name))
+    throw invalidRequest(`invalid header name ${JSON.stringify(name.slice(0, 80))}`)
+  if (/^(webhook-|tidemark-|content-length$|transfer-encoding$|connection$|host$)/i.test(name))
+    throw invalidRequest(`the header ${name} is reserved: it is set by the node`)
+  if (value.length > HEADER_LENGTH_MAX || !/^[\x20-\x7e]*$/.test(value))
+    throw invalidRequest(`invalid value for the header ${name}: expected at most ${HEADER_LENGTH_MAX} printable ASCII characters`)
+}
+
+/** Returns the webhook's settings without the secrets and the header values. */
+function redact(stored: StoredSubscription): WebhookSettings {
+  const { name, topic, url, filter, headers, concurrency, attemptsMax, timeoutMs, backoffMs } = stored
+  const hidden = Object.fromEntries(Object.keys(headers).map((header) => [header, '']))
+  return { name, topic, url, filter, headers: hidden, concurrency, attemptsMax, timeoutMs, backoffMs }
+}
+
+function isSame(existing: StoredSubscription, requested: WebhookSettings): boolean {
+  const asText = (one: WebhookSettings): string => JSON.stringify({ ...redact(one as StoredSubscription), headers: one.headers })
+  return asText(existing) === asText(requested)
+}
+
+function unknownWebhook(name: string): TidemarkError {
+  return new TidemarkError('UNKNOWN_SUBSCRIPTION', `no webhook named ${JSON.stringify(name)}`, { outcome: 'failed' })
+}
+
+function invalidRequest(problem: string): TidemarkError {
+  return new TidemarkError('INVALID_REQUEST', problem, { outcome: 'failed' })
+}

@@ -1,0 +1,37 @@
+/**
+ * Tunes how V8 accounts for buffer memory.
+ *
+ * Buffers are allocated outside the V8 heap. By default, V8 runs a full garbage collection whenever they grow by a limit that depends on
+ * the heap size, and for a node's small heap that is only a few dozen megabytes. Transferring one gigabyte of batches would cause about two
+ * hundred full collections that free almost nothing.
+ *
+ * The V8 flag set here avoids this. It costs up to 100 MiB under load and nothing when idle, provided that heap growth is capped too.
+ * Without the cap, on a machine with plenty of memory, V8 lets garbage grow to four times the live data. Under load, the live data includes
+ * the node's full memory budgets.
+ */
+import { createRequire } from 'node:module'
+
+/** The minimum available memory for tuning V8. With less, more frequent collections are preferable to an OOM kill. */
+const MEMORY_MIN_BYTES = 1024 * 1024 * 1024
+
+/** The oldest V8 version that supports the accounting flag. The V8 in Node 22 does not, and would print a warning. */
+const MIN_V8_VERSION = 13
+
+/** How much the heap and buffers may grow between two full collections, in percent. With 0, V8 would choose the value. */
+const GROWTH_PERCENT = 100
+
+/**
+ * Sets the V8 flags for buffer accounting and heap growth, with immediate effect. Passing `false` restores V8's defaults. Loads its modules
+ * lazily to keep them off the startup path.
+ */
+export function tuneBufferAccounting(isEnabled = true): void {
+  if (Number.parseInt(process.versions.v8, 10) < MIN_V8_VERSION) return
+  const require = createRequire(import.meta.url)
+  const v8 = require('node:v8') as typeof import('node:v8')
+  const { totalmem } = require('node:os') as typeof import('node:os')
+  // The cgroup memory limit. Without a limit, it is 0 or exceeds the machine's memory.
+  const allowedBytes = process.constrainedMemory() || Number.POSITIVE_INFINITY
+  if (Math.min(allowedBytes, totalmem()) < MEMORY_MIN_BYTES) return
+  v8.setFlagsFromString(`--${isEnabled ? '' : 'no-'}external-memory-accounted-in-global-limit`)
+  v8.setFlagsFromString(`--heap-growing-percent=${isEnabled ? GROWTH_PERCENT : 0}`)
+}

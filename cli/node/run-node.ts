@@ -1,0 +1,79 @@
+/** Runs a node until it receives a signal or fails. */
+import type { ConsoleFiles } from '../../broker/transport/node-network.ts'
+import type { LoadedConfig } from '../../broker/config/config.ts'
+import type { RunningNode } from '../../broker/node/server.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Log } from '../../runtime/runtime.ts'
+import { EXIT } from '../terminal/exit-codes.ts'
+import { tuneBufferAccounting } from './external-memory.ts'
+import { limitGarbage } from './garbage-limit.ts'
+import { onInterrupt } from '../terminal/interrupts.ts'
+import { useNativeChecksumOnceNeeded } from './native-checksum.ts'
+import { releaseMemoryWhenIdle } from './release-memory.ts'
+
+const TUNED_AFTER_MS = 100
+
+/**
+ * Starts the node, calls `started`, and resolves when the node has stopped. The first SIGTERM or SIGINT triggers a graceful shutdown, even
+ * during startup; the second exits immediately. A fatal error also stops the node.
+ */
+export async function runNode({ config, entries }: LoadedConfig, started: (node: RunningNode) => void | Promise<void>): Promise<void> {
+  const [{ startNode }, { createLog }, { nodeRuntime }] = await Promise.all([
+    import('../../broker/node/server.ts'),
+    import('../../broker/node/logging.ts'),
+    import('../../runtime/node.ts'),
+  ])
+  const log = createLog(config, process.stderr.isTTY ?? false)
+  const stop = new AbortController()
+  const stopping = Promise.withResolvers<'signal'>()
+  onInterrupt(() => {
+    forceExitAfter(config.shutdownTimeoutMs, log)
+    stop.abort()
+    stopping.resolve('signal')
+  })
+  const runtime = nodeRuntime(log)
+  const node = await startUnlessStopped(
+    () => startNode(config, runtime, { configEntries: entries, signal: stop.signal, openConsole }),
+    stop.signal,
+  )
+  if (node === undefined) return
+  await started(node)
+  useNativeChecksumOnceNeeded()
+  // Tune V8's garbage collection after a short delay, so that it does not slow down the first requests.
+  const tuning = setTimeout(tuneBufferAccounting, TUNED_AFTER_MS)
+  const housekeeping = releaseMemoryWhenIdle()
+  const garbageLimit = limitGarbage(runtime.timers)
+  const reason = await Promise.race([stopping.promise, node.failed])
+  if (reason !== 'signal') {
+    process.exitCode = EXIT.failed
+    forceExitAfter(config.shutdownTimeoutMs, log)
+  }
+  clearTimeout(tuning)
+  garbageLimit.cancel()
+  await node.close()
+  await housekeeping.stop()
+}
+
+/** Loads the console code on the first request for it. */
+async function openConsole(): Promise<ConsoleFiles> {
+  const files = await import('../console-files.ts')
+  return files.openConsole()
+}
+
+/** Starts the node. Returns undefined if a signal interrupted startup and the node shut down cleanly. */
+async function startUnlessStopped(start: () => Promise<RunningNode>, stop: AbortSignal): Promise<RunningNode | undefined> {
+  try {
+    return await start()
+  } catch (error) {
+    if (stop.aborted && TidemarkError.is(error) && error.code === 'SHUTTING_DOWN') return undefined
+    throw error
+  }
+}
+
+/** Forces the process to exit if the graceful shutdown takes longer than `timeoutMs`. */
+function forceExitAfter(timeoutMs: number, log: Log): void {
+  setTimeout(() => {
+    log.error('node.stop-timed-out', { timeoutMs })
+    process.exit(EXIT.failed)
+  }, timeoutMs).unref()
+}

@@ -1,0 +1,62 @@
+/** Formats records for `consume`, as JSON or with a format string such as `'%t %p %o %k %v\n'`. The placeholders follow kcat and rpk. */
+import type { Message } from '../../client/index.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { printable } from '../../protocol/printable.ts'
+import { jsonText } from '../terminal/output.ts'
+
+/** Renders one piece of the format string for a message. Keys and values are returned as bytes, because they can be binary. */
+type Part = (message: Message<Buffer, Buffer>) => string | Buffer | null
+
+const PLACEHOLDERS: Readonly<Record<string, Part>> = {
+  t: (message) => message.topic,
+  p: (message) => String(message.partition),
+  o: (message) => String(message.offset),
+  k: (message) => message.key,
+  K: (message) => String(message.key?.length ?? -1),
+  v: (message) => message.value,
+  s: (message) => message.value,
+  S: (message) => String(message.value?.length ?? -1),
+  V: (message) => String(message.value?.length ?? -1),
+  h: (message) => Buffer.concat([...message.headers].flatMap(([name, value], at) => [bytes(`${at > 0 ? ',' : ''}${name}=`), bytes(value)])),
+  T: (message) => String(message.timestamp),
+  '%': () => '%',
+}
+
+const EMPTY = Buffer.alloc(0)
+
+const ESCAPES: Readonly<Record<string, string>> = { n: '\n', t: '\t', r: '\r', '0': '\0', '\\': '\\' }
+
+/**
+ * Returns a function that formats a message. `format` is a format string or `json`. Throws `USAGE` for an unknown placeholder.
+ *
+ * If `isTerminal`, control characters in records are escaped to prevent terminal escape injection. Otherwise the bytes are unchanged.
+ */
+export function parseConsumeFormat(format: string, isTerminal = false): (message: Message<Buffer, Buffer>) => Buffer {
+  if (format === 'json') return (message) => Buffer.from(`${jsonText(message)}\n`)
+  const parts: Part[] = []
+  for (const [piece] of format.matchAll(/%.|\\.|[^%\\]+|[%\\]$/gs)) {
+    if (piece.startsWith('%')) {
+      const placeholder = PLACEHOLDERS[piece.slice(1)]
+      if (placeholder === undefined)
+        throw new TidemarkError(
+          'USAGE',
+          `${JSON.stringify(piece)} is not a format placeholder; expected one of ${Object.keys(PLACEHOLDERS)
+            .map((one) => `%${one}`)
+            .join(' ')}`,
+        )
+      parts.push(isTerminal ? escaped(placeholder) : placeholder)
+    } else {
+      const literal = Buffer.from(piece.startsWith('\\') ? (ESCAPES[piece.slice(1)] ?? piece) : piece)
+      parts.push(() => literal)
+    }
+  }
+  return (message) => Buffer.concat(parts.map((part) => bytes(part(message))))
+}
+
+function escaped(part: Part): Part {
+  return (message) => printable(bytes(part(message)).toString(), '\n\t')
+}
+
+function bytes(part: string | Buffer | null): Buffer {
+  return typeof part === 'string' ? Buffer.from(part) : (part ?? EMPTY)
+}

@@ -1,0 +1,81 @@
+/**
+ * Decodes text input from pipes and files. A byte order mark (BOM) selects the encoding and is stripped. Without a BOM, the input is
+ * assumed to be UTF-8, and input that is clearly UTF-16 is rejected with a hint.
+ */
+import { TextDecoder } from 'node:util'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { markOf, mayBecomeMark, unmarkedUtf16 } from '../../protocol/text-files.ts'
+
+/** The `--encoding` value that disables decoding. */
+export const BYTES = 'bytes'
+
+/**
+ * Converts line input to UTF-8 without a byte order mark (BOM). `encoding` is the value of `--encoding`. Input with neither a BOM nor an
+ * encoding passes through unchanged, because records can be binary. Throws `USAGE` if the input cannot be decoded; `name` identifies the
+ * input in that error.
+ */
+export async function* decodeLines(
+  input: AsyncIterable<Buffer>,
+  name: string,
+  encoding: string | undefined,
+): AsyncGenerator<Buffer, void, undefined> {
+  if (encoding === BYTES) return yield* input
+  let decoder = encoding === undefined ? undefined : decoderOf(encoding)
+  let isKnown = encoding !== undefined
+  let head = Buffer.alloc(0)
+  for await (const chunk of input) {
+    let bytes = chunk
+    if (!isKnown) {
+      head = Buffer.concat([head, chunk])
+      if (mayBecomeMark(head)) continue
+      isKnown = true
+      decoder = decoderFor(head, name)
+      bytes = decoder === undefined ? withoutUtf8Mark(head) : head
+    }
+    yield decoder === undefined ? bytes : decoded(decoder, bytes, name)
+  }
+  if (!isKnown) yield head
+  if (decoder !== undefined) yield decoded(decoder, undefined, name)
+}
+
+/** Creates a strict decoder for `encoding`. Throws `USAGE` if the encoding is unknown. */
+export function decoderOf(encoding: string): TextDecoder {
+  try {
+    return new TextDecoder(encoding, { fatal: true })
+  } catch (cause) {
+    throw new TidemarkError(
+      'USAGE',
+      `--encoding is ${JSON.stringify(encoding)}, expected ${BYTES} or an encoding such as utf-8, utf-16le or windows-1252`,
+      {
+        cause,
+      },
+    )
+  }
+}
+
+/**
+ * Returns the decoder for input that starts with `head`, or undefined for UTF-8 and binary input. Throws `USAGE` for UTF-16 without a BOM.
+ */
+function decoderFor(head: Buffer, name: string): TextDecoder | undefined {
+  const marked = markOf(head)?.[0]
+  if (marked !== undefined) return marked === 'utf-8' ? undefined : decoderOf(marked)
+  const guess = unmarkedUtf16(head)
+  if (guess === undefined) return undefined
+  throw new TidemarkError(
+    'USAGE',
+    `${name} looks like ${guess} without a byte order mark: pass --encoding ${guess}, or --encoding ${BYTES} to send it unchanged`,
+  )
+}
+
+function withoutUtf8Mark(head: Buffer): Buffer {
+  const marked = markOf(head)
+  return marked === undefined ? head : head.subarray(marked[1].length)
+}
+
+function decoded(decoder: TextDecoder, chunk: Buffer | undefined, name: string): Buffer {
+  try {
+    return Buffer.from(chunk === undefined ? decoder.decode() : decoder.decode(chunk, { stream: true }))
+  } catch (cause) {
+    throw new TidemarkError('USAGE', `${name} is not valid ${decoder.encoding}: pass --encoding ${BYTES} to send it unchanged`, { cause })
+  }
+}

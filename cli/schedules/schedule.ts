@@ -1,0 +1,103 @@
+/** `tidemark schedule …`: manage cron schedules. */
+import type { Command } from 'commander'
+import type { ScheduleAdmin, ScheduleDescription } from '../../client/index.ts'
+import { collect, headersOf, wholeNumber } from '../terminal/arguments.ts'
+import { type GlobalOptions, withClient } from '../connection/connect.ts'
+import { note, printRows } from '../terminal/output.ts'
+
+interface CreateFlags {
+  readonly cron: string
+  readonly zone?: string
+  readonly to: string
+  readonly key?: string
+  readonly value: string
+  readonly header?: readonly string[]
+  readonly partition?: string
+}
+
+/** The subcommands that take only a schedule name. */
+const CHANGES: readonly (readonly [name: string, description: string, method: 'pause' | 'resume' | 'delete' | 'runNow' | 'adopt'])[] = [
+  ['pause', 'pause a schedule', 'pause'],
+  ['resume', 'resume a schedule at its next run; runs missed while it was paused are skipped', 'resume'],
+  ['delete', 'delete a schedule', 'delete'],
+  ['run-now', 'write the record now, in addition to the scheduled runs', 'runNow'],
+  ['adopt', 'become the owner, so that the schedule writes with your permissions', 'adopt'],
+]
+
+const NO_OWNER = 'has no owner and writes without a permission check'
+
+export function addSchedule(program: Command): void {
+  const schedule = program.command('schedule').description('manage cron schedules')
+  schedule
+    .command('create <name>')
+    .description('create a schedule; succeeds if an identical one exists')
+    .requiredOption(
+      '--cron <expression>',
+      "cron expression (minute, hour, day of month, month, day of week), such as '0 3 * * *' for 03:00 every day; or @hourly, @daily, etc.",
+    )
+    .option('--zone <zone>', 'the time zone of the cron expression, such as Europe/Berlin (default: UTC)')
+    .requiredOption('--to <topic>', 'the topic to write to')
+    .option('-k, --key <key>', 'the record key')
+    .requiredOption('--value <value>', 'the record value')
+    .option('-H, --header <name=value>', 'a record header; may be repeated', collect)
+    .option('-p, --partition <number>', 'the partition to write to (default: chosen from the key)')
+    .action((name: string, flags: CreateFlags, command: Command) => create(name, flags, command.optsWithGlobals()))
+  schedule
+    .command('list')
+    .description('list schedules with their next and last run')
+    .action((_flags: object, command: Command) => list(command.optsWithGlobals()))
+  for (const [name, description, method] of CHANGES)
+    schedule
+      .command(`${name} <name>`)
+      .description(description)
+      .action((scheduleName: string, _flags: object, command: Command) =>
+        change(command.optsWithGlobals(), (schedules) => schedules[method](scheduleName)),
+      )
+}
+
+function create(name: string, { to, cron, zone, key, value, header, partition }: CreateFlags, options: GlobalOptions): Promise<void> {
+  const record = {
+    value,
+    ...(key !== undefined && { key }),
+    ...(header !== undefined && { headers: headersOf(header) }),
+    ...(partition !== undefined && { partition: wholeNumber(partition, '--partition') }),
+  }
+  return withClient(options, async ({ admin }) => {
+    const created = await admin.schedules.create(name, { to, cron, ...(zone !== undefined && { zone }), ...record })
+    await printRows([rowOf(created, options)], options.output)
+  })
+}
+
+function list(options: GlobalOptions): Promise<void> {
+  return withClient(options, async ({ admin }) => {
+    const schedules = await admin.schedules.list()
+    await printRows(
+      schedules.map((schedule) => rowOf(schedule, options)),
+      options.output,
+    )
+    if (options.output !== 'table') return
+    for (const { name, owner, blocked } of schedules) {
+      const problem = blocked === undefined ? undefined : `is blocked: ${blocked}`
+      if (owner !== undefined && problem === undefined) continue
+      note(`schedule ${name} ${problem ?? NO_OWNER}; \`tidemark schedule adopt ${name}\` makes you the owner`)
+    }
+  })
+}
+
+function change(options: GlobalOptions, apply: (schedules: ScheduleAdmin) => Promise<void>): Promise<void> {
+  return withClient(options, ({ admin }) => apply(admin.schedules))
+}
+
+/**
+ * Builds the output row of a schedule. A table shows times in the schedule's time zone, and the other formats show milliseconds since 1970.
+ */
+function rowOf(
+  { name, topic, cron, zone, paused, next, last, raw, owner, blocked, recordHidden }: ScheduleDescription,
+  { output }: GlobalOptions,
+): Record<string, unknown> {
+  const value = raw?.toString()
+  if (output !== 'table') return { name, topic, cron, zone, paused, next, last, value, owner: owner ?? null, blocked, recordHidden }
+  const show = (ms: number): string => new Date(ms).toLocaleString('sv-SE', { timeZone: zone })
+  const state = paused ? 'paused' : blocked && 'blocked'
+  return { name, cron, zone, topic, next: state ?? (next && show(next)), last: last && show(last), owner: owner ?? 'none' }
+}

@@ -1,0 +1,94 @@
+/** Converts the options of `tidemark acl` to ACL rules. */
+import type { Rule, RuleOperation, RuleResource } from '../../client/index.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { nearestName } from '../../protocol/nearest-name.ts'
+
+export interface RuleFlags {
+  readonly read?: boolean
+  readonly write?: boolean
+  readonly operation?: readonly string[]
+  readonly topic?: readonly string[]
+  readonly group?: readonly string[]
+  readonly transactionalId?: readonly string[]
+  readonly cluster?: boolean
+  readonly deny?: boolean
+  readonly host?: string
+}
+
+type Kind = 'topic' | 'group' | 'transactional id' | 'cluster'
+
+/** The operations that apply to each resource type. */
+const OPERATIONS: Readonly<Record<Kind, readonly RuleOperation[]>> = {
+  topic: ['all', 'read', 'write', 'create', 'delete', 'alter', 'describe', 'describe-configs', 'alter-configs'],
+  group: ['all', 'read', 'describe', 'delete'],
+  'transactional id': ['all', 'write', 'describe'],
+  cluster: ['all', 'create', 'alter', 'describe', 'cluster-action', 'describe-configs', 'alter-configs', 'idempotent-write'],
+}
+
+const ALL: readonly string[] = [...new Set(Object.values(OPERATIONS).flat())]
+
+/** Parses an operation name. For an unknown name, throws `USAGE` and suggests the closest valid one. */
+export function operationOf(text: string): RuleOperation {
+  if (ALL.includes(text)) return text as RuleOperation
+  const nearest = nearestName(text, ALL)
+  throw new TidemarkError(
+    'USAGE',
+    `unknown operation ${JSON.stringify(text)}; ${nearest === undefined ? `expected one of ${ALL.join(', ')}` : `did you mean ${nearest}?`}`,
+  )
+}
+
+export function resourcesOf({ topic = [], group = [], transactionalId = [], cluster = false }: RuleFlags): RuleResource[] {
+  return [
+    ...topic.map((name) => ({ topic: name })),
+    ...group.map((name) => ({ group: name })),
+    ...transactionalId.map((name) => ({ transactionalId: name })),
+    ...(cluster ? [{ cluster: true as const }] : []),
+  ]
+}
+
+/** The selected operations, in the order in which `--help` lists the options. */
+export function operationsOf({ read, write, operation = [] }: RuleFlags): RuleOperation[] {
+  return [...new Set([...(read ? ['read' as const] : []), ...(write ? ['write' as const] : []), ...operation.map(operationOf)])]
+}
+
+/**
+ * Creates one rule for each combination of a resource and an operation that applies to it. If no operation is given, a group resource gets
+ * `read`. Throws `USAGE` if any given operation or resource is not used by a rule.
+ */
+export function rulesOf(user: string, flags: RuleFlags): Rule[] {
+  const resources = resourcesOf(flags)
+  const operations = operationsOf(flags)
+  if (resources.length === 0)
+    throw new TidemarkError('USAGE', 'no resource specified: pass --topic, --group, --transactional-id or --cluster')
+  const common = { user, ...(flags.host !== undefined && { host: flags.host }), denied: flags.deny ?? false }
+  const rules = resources.flatMap((resource): Rule[] => {
+    const kind = kindOf(resource)
+    const applicable = operations.filter((operation) => OPERATIONS[kind].includes(operation))
+    if (applicable.length === 0 && kind === 'group' && operations.length === 0) applicable.push('read')
+    if (applicable.length === 0)
+      throw new TidemarkError('USAGE', `specify an operation for ${nameOf(resource)}: ${OPERATIONS[kind].join(', ')}`)
+    return applicable.map((operation) => ({ ...resource, ...common, operation }))
+  })
+  const unused = operations.find((operation) => !rules.some((rule) => rule.operation === operation))
+  if (unused !== undefined) throw new TidemarkError('USAGE', `operation ${unused} does not apply to any of the specified resources`)
+  return rules
+}
+
+export function nameOf(resource: RuleResource): string {
+  if ('topic' in resource) return `topic ${resource.topic}`
+  if ('group' in resource) return `group ${resource.group}`
+  return 'cluster' in resource ? 'cluster' : `transactional id ${resource.transactionalId}`
+}
+
+function kindOf(resource: RuleResource): Kind {
+  if ('topic' in resource) return 'topic'
+  if ('group' in resource) return 'group'
+  return 'cluster' in resource ? 'cluster' : 'transactional id'
+}
+
+/** Formats a rule, for example `app may read topic orders.*`. */
+export function formatRule(rule: Rule): string {
+  const subject = rule.user !== '*' ? rule.user : rule.denied ? 'everybody' : 'every authenticated user'
+  const hostClause = rule.host === undefined || rule.host === '*' ? '' : ` from ${rule.host}`
+  return `${subject} ${rule.denied ? 'may not' : 'may'} ${rule.operation === 'all' ? 'do everything with' : rule.operation} ${nameOf(rule)}${hostClause}`
+}

@@ -1,0 +1,181 @@
+/** The admin API for the quorum, nodes, reassignments and leader elections. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { type ElectLeaderResult, ElectionType, NodeAction, QuorumAction } from '../../protocol/gen/tidemark/v1/cluster.ts'
+import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
+import { parseSize, type Size } from '../../protocol/units.ts'
+import type { ClusterClient } from '../cluster-client.ts'
+import { Attempts, changeWithVersionCheck, readCurrentVersion } from './changes.ts'
+
+export interface ClusterCall {
+  readonly signal?: AbortSignal
+}
+
+export interface MoveOptions extends ClusterCall {
+  /**
+   * The replication throttle: the bytes per second, such as `'10MiB'`, that each node may send and fetch to copy the new replicas.
+   * Reassignments with the same rate share that bandwidth. The throttle is removed when they finish.
+   *
+   * To change the throttle, repeat the call with a new value. `'off'` removes the throttle, and omitting this option leaves it unchanged.
+   */
+  readonly throttle?: Size | undefined
+}
+
+/** A controller of the quorum. */
+export interface QuorumMember {
+  readonly nodeId: number
+  /** Identifies the controller's data directory. Changes when its disk is replaced. */
+  readonly directoryId: string
+  readonly host: string
+  readonly port: number
+  /** False for a learner, which does not vote yet. */
+  readonly voter: boolean
+  /** The last Raft index that the member has on disk. 0 if the responding node is not the quorum leader. */
+  readonly matchIndex: number
+  /** False if the leader has had no response from the member for an election timeout. */
+  readonly alive: boolean
+}
+
+/** The state of the quorum according to the responding node. */
+export interface QuorumDescription {
+  /** The node id of the quorum leader, or -1 if there is none. */
+  readonly leaderId: number
+  readonly term: number
+  /** The Raft index up to which entries are committed. */
+  readonly committedIndex: number
+  readonly members: readonly QuorumMember[]
+}
+
+/** A partition reassignment in progress. */
+export interface ReassignmentInfo {
+  readonly topic: string
+  readonly partition: number
+  readonly replicas: readonly number[]
+  /** The replicas that are being added. A subset of `replicas`. */
+  readonly adding: readonly number[]
+  /** The replicas that will be removed when the reassignment completes. A subset of `replicas`. */
+  readonly removing: readonly number[]
+  readonly isr: readonly number[]
+  /**
+   * The lowest replication throttle among the replicas that are still being copied, including throttles set by Kafka's tools. Undefined if
+   * none is throttled.
+   */
+  readonly throttleBytesPerSecond?: number | undefined
+}
+
+/** The result of a leader election for one partition. On failure, `error` contains the code and message. */
+export interface ElectionResult {
+  readonly topic: string
+  readonly partition: number
+  readonly leader: number
+  readonly error: string | undefined
+}
+
+/** Manages the quorum, nodes, reassignments and leader elections: `tidemark.admin.cluster`. */
+export class ClusterAdmin {
+  readonly #client: ClusterClient
+
+  constructor(client: ClusterClient) {
+    this.#client = client
+  }
+
+  /** Describes the quorum of controllers. */
+  describeQuorum(options: ClusterCall = {}): Promise<QuorumDescription> {
+    return this.#client.call('describeQuorum', {}, options)
+  }
+
+  /** Removes a controller from the quorum. */
+  async removeController(nodeId: number, options: ClusterCall = {}): Promise<void> {
+    const request = { action: QuorumAction.REMOVE, nodeId, directoryId: '', host: '', port: 0 }
+    const attempts = new Attempts(options)
+    const readQuorum = (): Promise<QuorumDescription> => this.describeQuorum(options)
+    const error = await changeWithVersionCheck(this.#client, attempts, readQuorum, async ({ committedIndex: asOfIndex }) => {
+      return (await this.#client.call('alterQuorum', { ...request, asOfIndex }, attempts)).error
+    })
+    attempts.throwIf(error)
+  }
+
+  /**
+   * Elects the preferred leader of each partition. With `unclean`, elects an out-of-sync replica for partitions that have no eligible
+   * leader, which can lose records. An empty list selects all partitions that need an election.
+   */
+  async electLeaders(
+    topics: readonly { readonly topic: string; readonly partitions?: readonly number[] }[],
+    options: ClusterCall & { readonly unclean?: boolean } = {},
+  ): Promise<ElectionResult[]> {
+    const type = options.unclean === true ? ElectionType.UNCLEAN : ElectionType.PREFERRED
+    let remaining = topics.map(({ topic, partitions }) => ({ topic, partitions: [...(partitions ?? [])] }))
+    const results = new Map<string, ElectLeaderResult>()
+    const attempts = new Attempts(options)
+    await this.#change(attempts, async (asOfVersion) => {
+      const { partitions } = await this.#client.call('electLeaders', { type, topics: remaining, asOfVersion }, attempts)
+      for (const result of partitions) results.set(`${result.partition} ${result.topic}`, result)
+      const conflicts = partitions.filter(({ error }) => error?.code === 'INVALID_UPDATE_VERSION')
+      // Retry only the partitions with a version conflict.
+      if (conflicts.length > 0) remaining = conflicts.map(({ topic, partition }) => ({ topic, partitions: [partition] }))
+      return conflicts[0]?.error
+    })
+    return [...results.values()].map(({ topic, partition, leader, error }) => ({
+      topic,
+      partition,
+      leader,
+      error: error === undefined ? undefined : `${error.code}: ${error.message}`,
+    }))
+  }
+
+  /**
+   * Reassigns a partition to these nodes, with the preferred leader first. If `replicas` is undefined, cancels the reassignment in
+   * progress. Resolves when the reassignment has started.
+   */
+  async reassign(topic: string, partition: number, replicas: readonly number[] | undefined, options: MoveOptions = {}): Promise<void> {
+    const entry = { topic, partition, replicas: [...(replicas ?? [])], throttleBytesPerSecond: rateOf(options) }
+    const attempts = new Attempts(options)
+    const error = await this.#change(attempts, async (asOfVersion) => {
+      return (await this.#client.call('reassign', { partitions: [entry], asOfVersion }, attempts)).partitions[0]?.error
+    })
+    if (!attempts.mayHaveCaused(error, 'NO_REASSIGNMENT_IN_PROGRESS')) attempts.throwIf(error)
+  }
+
+  /** Lists the reassignments in progress. */
+  async reassignments(options: ClusterCall = {}): Promise<readonly ReassignmentInfo[]> {
+    return (await this.#client.call('listReassignments', {}, options)).partitions
+  }
+
+  /** Moves all replicas of a node to other nodes, and stops placing new replicas on it. Resolves when draining has started. */
+  drainNode(nodeId: number, options: MoveOptions = {}): Promise<void> {
+    return this.#alterNode(nodeId, NodeAction.DRAIN, options)
+  }
+
+  /** Allows replicas to be placed on a drained node again. */
+  undrainNode(nodeId: number, options: MoveOptions = {}): Promise<void> {
+    return this.#alterNode(nodeId, NodeAction.UNDRAIN, options)
+  }
+
+  /** Removes a node from the cluster. The node must be stopped and must not hold any replica. */
+  removeNode(nodeId: number, options: ClusterCall = {}): Promise<void> {
+    return this.#alterNode(nodeId, NodeAction.REMOVE, options)
+  }
+
+  async #alterNode(nodeId: number, action: NodeAction, options: MoveOptions): Promise<void> {
+    const entry = { nodeId, action, throttleBytesPerSecond: rateOf(options) }
+    const attempts = new Attempts(options)
+    const error = await this.#change(attempts, async (asOfVersion) => {
+      return (await this.#client.call('alterNodes', { nodes: [entry], asOfVersion }, attempts)).nodes[0]?.error
+    })
+    const isRemoved = action === NodeAction.REMOVE && attempts.mayHaveCaused(error, 'UNKNOWN_NODE')
+    if (!isRemoved) attempts.throwIf(error)
+  }
+
+  /** Applies a change based on the current metadata version. */
+  #change(attempts: Attempts, change: (asOfVersion: number) => Promise<ErrorDetail | undefined>): Promise<ErrorDetail | undefined> {
+    return changeWithVersionCheck(this.#client, attempts, () => readCurrentVersion(this.#client, attempts.signal), change)
+  }
+}
+
+/** Converts the `throttle` option to bytes per second for the request. 0 removes the throttle, and undefined leaves it unchanged. */
+function rateOf({ throttle }: MoveOptions): number | undefined {
+  if (throttle === undefined) return undefined
+  if (throttle === 'off') return 0
+  const rate = parseSize(throttle, 'throttle')
+  if (rate < 1) throw new TidemarkError('INVALID_CONFIG', "throttle must be at least 1 byte per second; 'off' removes it")
+  return rate
+}

@@ -1,0 +1,65 @@
+/** Administration of produce and consume byte-rate quotas. */
+import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { parseSize, type Size } from '../../protocol/units.ts'
+import type { AdminCall } from './admin-call.ts'
+import type { ClusterClient } from '../cluster-client.ts'
+
+/** The user, the client id, or the combination of both that a quota applies to. An empty name selects the default quota. */
+export interface QuotaSubject {
+  readonly user?: string | undefined
+  readonly clientId?: string | undefined
+}
+
+/** Limits in bytes per second, enforced by each node separately. `null` removes a limit, and an omitted limit stays unchanged. */
+export interface QuotaLimits {
+  readonly produce?: Size | null | undefined
+  readonly consume?: Size | null | undefined
+}
+
+/** A configured quota. */
+export interface QuotaDescription extends QuotaSubject {
+  /** The produce limit in bytes per second; `consumeBytes` is the consume limit. Undefined means unlimited. */
+  readonly produceBytes: number | undefined
+  readonly consumeBytes: number | undefined
+}
+
+const KEYS = { produce: 'producer_byte_rate', consume: 'consumer_byte_rate' } as const
+
+/** Administration of quotas: `tidemark.admin.quotas`. */
+export class QuotaAdmin {
+  readonly #client: ClusterClient
+
+  constructor(client: ClusterClient) {
+    this.#client = client
+  }
+
+  /** Lists all quotas. */
+  async list(options: AdminCall = {}): Promise<QuotaDescription[]> {
+    const { quotas } = await this.#client.call('describeQuotas', {}, options)
+    return quotas.map(({ user, clientId, limits }) => {
+      return { user, clientId, produceBytes: limits[KEYS.produce], consumeBytes: limits[KEYS.consume] }
+    })
+  }
+
+  /** Sets the limits of a quota, creating the quota if necessary. */
+  set(subject: QuotaSubject, limits: QuotaLimits, options: AdminCall = {}): Promise<void> {
+    const given = (['produce', 'consume'] as const).flatMap((name) => {
+      const value = limits[name]
+      return value === undefined ? [] : [{ key: KEYS[name], bytes: value === null ? undefined : parseSize(value, name) }]
+    })
+    const set = given.flatMap(({ key, bytes }) => (bytes === undefined ? [] : [[key, bytes]]))
+    const reset = given.flatMap(({ key, bytes }) => (bytes === undefined ? [key] : []))
+    return this.#alter(subject, Object.fromEntries(set), reset, options)
+  }
+
+  /** Deletes a quota. Deleting a quota that does not exist is not an error. */
+  delete(subject: QuotaSubject, options: AdminCall = {}): Promise<void> {
+    return this.#alter(subject, {}, Object.values(KEYS), options)
+  }
+
+  async #alter({ user, clientId }: QuotaSubject, set: Record<string, number>, reset: readonly string[], options: AdminCall): Promise<void> {
+    const request = { quotas: [{ user, clientId, set, reset: [...reset] }], validateOnly: false }
+    const [result] = (await this.#client.call('alterQuotas', request, options)).quotas
+    if (result?.error !== undefined) throw fromErrorDetail(result.error, 'failed')
+  }
+}

@@ -1,0 +1,86 @@
+/** Administration of users: their passwords and tokens. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { parseTime, type Time } from '../../protocol/times.ts'
+import { Attempts, change } from './changes.ts'
+import type { ClusterClient } from '../cluster-client.ts'
+
+export interface UserCall {
+  readonly signal?: AbortSignal
+}
+
+/** A token of a user, without its secret. */
+export interface TokenInfo {
+  readonly name: string
+  /** When the token was created, in milliseconds since the Unix epoch. */
+  readonly createdMs: number
+  /** When the token expires, in milliseconds since the Unix epoch. Undefined if the token does not expire. */
+  readonly expiresMs: number | undefined
+}
+
+/** A user, without any secret. */
+export interface UserInfo {
+  readonly user: string
+  /** The mechanisms for which the user has a password, such as `SCRAM-SHA-256`. */
+  readonly passwords: readonly string[]
+  readonly tokens: readonly TokenInfo[]
+  /** The number of ACLs for the user. */
+  readonly ruleCount: number
+}
+
+/** Administration of users, with their passwords and tokens: `tidemark.admin.users`. */
+export class UserAdmin {
+  readonly #client: ClusterClient
+
+  constructor(client: ClusterClient) {
+    this.#client = client
+  }
+
+  /** Lists all users that have a password, a token or an ACL, sorted by name. */
+  async list(options: UserCall = {}): Promise<UserInfo[]> {
+    const { users } = await this.#client.call('describeUsers', { users: [] }, options)
+    return users.map(({ user, passwords, tokens, ruleCount }) => ({
+      user,
+      passwords: passwords.map(({ mechanism }) => mechanism),
+      tokens: tokens.map(({ name, createdMs, expiresMs }) => ({ name, createdMs, expiresMs: expiresMs || undefined })),
+      ruleCount,
+    }))
+  }
+
+  /**
+   * Sets the password of a user, creating the user if necessary. The client derives the SCRAM-SHA-256 and SCRAM-SHA-512 credentials, so
+   * this call does not send the password. Sessions that use the old password end.
+   */
+  async setPassword(user: string, password: string, options: UserCall = {}): Promise<void> {
+    if (password === '') throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', 'the password is empty')
+    const { saltForAll } = await import('../auth/password-salting.ts')
+    const set = await saltForAll(user, password, this.#client.runtime.random)
+    const attempts = new Attempts(options)
+    const { users } = await change(this.#client, attempts, () => this.#client.call('alterPasswords', { set, removed: [] }, attempts))
+    attempts.throwIf(users[0]?.error)
+  }
+
+  /** Deletes a user with its passwords, tokens, ACLs and quotas. Throws `UNKNOWN_USER`. */
+  async delete(user: string, options: UserCall = {}): Promise<void> {
+    const attempts = new Attempts(options)
+    const { users } = await change(this.#client, attempts, () => this.#client.call('removeUsers', { users: [user] }, attempts))
+    if (!attempts.mayHaveCaused(users[0]?.error, 'UNKNOWN_USER')) attempts.throwIf(users[0]?.error)
+  }
+
+  /** Creates a token that authenticates as the user. The token cannot be retrieved again. Without `expires`, it does not expire. */
+  async createToken(user: string, name: string, options: UserCall & { readonly expires?: Time } = {}): Promise<string> {
+    const expiresMs = options.expires === undefined ? 0 : parseTime(options.expires, this.#client.runtime.clock.now())
+    const attempts = new Attempts(options)
+    return (await change(this.#client, attempts, () => this.#client.call('createToken', { user, name, expiresMs }, attempts))).token
+  }
+
+  /** Revokes a token. Clients that use it lose access. Throws `UNKNOWN_USER` if the user has no token with that name. */
+  async deleteToken(user: string, name: string, options: UserCall = {}): Promise<void> {
+    const attempts = new Attempts(options)
+    try {
+      await change(this.#client, attempts, () => this.#client.call('removeToken', { user, name }, attempts))
+    } catch (error) {
+      const isGone = TidemarkError.is(error) && error.code === 'UNKNOWN_USER' && attempts.count > 1
+      if (!isGone) throw error
+    }
+  }
+}

@@ -1,0 +1,149 @@
+/**
+ * A direct stream carries ProduceStream or FetchStream messages on a dedicated connection, without HTTP/2. The protocol is specified at
+ * `OpenStream` in the gRPC API.
+ *
+ * Messages are held back until the node accepts the handshake. If the node or a proxy does not support direct streams, the owner falls back
+ * to gRPC.
+ */
+import net from 'node:net'
+import { splitAddress } from '../../protocol/addresses.ts'
+import { watchConnection, type WatchRules } from '../../protocol/connection-watch.ts'
+import { DIRECT_PREFACE, EMPTY_MESSAGE, type DirectMethod, ENDS_WITH_ERROR, messageFrame } from '../../protocol/direct-stream.ts'
+import { decodeErrorDetail } from '../../protocol/error-wire.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { OpenStream } from '../../protocol/gen/tidemark/v1/log.ts'
+import { writeFrame } from '../../protocol/grpc-frame.ts'
+import { MessageReader } from '../../protocol/message-reader.ts'
+import { readMemory } from '../../protocol/read-memory.ts'
+import type { TlsClient } from '../../runtime/tls-client.ts'
+import type { MessageStream, StreamEvents } from './transport.ts'
+
+export interface DirectCodec<Out, In> {
+  readonly requestSerialize: (message: Out) => Buffer
+  readonly responseDeserialize: (bytes: Buffer) => In
+}
+
+export interface DirectStreamOptions<Out, In> {
+  readonly method: DirectMethod
+  /** The address of the node, as `host:port`. */
+  readonly address: string
+  readonly clientId: string
+  /** The value of the `authorization` header, if any. */
+  readonly authorization: string | undefined
+  /** The TLS configuration. Undefined for a plaintext connection. */
+  readonly tls: TlsClient | undefined
+  readonly codec: DirectCodec<Out, In>
+  readonly watch: Omit<WatchRules, 'isAwaited' | 'ping'>
+  readonly maxBytes: number
+  readonly events: StreamEvents<In>
+  /** Called if the peer accepts the connection but does not support direct streams. `unsent` has all messages passed to `send`. */
+  onUnsupported(unsent: readonly Out[]): void
+  /** Builds the error for a failed connection from the system's error message. */
+  unreachable(details: string): TidemarkError
+}
+
+export class DirectStream<Out, In> implements MessageStream<Out> {
+  readonly #options: DirectStreamOptions<Out, In>
+  readonly #socket: net.Socket
+  readonly #reader: MessageReader
+  /** Messages held back during the handshake. Undefined once the handshake has completed. */
+  #unsent: Out[] | undefined = []
+  #pendingCount = 0
+  #isConnected = false
+  #isClosed = false
+  /** The node closed the stream with an error frame. */
+  #hasErrorFrame = false
+  #failure: TidemarkError | undefined
+
+  constructor(options: DirectStreamOptions<Out, In>) {
+    this.#options = options
+    const { method, address, clientId, authorization = '', maxBytes } = options
+    this.#reader = new MessageReader({
+      maxBytes,
+      message: (bytes, flags) => this.#message(bytes, flags),
+      isPaused: () => this.#isClosed,
+      failed: (error) => this.#socket.destroy(TidemarkError.from(error)),
+    })
+    this.#socket = this.#connect()
+    this.#socket.on(options.tls === undefined ? 'connect' : 'secureConnect', () => {
+      this.#isConnected = true
+    })
+    this.#socket.on('error', (error) => {
+      this.#failure = error instanceof TidemarkError ? error : options.unreachable(error.message)
+    })
+    this.#socket.on('close', () => this.#closed())
+    watchConnection(this.#socket, {
+      ...options.watch,
+      isAwaited: () => this.#unsent !== undefined || this.#pendingCount > 0,
+      ping: () => this.#write(EMPTY_MESSAGE),
+    })
+    const first = { method, clientId, address, authorization }
+    const opening = messageFrame((message: OpenStream) => OpenStream.encode(message).finish(), first)
+    // Send the preface and the opening message in one write. A node without direct streams closes the connection after the preface, and
+    // data that arrived after that would cause its response to be lost.
+    this.#write([Buffer.concat([Buffer.from(DIRECT_PREFACE), ...opening])])
+  }
+
+  #connect(): net.Socket {
+    const { address, tls } = this.#options
+    const { host, port } = splitAddress(address) ?? { host: address, port: 0 }
+    // TLS sockets cannot read into a caller-provided buffer.
+    if (tls !== undefined) return tls.connect(host, port).on('data', (chunk: Buffer) => this.#reader.push(chunk))
+    const readBuffer = readMemory()
+    const onread = {
+      buffer: readBuffer,
+      callback: (bytes: number): boolean => {
+        this.#reader.push(readBuffer.subarray(0, bytes))
+        return true
+      },
+    }
+    return net.connect({ host, port, noDelay: true, onread })
+  }
+
+  send(message: Out): void {
+    if (this.#isClosed) return
+    if (this.#unsent === undefined) this.#send(message)
+    else this.#unsent.push(message)
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#socket.destroy()
+  }
+
+  #send(message: Out): void {
+    this.#pendingCount++
+    this.#write(messageFrame(this.#options.codec.requestSerialize, message))
+  }
+
+  #write(frame: readonly Buffer[]): void {
+    writeFrame(this.#socket, frame, () => {})
+  }
+
+  #message(bytes: Buffer, flags: number): void {
+    if (flags === ENDS_WITH_ERROR) {
+      this.#hasErrorFrame = true
+      this.#failure = decodeErrorDetail(bytes)
+      this.#socket.destroy()
+    } else if (this.#unsent !== undefined && bytes.length > 0) {
+      this.#socket.destroy() // a direct stream handshake is answered with an empty message, so this peer does not support it
+    } else if (this.#unsent !== undefined) {
+      const unsent = this.#unsent
+      this.#unsent = undefined
+      for (const message of unsent) this.#send(message)
+    } else if (bytes.length > 0) {
+      this.#pendingCount--
+      this.#options.events.message(this.#options.codec.responseDeserialize(bytes))
+    }
+  }
+
+  #closed(): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    const { address, events, onUnsupported } = this.#options
+    const unsent = this.#unsent
+    // A node without direct streams responds to the preface with plain text and closes the connection.
+    if (unsent !== undefined && this.#isConnected && !this.#hasErrorFrame) onUnsupported(unsent)
+    else events.closed(this.#failure ?? new TidemarkError('UNAVAILABLE', `${address} ended the stream`))
+  }
+}

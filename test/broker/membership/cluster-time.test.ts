@@ -1,0 +1,75 @@
+import { describe, expect, it } from 'vitest'
+import { ClusterTime } from '../../../broker/membership/cluster-time.ts'
+import { silentLog } from '../../../runtime/node.ts'
+
+const NOW = 1_800_000_000_000
+const HOUR_MS = 3_600_000
+
+function start(ownAheadMs: number) {
+  let monotonic = 100
+  const clock = { now: () => NOW + ownAheadMs + monotonic - 100, monotonic: () => monotonic }
+  const time = new ClusterTime({ clock, log: silentLog })
+  return { time, pass: (ms: number) => void (monotonic += ms) }
+}
+
+const told = (atLeastMs: number, atMostMs = atLeastMs, clockCount = 3) => ({ atLeastMs, atMostMs, clockCount })
+
+describe('cluster time on a node', () => {
+  it('is unknown until a controller reports it, so nothing expires and events use the local clock', () => {
+    const { time } = start(HOUR_MS)
+    time.update(undefined)
+    expect([time.atLeast(), time.atMost(), time.skew]).toEqual([undefined, NOW + HOUR_MS, undefined])
+  })
+
+  it('advances from the last report regardless of the local clock, even if a controller no longer has a time', () => {
+    const { time, pass } = start(-HOUR_MS)
+    time.update(told(NOW, NOW + 5))
+    pass(1000)
+    time.update(undefined)
+    expect([time.atLeast(), time.atMost(), time.isShared]).toEqual([NOW + 1000, NOW + 1005, true])
+  })
+
+  it.each([
+    ['is ahead', 2 * HOUR_MS, told(NOW), { kind: 'ahead', differenceMs: 2 * HOUR_MS }],
+    ['is behind', -2 * HOUR_MS, told(NOW), { kind: 'behind', differenceMs: 2 * HOUR_MS }],
+    ['is one of two that disagree', 0, told(NOW, NOW + HOUR_MS, 2), { kind: 'undecided', differenceMs: HOUR_MS }],
+  ])('reports when the local clock %s', (_how, ownAheadMs, answer, expected) => {
+    const { time } = start(ownAheadMs)
+    time.update(answer)
+    expect(time.skew).toMatchObject(expected)
+  })
+
+  it('expires nothing after a time jump until the jump has lasted an hour, and follows a correction immediately', () => {
+    const { time, pass } = start(0)
+    time.update(told(NOW, NOW, 1))
+    for (let minute = 1; minute <= 60; minute++) {
+      pass(60_000)
+      time.update(told(NOW + 8 * 24 * HOUR_MS + minute * 60_000, undefined, 1))
+      expect([time.atLeast(), time.atMost()]).toEqual([NOW + minute * 60_000, NOW + 8 * 24 * HOUR_MS + minute * 60_000])
+    }
+    pass(60_000)
+    time.update(told(NOW + 9 * 24 * HOUR_MS))
+    expect(time.atLeast()).toBe(NOW + 9 * 24 * HOUR_MS)
+    time.update(told(NOW))
+    expect([time.atLeast(), time.atMost()]).toEqual([NOW, NOW])
+  })
+
+  it('does not let a slow heartbeat move the upper bound into the past, nor a wrong local clock into the future', () => {
+    const { time, pass } = start(0)
+    pass(300)
+    time.update(told(NOW))
+    expect([time.atLeast(), time.atMost()]).toEqual([NOW, NOW + 300])
+    const ahead = start(5000).time
+    ahead.update(told(NOW))
+    expect(ahead.atMost()).toBe(NOW)
+  })
+
+  it('does not report skew for heartbeat latency, or for the only clock in the cluster', () => {
+    const { time } = start(20_000)
+    time.update(told(NOW))
+    expect(time.skew).toBeUndefined()
+    const alone = start(2 * HOUR_MS).time
+    alone.update(told(NOW, NOW, 1))
+    expect(alone.skew).toBeUndefined()
+  })
+})

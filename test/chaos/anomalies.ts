@@ -1,0 +1,42 @@
+/**
+ * The anomalies that a history must not contain: those of Jepsen's Kafka workload that apply to a log without transactions, and violations
+ * of tidemark's other guarantees.
+ */
+
+export const ANOMALIES = {
+  'inconsistent-offsets': 'two values at one offset',
+  'lost-write': 'a record that was acknowledged or read is missing below the end of the final log',
+  'lost-update': 'the latest acknowledged value of a key is missing, and no newer value replaces it',
+  'early-deletion': 'a partition retains less data than its retention setting guarantees',
+  'lost-change': 'the state of a topic, or a response about it, contradicts the acknowledged changes',
+  unseen: 'an acknowledged record is beyond the end of the final log',
+  duplicate: 'one value of an idempotent producer at two offsets',
+  'aborted-read': 'a send or commit that definitely failed is visible',
+  phantom: 'a value that was never sent',
+  'poll-skip': 'a consumer or a group skips a record',
+  'nonmonotonic-poll': 'a consumer rewinds without a new assignment',
+  'int-poll-skip': 'a record is skipped within one poll',
+  'int-nonmonotonic-poll': 'offsets go back within one poll',
+  'nonmonotonic-send': 'a send that began after another was acknowledged got a lower offset',
+  'int-nonmonotonic-send': 'the records of an idempotent producer are not in send order',
+  'offset-regress': 'a log start offset, end offset or committed offset decreases',
+  'double-ownership': 'two members own one partition at the same time',
+  'double-lease': 'two workers hold one job at the same time',
+  'repeated-job': 'a job is redelivered after its acknowledgement succeeded',
+  'lost-job': 'a job was never delivered or never finished',
+  'broken-condition': 'a write with if-match is in the log in part, or not at the expected offset',
+  'lost-delivery': 'a record never reached the webhook receiver',
+  'reordered-delivery': 'the first deliveries of a key reached the webhook receiver out of order',
+  'server-error': 'an HTTP response has status 500',
+  'realtime-lag': 'a consumer has not received a record long after its acknowledgement, in a healthy cluster',
+  stall: 'no progress after all faults were healed',
+  'unexpected-end': 'a process exited without being stopped, or not as requested',
+  'wrong-error': 'a client or an operation failed with an error that no fault explains',
+} as const
+
+export type AnomalyKind = keyof typeof ANOMALIES
+
+export interface Anomaly {
+  readonly kind: AnomalyKind
+  readonly what: string
+}

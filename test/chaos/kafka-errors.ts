@@ -1,0 +1,45 @@
+/** Maps the errors of the Kafka client libraries to tidemark error codes, which use the same numbers. */
+import { ERRORS, type ErrorCode } from '../../protocol/errors.ts'
+
+const BY_NUMBER = new Map<number, ErrorCode>(Object.entries(ERRORS).map(([code, { number }]) => [number, code as ErrorCode]))
+
+/** Error names, codes and messages that indicate a connection failure or a timeout. */
+const OF_NETWORK: readonly unknown[] = [
+  'KafkaJSConnectionError',
+  'KafkaJSConnectionClosedError',
+  'KafkaJSRequestTimeoutError',
+  'KafkaJSBrokerNotFound',
+  'KafkaJSNoBrokerAvailableError',
+  'KafkaJSGroupCoordinatorNotFound',
+  'KafkaJSLockTimeout',
+  'Broker not connected',
+  'PLT_KFK_NETWORK',
+  'PLT_KFK_TIMEOUT',
+]
+
+interface Thrown {
+  readonly name?: string
+  readonly code?: unknown
+  /** The error number from the response, in @platformatic/kafka. */
+  readonly apiCode?: number
+  readonly message?: string
+  readonly cause?: unknown
+  readonly errors?: readonly unknown[]
+}
+
+/** Returns the last error code from a node, UNAVAILABLE for a network error, or else the text of the error chain. */
+export function codeOf(thrown: unknown): string {
+  const all = [...chainOf(thrown)]
+  const number = all.flatMap(({ code, apiCode = code }) => (typeof apiCode === 'number' ? [apiCode] : [])).at(-1)
+  if (number !== undefined) return BY_NUMBER.get(number) ?? `Kafka's error ${number}`
+  if (all.some(({ name, code, message }) => [name, code, message].some((word) => OF_NETWORK.includes(word)))) return 'UNAVAILABLE'
+  return all.map(({ name, message }) => `${name}: ${message}`).join(' < ')
+}
+
+function* chainOf(thrown: unknown): Generator<Thrown> {
+  if (typeof thrown !== 'object' || thrown === null) return
+  const one = thrown as Thrown
+  yield one
+  for (const inner of one.errors ?? []) yield* chainOf(inner)
+  yield* chainOf(one.cause)
+}

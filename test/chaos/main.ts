@@ -1,0 +1,254 @@
+/**
+ * Chaos test: runs three nodes and their clients as processes, injects seeded faults, and checks the resulting history.
+ *
+ *   npm run chaos -- [--minutes 5] [--faults 0] [--seed 1] [--kinds kill,isolate] [--out directory]
+ *     [--network namespaces] [--roles split] [--auth] [--producers 5] [--readers 3] [--members 3] [--workers 3] [--kafka 2] [--libraries kafkajs] [--http 2] [--rate 40]
+ *
+ * `--network proxy`, the default, needs no privileges; `namespaces` injects packet-level faults and needs root.
+ * `--roles split`: three dedicated controllers and three dedicated brokers.
+ * `--auth`: the nodes enforce ACLs, and the HTTP clients authenticate with a token.
+ * Runs until both `--minutes` and `--faults` are reached. Prints a table, writes `result.json` next to the histories, and exits with status 1
+ * if there is an anomaly.
+ */
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { connect, type Tidemark } from '../../client/index.ts'
+import { type Authentication, prepareAuthentication } from './authentication.ts'
+import { sleep } from './client-process.ts'
+import { clockFile, mountSmallDisk, movableClock, unmountSmallDisk } from './disk-faults.ts'
+import { FAULTS, heal } from './faults.ts'
+import { noteFigures } from '../support/figures.ts'
+import { countOf, flagsOf, knownOf } from '../../scripts/flags.ts'
+import { HistoryFile, KAFKA_LIBRARIES, type Latest, type Seen } from './history.ts'
+import { drainHttpTopic, growHttpTopic } from './http-topic.ts'
+import { NamespaceNetwork } from './namespaces.ts'
+import { Nemesis } from './nemesis.ts'
+import { ProxyNetwork } from './proxy-network.ts'
+import { faultsOf, judge, print } from './report.ts'
+import { CREW, HTTP_TOPIC, LATEST_TOPIC, PASSING_PREFIX, PASSING_SETTING, TOPIC } from './topics.ts'
+import { nameOfNode, until, World } from './world.ts'
+
+const { values: flags } = flagsOf({
+  options: {
+    minutes: { type: 'string', default: '0' },
+    faults: { type: 'string', default: '0' },
+    seed: { type: 'string', default: '1' },
+    kinds: { type: 'string', default: FAULTS.map(({ kind }) => kind).join() },
+    out: { type: 'string' },
+    network: { type: 'string', default: 'proxy' },
+    roles: { type: 'string', default: 'combined' },
+    auth: { type: 'boolean', default: false },
+    producers: { type: 'string', default: '5' },
+    readers: { type: 'string', default: '3' },
+    members: { type: 'string', default: '3' },
+    workers: { type: 'string', default: '3' },
+    kafka: { type: 'string', default: '2' },
+    libraries: { type: 'string', default: KAFKA_LIBRARIES.join() },
+    http: { type: 'string', default: '2' },
+    rate: { type: 'string', default: '40' },
+  },
+})
+
+/** Timeout for recovery and for reading to the end. It is generous because a node can take half a minute to start on a loaded machine. */
+const PATIENCE_MS = 120_000
+const CONTROLLERS = 3
+const FINAL_RETRY_MS = 10_000
+const FINAL_TRIES = 6
+
+/** The end offset of each partition. */
+type Ends = ReadonlyMap<number, number>
+
+const seed = countOf('seed', flags.seed)
+const faultCount = countOf('faults', flags.faults)
+const httpClients = countOf('http', flags.http)
+const minutes = countOf('minutes', flags.minutes) || (faultCount > 0 ? 0 : 5)
+knownOf('network', [flags.network], ['proxy', 'namespaces'])
+knownOf('roles', [flags.roles], ['combined', 'split'])
+const libraries = knownOf('library', flags.libraries.split(','), KAFKA_LIBRARIES)
+/** The suite name for the recorded results: `chaos`, or a variant such as `chaos-namespaces` or `chaos-split`. */
+const suite = ['chaos', flags.network, flags.roles].filter((word) => word !== 'proxy' && word !== 'combined').join('-')
+const directory = resolve(flags.out ?? mkdtempSync(join(tmpdir(), `tidemark-chaos-${seed}-`)))
+const skipped = new Map<string, string>()
+let kinds = knownOf(
+  'fault',
+  flags.kinds.split(','),
+  FAULTS.map(({ kind }) => kind),
+)
+
+function skip(kind: string, why: string): void {
+  skipped.set(kind, why)
+  kinds = kinds.filter((one) => one !== kind)
+}
+
+async function run(): Promise<void> {
+  const network = flags.network === 'namespaces' ? NamespaceNetwork.open() : new ProxyNetwork()
+  if (typeof network === 'string') return console.log(`skipped: ${network}`)
+  // Remove the network on any exit. The nodes are killed too, and the clients exit when their standard input closes.
+  process.on('exit', () => void network.close())
+  for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => process.exit(1))
+  for (const [kind, why] of network.skips) if (kinds.includes(kind)) skip(kind, why)
+  mkdirSync(directory, { recursive: true })
+  console.log(`seed ${seed}, histories in ${directory}`)
+  const startedMs = performance.now()
+  let isMounted = false
+  if (kinds.includes('disk-full')) {
+    const why = mountSmallDisk(directory)
+    isMounted = why === undefined
+    if (why !== undefined) skip('disk-full', why)
+    else process.on('exit', () => unmountSmallDisk(directory))
+  }
+  if (kinds.includes('clock') && movableClock(join(directory, 'clock')) === undefined) skip('clock', 'needs libfaketime')
+  const environment = (nodeId: number): Record<string, string> =>
+    kinds.includes('clock') ? (movableClock(clockFile(directory, nodeId)) ?? {}) : {}
+  const crowd = {
+    producers: countOf('producers', flags.producers),
+    readers: countOf('readers', flags.readers),
+    members: countOf('members', flags.members),
+    workers: countOf('workers', flags.workers),
+    kafka: countOf('kafka', flags.kafka),
+    libraries: KAFKA_LIBRARIES.filter((library) => libraries.includes(library)),
+    http: httpClients,
+    recordsPerSecond: countOf('rate', flags.rate),
+    controllers: flags.roles === 'split' ? CONTROLLERS : 0,
+  }
+  const auth = flags.auth ? prepareAuthentication(directory) : undefined
+  const world = await World.begin(directory, network, crowd, environment, auth)
+  try {
+    const log = (text: string): void => console.log(`${Math.round((performance.now() - startedMs) / 1000)} s, ${text}`)
+    await injectFaults(world, log)
+    await finish(world, auth)
+    log('all clients have finished')
+  } finally {
+    await world.end()
+    if (isMounted) unmountSmallDisk(directory)
+  }
+  const result = judge(directory, {
+    seed,
+    network: flags.network,
+    roles: flags.roles,
+    minutes: Math.round((performance.now() - startedMs) / 6000) / 10,
+    finishedAt: new Date().toISOString(),
+  })
+  print(result, skipped)
+  const { acknowledged, checked, anomalies } = result.checked
+  noteFigures(suite, {
+    faults: faultsOf(result.kinds),
+    acknowledged,
+    checked,
+    anomalies: anomalies.length,
+    seconds: Math.round((performance.now() - startedMs) / 1000),
+  })
+  if (anomalies.length > 0) {
+    console.log(`to look again: npm run chaos:check ${directory}`)
+    process.exitCode = 1
+  } else if (!isMounted) rmSync(join(directory, 'nodes'), { recursive: true, force: true })
+}
+
+async function injectFaults(world: World, log: (text: string) => void): Promise<void> {
+  const nemesis = new Nemesis(world, { seed, kinds, minutes, faults: faultCount, patienceMs: PATIENCE_MS })
+  const trouble = await nemesis.whole()
+  if (trouble !== undefined) throw new Error(`it does not even begin: ${trouble}`)
+  await checkNetwork(world)
+  const done = new AbortController()
+  const growth = httpClients > 0 ? growHttpTopic(world, () => nemesis.count, done.signal) : undefined
+  await nemesis.run(log).finally(() => done.abort())
+  await growth
+}
+
+/** Verifies that all traffic goes through the test network; otherwise network faults would have no effect. */
+async function checkNetwork(world: World): Promise<void> {
+  const names = [...world.nodeIds.map(nameOfNode), ...world.clients.map(({ name }) => name)]
+  if (!(await until(async () => world.network.silent(names).length === 0, PATIENCE_MS)))
+    throw new Error(`these do not go through the network: ${world.network.silent(names).join()}`)
+}
+
+/** Heals all faults, stops the producers, waits for the consumers to catch up, and does the final read. */
+async function finish(world: World, auth: Authentication | undefined): Promise<void> {
+  heal(world)
+  const httpDrained = httpClients > 0 ? finishHttp(world) : undefined
+  await Promise.all(world.clientsOf('producer', 'keeper', 'registrar').map((client) => client.stop('SIGTERM')))
+  const ends = await withRetries(() => world.highWatermarks())
+  await until(async () => {
+    const committed = await Promise.all(world.groups.map((group) => world.admin.admin.groups.offsets(group)))
+    return committed.every((offsets) =>
+      [...ends].every(([partition, end]) => end === 0 || offsets.some((one) => one.partition === partition && Number(one.offset) >= end)),
+    )
+  }, PATIENCE_MS)
+  if (countOf('workers', flags.workers) > 0) await until(() => world.isWorkedOff(TOPIC, CREW), PATIENCE_MS)
+  const httpEnds = await httpDrained
+  world.nemesis.write({ op: 'drained' })
+  await Promise.all(world.clients.map((client) => client.stop('SIGTERM')))
+  let why: unknown
+  for (let attempt = 1; attempt <= FINAL_TRIES; attempt++) {
+    try {
+      return await readAll(world, auth, attempt, ends, httpEnds)
+    } catch (error) {
+      why = error
+      await sleep(FINAL_RETRY_MS)
+    }
+  }
+  world.nemesis.write({ op: 'not whole', what: `in the end not everything could be read: ${String(why)}` })
+}
+
+/** Stops the HTTP writers and waits for the HTTP consumers to catch up. Resolves with the end offsets of the HTTP topic. */
+async function finishHttp(world: World): Promise<Ends> {
+  await Promise.all(world.clientsOf('http-writer').map((client) => client.stop('SIGTERM')))
+  const ends = await withRetries(() => world.highWatermarks(HTTP_TOPIC))
+  await drainHttpTopic(world, ends, PATIENCE_MS)
+  return ends
+}
+
+async function withRetries<T>(ask: () => Promise<T>): Promise<T> {
+  const giveUpAtMs = performance.now() + PATIENCE_MS
+  for (;;) {
+    try {
+      return await ask()
+    } catch (error) {
+      if (performance.now() > giveUpAtMs) throw error
+      await sleep(200)
+    }
+  }
+}
+
+/** Reads all topics with a new client. Rejects if it does not reach the known end offsets. */
+async function readAll(
+  world: World,
+  auth: Authentication | undefined,
+  attempt: number,
+  ends: Ends,
+  httpEnds: Ends | undefined,
+): Promise<void> {
+  const history = new HistoryFile(world.histories, `final.${attempt}`)
+  const httpHistory = new HistoryFile(world.histories, `http-final.${attempt}`)
+  const tm = await connect(world.cluster.addresses, auth && { auth: auth.admin })
+  try {
+    await readTopic(tm, TOPIC, ends, history)
+    if (httpEnds !== undefined) await readTopic(tm, HTTP_TOPIC, httpEnds, httpHistory)
+    for await (const { partition, messages } of tm.consumer(LATEST_TOPIC, { start: 'earliest', end: 'now' }).batches()) {
+      const records = messages.map(({ offset, key, value }): Latest => [Number(offset), String(key), String(value).trimEnd()])
+      history.write({ op: 'latest', partition, records })
+    }
+    const passing = (await tm.admin.listTopics()).filter(({ name }) => name.startsWith(PASSING_PREFIX))
+    history.write({ op: 'topics', found: Object.fromEntries(passing.map(({ name, configs }) => [name, configs[PASSING_SETTING] ?? ''])) })
+  } finally {
+    await tm.close()
+    history.close()
+    httpHistory.close()
+  }
+}
+
+async function readTopic(tm: Tidemark, topic: string, ends: Ends, history: HistoryFile): Promise<void> {
+  const reached = new Map<number, number>()
+  for await (const { partition, messages } of tm.consumer(topic, { start: 'earliest', end: 'now' }).batches()) {
+    const records = messages.map(({ offset, value }): Seen => [Number(offset), String(value)])
+    history.write({ op: 'final', partition, records })
+    reached.set(partition, (records.at(-1)?.[0] ?? -1) + 1)
+  }
+  const short = [...ends].filter(([partition, end]) => (reached.get(partition) ?? 0) < end)
+  if (short.length > 0) throw new Error(`partitions ${short.map(([partition]) => partition).join()} of ${topic} end too early`)
+}
+
+await run()
+// Exit explicitly, because Node.js can get stuck in a busy loop while closing its handles after connections were reset and left half open.
+process.exit()
