@@ -1,5 +1,6 @@
 /** The ids of delayed records, which also serve as cursors. An id encodes the record's due time, shard and offset. Pure. */
-import { TidemarkError } from '../../protocol/errors.ts'
+
+import { invalidRequest } from '../limits/request-checks.ts'
 import type { Position } from './due-index.ts'
 
 export interface DelayedId extends Position {
@@ -16,7 +17,7 @@ export function parseId(text: string): DelayedId {
   const match = /^(\d{1,15})-(\d{1,9})-(\d{1,15})$/.exec(text)
   if (match !== null) return { dueMs: Number(match[1]), shard: Number(match[2]), offset: Number(match[3]) }
   const message = `${JSON.stringify(text.slice(0, 80))} is not the id of a delayed record: use an id or cursor from a listing`
-  throw new TidemarkError('INVALID_REQUEST', message, { outcome: 'failed' })
+  throw invalidRequest(message)
 }
 
 /** Compares ids in the order in which records are listed: by due time, then shard, then offset. */

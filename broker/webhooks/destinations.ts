@@ -3,7 +3,7 @@
  * without it, any user who can create a webhook could reach services on the nodes' private network.
  */
 import ipaddr from 'ipaddr.js'
-import { TidemarkError } from '../../protocol/errors.ts'
+import { invalidRequest } from '../limits/request-checks.ts'
 
 /** One entry of `push.allow`. */
 interface AllowlistEntry {
@@ -92,8 +92,4 @@ function hostnameOf({ hostname }: URL): string {
 function ipLiteralOf(url: URL): string | undefined {
   const name = hostnameOf(url)
   return ipaddr.isValid(name) ? name : undefined
-}
-
-function invalidRequest(problem: string): TidemarkError {
-  return new TidemarkError('INVALID_REQUEST', problem, { outcome: 'failed' })
 }

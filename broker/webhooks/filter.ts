@@ -1,6 +1,6 @@
 /** Webhook filters: conditions on a record's key, headers and value that select the records to deliver. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
+import { invalidRequest } from '../limits/request-checks.ts'
 import { isJson, scalarsAt } from '../records/json-check.ts'
 import { quoteNumbers } from '../records/json-source.ts'
 import { canonicalDecimal } from './decimal.ts'
@@ -175,8 +175,4 @@ function matchesPattern(text: string, [first = '', ...others]: Pattern): boolean
     at = found + part.length
   }
   return true
-}
-
-function invalidRequest(problem: string): TidemarkError {
-  return new TidemarkError('INVALID_REQUEST', problem, { outcome: 'failed' })
 }

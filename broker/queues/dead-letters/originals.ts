@@ -145,7 +145,7 @@ export class Originals {
    */
   async #currentIndex(partition: Partition, [first = 0]: readonly number[]): Promise<KeyIndex | undefined> {
     const index = this.#indexes.covering(partition, first)
-    if (index === undefined) await sleep(STEP_MS, this.#broker.runtime.timers, undefined)
+    if (index === undefined) await sleep(STEP_MS, this.#broker.runtime.timers)
     return (await index?.catchUp(this.#deadline())) === true ? index : undefined
   }
 

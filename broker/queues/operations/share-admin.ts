@@ -10,6 +10,7 @@ import type { RequestContext } from '../../access/request-context.ts'
 import { GROUP_DELETION } from '../../groups/audit-changes.ts'
 import type { GroupCoordinator, GroupShard } from '../../groups/coordinator.ts'
 import type { GroupResult } from '../../groups/operations/groups.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import { QUEUE_DELETION, SHARE_OFFSET_RESET } from '../audit-changes.ts'
 import type { QueueSummary } from '../coordinator.ts'
 import { listQueues } from '../list-queues.ts'
@@ -179,7 +180,7 @@ function checkNoConsumerGroup({ runtime }: ShareAdminDeps, group: string, shard:
   // Log the explanation too, because the DeleteGroups response has no message field. For this error code, Kafka's clients refer users to
   // the broker log.
   runtime.log.warn('group.deletion-ambiguous', { group, message })
-  throw new TidemarkError('INVALID_REQUEST', message, { outcome: 'failed' })
+  throw invalidRequest(message)
 }
 
 async function checkExists(broker: ShareAdminDeps, group: string): Promise<void> {

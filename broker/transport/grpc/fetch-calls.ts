@@ -3,7 +3,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import type { FetchRequestMessage, FetchResponseMessage } from '../../../protocol/log-codec.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
-import type { ResponseShare } from '../../limits/response-memory.ts'
+import { ResponseShare } from '../../limits/response-memory.ts'
 import { fetch, type PendingFetch } from '../../records/operations/fetch.ts'
 import type { StreamCall } from '../stream-call.ts'
 import { decodeFetchRequest, encodeFetchResults } from './log-codec.ts'
@@ -31,4 +31,22 @@ export function handleFetch(
     fail(TidemarkError.from(error))
     return undefined
   }
+}
+
+/** Handles a fetch outside a stream. It gets its own share of the response memory, which is released once `respond` returns. */
+export function handleUnaryFetch(
+  context: RequestContext,
+  broker: Broker,
+  message: FetchRequestMessage,
+  respond: (response: FetchResponseMessage) => void,
+  fail: (error: TidemarkError) => void,
+): PendingFetch | undefined {
+  const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
+  return handleFetch(context, broker, memory, message, {
+    respond: (response, bytes) => {
+      respond(response)
+      memory.release(bytes)
+    },
+    fail,
+  })
 }

@@ -3,10 +3,9 @@ import type { DescribeLogsRequest, DescribeLogsResponse } from '../../../protoco
 import type { LogHandlers } from '../../../protocol/log-codec.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
-import { ResponseShare } from '../../limits/response-memory.ts'
 import { deleteRecords, describeDiskUsage, describeLogs, listOffsets } from '../../records/operations/logs.ts'
 import { GrpcContext, handlersFor, same } from './calls.ts'
-import { FetchStream, handleFetch } from './fetch-calls.ts'
+import { FetchStream, handleUnaryFetch } from './fetch-calls.ts'
 import {
   decodeDeleteRecordsRequest,
   decodeListOffsetsRequest,
@@ -31,14 +30,13 @@ export function createLogService(broker: Broker): LogHandlers {
       )
     },
     fetch: (call, callback) => {
-      const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
-      const pending = handleFetch(new GrpcContext(call, broker), broker, memory, call.request, {
-        respond: (response, bytes) => {
-          callback(null, response)
-          memory.release(bytes)
-        },
-        fail: (error) => callback(statusOf(error)),
-      })
+      const pending = handleUnaryFetch(
+        new GrpcContext(call, broker),
+        broker,
+        call.request,
+        (response) => callback(null, response),
+        (error) => callback(statusOf(error)),
+      )
       call.on('cancelled', () => pending?.cancel())
     },
     produceStream: (call) => new ProduceStream(broker, streamCallOf(call, broker)).start(),

@@ -8,13 +8,13 @@ import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import { stillStarting } from '../grpc/status.ts'
 import { ConnectCalls } from './connect-calls.ts'
 import { Console } from './console.ts'
 import { deferEvents, wantsEvents } from './event-stream.ts'
 import { accessOf, contextOf, type Exchange, pathOf, replyError, replyJson } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
-import { badRequest } from './json.ts'
 import { NodeGateway } from './node-gateway.ts'
 import { handleOrigin } from './origins.ts'
 import { receive, settle } from './queue-jobs.ts'
@@ -143,6 +143,6 @@ function decodeSegment(part: string): string {
   try {
     return decodeURIComponent(part)
   } catch {
-    throw badRequest(`the path segment ${JSON.stringify(part)} has invalid percent-encoding`)
+    throw invalidRequest(`the path segment ${JSON.stringify(part)} has invalid percent-encoding`)
   }
 }

@@ -9,11 +9,10 @@ import type {
 } from '../../../protocol/log-codec.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
-import { ResponseShare } from '../../limits/response-memory.ts'
 import type { JobResponse } from '../../queues/job-request.ts'
 import { listOffsetsAtLeaders, type PeekRequest, peekJobsAtLeader, workAtLeader } from '../../queues/operations/at-leader.ts'
 import { handlersFor, same } from '../grpc/calls.ts'
-import { handleFetch } from '../grpc/fetch-calls.ts'
+import { handleUnaryFetch } from '../grpc/fetch-calls.ts'
 import { decodeListOffsetsRequest, encodeListOffsetsResults } from '../grpc/log-codec.ts'
 import { handleProduce } from '../grpc/produce-calls.ts'
 import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../grpc/queue-codec.ts'
@@ -43,17 +42,13 @@ function produceOnce(context: RequestContext, broker: Broker, message: ProduceRe
 
 function fetchOnce(context: RequestContext, broker: Broker, message: FetchRequestMessage): Promise<FetchResponseMessage> {
   return new Promise((resolve, reject) => {
-    const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
     const cancel = (): void => pending?.cancel()
+    const respond = (response: FetchResponseMessage): void => {
+      context.signal.removeEventListener('abort', cancel)
+      resolve(response)
+    }
     context.signal.addEventListener('abort', cancel, { once: true })
-    const pending = handleFetch(context, broker, memory, message, {
-      respond: (response, bytes) => {
-        context.signal.removeEventListener('abort', cancel)
-        resolve(response)
-        memory.release(bytes)
-      },
-      fail: reject,
-    })
+    const pending = handleUnaryFetch(context, broker, message, respond, reject)
   })
 }
 

@@ -6,9 +6,9 @@ import { gunzipSync } from 'node:zlib'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { ACL_OPERATIONS, type Access, ANONYMOUS, CLUSTER_NAME, type ResourceType } from '../../access/access.ts'
 import type { Broker } from '../../broker.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import type { ConsoleFiles, ServedConsole } from '../node-network.ts'
 import { accessOf, type Exchange, pathOf, replyJson } from './exchange.ts'
-import { badRequest } from './json.ts'
 
 /** The folder of the files whose names contain a content hash, so that browsers can cache them indefinitely. */
 const ASSETS = 'assets/'
@@ -114,7 +114,7 @@ export class Console {
     const query = new URLSearchParams(exchange.request.url?.split('?')[1])
     const [groups, topics] = [query.getAll('group'), query.getAll('topic')]
     if (groups.length === 0 || groups.length !== topics.length || groups.length > CURVES_MAX)
-      throw badRequest(
+      throw invalidRequest(
         `the query has ${groups.length} groups and ${topics.length} topics, expected the same number of each, from 1 to ${CURVES_MAX}`,
       )
     for (const group of groups) access.check('describe', 'group', group)

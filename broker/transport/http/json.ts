@@ -1,6 +1,7 @@
 /** Parses and validates JSON request bodies, within limits on their size in memory. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Duration, parseDuration } from '../../../protocol/units.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import { measureJson } from '../../records/json-source.ts'
 
 /**
@@ -44,7 +45,7 @@ export function parseJsonWithSource(bytes: Buffer): ParsedJson {
   try {
     return { json: JSON.parse(source), source }
   } catch (error) {
-    throw badRequest(`invalid JSON: ${(error as Error).message}`)
+    throw invalidRequest(`invalid JSON: ${(error as Error).message}`)
   }
 }
 
@@ -65,7 +66,7 @@ export function parsedBytesOf(piece: Buffer): number {
 function checkLimits(text: string): void {
   if (text.length <= DEPTH_MAX) return
   const { values, depth } = measureJson(text)
-  if (depth > DEPTH_MAX) throw badRequest(`the JSON is nested ${depth} levels deep, at most ${DEPTH_MAX} are allowed`)
+  if (depth > DEPTH_MAX) throw invalidRequest(`the JSON is nested ${depth} levels deep, at most ${DEPTH_MAX} are allowed`)
   if (values > VALUES_MAX) throw new TidemarkError('LIMIT_EXCEEDED', `the JSON has more than ${VALUES_MAX} values`, { outcome: 'failed' })
 }
 
@@ -73,7 +74,7 @@ function textOf(bytes: Buffer): string {
   try {
     return UTF8.decode(bytes)
   } catch {
-    throw badRequest('the JSON is not valid UTF-8')
+    throw invalidRequest('the JSON is not valid UTF-8')
   }
 }
 
@@ -82,7 +83,7 @@ export function durationOf(value: unknown, name: string): number {
   try {
     return parseDuration(value as Duration, name)
   } catch (error) {
-    throw badRequest((error as Error).message)
+    throw invalidRequest((error as Error).message)
   }
 }
 
@@ -93,8 +94,4 @@ export function isObject(value: unknown): value is JsonObject {
 /** Removes the null members of an object, because many serializers write null for a field that is not set. */
 export function withoutNulls(object: JsonObject): JsonObject {
   return Object.fromEntries(Object.entries(object).filter(([, value]) => value !== null))
-}
-
-export function badRequest(problem: string): TidemarkError {
-  return new TidemarkError('INVALID_REQUEST', problem, { outcome: 'failed' })
 }

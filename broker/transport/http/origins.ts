@@ -8,8 +8,8 @@
 import type http from 'node:http'
 import { isIP } from 'node:net'
 import type { Broker } from '../../broker.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import { type Exchange, replyJson } from './exchange.ts'
-import { badRequest } from './json.ts'
 import { errorBody } from './status.ts'
 
 /** Names that cannot be registered in public DNS. */
@@ -52,7 +52,7 @@ export function handleOrigin(exchange: Exchange, broker: Broker): boolean {
 }
 
 function replyForbidden(exchange: Exchange, problem: string): void {
-  replyJson(exchange, 403, errorBody(badRequest(problem)))
+  replyJson(exchange, 403, errorBody(invalidRequest(problem)))
 }
 
 /**

@@ -2,11 +2,12 @@
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import { type ReceivedJob, type ReceiveRequest, receiveJobs, reserveJobs, settleJobs, type Worker } from '../../queues/operations/jobs.ts'
 import { workPermissions } from '../../queues/operations/queues.ts'
 import type { Settlement, SettlementOutcome } from '../../queues/round.ts'
 import { replyError, replyJson } from './exchange.ts'
-import { badRequest, durationOf, isObject, type JsonObject, parseJson, withoutNulls } from './json.ts'
+import { durationOf, isObject, type JsonObject, parseJson, withoutNulls } from './json.ts'
 import { runLongRequest, throwIfRevoked } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
 import { replyRecords } from './record-output.ts'
@@ -25,9 +26,9 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
   const body = await bodyOf(exchange, ['group', 'max', 'wait', 'lease', 'attempts', 'ordering', 'start'])
   const { group, ordering = 'none', start = 'earliest' } = body
   if (typeof group !== 'string')
-    throw badRequest('group is required, as in {"group": "mailers"}: it identifies the workers that share the jobs')
-  if (ordering !== 'none' && ordering !== 'key') throw badRequest(`ordering is ${JSON.stringify(ordering)}, expected none or key`)
-  if (start !== 'earliest' && start !== 'latest') throw badRequest(`start is ${JSON.stringify(start)}, expected earliest or latest`)
+    throw invalidRequest('group is required, as in {"group": "mailers"}: it identifies the workers that share the jobs')
+  if (ordering !== 'none' && ordering !== 'key') throw invalidRequest(`ordering is ${JSON.stringify(ordering)}, expected none or key`)
+  if (start !== 'earliest' && start !== 'latest') throw invalidRequest(`start is ${JSON.stringify(start)}, expected earliest or latest`)
   const leaseRequest: ReceiveRequest = {
     max: countOf(body, 'max') ?? 1,
     leaseMs: durationOf(body.lease ?? 0, 'lease'),
@@ -60,10 +61,10 @@ export function settle(kind: SettlementKind) {
   return async (exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> => {
     const body = await bodyOf(exchange, ['receipt', 'receipts', ...OPTIONS[kind]])
     const outcome = outcomeOf(kind, body)
-    if (body.receipt !== undefined && body.receipts !== undefined) throw badRequest('send either receipt or receipts, not both')
+    if (body.receipt !== undefined && body.receipts !== undefined) throw invalidRequest('send either receipt or receipts, not both')
     const given = body.receipts ?? [body.receipt]
     if (!Array.isArray(given) || given.length > RECEIPTS_MAX)
-      throw badRequest(`receipts must be an array of at most ${RECEIPTS_MAX} receipts`)
+      throw invalidRequest(`receipts must be an array of at most ${RECEIPTS_MAX} receipts`)
     const receipts = new Map(given.map((text) => [decodeReceipt(topic, text), text as string]))
     await broker.lazyQueues.load()
     // One settlement request per worker and partition.
@@ -113,7 +114,7 @@ const OPTIONS: Readonly<Record<SettlementKind, readonly string[]>> = {
 
 function outcomeOf(kind: SettlementKind, body: JsonObject): SettlementOutcome {
   const { reason = '' } = body
-  if (typeof reason !== 'string') throw badRequest(`reason is ${JSON.stringify(reason)}, expected a string`)
+  if (typeof reason !== 'string') throw invalidRequest(`reason is ${JSON.stringify(reason)}, expected a string`)
   switch (kind) {
     case 'ack':
       return { kind: 'done' }
@@ -123,7 +124,7 @@ function outcomeOf(kind: SettlementKind, body: JsonObject): SettlementOutcome {
       return { kind: 'reject', reason }
     case 'extend': {
       if (body.lease === undefined)
-        throw badRequest('lease is required, as in {"lease": "5m"}: it is the new lease duration, counted from now')
+        throw invalidRequest('lease is required, as in {"lease": "5m"}: it is the new lease duration, counted from now')
       return { kind: 'extend', leaseMs: durationOf(body.lease, 'lease') }
     }
   }
@@ -147,7 +148,7 @@ function decodeReceipt(topic: string, text: unknown): Receipt {
   } catch {
     // Falls through to the error below.
   }
-  throw badRequest(`invalid receipt ${JSON.stringify(text)?.slice(0, 80) ?? '(missing)'}: use the receipt of a received job`)
+  throw invalidRequest(`invalid receipt ${JSON.stringify(text)?.slice(0, 80) ?? '(missing)'}: use the receipt of a received job`)
 }
 
 async function bodyOf(exchange: BodyExchange, known: readonly string[]): Promise<JsonObject> {
@@ -155,14 +156,15 @@ async function bodyOf(exchange: BodyExchange, known: readonly string[]): Promise
   checkNotInQuery(request, known)
   if (contentType(request) !== 'application/json') throw unsupportedContentType(request)
   const body = parseJson(await exchange.body.read(BODY_BYTES_MAX))
-  if (!isObject(body)) throw badRequest('the body must be a JSON object')
+  if (!isObject(body)) throw invalidRequest('the body must be a JSON object')
   const unknown = Object.keys(body).find((name) => !known.includes(name))
-  if (unknown !== undefined) throw badRequest(`unknown field ${JSON.stringify(unknown.slice(0, 80))}, expected one of ${known.join(', ')}`)
+  if (unknown !== undefined)
+    throw invalidRequest(`unknown field ${JSON.stringify(unknown.slice(0, 80))}, expected one of ${known.join(', ')}`)
   return withoutNulls(body)
 }
 
 function countOf(body: JsonObject, name: string): number | undefined {
   const count = body[name]
   if (count === undefined || (Number.isSafeInteger(count) && Number(count) > 0)) return count as number | undefined
-  throw badRequest(`${name} is ${JSON.stringify(count)}, expected a whole number above 0`)
+  throw invalidRequest(`${name} is ${JSON.stringify(count)}, expected a whole number above 0`)
 }

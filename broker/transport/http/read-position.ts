@@ -8,11 +8,11 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { parseTime } from '../../../protocol/times.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
 import type { Positions, ReadStart } from '../../records/topic-reader.ts'
 import { describeTopics } from '../../topics/operations/topics.ts'
-import { badRequest } from './json.ts'
 import { numberOf } from './query.ts'
 
 /** The value of `partition` that selects every partition, including those that are added later. */
@@ -96,6 +96,6 @@ function targetOf(from: string, nowMs: number): OffsetTarget {
   try {
     return { kind: 'timestamp', timestampMs: parseTime(from.replace(/^@/, ''), nowMs) }
   } catch (error) {
-    throw badRequest(`from: ${(error as Error).message}; from also accepts earliest, latest, an offset, or the cursor in \`next\``)
+    throw invalidRequest(`from: ${(error as Error).message}; from also accepts earliest, latest, an offset, or the cursor in \`next\``)
   }
 }

@@ -5,9 +5,10 @@ import type { HeaderEntry } from '../../../protocol/batch-builder.ts'
 import { type DueTime, dueTimeOf } from '../../../protocol/delays.ts'
 import { nearestName } from '../../../protocol/nearest-name.ts'
 import { parseTime } from '../../../protocol/times.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import { compactJson, elementSources, memberSources } from '../../records/json-source.ts'
 import type { NewRecord } from '../../records/topic-writer.ts'
-import { badRequest, isObject, type JsonObject, type ParsedJson, withoutNulls } from './json.ts'
+import { isObject, type JsonObject, type ParsedJson, withoutNulls } from './json.ts'
 
 /** The fields that a JSON record may have. `topic` and `offset` appear in records that were read, and are ignored in a write. */
 export const RECORD_FIELDS: readonly string[] = [
@@ -32,10 +33,10 @@ export const RECORD_FIELDS: readonly string[] = [
 export function recordListOf({ json, source }: ParsedJson): ParsedJson[] | undefined {
   if (!isObject(json) || json.records === undefined || json.records === null) return undefined
   const { records, ...others } = json
-  if (!Array.isArray(records)) throw badRequest('records must be an array')
+  if (!Array.isArray(records)) throw invalidRequest('records must be an array')
   // A record field beside `records` is an error. Other members are ignored, such as the `next` URL of a page that was read.
   const misplaced = Object.keys(withoutNulls(others)).find((name) => RECORD_FIELDS.includes(name) && name !== 'topic')
-  if (misplaced !== undefined) throw badRequest(`${JSON.stringify(misplaced)} is not allowed beside "records": set it in each record`)
+  if (misplaced !== undefined) throw invalidRequest(`${JSON.stringify(misplaced)} is not allowed beside "records": set it in each record`)
   return elementSources(memberSources(source).get('records') as string).map((element, at) => ({ json: records[at], source: element }))
 }
 
@@ -44,19 +45,21 @@ export function recordListOf({ json, source }: ParsedJson): ParsedJson[] | undef
  * naming the invalid field.
  */
 export function parseRecord({ json, source }: ParsedJson, nowMs: number): NewRecord {
-  if (!isObject(json)) throw badRequest('a record must be an object such as {"key": "c1", "value": {"total": 9}}')
+  if (!isObject(json)) throw invalidRequest('a record must be an object such as {"key": "c1", "value": {"total": 9}}')
   const unknown = Object.keys(json).find((name) => !RECORD_FIELDS.includes(name) && !(name === 'records' && json.records === null))
   if (unknown !== undefined) {
     const near = nearestName(unknown, RECORD_FIELDS)
-    throw badRequest(`unknown record field ${JSON.stringify(unknown.slice(0, 80))}${near === undefined ? '' : `; did you mean ${near}?`}`)
+    throw invalidRequest(
+      `unknown record field ${JSON.stringify(unknown.slice(0, 80))}${near === undefined ? '' : `; did you mean ${near}?`}`,
+    )
   }
   const sources = memberSources(source)
   const value = contentOf(json, sources, 'value')
   if (value === undefined)
-    throw badRequest('the record has no value: set one, or null for a tombstone, which deletes the key in a compacted topic')
+    throw invalidRequest('the record has no value: set one, or null for a tombstone, which deletes the key in a compacted topic')
   const [partition, timestamp] = [json.partition ?? undefined, json.timestamp ?? undefined]
   if (partition !== undefined && !(Number.isSafeInteger(partition) && Number(partition) >= 0))
-    throw badRequest(`partition is ${JSON.stringify(partition)}, expected a non-negative integer`)
+    throw invalidRequest(`partition is ${JSON.stringify(partition)}, expected a non-negative integer`)
   return {
     key: contentOf(json, sources, 'key') ?? null,
     value,
@@ -71,14 +74,14 @@ function dueOf(json: JsonObject, nowMs: number): DueTime | undefined {
   const [delay, deliverAt] = [json.delay ?? undefined, json.deliverAt ?? undefined]
   for (const [name, value] of Object.entries({ delay, deliverAt }))
     if (value !== undefined && typeof value !== 'string' && typeof value !== 'number')
-      throw badRequest(`${name} is ${JSON.stringify(value)}, expected text such as "15m", or a number`)
+      throw invalidRequest(`${name} is ${JSON.stringify(value)}, expected text such as "15m", or a number`)
   return dueTimeOf({ delay, deliverAt } as Parameters<typeof dueTimeOf>[0], nowMs)
 }
 
 function timestampOf(timestamp: unknown, nowMs: number): number {
   if (typeof timestamp === 'string') return parseTime(timestamp, nowMs)
   if (Number.isSafeInteger(timestamp) && Number(timestamp) >= 0) return timestamp as number
-  throw badRequest(`timestamp is ${JSON.stringify(timestamp)}, expected milliseconds since 1970 or a date`)
+  throw invalidRequest(`timestamp is ${JSON.stringify(timestamp)}, expected milliseconds since 1970 or a date`)
 }
 
 /**
@@ -86,7 +89,8 @@ function timestampOf(timestamp: unknown, nowMs: number): number {
  */
 function contentOf(json: JsonObject, sources: ReadonlyMap<string, string>, name: 'key' | 'value'): Buffer | null | undefined {
   const [content, base64] = [json[name], json[`${name}Base64`] ?? undefined]
-  if (content !== undefined && content !== null && base64 !== undefined) throw badRequest(`the record has both ${name} and ${name}Base64`)
+  if (content !== undefined && content !== null && base64 !== undefined)
+    throw invalidRequest(`the record has both ${name} and ${name}Base64`)
   if (base64 !== undefined) return bytesOf(base64, `${name}Base64`, 'base64')
   if (content === undefined || content === null) return content
   return typeof content === 'string' ? bytesOf(content, name, 'utf8') : Buffer.from(compactJson(sources.get(name) as string))
@@ -96,7 +100,7 @@ function headersOf(json: JsonObject, name: string, encoding: 'utf8' | 'base64'):
   const headers = json[name]
   if (headers === undefined || headers === null) return []
   if (!isObject(headers))
-    throw badRequest(`${name} is ${JSON.stringify(headers)?.slice(0, 80)}, expected an object such as {"trace": "a1"}`)
+    throw invalidRequest(`${name} is ${JSON.stringify(headers)?.slice(0, 80)}, expected an object such as {"trace": "a1"}`)
   return Object.entries(headers).flatMap(([header, values]) =>
     (Array.isArray(values) ? values : [values]).map(
       (value): HeaderEntry => [header, value === null ? null : bytesOf(value, `header ${JSON.stringify(header.slice(0, 80))}`, encoding)],
@@ -105,8 +109,8 @@ function headersOf(json: JsonObject, name: string, encoding: 'utf8' | 'base64'):
 }
 
 function bytesOf(text: unknown, fieldName: string, encoding: 'utf8' | 'base64'): Buffer {
-  if (typeof text !== 'string') throw badRequest(`${fieldName} is ${JSON.stringify(text)?.slice(0, 80)}, expected text`)
-  if (encoding === 'base64' && !/^[A-Za-z0-9+/_-]*={0,2}$/.test(text)) throw badRequest(`${fieldName} is not base64`)
-  if (!text.isWellFormed()) throw badRequest(`${fieldName} contains an unpaired surrogate, which cannot be encoded as UTF-8`)
+  if (typeof text !== 'string') throw invalidRequest(`${fieldName} is ${JSON.stringify(text)?.slice(0, 80)}, expected text`)
+  if (encoding === 'base64' && !/^[A-Za-z0-9+/_-]*={0,2}$/.test(text)) throw invalidRequest(`${fieldName} is not base64`)
+  if (!text.isWellFormed()) throw invalidRequest(`${fieldName} contains an unpaired surrogate, which cannot be encoded as UTF-8`)
   return Buffer.from(text, encoding)
 }

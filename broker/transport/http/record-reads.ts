@@ -3,11 +3,12 @@ import { once } from 'node:events'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import type { ReadRecord } from '../../records/record-merge.ts'
 import { TopicReader } from '../../records/topic-reader.ts'
 import { streamEvents, wantsEvents } from './event-stream.ts'
 import { type Exchange, pathOf, reply } from './exchange.ts'
-import { badRequest, durationOf } from './json.ts'
+import { durationOf } from './json.ts'
 import { interruptionOf, runLongRequest, throwIfRevoked } from './long-request.ts'
 import { numberOf, queryOf } from './query.ts'
 import { ALL_PARTITIONS, formatCursor, resolveStart } from './read-position.ts'
@@ -26,7 +27,7 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
   const isStream = wantsEvents(request)
   const isRawValue = /\bapplication\/octet-stream\b/.test(request.headers.accept ?? '')
   if (isRawValue && ![params.partition, params.from].every((param) => /^\d+$/.test(param ?? '')))
-    throw badRequest(
+    throw invalidRequest(
       'application/octet-stream returns the value of a single record: specify its partition and offset, as in ?partition=0&from=17',
     )
   const limit = numberOf(params.limit, 'limit', 1, LIMIT_MAX) ?? LIMIT_DEFAULT

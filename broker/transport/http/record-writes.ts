@@ -2,9 +2,10 @@
 import { type Outcome, TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import { type NewRecord, TopicWriter, type WrittenRecord } from '../../records/topic-writer.ts'
 import { replyError, replyJson } from './exchange.ts'
-import { badRequest, type ParsedJson, parseJsonWithSource } from './json.ts'
+import { type ParsedJson, parseJsonWithSource } from './json.ts'
 import { interruptionOf, runLongRequest } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
 import { parseRecord, RECORD_FIELDS, recordListOf } from './record-json.ts'
@@ -41,7 +42,7 @@ export async function writeRecords(exchange: BodyExchange, broker: Broker, conte
   const expectedOffset = expectedOffsetOf(request.headers['if-match'])
   if (type === 'application/json') await writeBody(exchange, broker, await writer(context), expectedOffset)
   else if (expectedOffset !== undefined)
-    throw badRequest('if-match requires application/json, because NDJSON lines are written as they arrive')
+    throw invalidRequest('if-match requires application/json, because NDJSON lines are written as they arrive')
   else
     await runLongRequest(broker, context, [['write', 'topic', topic]], async (caller) =>
       writeLines(exchange, broker, await writer(caller), caller.signal),
@@ -214,7 +215,7 @@ function parsedLine(writer: TopicWriter, text: Buffer, nowMs: number): Checked |
   } catch (caught) {
     const error = TidemarkError.from(caught)
     if (error.code !== 'INVALID_REQUEST' || !text.includes(0x0d)) return error
-    return badRequest(`${error.message}; the line contains a carriage return, but NDJSON lines must end with LF or CRLF`)
+    return invalidRequest(`${error.message}; the line contains a carriage return, but NDJSON lines must end with LF or CRLF`)
   }
 }
 
@@ -238,6 +239,6 @@ function splitLines(text: Buffer): Buffer[] {
 function expectedOffsetOf(header: string | undefined): number | undefined {
   if (header === undefined) return undefined
   const digits = /^"?(\d{1,15})"?$/.exec(header)?.[1]
-  if (digits === undefined) throw badRequest(`if-match is ${JSON.stringify(header)}, expected the offset at which the partition ends`)
+  if (digits === undefined) throw invalidRequest(`if-match is ${JSON.stringify(header)}, expected the offset at which the partition ends`)
   return Number(digits)
 }

@@ -14,11 +14,12 @@ import { SMALL_FRAME_BYTES } from '../../../protocol/frame-reader.ts'
 import { cancelled } from '../../../protocol/retry.ts'
 import type { Limits } from '../../config/node-config.ts'
 import { ByteBudget } from '../../limits/backpressure.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import { type ContentEncoding, decompress, type OutputLimit } from '../decompress.ts'
 import { type BudgetRuntime, MEMORY_WAIT_MAX_MS, ReceiveBudget, ReceiveShare } from '../receive-budget.ts'
 import { receiveTimeoutMs } from '../receive-timeouts.ts'
 import type { Exchange } from './exchange.ts'
-import { badRequest, parsedBytesOf } from './json.ts'
+import { parsedBytesOf } from './json.ts'
 
 const LINE_FEED = 0x0a
 
@@ -51,7 +52,9 @@ export function contentType({ headers }: http.IncomingMessage): string {
  * preflight.
  */
 export function unsupportedContentType(request: http.IncomingMessage, expected = 'application/json'): TidemarkError {
-  return badRequest(`the content-type is ${contentType(request) || 'none'}, expected ${expected}; \`curl --json\` sends application/json`)
+  return invalidRequest(
+    `the content-type is ${contentType(request) || 'none'}, expected ${expected}; \`curl --json\` sends application/json`,
+  )
 }
 
 /** The budgets that all request bodies of a node share. Each is half of `limits.produce_inflight_bytes`. */
@@ -105,7 +108,7 @@ export class RequestBody {
     const chunks = this.#chunks(
       bytesMax,
       () => deadlineMs + this.#waitedMs - clock.monotonic(),
-      () => badRequest('the body did not arrive in time'),
+      () => invalidRequest('the body did not arrive in time'),
     )
     const finalSize = isCompressed ? bytesMax : declared || bytesMax
     for await (const chunk of this.#decompressed(chunks, { bytes: bytesMax, ratio: 0 })) await this.#buffer(chunk, finalSize)
@@ -267,7 +270,7 @@ function contentEncodingOf({ headers }: http.IncomingMessage): ContentEncoding |
   if (name === 'identity') return undefined
   if (name === 'gzip' || name === 'x-gzip') return 'gzip'
   if (name === 'deflate') return name
-  throw badRequest(`content-encoding ${JSON.stringify(name.slice(0, 80))} is not supported: use gzip or deflate, or do not compress`)
+  throw invalidRequest(`content-encoding ${JSON.stringify(name.slice(0, 80))} is not supported: use gzip or deflate, or do not compress`)
 }
 
 function tooLarge(bytesMax: number): TidemarkError {

@@ -8,7 +8,7 @@ import type { RequestContext } from '../../access/request-context.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { groupConfigOf, setPaused } from '../../groups/group-config.ts'
-import { checkRange } from '../../limits/request-checks.ts'
+import { checkRange, invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { JobsDeps } from '../../queues/operations/jobs.ts'
 import { beginAtEnd, retryNow } from '../../queues/operations/jobs.ts'
@@ -362,8 +362,4 @@ function isSame(existing: StoredSubscription, requested: WebhookSettings): boole
 
 function unknownWebhook(name: string): TidemarkError {
   return new TidemarkError('UNKNOWN_SUBSCRIPTION', `no webhook named ${JSON.stringify(name)}`, { outcome: 'failed' })
-}
-
-function invalidRequest(problem: string): TidemarkError {
-  return new TidemarkError('INVALID_REQUEST', problem, { outcome: 'failed' })
 }
