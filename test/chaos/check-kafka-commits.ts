@@ -60,7 +60,7 @@ function checkPartition(name: string, partition: number, commits: readonly Commi
     ({ offset }) => offset,
   )
   let next = 0
-  /** Of the commits that were acknowledged before the current read, the one that started last. */
+  /** The most recently started commit that was acknowledged before the current read. */
   let newest: Commit | undefined
   for (const { process, askedMs, answeredMs, offsets, isWhole } of reads) {
     for (let one = acknowledged[next]; one !== undefined && one.endedMs < askedMs; one = acknowledged[++next])

@@ -12,7 +12,7 @@ function checkRealTime(sends: Sends): Anomaly[] {
   const anomalies: Anomaly[] = []
   for (const list of acknowledgedByPartition(sends).values()) {
     const byOffset = [...list].sort((a, b) => offsetOf(a) - offsetOf(b))
-    /** Of the sends with lower offsets than the current one, the one that started last. */
+    /** The most recently started send that has a lower offset than the current one. */
     let latest: Send | undefined
     for (const send of byOffset) {
       if (latest !== undefined && send.endedMs < latest.invokedMs)

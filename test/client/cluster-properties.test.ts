@@ -38,17 +38,17 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 )
 
 /** Applies one step per produce request. Each fault is healed shortly afterwards. */
-function injectFaults(broker: FakeBroker, steps: readonly Step[]): { mend(): void } {
+function injectFaults(broker: FakeBroker, steps: readonly Step[]): { heal(): void } {
   let at = 0
   const pendingHeals = new Set<() => void>()
-  const later = (mend: () => void): void => {
+  const later = (heal: () => void): void => {
     const timer = setTimeout(() => {
       pendingHeals.delete(run)
-      mend()
+      heal()
     }, 10)
     const run = (): void => {
       clearTimeout(timer)
-      mend()
+      heal()
     }
     pendingHeals.add(run)
   }
@@ -104,8 +104,8 @@ function injectFaults(broker: FakeBroker, steps: readonly Step[]): { mend(): voi
     return current === undefined ? undefined : start(current, attempt?.node ?? 0)
   }
   return {
-    mend() {
-      for (const mend of pendingHeals) mend()
+    heal() {
+      for (const heal of pendingHeals) heal()
     },
   }
 }
@@ -138,7 +138,7 @@ it('delivers every record once and in order under random leader changes and node
       const faults = injectFaults(broker, steps)
       await using tm = clientOf(broker, { speed: SPEED, requestTimeoutMs: 600_000 })
       const read = await sendAndRead(tm, count)
-      faults.mend()
+      faults.heal()
       for (let partition = 0; partition < PARTITIONS; partition++) {
         const sent = numbers(count).filter((value) => Number(value) % PARTITIONS === partition)
         expect(await broker.values('t', partition)).toEqual(sent)

@@ -2,7 +2,7 @@
  * Generates the disk states (images) that a crash at one point can leave.
  *
  * Synced data always survives. Each unsynced 512-byte sector survives or not, regardless of the write order. A file may have grown without
- * its data, or kept its old size. Of the creates, renames and removals in a directory, a prefix survives.
+ * its data, or kept its old size. A prefix of each directory's creates, renames and removals survives.
  *
  * The sequence of these decisions is called a tape. All tapes are tried if there are few; otherwise a random sample is. The two extremes
  * (all unsynced changes survive, or none) are always included.

@@ -55,7 +55,7 @@ export function* imagesBetween(before: Content, after: Content, countMax: number
 }
 
 /**
- * Simulates a torn append. Of the bytes after `from`, it keeps none (n = 0), all (n = 1), a prefix (other even n), or a prefix with random
+ * Simulates a torn append. After `from`, it keeps no bytes (n = 0), all bytes (n = 1), a prefix (other even n), or a prefix with random
  * sectors zeroed (other odd n).
  */
 function torn(bytes: Buffer, from: number, n: number, chance: Chance): Buffer {

@@ -4,7 +4,7 @@ import { crc32c } from '../../protocol/crc32c.ts'
 import { jsonFile } from '../../log/data-dir-files.ts'
 
 /** Recomputes the checksum of a JSON file, whatever its fields. Input that is not valid JSON is returned unchanged. */
-export function mendJson(input: Buffer): Buffer {
+export function repairJson(input: Buffer): Buffer {
   try {
     const { version: _version, crc: _crc, ...fields } = JSON.parse(input.toString('utf8')) as Record<string, unknown>
     return jsonFile(fields)
@@ -14,7 +14,7 @@ export function mendJson(input: Buffer): Buffer {
 }
 
 /** Recomputes the checksum of a `leader-epoch-checkpoint` file, which is its last line. */
-export function mendEpochs(input: Buffer): Buffer {
+export function repairEpochs(input: Buffer): Buffer {
   const end = input.lastIndexOf('crc ')
   if (end < 0) return input
   const lines = input.subarray(0, end)
@@ -22,7 +22,7 @@ export function mendEpochs(input: Buffer): Buffer {
 }
 
 /** Resets the format version of a producer snapshot and recomputes its checksum. */
-export function mendSnapshot(input: Buffer): Buffer {
+export function repairSnapshot(input: Buffer): Buffer {
   if (input.length < 10) return input
   const out = Buffer.from(input)
   out.writeInt16BE(2, 0)
@@ -31,7 +31,7 @@ export function mendSnapshot(input: Buffer): Buffer {
 }
 
 /** Recomputes the checksum of each batch of a segment, and stops at the first batch with an invalid length. */
-export function mendSegment(input: Buffer): Buffer {
+export function repairSegment(input: Buffer): Buffer {
   const out = Buffer.from(input)
   for (let at = 0; at + BATCH_HEADER_BYTES <= out.length; ) {
     const size = readBatchSize(out, at)

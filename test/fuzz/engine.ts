@@ -101,9 +101,9 @@ export function inputAt(target: Target, seeds: readonly Buffer[], seed: number, 
   const whole = seeds[at]
   if (whole !== undefined) return whole
   const chance = streamOf(seed, `${target.name} ${at}`)
-  if (target.fresh !== undefined && at % (target.mend === undefined ? 2 : 4) === 1) return target.fresh(chance)
+  if (target.fresh !== undefined && at % (target.repair === undefined ? 2 : 4) === 1) return target.fresh(chance)
   const input = mutated(chance, seeds)
-  return target.mend === undefined || at % 2 === 0 ? input : target.mend(input)
+  return target.repair === undefined || at % 2 === 0 ? input : target.repair(input)
 }
 
 async function runSideBySide(

@@ -21,10 +21,10 @@ export interface Target {
    */
   run(input: Buffer): unknown
   /** Repairs the checksum of a mutated input. Applied to every second input, or every fourth if the target has `fresh`. */
-  mend?(input: Buffer): Buffer
+  repair?(input: Buffer): Buffer
   /**
    * Generates a new valid input, for targets whose mutated inputs rarely pass the decoder. Used for every second execution, or every fourth
-   * if the target has `mend`.
+   * if the target has `repair`.
    */
   fresh?(chance: Chance): Buffer
   /**

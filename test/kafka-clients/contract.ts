@@ -14,7 +14,7 @@
  * - `topics` prints `name partitions` for each topic.
  *
  * The environment variable `KAFKA_SETTINGS` holds settings for the client library, such as credentials, in the format given in
- * `log-ins.ts`.
+ * `sasl-settings.ts`.
  *
  * The program exits with status 0 on success, and otherwise prints the reason to standard error. It flushes each line immediately. Timeouts
  * and verification are left to `drive.ts`.

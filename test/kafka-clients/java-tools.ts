@@ -1,7 +1,7 @@
 /** Tests Kafka's CLI tools in an administrator's workflow: create a user, grant ACLs, then produce and consume as that user. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { settingsOfJava } from './log-ins.ts'
+import { settingsOfJava } from './sasl-settings.ts'
 import { Program } from './program.ts'
 import type { SecureNode } from './secure-node.ts'
 

@@ -22,7 +22,7 @@ import type { KafkaClient } from './contract.ts'
 import { Drive, type Outcomes, type Stage, STAGES } from './drive.ts'
 import { installed, MissingTool } from './install.ts'
 import { driveJavaTools } from './java-tools.ts'
-import { LOG_INS } from './log-ins.ts'
+import { SASL_SETTINGS } from './sasl-settings.ts'
 import { startSecureNode } from './secure-node.ts'
 
 const { values: flags, positionals } = flagsOf({
@@ -86,7 +86,7 @@ function isKilled({ client }: Client): boolean {
 }
 
 function logsIn({ client }: Client): boolean {
-  return client.name in LOG_INS && (flags.quick !== true || QUICK_SECURE.includes(client.name))
+  return client.name in SASL_SETTINGS && (flags.quick !== true || QUICK_SECURE.includes(client.name))
 }
 
 async function prepare(client: KafkaClient): Promise<Client> {
@@ -122,7 +122,7 @@ async function driveSecure(driven: readonly Client[]): Promise<void> {
     if (difference !== undefined) reportDifference(`Kafka's tools, ${SECURE}: ${difference}`)
   }
   const withLogIn = driven.map(({ client, program }) => {
-    const variables = Object.entries(LOG_INS[client.name]?.environment(secure) ?? {}).map(([name, value]) => `${name}=${value}`)
+    const variables = Object.entries(SASL_SETTINGS[client.name]?.environment(secure) ?? {}).map(([name, value]) => `${name}=${value}`)
     return { client, program: program instanceof Error ? program : ['env', ...variables, ...program] }
   })
   await driveAll(SECURE, [secure.node], withLogIn, secure.options)

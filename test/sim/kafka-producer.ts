@@ -134,7 +134,7 @@ export class SimKafkaProducer {
       const client = leader === undefined ? undefined : this.#client(leader)
       if (client === undefined) {
         line.isBroken = true
-        if (line.openCount === 0) void this.#mend(line)
+        if (line.openCount === 0) void this.#recover(line)
         return
       }
       line.sentCount++
@@ -161,7 +161,7 @@ export class SimKafkaProducer {
       line.isBroken = true
     }
     if (!line.isBroken) this.#pump(line)
-    else if (line.openCount === 0) await this.#mend(line)
+    else if (line.openCount === 0) await this.#recover(line)
   }
 
   #acknowledged(line: PartitionState, batch: Batch, baseOffset: number): void {
@@ -192,7 +192,7 @@ export class SimKafkaProducer {
   }
 
   /** Called when no request is in flight. Refreshes the leaders and resends from the first unacknowledged batch. */
-  async #mend(line: PartitionState): Promise<void> {
+  async #recover(line: PartitionState): Promise<void> {
     await this.#sleep(AGAIN_MS)
     const answer = await this.#client(this.#anybody())
       ?.ask(METADATA, 12, {

@@ -142,7 +142,7 @@ class Consumer {
         while (!this.isDead) await this.#work()
       } catch (error) {
         const { code } = TidemarkError.from(error)
-        // Of two processes with the same instance id, the earlier one exits.
+        // If two processes have the same instance id, the earlier one exits.
         if (code === 'FENCED_INSTANCE_ID') this.isDead = true
         if (code === 'UNKNOWN_MEMBER_ID') this.memberId = ''
         this.assigned.clear()

@@ -49,7 +49,7 @@ async function seeds(seed: number): Promise<Buffer[]> {
 }
 
 /** Repairs the length, magic byte and checksum of a batch. */
-function mendBatch(input: Buffer): Buffer {
+function repairBatch(input: Buffer): Buffer {
   if (input.length < BATCH_HEADER_BYTES) return input
   const batch = Buffer.from(input)
   batch.writeInt32BE(batch.length - BATCH_LENGTH_OVERHEAD_BYTES, 8)
@@ -65,7 +65,7 @@ export const batchTargets: readonly Target[] = [
     name: 'batch-read',
     what: 'batches as a consumer reads them (splitBatches, readRecords)',
     seeds,
-    mend: mendBatch,
+    repair: repairBatch,
     outputBytesMax: PLAIN_BYTES_MAX,
     async run(input) {
       for (const batch of splitBatches(input)) {
@@ -78,7 +78,7 @@ export const batchTargets: readonly Target[] = [
     name: 'batch-produce',
     what: 'a produced batch (validateProducedBatch); an accepted uncompressed batch is readable',
     seeds,
-    mend: mendBatch,
+    repair: repairBatch,
     run(input) {
       validateProducedBatch(input, { needsKeys: input.length % 2 === 0 })
       if (codecOf(readAttributes(input)) !== 0) return undefined
@@ -89,7 +89,7 @@ export const batchTargets: readonly Target[] = [
     name: 'batch-rewrite',
     what: 'batches as compaction iterates and rewrites them (RecordCursor, withRecords)',
     seeds: async (seed) => (await seeds(seed)).filter((batch) => codecOf(readAttributes(batch)) === 0),
-    mend: mendBatch,
+    repair: repairBatch,
     run(input) {
       const [batch] = splitBatches(input)
       if (batch === undefined || codecOf(readAttributes(batch)) !== 0) return

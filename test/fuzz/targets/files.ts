@@ -10,7 +10,7 @@ import { TimeIndex } from '../../../log/time-index.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
 import { DATA, overwrite } from '../../log/support.ts'
-import { mendEpochs, mendJson, mendSnapshot } from '../checksums.ts'
+import { repairEpochs, repairJson, repairSnapshot } from '../checksums.ts'
 import { must, type Target } from '../target.ts'
 import { lieAbout } from './recovery.ts'
 
@@ -64,7 +64,7 @@ export const fileTargets: readonly Target[] = [
       text('{"version":1,"logStartOffset":3,"recoveryOffset":900,"activeSinceMs":7,"segments":[[0,4096,2],[700,300],[900,0]]}'),
       ...OTHER_JSON,
     ],
-    mend: mendJson,
+    repair: repairJson,
     fresh: (chance) => serializeCheckpoint(lieAbout(CHECKPOINT, chance)),
     run(input) {
       const checkpoint = parseCheckpoint(input, 'checkpoint.json')
@@ -83,7 +83,7 @@ export const fileTargets: readonly Target[] = [
         { epoch: 5, startOffset: 100 },
       ]).serialize(),
     ],
-    mend: mendEpochs,
+    repair: repairEpochs,
     run(input) {
       const epochs = accepted(LeaderEpochs.parse(input))
       must(isDeepStrictEqual(LeaderEpochs.parse(epochs.serialize())?.entries, epochs.entries), 'the same epochs')
@@ -93,7 +93,7 @@ export const fileTargets: readonly Target[] = [
     name: 'producer-snapshot',
     what: 'a producer snapshot (ProducerState.parse); an accepted snapshot can be serialized again',
     seeds: () => [producerSnapshot(), new ProducerState().serialize(0)],
-    mend: mendSnapshot,
+    repair: repairSnapshot,
     run(input) {
       const state = accepted(ProducerState.parse(input))
       const again = ProducerState.parse(state.serialize(Number.MAX_SAFE_INTEGER))

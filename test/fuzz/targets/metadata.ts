@@ -94,7 +94,7 @@ const raftTargets: readonly Target[] = [
     name: 'quorum-snapshot',
     what: 'a snapshot of the metadata as a file and as bytes (SnapshotFiles, decodeSnapshot)',
     seeds: (seed) => sampleMessages('tidemark.v1.QuorumSnapshot', seed, 60).map(sealed),
-    mend: (input) => sealed(Buffer.from(input.subarray(4))),
+    repair: (input) => sealed(Buffer.from(input.subarray(4))),
     weight: 0.3,
     async run(input) {
       const files = new MemoryFiles()

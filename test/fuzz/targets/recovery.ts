@@ -10,7 +10,7 @@ import { type Chance, pick } from '../../support/random.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
 import { recordsOf } from '../../log/compaction-support.ts'
 import { batchOf, configOf, contentOf, createWorld, openDir, openOrders, overwrite, PARTITION, put, readWhole } from '../../log/support.ts'
-import { mendEpochs, mendJson, mendSegment, mendSnapshot } from '../checksums.ts'
+import { repairEpochs, repairJson, repairSegment, repairSnapshot } from '../checksums.ts'
 import { must, type Target } from '../target.ts'
 
 const CONFIG = configOf({ segmentBytes: 640, indexIntervalBytes: 200 })
@@ -31,11 +31,11 @@ async function killedNode(): Promise<MemoryFiles> {
 }
 
 /** Checksum repair functions by file name suffix. */
-const MENDS: readonly (readonly [string, (content: Buffer) => Buffer])[] = [
-  [CHECKPOINT_FILE, mendJson],
-  [LEADER_EPOCHS_FILE, mendEpochs],
-  [SNAPSHOT_SUFFIX, mendSnapshot],
-  [LOG_SUFFIX, mendSegment],
+const REPAIRS: readonly (readonly [string, (content: Buffer) => Buffer])[] = [
+  [CHECKPOINT_FILE, repairJson],
+  [LEADER_EPOCHS_FILE, repairEpochs],
+  [SNAPSHOT_SUFFIX, repairSnapshot],
+  [LOG_SUFFIX, repairSegment],
 ]
 
 /**
@@ -92,10 +92,10 @@ class KilledPartition {
     return this.#names[(input[0] ?? 0) % this.#names.length] as string
   }
 
-  mend(input: Buffer): Buffer {
+  repair(input: Buffer): Buffer {
     const name = this.#nameOf(input)
-    const mend = MENDS.find(([end]) => name.endsWith(end))?.[1]
-    return mend === undefined ? input : Buffer.concat([input.subarray(0, 1), mend(input.subarray(1))])
+    const repair = REPAIRS.find(([end]) => name.endsWith(end))?.[1]
+    return repair === undefined ? input : Buffer.concat([input.subarray(0, 1), repair(input.subarray(1))])
   }
 
   /** Generates a well-formed but wrong checkpoint. */
@@ -130,7 +130,7 @@ export const recoveryTargets: readonly Target[] = [
       ...(await killed.seeds()),
       ...fc.sample(fc.uint8Array({ maxLength: 64 }), { seed, numRuns: 10 }).map((array) => Buffer.from(array)),
     ],
-    mend: (input) => killed.mend(input),
+    repair: (input) => killed.repair(input),
     fresh: (chance) => killed.fresh(chance),
     run: (input) => killed.run(input),
     // Allow extra memory, because every record and every file system call allocates, regardless of the input size.

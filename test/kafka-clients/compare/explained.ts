@@ -18,7 +18,7 @@ export const EXPLAINED: readonly Explained[] = [
   { field: /errorMessage$/, reason: 'Errors have a descriptive message, and successful responses have none.' },
   {
     what: /^a (partition|topic|group) twice$|^several groups$/,
-    reason: 'A duplicate entry gets its own response. Of two changes to the same resource, the second is rejected.',
+    reason: 'A duplicate entry gets its own response. A second change to the same resource is rejected.',
   },
   {
     what: /^a topic without partitions$|^no partition$/,

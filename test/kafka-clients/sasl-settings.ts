@@ -48,7 +48,7 @@ export function settingsOfJava(mechanism: string, user: string, password: string
 }
 
 /** The authentication settings of each client, by client name. Clients without an entry are tested only without authentication. */
-export const LOG_INS: Readonly<Record<string, LogIn>> = {
+export const SASL_SETTINGS: Readonly<Record<string, LogIn>> = {
   kcat: {
     mechanism: 'SCRAM-SHA-256',
     environment: (node) => {
