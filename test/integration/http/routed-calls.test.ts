@@ -1,6 +1,7 @@
-/** Over HTTP, any node accepts the calls that only a partition leader can serve, and forwards them to the leader. */
+/** The gRPC methods that need a partition leader, called over HTTP. Any node forwards them, except for Produce and Fetch. */
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
+import { BatchBuilder } from '../../../protocol/batch-builder.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 
 const QUEUE = { group: 'mailers', topic: 'emails', partition: 0 }
@@ -19,6 +20,31 @@ function latest(topic: string, partition: number): object {
 }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  it('serves Produce and a long-polling Fetch on the leader, and refers other nodes to it', async () => {
+    const cluster = await deploy()
+    await cluster.createTopic('events', { partitions: 1 })
+    const leader = await cluster.leaderOf('events')
+    const callAt = async (node: typeof leader, name: string, request: object): Promise<unknown> => {
+      const headers = { ...cluster.user?.headers, 'content-type': 'application/json' }
+      return (await fetch(cluster.url(`/tidemark.v1.${name}`, node), { method: 'POST', headers, body: JSON.stringify(request) })).json()
+    }
+    const builder = new BatchBuilder()
+    builder.append(null, Buffer.from('first'), Date.now())
+    const target = { topic: 'events', partition: 0 }
+    const produce = { partitions: [{ ...target, batch: builder.buildSync().toString('base64') }] }
+    const poll = { maxWaitMs: 30_000, minBytes: 1, partitions: [target] }
+
+    const fetched = callAt(leader, 'Log/Fetch', poll)
+    expect(await callAt(leader, 'Log/Produce', produce)).toMatchObject({ partitions: [{ baseOffset: '0' }] })
+    expect(await fetched).toMatchObject({ partitions: [{ highWatermark: '1' }] })
+
+    const notLeader = { partitions: [{ error: { code: 'NOT_LEADER' } }] }
+    for (const node of cluster.nodes.filter((one) => one !== leader)) {
+      expect(await callAt(node, 'Log/Produce', produce)).toMatchObject(notLeader)
+      expect(await callAt(node, 'Log/Fetch', poll)).toMatchObject(notLeader)
+    }
+  })
+
   it('lists offsets, and peeks at, leases and settles jobs', async () => {
     const cluster = await deploy()
     await cluster.createTopic('emails', { partitions: 2 })
