@@ -3,6 +3,8 @@ import {
   AT,
   BATCH_HEADER_BYTES,
   isChecksumValid,
+  isControl,
+  readAttributes,
   readBaseOffset,
   readBaseSequence,
   readBatchSize,
@@ -90,10 +92,10 @@ function checkNotTooNew(latestMs: number, topic: string, { timestampAfterMaxMs }
   )
 }
 
-/** Returns the batch's producer id, epoch and sequence range, or undefined if the producer is not idempotent. */
+/** Returns the batch's producer id, epoch and sequence range, or undefined for a marker or if the producer is not idempotent. */
 export function producerOf(batch: Buffer): ProducerBatch | undefined {
   const producerId = readProducerId(batch)
-  if (producerId < 0) return undefined
+  if (producerId < 0 || isControl(readAttributes(batch))) return undefined
   // Derive the count from the offsets: compaction removes records but preserves the batch's offset range.
   const recordCount = readLastOffsetDelta(batch) + 1
   return { producerId, epoch: readProducerEpoch(batch), baseSequence: readBaseSequence(batch), recordCount }

@@ -1,12 +1,15 @@
 /**
  * Compacts a single batch. It retains the newest record of each key, records without a key, and tombstones whose delete horizon has not
  * passed. The batch keeps its offsets, sequence number, leader epoch and codec.
+ *
+ * An aborted batch loses all its records, and a committed one loses its transactional flag. Neither needs its marker afterwards.
  */
 import {
   BATCH_HEADER_BYTES,
   codecOf,
   isAppendTime,
   isControl,
+  isTransactional,
   readAttributes,
   readBaseOffset,
   readBaseTimestamp,
@@ -14,7 +17,7 @@ import {
   readMaxTimestamp,
   readRecordCount,
 } from '../protocol/batch-header.ts'
-import { readDeleteHorizon, withoutRecords, withRecords } from '../protocol/batch-rewrite.ts'
+import { asPlainBatch, readDeleteHorizon, withoutRecords, withRecords } from '../protocol/batch-rewrite.ts'
 import {
   compressAsync,
   type CompressionName,
@@ -79,8 +82,21 @@ export interface CleaningCounts {
 }
 
 /** Returns the compacted batch: the same buffer if nothing changed, or undefined if the whole batch is removed. */
-export async function cleanBatch(batch: Buffer, rules: CleaningRules, counts: CleaningCounts): Promise<Buffer | undefined> {
-  if (readBaseOffset(batch) >= rules.endOffset || isControl(readAttributes(batch))) return batch
+export async function cleanBatch(
+  batch: Buffer,
+  rules: CleaningRules,
+  counts: CleaningCounts,
+  isAborted = false,
+): Promise<Buffer | undefined> {
+  const attributes = readAttributes(batch)
+  if (readBaseOffset(batch) >= rules.endOffset) return batch
+  if (isControl(attributes)) return rules.isNeeded(batch) ? batch : undefined
+  if (!isTransactional(attributes)) return cleanRecords(batch, rules, counts)
+  if (isAborted) counts.removedCount += readRecordCount(batch)
+  return cleanRecords(isAborted ? withoutRecords(batch) : asPlainBatch(batch), rules, counts)
+}
+
+async function cleanRecords(batch: Buffer, rules: CleaningRules, counts: CleaningCounts): Promise<Buffer | undefined> {
   const recordCount = readRecordCount(batch)
   if (recordCount === 0) return rules.isNeeded(batch) ? batch : undefined
   const plain = await readPlain(batch, rules.pace, rules.signal)

@@ -2,6 +2,9 @@
  * A single compaction pass. It maps each key in the dirty range to its newest offset, up to the memory limit. It then rewrites the segments
  * from the start of the log, one group at a time.
  *
+ * The range lies below the last stable offset, so the outcome of each transaction in it is known. Groups are swapped in order, so a
+ * transactional batch never precedes a compaction gap and never outlives its marker. Followers rely on this (`follower-rules.ts`).
+ *
  * Every checksum is verified. A corrupt batch aborts the pass and is left in place.
  */
 import { isControl, readAttributes, readBaseOffset, readLastOffset, readLeaderEpoch, readProducerId } from '../protocol/batch-header.ts'
@@ -10,8 +13,10 @@ import { RecordCursor } from '../protocol/record-cursor.ts'
 import type { TopicConfig } from '../protocol/topic-config.ts'
 import type { FileHandle, Runtime } from '../runtime/runtime.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
+import type { AbortedTransaction } from './aborted-index.ts'
 import { cleanBatch, type CleaningCounts, type CleaningRules, YIELD_CHECK_RECORDS, readPlain } from './batch-cleaner.ts'
 import { batchChunks, type PlacedBatch } from './batch-walk.ts'
+import { abortedLookup, transactionalRange } from './committed-reads.ts'
 import type { CompactionPace } from './compaction-pace.ts'
 import { type Cleanable, groupSegments, type SealedSegment } from './compaction-plan.ts'
 import { KeyOffsets } from './key-offsets.ts'
@@ -32,6 +37,7 @@ export interface CompactionParts extends CopyParts {
   readonly producers: ProducerState
   readonly tail: LogTail
   readonly config: () => TopicConfig
+  readonly findAborted: (from: number, endOffset: number) => Promise<AbortedTransaction[]>
 }
 
 export interface CompactionLimits {
@@ -97,8 +103,8 @@ export class CompactionPass {
     const { cleanOffset, endOffset, segments } = this.#plan
     for (const { segment, endOffset: segmentEnd } of segments) {
       if (segmentEnd <= cleanOffset) continue
-      for await (const { batch } of this.#batchesOf(segment)) {
-        if (readLastOffset(batch) < cleanOffset || isControl(readAttributes(batch))) continue
+      for await (const { batch, isAborted } of this.#batchesOf(segment)) {
+        if (readLastOffset(batch) < cleanOffset || isAborted || isControl(readAttributes(batch))) continue
         const fullAt = await this.#addBatchKeys(keys, batch)
         if (fullAt !== undefined) return fullAt
       }
@@ -134,11 +140,12 @@ export class CompactionPass {
       pace: this.#limits.pace,
       signal: this.#signal,
       // Retain a batch even when it becomes empty if its header marks the end of the compacted range, the start of a leader epoch, or a
-      // producer's latest sequence numbers. That state is rebuilt from batch headers.
+      // producer's latest sequence numbers or last marker. That state is rebuilt from batch headers.
       isNeeded: (batch) =>
         readLastOffset(batch) + 1 >= endOffset ||
         this.#isFirstOfEpoch ||
-        producers.tracksBatch(readProducerId(batch), readBaseOffset(batch)),
+        producers.tracksBatch(readProducerId(batch), readBaseOffset(batch)) ||
+        producers.transactions?.lastMarkerOf(readProducerId(batch))?.markerOffset === readBaseOffset(batch),
     }
   }
 
@@ -147,10 +154,10 @@ export class CompactionPass {
     let copy = group.length > 1 ? await this.#beginCopy(group) : undefined
     try {
       for (const { segment } of group) {
-        for await (const { batch, position } of this.#batchesOf(segment)) {
+        for await (const { batch, position, isAborted } of this.#batchesOf(segment)) {
           this.#isFirstOfEpoch = readLeaderEpoch(batch) > this.#epoch
           this.#epoch = Math.max(this.#epoch, readLeaderEpoch(batch))
-          const cleaned = await cleanBatch(batch, rules, this.#counts)
+          const cleaned = await cleanBatch(batch, rules, this.#counts, isAborted)
           if (copy === undefined && cleaned === batch) continue
           copy ??= await this.#copyStart(group, position)
           if (cleaned !== undefined) await this.#write(copy, cleaned)
@@ -217,7 +224,7 @@ export class CompactionPass {
   }
 
   /** Yields the batches in the first `end` bytes of a segment, subject to the compaction throttle. */
-  async *#batchesOf(segment: Segment, end: number = segment.sizeBytes): AsyncGenerator<PlacedBatch> {
+  async *#batchesOf(segment: Segment, end: number = segment.sizeBytes): AsyncGenerator<PlacedBatch & { readonly isAborted: boolean }> {
     const { pace } = this.#limits
     const handle = await this.#open(segment)
     try {
@@ -231,9 +238,11 @@ export class CompactionPass {
         const bytes = chunk.value.reduce((sum, { batch }) => sum + batch.length, 0)
         this.#counts.readBytes += bytes
         await pace.spend(bytes, this.#signal)
-        for (const placed of chunk.value) {
+        const range = transactionalRange(chunk.value.map(({ batch }) => batch))
+        const abortedOf = abortedLookup(range === undefined ? [] : await this.#parts.findAborted(range.from, range.endOffset))
+        for (const { batch, position } of chunk.value) {
           if (pace.shouldYield) await pace.pause(this.#signal)
-          yield placed
+          yield { batch, position, isAborted: abortedOf(batch) !== undefined }
         }
       }
     } finally {

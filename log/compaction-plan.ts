@@ -24,18 +24,18 @@ export interface Cleanable {
 
 type Lag = Pick<TopicConfig, 'minCompactionLagMs' | 'indexIntervalBytes'>
 
-/** Finds the segments that may be compacted: sealed, committed, and without a record younger than `min.compaction.lag.ms`. */
+/** Finds the segments that may be compacted: sealed, below `stableOffset`, and without a record younger than `min.compaction.lag.ms`. */
 export async function findCleanable(
   segments: readonly Segment[],
   state: CompactionState,
-  highWatermark: number,
+  stableOffset: number,
   config: Lag,
   nowMs: number,
 ): Promise<Cleanable> {
   const found: SealedSegment[] = []
   for (const [at, segment] of segments.slice(0, -1).entries()) {
     const endOffset = (segments[at + 1] as Segment).baseOffset
-    if (endOffset > highWatermark || (await isWithinMinLag(segment, config, nowMs))) break
+    if (endOffset > stableOffset || (await isWithinMinLag(segment, config, nowMs))) break
     found.push({ segment, endOffset })
   }
   const isDirty = ({ endOffset }: SealedSegment): boolean => endOffset > state.cleanOffset

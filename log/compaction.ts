@@ -2,7 +2,7 @@
  * Compacts one log, keeping only the newest record of each key.
  *
  * ```
- * log start offset … clean … cleanOffset … dirty … end of the cleanable range … high watermark … active segment
+ * log start offset … clean … cleanOffset … dirty … end of the cleanable range … last stable offset … active segment
  * ```
  *
  * A pass maps each key in the dirty range to its newest offset, then rewrites the segments from the start of the log without the superseded
@@ -101,7 +101,7 @@ export class LogCompactor {
     const bytesBefore = this.#sizeBytes()
     // Segments sealed after this point are left for the next compaction.
     const first = await this.#plan(highWatermark)
-    for (let plan = first; plan.segments.length > 0; plan = await this.#plan(first.endOffset)) {
+    for (let plan = first; plan.segments.length > 0; plan = await this.#plan(highWatermark, first.endOffset)) {
       counts.tombstonesUntilMs = 0
       const pass = new CompactionPass(this.#parts, {
         plan,
@@ -121,9 +121,10 @@ export class LogCompactor {
     return counts
   }
 
-  #plan(highWatermark: number): Promise<Cleanable> {
-    const { segments, config, time } = this.#parts
-    return findCleanable(segments.all, segments.compaction, highWatermark, config(), time.atLeast() ?? 0)
+  #plan(highWatermark: number, endOffset: number = highWatermark): Promise<Cleanable> {
+    const { segments, producers, config, time } = this.#parts
+    const stableOffset = producers.transactions?.stableOffset(highWatermark) ?? highWatermark
+    return findCleanable(segments.all, segments.compaction, Math.min(stableOffset, endOffset), config(), time.atLeast() ?? 0)
   }
 
   #sizeBytes(): number {

@@ -5,6 +5,7 @@ export const LOG_SUFFIX = '.log'
 export const OFFSET_INDEX_SUFFIX = '.index'
 export const TIME_INDEX_SUFFIX = '.timeindex'
 export const SNAPSHOT_SUFFIX = '.snapshot'
+export const ABORTED_SUFFIX = '.aborted'
 /** Suffix of a compacted segment that is still being written. Such a file is not part of the log. */
 export const CLEANED_SUFFIX = '.cleaned'
 /** Suffix of a deleted file that may still have readers. The file is removed later, or at the next start. */

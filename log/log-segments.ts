@@ -6,10 +6,12 @@
  */
 import { invariant } from '../runtime/invariant.ts'
 import { replaceFile, writeFileAtomic } from '../runtime/atomic-file.ts'
+import { abortedFileName } from './aborted-index.ts'
 import { type Checkpoint, type CompactionState, type SegmentMark, serializeCheckpoint } from './checkpoint.ts'
 import { allOf } from './data-dir-files.ts'
 import { isDiskFull } from './directory-health.ts'
 import {
+  ABORTED_SUFFIX,
   CHECKPOINT_FILE,
   DELETED_SUFFIX,
   LEADER_EPOCHS_FILE,
@@ -78,9 +80,9 @@ export class LogSegments {
     return this.#compaction
   }
 
-  /** Incremented whenever segments are removed or replaced. A failed read is retried if this changed during the read. */
+  /** Incremented whenever files are removed or replaced. A failed read is retried if this changed during the read. */
   get removalCount(): number {
-    return this.#removalCount
+    return this.#removalCount + (this.#producers.transactions?.aborted.dropCount ?? 0)
   }
 
   /** Allows offset gaps below `offset`, caused by compaction of this log or of the leader's. */
@@ -131,6 +133,11 @@ export class LogSegments {
   async checkpoint(flushedOffset: number): Promise<void> {
     const { files } = this.#parts
     const bytes = this.#bytesSinceCheckpoint
+    const aborted = this.#producers.transactions?.aborted
+    if (aborted !== undefined) {
+      aborted.dropBelow(Math.max(this.logStartOffset, this.#compaction.cleanOffset))
+      await aborted.writeFiles({ files, directory: this.#directory }, flushedOffset)
+    }
     const epochs = this.#epochs.serialize()
     const epochsText = epochs.toString('latin1')
     const snapshot = this.#producers.serialize(flushedOffset)
@@ -153,7 +160,7 @@ export class LogSegments {
     })
     this.#bytesSinceCheckpoint -= bytes
     this.#isCheckpointDue = this.#bytesSinceCheckpoint > 0
-    await this.#removeOldSnapshots(flushedOffset)
+    await this.#removeOldState(flushedOffset)
   }
 
   /**
@@ -296,9 +303,13 @@ export class LogSegments {
     this.#checkpoint = checkpoint
   }
 
-  async #removeOldSnapshots(keep: number): Promise<void> {
+  /** Removes all snapshots except the one at offset `keep`, and the files of the aborted index that it does not list. */
+  async #removeOldState(keep: number): Promise<void> {
     const names = await this.#parts.files.list(this.#directory)
-    const old = names.filter((name) => (offsetOfName(name, SNAPSHOT_SUFFIX) ?? keep) !== keep)
+    const listed = new Set(this.#producers.transactions?.aborted.files.map(abortedFileName))
+    const old = names.filter(
+      (name) => (offsetOfName(name, SNAPSHOT_SUFFIX) ?? keep) !== keep || (name.endsWith(ABORTED_SUFFIX) && !listed.has(name)),
+    )
     await Promise.all(old.map((name) => this.#parts.files.remove(`${this.#directory}/${name}`)))
   }
 }

@@ -16,12 +16,15 @@ import {
   readLastOffset,
   readLastOffsetDelta,
   readLeaderEpoch,
+  readProducerId,
   stampAppendTime,
 } from '../protocol/batch-header.ts'
+import { buildMarker, type StoredMarker } from '../protocol/control-batch.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { OFFSET_MAX } from '../protocol/ids.ts'
 import type { TopicConfig } from '../protocol/topic-config.ts'
 import { invariant } from '../runtime/invariant.ts'
+import type { AbortedTransaction } from './aborted-index.ts'
 import { checkBatch, checkReplicatedBatch, producerOf } from './append-checks.ts'
 import type { ReadRange } from './batch-walk.ts'
 import { LogCompactor } from './compaction.ts'
@@ -30,12 +33,13 @@ import type { LeaderEpochs } from './leader-epochs.ts'
 import type { LogParts } from './log-parts.ts'
 import { LogSegments } from './log-segments.ts'
 import { LogWriter } from './log-writer.ts'
-import type { ProducerState } from './producer-state.ts'
+import type { ProducerBatch, ProducerState } from './producer-state.ts'
 import type { RecoveredLog } from './recovery.ts'
 import { LogRetention } from './retention.ts'
 import { type ScrubCursor, type ScrubStep, scrubStep } from './scrub.ts'
 import { isLate } from './segment.ts'
 import { findMaxTimestamp, findTimestamp, type OffsetRange, type TimedOffset } from './time-lookup.ts'
+import type { TransactionState } from './transaction-state.ts'
 
 export interface LogIdentity {
   readonly topic: string
@@ -115,6 +119,7 @@ export class PartitionLog {
       writer: this.#writer,
       producers: this.#producers,
       config: () => this.#config,
+      findAborted: (from, endOffset) => this.findAborted(from, endOffset),
     })
   }
 
@@ -171,6 +176,16 @@ export class PartitionLog {
     return this.#compactor
   }
 
+  /** The log is compacted below this offset. */
+  get cleanOffset(): number {
+    return this.#segments.compaction.cleanOffset
+  }
+
+  /** Undefined unless the log has had a transactional batch. */
+  get transactions(): TransactionState | undefined {
+    return this.#producers.transactions
+  }
+
   get config(): TopicConfig {
     return this.#config
   }
@@ -207,7 +222,8 @@ export class PartitionLog {
 
   /**
    * Appends a produced batch. The log takes ownership of the buffer and sets its offset and epoch fields in place. Throws a validation
-   * error, `OUT_OF_ORDER_SEQUENCE`, `INVALID_PRODUCER_EPOCH`, `DISK_FULL`, `BUSY` or `STORAGE_FAILED` without appending anything.
+   * error, `OUT_OF_ORDER_SEQUENCE`, `INVALID_PRODUCER_EPOCH`, a transaction error, `DISK_FULL`, `BUSY` or `STORAGE_FAILED` without
+   * appending anything.
    */
   append(batch: Buffer, options: { readonly leaderEpoch: number }): Appended {
     if (this.#ended !== undefined) throw this.#ended
@@ -215,6 +231,7 @@ export class PartitionLog {
     checkBatch(batch, this.topic, this.#config, this.#parts)
     const nowMs = this.#parts.time.atMost()
     const producer = producerOf(batch)
+    if (producer !== undefined) this.transactions?.check(batch)
     const original = producer && this.#producers.check(producer)
     if (original !== undefined)
       return { baseOffset: original.baseOffset, lastOffset: original.lastOffset, duplicate: true, appendTimeMs: 0 }
@@ -226,10 +243,19 @@ export class PartitionLog {
     if (isAppendTime) stampAppendTime(batch, 0, nowMs)
     if (isLate(batch, nowMs)) this.#lateAppendMs = nowMs
     this.#epochs.assign(options.leaderEpoch, baseOffset)
-    if (producer !== undefined) this.#producers.update(producer, baseOffset, nowMs, this.#writer.writtenOffset)
+    if (producer !== undefined) this.#updateProducer(producer, batch, baseOffset, nowMs)
     this.#logEndOffset = endOffset
     this.#writer.add(this.#parts.tail.add(batch, baseOffset))
     return { baseOffset, lastOffset: endOffset - 1, duplicate: false, appendTimeMs: isAppendTime ? nowMs : 0 }
+  }
+
+  /** Appends a transaction marker and returns its size. Throws `DISK_FULL`, `BUSY` or `STORAGE_FAILED` without appending anything. */
+  appendMarker(marker: StoredMarker, leaderEpoch: number): number {
+    const batch = buildMarker(marker, Math.floor(this.#parts.time.atMost()))
+    patchBatch(batch, 0, this.#logEndOffset, leaderEpoch)
+    // Like a replicated batch, a marker is exempt from the topic's limits and has no sequence number to check.
+    this.appendAsFollower(batch, leaderEpoch)
+    return batch.length
   }
 
   /**
@@ -246,9 +272,15 @@ export class PartitionLog {
     this.#lateAppendMs = Math.max(this.#lateAppendMs, lateAppendMs)
     const producer = producerOf(batch)
     this.#epochs.assign(epoch, baseOffset)
-    if (producer !== undefined) this.#producers.update(producer, baseOffset, this.#parts.time.atMost(), this.#writer.writtenOffset)
+    if (readProducerId(batch) >= 0) this.#updateProducer(producer, batch, baseOffset, this.#parts.time.atMost())
     this.#logEndOffset = readLastOffset(batch) + 1
     this.#writer.add(this.#parts.tail.add(batch, baseOffset))
+  }
+
+  /** `producer` is undefined for a marker. */
+  #updateProducer(producer: ProducerBatch | undefined, batch: Buffer, baseOffset: number, nowMs: number): void {
+    if (producer !== undefined) this.#producers.update(producer, baseOffset, nowMs, this.#writer.writtenOffset)
+    this.#producers.updateTransactions(batch, nowMs, this.#writer.flushedOffset)
   }
 
   /** Returns the log's largest leader epoch at or below `epoch` (-1 if none) and that epoch's end offset. */
@@ -330,6 +362,12 @@ export class PartitionLog {
       )
     }
     return batches
+  }
+
+  /** The aborted transactions that overlap the offsets from `from` up to `endOffset`, in the order of their markers. */
+  async findAborted(from: number, endOffset: number): Promise<AbortedTransaction[]> {
+    const location = { files: this.#parts.files, directory: this.directory }
+    return this.#retryOnSegmentRemoval(async () => this.transactions?.aborted.find(location, from, endOffset) ?? [])
   }
 
   /** The first record below `endOffset` whose timestamp is `timestampMs` or later. */

@@ -7,19 +7,21 @@
  * start at any sequence number.
  *
  * ```
- * <offset>.snapshot = int16 version (2), uint32 CRC-32C of the rest, int32 count, producers
+ * <offset>.snapshot = int16 version (2 or 3), uint32 CRC-32C of the rest, int32 count, producers, transactions (version 3 only)
  * producer          = int64 id, int64 lastSeenMs, int32 count, batches
  * batch             = int16 epoch, int32 baseSequence, int32 lastSequence, int64 baseOffset, int64 lastOffset
  * ```
  *
- * All fields are big-endian. Version 1 is Kafka's format, which stores only the last batch.
+ * All fields are big-endian. Version 1 is Kafka's format, which stores only the last batch. Version 3 is written only for a log that has
+ * had a transaction, and ends with the state from `transaction-state.ts`.
  */
-import { sequenceAfter } from '../protocol/batch-header.ts'
+import { isTransactional, readAttributes, sequenceAfter } from '../protocol/batch-header.ts'
 import { crc32c } from '../protocol/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { DUPLICATE_WINDOW } from '../protocol/ids.ts'
+import { TransactionState } from './transaction-state.ts'
 
-/** A producer's state expires after this long without an append. */
+/** A producer's state expires after this long without an append, unless it has an open transaction. */
 export const PRODUCER_EXPIRY_MS: number = 24 * 3_600_000
 
 /** Maximum number of producers tracked per partition. Beyond it, the least recently active one is evicted. */
@@ -49,6 +51,12 @@ interface Producer {
 export class ProducerState {
   /** The state of each producer, by producer id, least recently active first. */
   readonly #producers = new Map<number, Producer>()
+  #transactions: TransactionState | undefined
+
+  /** Undefined until the first transactional batch. */
+  get transactions(): TransactionState | undefined {
+    return this.#transactions
+  }
 
   get producerCount(): number {
     return this.#producers.size
@@ -121,8 +129,16 @@ export class ProducerState {
     this.#producers.set(batch.producerId, producer)
   }
 
+  /** Updates the transaction state if the batch is transactional. See `TransactionState.apply`. */
+  updateTransactions(batch: Buffer, nowMs: number, durableOffset: number): void {
+    if (!isTransactional(readAttributes(batch))) return
+    this.#transactions ??= new TransactionState()
+    this.#transactions.apply(batch, nowMs, durableOffset)
+  }
+
   /** Rolls back the batches at or above `offset`. */
   truncate(offset: number): void {
+    this.#transactions?.truncate(offset)
     for (const [id, producer] of this.#producers) {
       producer.batches = producer.batches.filter((batch) => batch.baseOffset < offset)
       if (producer.batches.length === 0) this.#producers.delete(id)
@@ -133,8 +149,9 @@ export class ProducerState {
   expire(nowMs: number): void {
     for (const [id, producer] of this.#producers) {
       if (nowMs - producer.lastSeenMs <= PRODUCER_EXPIRY_MS) break
-      this.#producers.delete(id)
+      if (!this.#hasOpenTransaction(id)) this.#producers.delete(id)
     }
+    this.#transactions?.expire(nowMs - PRODUCER_EXPIRY_MS)
   }
 
   /** Serializes a snapshot at `endOffset`. Batches at or above it are excluded, because a crash may lose them. */
@@ -143,8 +160,10 @@ export class ProducerState {
       const durable = batches.filter((batch) => batch.lastOffset < endOffset).slice(-DUPLICATE_WINDOW)
       return durable.length === 0 ? [] : [{ id, lastSeenMs, batches: durable }]
     })
-    const out = Buffer.alloc(kept.reduce((sum, producer) => sum + PRODUCER_BYTES + producer.batches.length * BATCH_BYTES, HEADER_BYTES))
-    out.writeInt16BE(VERSION, 0)
+    const transactions = this.#transactions?.serialize(endOffset)
+    const producersBytes = kept.reduce((sum, producer) => sum + PRODUCER_BYTES + producer.batches.length * BATCH_BYTES, 0)
+    const out = Buffer.alloc(HEADER_BYTES + producersBytes + (transactions?.length ?? 0))
+    out.writeInt16BE(transactions === undefined ? VERSION : VERSION_WITH_TRANSACTIONS, 0)
     out.writeInt32BE(kept.length, 6)
     let at = HEADER_BYTES
     for (const producer of kept) {
@@ -157,14 +176,14 @@ export class ProducerState {
         at += BATCH_BYTES
       }
     }
+    transactions?.copy(out, at)
     out.writeUInt32BE(crc32c(out, 6), 2)
     return out
   }
 
   /** Parses a producer snapshot. Returns undefined if it is invalid, and the caller then rebuilds the state from the log. */
   static parse(content: Buffer): ProducerState | undefined {
-    if (content.length < HEADER_BYTES || content.readInt16BE(0) !== VERSION || content.readUInt32BE(2) !== crc32c(content, 6))
-      return undefined
+    if (content.length < HEADER_BYTES || content.readUInt32BE(2) !== crc32c(content, 6)) return undefined
     const state = new ProducerState()
     const producerCount = content.readInt32BE(6)
     let at = HEADER_BYTES
@@ -182,16 +201,24 @@ export class ProducerState {
       if (!numbers.every(Number.isSafeInteger)) return undefined
       state.#producers.set(id, { lastSeenMs, batches })
     }
-    return at === content.length ? state : undefined
+    const version = content.readInt16BE(0)
+    if (version !== VERSION_WITH_TRANSACTIONS) return version === VERSION && at === content.length ? state : undefined
+    state.#transactions = TransactionState.parse(content.subarray(at))
+    return state.#transactions && state
   }
 
   #evictOldest(): void {
-    const [oldest] = this.#producers.keys()
+    const oldest = this.#producers.keys().find((id) => !this.#hasOpenTransaction(id))
     if (oldest !== undefined) this.#producers.delete(oldest)
+  }
+
+  #hasOpenTransaction(producerId: number): boolean {
+    return this.#transactions?.open.has(producerId) === true
   }
 }
 
 const VERSION = 2
+const VERSION_WITH_TRANSACTIONS = 3
 const HEADER_BYTES = 10
 const PRODUCER_BYTES = 20
 const BATCH_BYTES = 26

@@ -6,8 +6,9 @@
  * truncated: recovery fails with `CORRUPT_LOG` and changes nothing. Valid batches after the checkpoint are rewritten and synced before they
  * are served, because they may exist only in the page cache. Recovery is idempotent.
  */
-import { readBaseOffset, readLastOffset, readLeaderEpoch } from '../protocol/batch-header.ts'
+import { isChecksumValid, isTransactionalBatch, readBaseOffset, readLastOffset, readLeaderEpoch } from '../protocol/batch-header.ts'
 import type { Log } from '../runtime/runtime.ts'
+import { abortedFileName, type LogDirectory } from './aborted-index.ts'
 import { producerOf } from './append-checks.ts'
 import { replaceFile } from '../runtime/atomic-file.ts'
 import { type Damage, follows, type PlacedBatch } from './batch-walk.ts'
@@ -54,7 +55,7 @@ export async function recoverLog(parts: SegmentParts, options: RecoveryOptions):
   // After a clean shutdown no segment is read here. The log end is validated before the first write instead.
   if (!options.isClean || extendsPastCheckpoint(segments, start)) await checkEnd(parts, directory, start)
   const epochs = await readEpochs(parts, directory, start.recoveryOffset)
-  const snapshot = await readSnapshot(parts, directory, start.recoveryOffset)
+  const snapshot = await readSnapshot(parts, directory, names, start.recoveryOffset)
   const isRebuilt = start.segments.length > 0 && (epochs === undefined || snapshot === undefined)
   const replay = isRebuilt
     ? new Replay(new LeaderEpochs(), new ProducerState(), nowMs)
@@ -65,7 +66,7 @@ export async function recoverLog(parts: SegmentParts, options: RecoveryOptions):
       isEpochsMissing: epochs === undefined,
       isSnapshotMissing: snapshot === undefined,
     })
-    await replayDurablePart(segments, start, replay)
+    await replayDurablePart({ files: parts.files, directory }, segments, start, replay)
     await saveState(parts, directory, start.recoveryOffset, replay)
   }
   const tail = await recoverTail(segments, start, replay, options)
@@ -107,8 +108,9 @@ class Replay {
     const baseOffset = readBaseOffset(batch)
     this.epochs.assign(readLeaderEpoch(batch), baseOffset)
     const producer = producerOf(batch)
-    if (producer === undefined) return
-    this.producers.update(producer, baseOffset, this.#nowMs, readLastOffset(batch) + 1)
+    const endOffset = readLastOffset(batch) + 1
+    if (producer !== undefined) this.producers.update(producer, baseOffset, this.#nowMs, endOffset)
+    this.producers.updateTransactions(batch, this.#nowMs, endOffset)
   }
 }
 
@@ -118,9 +120,13 @@ async function saveState({ files }: SegmentParts, directory: string, recoveryOff
     await replaceFile(files, directory, offsetName(recoveryOffset, SNAPSHOT_SUFFIX), producers.serialize(recoveryOffset))
     await replaceFile(files, directory, LEADER_EPOCHS_FILE, epochs.serialize())
   } catch (error) {
-    // Ignore a full disk. The epochs and the producer state are then rebuilt again at the next start.
-    if (!isDiskFull(error)) throw error
+    ignoreFullDisk(error)
   }
+}
+
+/** Rebuilt state that does not fit on the disk stays in memory, and is rebuilt again at the next start. */
+function ignoreFullDisk(error: unknown): void {
+  if (!isDiskFull(error)) throw error
 }
 
 interface RecoveredTail {
@@ -279,26 +285,37 @@ async function readEpochs(parts: SegmentParts, directory: string, recoveryOffset
   return epochs
 }
 
-/** Reads the checkpoint's producer snapshot. Returns undefined if it is missing or corrupt. */
-async function readSnapshot(parts: SegmentParts, directory: string, recoveryOffset: number): Promise<ProducerState | undefined> {
+/** Reads the checkpoint's producer snapshot. Returns undefined if it is missing or corrupt, or lists a file that is missing. */
+async function readSnapshot(
+  parts: SegmentParts,
+  directory: string,
+  names: readonly string[],
+  recoveryOffset: number,
+): Promise<ProducerState | undefined> {
   const content = await readLogFile(parts.files, `${directory}/${offsetName(recoveryOffset, SNAPSHOT_SUFFIX)}`)
-  return content && ProducerState.parse(content)
+  const state = content && ProducerState.parse(content)
+  if (state?.transactions === undefined) return state
+  const present = new Set(names)
+  return state.transactions.aborted.files.every((file) => present.has(abortedFileName(file))) ? state : undefined
 }
 
 /** Rebuilds the producer state and leader epochs from all batches before the checkpoint. */
-async function replayDurablePart(segments: readonly Segment[], start: Checkpoint, replay: Replay): Promise<void> {
+async function replayDurablePart(location: LogDirectory, segments: readonly Segment[], start: Checkpoint, replay: Replay): Promise<void> {
   for (const mark of start.segments) {
     const segment = segments.find((one) => one.baseOffset === mark.baseOffset)
-    let epochError: Damage | undefined
+    let batchError: Damage | undefined
     const end = await segment?.scan({ from: 0, to: mark.sizeBytes, firstOffset: mark.baseOffset, checkCrc: false }, (batch, position) => {
       const epoch = readLeaderEpoch(batch)
       // Check that leader epochs never decrease. The checksum does not cover the epoch, and a wrong one could make a replica truncate valid
       // records.
-      if (epoch < replay.epochs.latest) epochError = { position, what: `leader epoch ${epoch} follows ${replay.epochs.latest}` }
+      if (epoch < replay.epochs.latest) batchError = { position, what: `leader epoch ${epoch} follows ${replay.epochs.latest}` }
+      // A flipped bit in a marker or in a transactional batch could turn an aborted transaction into a committed one.
+      else if (isTransactionalBatch(batch) && !isChecksumValid(batch)) batchError = { position, what: 'the checksum is wrong' }
       else replay.apply(batch)
-      return epochError === undefined
+      return batchError === undefined
     })
-    const damage = epochError ?? end?.damage
+    const damage = batchError ?? end?.damage
     if (damage !== undefined) throw corruptLogError(`${segment?.path} at byte ${damage.position}: ${damage.what}`)
+    await replay.producers.transactions?.aborted.writeFiles(location, start.recoveryOffset).catch(ignoreFullDisk)
   }
 }

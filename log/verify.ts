@@ -4,6 +4,8 @@
  * A finding has severity `damage` if data is lost or a node would refuse to open the partition. It is `repairable` if the next start fixes
  * it automatically, such as an index that can be rebuilt or a tail that was never acknowledged as durable.
  */
+import { crc32c } from '../protocol/crc32c.ts'
+import { abortedFileName } from './aborted-index.ts'
 import type { Files } from '../runtime/runtime.ts'
 import { follows } from './batch-walk.ts'
 import { type Checkpoint, parseCheckpoint } from './checkpoint.ts'
@@ -131,7 +133,7 @@ class Verifier {
     }
   }
 
-  /** Checks the producer snapshot and leader epochs, both of which recovery can rebuild from the log. */
+  /** Checks the producer snapshot, the aborted index and the leader epochs, which recovery can rebuild from the log. */
   async #checkState(checkpoint: Checkpoint | undefined): Promise<void> {
     if (checkpoint === undefined || checkpoint.segments.length === 0) return
     const epochs = await this.#read(LEADER_EPOCHS_FILE)
@@ -139,8 +141,14 @@ class Verifier {
       this.#report(LEADER_EPOCHS_FILE, undefined, 'repairable', epochs === undefined ? 'is missing' : 'is damaged')
     const name = offsetName(checkpoint.recoveryOffset, SNAPSHOT_SUFFIX)
     const snapshot = await this.#read(name)
-    if (snapshot === undefined || ProducerState.parse(snapshot) === undefined)
-      this.#report(name, undefined, 'repairable', snapshot === undefined ? 'is missing' : 'is damaged')
+    const producers = snapshot && ProducerState.parse(snapshot)
+    if (producers === undefined) this.#report(name, undefined, 'repairable', snapshot === undefined ? 'is missing' : 'is damaged')
+    for (const file of producers?.transactions?.aborted.files ?? []) {
+      const content = await this.#read(abortedFileName(file))
+      if (content === undefined) this.#report(abortedFileName(file), undefined, 'repairable', 'is missing')
+      else if (crc32c(content) !== file.crc)
+        this.#report(abortedFileName(file), undefined, 'damage', 'is damaged; delete it, and the next start rebuilds it')
+    }
   }
 
   async #checkMarks({ segments }: Checkpoint, names: readonly string[]): Promise<void> {

@@ -11,11 +11,12 @@ import { varintSize, writeVarint } from './varint.ts'
 /** A record header: a name and a value that may be absent. */
 export type HeaderEntry = readonly [name: string, value: Buffer | null]
 
-/** The producer fields of a batch header, used for idempotence. */
+/** The producer fields of a batch header, used for idempotence and transactions. */
 export interface ProducerStamp {
   readonly id: number
   readonly epoch: number
   readonly baseSequence: number
+  readonly isTransactional?: boolean
 }
 
 export const NO_PRODUCER: ProducerStamp = { id: NO_PRODUCER_ID, epoch: NO_PRODUCER_EPOCH, baseSequence: NO_SEQUENCE }
@@ -112,6 +113,7 @@ export class BatchBuilder {
       producerId: producer.id,
       producerEpoch: producer.epoch,
       baseSequence: producer.baseSequence,
+      isTransactional: producer.isTransactional,
     })
     return batch
   }

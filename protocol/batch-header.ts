@@ -52,8 +52,8 @@ const MAGIC = 2
 export const CODEC_MASK = 0x07
 const CODEC_MAX = 4
 const APPEND_TIME_BIT = 0x08
-const TRANSACTIONAL_BIT = 0x10
-const CONTROL_BIT = 0x20
+export const TRANSACTIONAL_BIT = 0x10
+export const CONTROL_BIT = 0x20
 export const DELETE_HORIZON_BIT = 0x40
 const KNOWN_BITS = 0x7f
 
@@ -188,6 +188,16 @@ export function isAppendTime(attributes: number): boolean {
   return (attributes & APPEND_TIME_BIT) !== 0
 }
 
+/** Whether the batch belongs to a transaction. This includes the transaction's marker. */
+export function isTransactional(attributes: number): boolean {
+  return (attributes & TRANSACTIONAL_BIT) !== 0
+}
+
+/** Whether a produced batch belongs to a transaction. Safe for bytes that have not been validated. */
+export function isTransactionalBatch(batch: Buffer): boolean {
+  return batch.length >= BATCH_HEADER_BYTES && isTransactional(readAttributes(batch))
+}
+
 export function isControl(attributes: number): boolean {
   return (attributes & CONTROL_BIT) !== 0
 }
@@ -247,8 +257,8 @@ function validateAttributes(attributes: number): void {
   if (codecOf(attributes) > CODEC_MAX)
     throw new TidemarkError('UNSUPPORTED_COMPRESSION', `compression codec ${codecOf(attributes)} is unknown`)
   if ((attributes & APPEND_TIME_BIT) !== 0) throw new TidemarkError('INVALID_TIMESTAMP', 'only the node may mark a batch as append time')
-  if ((attributes & (TRANSACTIONAL_BIT | CONTROL_BIT | DELETE_HORIZON_BIT)) !== 0) {
-    throw new TidemarkError('INVALID_RECORD', 'transactional, control and delete-horizon batches are not accepted from producers')
+  if ((attributes & (CONTROL_BIT | DELETE_HORIZON_BIT)) !== 0) {
+    throw new TidemarkError('INVALID_RECORD', 'control and delete-horizon batches are not accepted from producers')
   }
 }
 
@@ -270,6 +280,8 @@ function validateTimestamps(buffer: Buffer): void {
 
 function validateProducer(buffer: Buffer): void {
   const producerId = readProducerId(buffer)
+  if (isTransactional(readAttributes(buffer)) && !hasClientProducerId(buffer))
+    throw new TidemarkError('INVALID_RECORD', `a transactional batch needs the producer id of a transaction, but has ${producerId}`)
   if (producerId === -1) return
   if (producerId < 0) throw corrupt(`producer id ${producerId}`)
   if (readProducerEpoch(buffer) < 0 || readBaseSequence(buffer) < 0)
@@ -361,12 +373,14 @@ export function stampAppendTime(buffer: Buffer, at: number, timestampMs: number)
   updateChecksum(buffer, at)
 }
 
-/** Replaces the producer id, epoch and sequence of a batch and updates the checksum. */
+/** Replaces the producer id, epoch, sequence and transactional flag of a batch, and updates the checksum. */
 export function patchProducer(
   buffer: Buffer,
   at: number,
-  producer: { readonly id: number; readonly epoch: number; readonly baseSequence: number },
+  producer: { readonly id: number; readonly epoch: number; readonly baseSequence: number; readonly isTransactional?: boolean },
 ): void {
+  const others = readAttributes(buffer, at) & ~TRANSACTIONAL_BIT
+  buffer.writeInt16BE(producer.isTransactional === true ? others | TRANSACTIONAL_BIT : others, at + AT.attributes)
   writeInt64(buffer, producer.id, at + AT.producerId)
   buffer.writeInt16BE(producer.epoch, at + AT.producerEpoch)
   buffer.writeInt32BE(producer.baseSequence, at + AT.baseSequence)
@@ -386,13 +400,14 @@ export function writeBatchHeader(
     readonly producerId: number
     readonly producerEpoch: number
     readonly baseSequence: number
+    readonly isTransactional?: boolean | undefined
   },
 ): void {
   writeInt64(buffer, 0, at + AT.baseOffset)
   buffer.writeInt32BE(sizeBytes - BATCH_LENGTH_OVERHEAD_BYTES, at + AT.batchLength)
   buffer.writeInt32BE(-1, at + AT.leaderEpoch)
   buffer[at + AT.magic] = MAGIC
-  buffer.writeInt16BE(fields.codec, at + AT.attributes)
+  buffer.writeInt16BE(fields.isTransactional === true ? fields.codec | TRANSACTIONAL_BIT : fields.codec, at + AT.attributes)
   buffer.writeInt32BE(fields.recordCount - 1, at + AT.lastOffsetDelta)
   writeInt64(buffer, fields.baseTimestamp, at + AT.baseTimestamp)
   writeInt64(buffer, fields.maxTimestamp, at + AT.maxTimestamp)

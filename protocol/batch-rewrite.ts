@@ -10,11 +10,13 @@ import {
   BATCH_HEADER_BYTES,
   BATCH_LENGTH_OVERHEAD_BYTES,
   CODEC_MASK,
+  CONTROL_BIT,
   DELETE_HORIZON_BIT,
   readAttributes,
   readBaseTimestamp,
   readMaxTimestamp,
   readRecordCount,
+  TRANSACTIONAL_BIT,
   updateChecksum,
   writeInt64,
 } from './batch-header.ts'
@@ -51,15 +53,23 @@ export function withRecords(batch: Buffer, { records, recordCount, maxTimestamp,
   return rewritten
 }
 
-/** Returns an empty copy of the batch, which preserves its offsets, producer sequence and leader epoch. */
+/** Returns an empty copy of the batch, which preserves its offsets, producer sequence and leader epoch. It is not transactional. */
 export function withoutRecords(batch: Buffer): Buffer {
   const empty = Buffer.from(batch.subarray(0, BATCH_HEADER_BYTES))
   empty.writeInt32BE(BATCH_HEADER_BYTES - BATCH_LENGTH_OVERHEAD_BYTES, AT.batchLength)
-  empty.writeInt16BE(readAttributes(batch) & ~(CODEC_MASK | DELETE_HORIZON_BIT), AT.attributes)
+  empty.writeInt16BE(readAttributes(batch) & ~(CODEC_MASK | DELETE_HORIZON_BIT | TRANSACTIONAL_BIT | CONTROL_BIT), AT.attributes)
   empty.writeInt32BE(0, AT.recordCount)
   writeInt64(empty, readMaxTimestamp(batch), AT.baseTimestamp)
   updateChecksum(empty, 0)
   return empty
+}
+
+/** Returns a copy of a committed batch without the transactional flag, so that readers do not need its marker. */
+export function asPlainBatch(batch: Buffer): Buffer {
+  const plain = Buffer.from(batch)
+  plain.writeInt16BE(readAttributes(batch) & ~TRANSACTIONAL_BIT, AT.attributes)
+  updateChecksum(plain, 0)
+  return plain
 }
 
 /**

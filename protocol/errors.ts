@@ -587,7 +587,7 @@ export const ERRORS = {
     grpc: GRPC.PERMISSION_DENIED,
     retriable: false,
     text: 'the principal is not authorized to use the transactional id',
-    help: 'Transactions are not supported yet, so Kafka producers with a `transactional.id` get this error. Remove that setting.',
+    help: 'See the message for the missing permission. A Kafka producer needs `write` on its `transactional.id`.',
   },
   UNKNOWN_USER: {
     number: 91,
@@ -725,6 +725,64 @@ export const ERRORS = {
     help: 'Create a new one.',
   },
   CANCELLED: { number: 1033, grpc: GRPC.CANCELLED, retriable: false, text: 'the operation was cancelled', help: 'No action is needed.' },
+
+  // Transactions.
+  INVALID_TXN_STATE: {
+    number: 48,
+    grpc: GRPC.FAILED_PRECONDITION,
+    retriable: false,
+    text: 'the request does not fit the state of the transaction',
+    help: 'The transaction is not open, or does not include the partition or group. Abort it and start a new one.',
+  },
+  INVALID_PRODUCER_ID_MAPPING: {
+    number: 49,
+    grpc: GRPC.FAILED_PRECONDITION,
+    retriable: false,
+    text: 'the coordinator does not know this transactional producer',
+    help: 'The producer was idle for so long that its state has expired. Initialize it again.',
+  },
+  INVALID_TRANSACTION_TIMEOUT: {
+    number: 50,
+    grpc: GRPC.INVALID_ARGUMENT,
+    retriable: false,
+    text: 'the transaction timeout is out of range',
+    help: 'Use a timeout of at most the node setting `transactions.timeout_max`.',
+  },
+  CONCURRENT_TRANSACTIONS: {
+    number: 51,
+    grpc: GRPC.UNAVAILABLE,
+    retriable: true,
+    text: 'the previous transaction of this producer is still completing',
+    help: 'Clients retry automatically. If the error persists, a partition of that transaction has no leader or too few in-sync replicas.',
+  },
+  UNSTABLE_OFFSET_COMMIT: {
+    number: 88,
+    grpc: GRPC.UNAVAILABLE,
+    retriable: true,
+    text: 'an open transaction includes an offset for this partition',
+    help: 'Clients retry automatically until the transaction ends. `tidemark transaction list` shows it.',
+  },
+  PRODUCER_FENCED: {
+    number: 90,
+    grpc: GRPC.FAILED_PRECONDITION,
+    retriable: false,
+    text: 'the transactional producer was fenced',
+    help: 'Another instance has taken over the transactional id, or the transaction timed out or was aborted by an operator. Close this producer.',
+  },
+  TRANSACTIONAL_ID_NOT_FOUND: {
+    number: 105,
+    grpc: GRPC.NOT_FOUND,
+    retriable: false,
+    text: 'the transactional id does not exist',
+    help: '`tidemark transaction list` lists the transactions.',
+  },
+  TRANSACTION_ABORTED: {
+    number: 1053,
+    grpc: GRPC.ABORTED,
+    retriable: false,
+    text: 'the transaction was aborted',
+    help: 'None of its records, offsets or acknowledgements took effect. Fix the cause given in the message, and run the transaction again.',
+  },
 
   // Bugs and unexpected failures.
   INTERNAL: {

@@ -9,6 +9,7 @@
 import type { PartitionMetadata } from '../../controller/metadata/image.ts'
 import { minInsyncOf } from '../../controller/metadata/lookup.ts'
 import type { Appended, LogListener, PartitionLog } from '../../log/partition-log.ts'
+import type { StoredMarker } from '../../protocol/control-batch.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import type { Clock } from '../../runtime/runtime.ts'
@@ -122,6 +123,16 @@ export class Partition implements LogListener, ParkingPlace {
     return this.#highWatermark
   }
 
+  /**
+   * The last stable offset, up to which read-committed consumers read: the high watermark, or the first offset of the oldest transaction
+   * whose marker is not committed yet.
+   */
+  get stableOffset(): number {
+    const { transactions } = this.#log
+    if (transactions === undefined) return this.#highWatermark
+    return Math.min(this.#highWatermark, Math.max(this.#log.logStartOffset, transactions.stableOffset(this.#highWatermark)))
+  }
+
   /** The offset below which every replica has reported all records as fsynced. 0 on a follower. */
   get replicatedBelow(): number {
     return this.#leader?.replicatedOffset(this.#log.flushedOffset) ?? 0
@@ -176,6 +187,13 @@ export class Partition implements LogListener, ParkingPlace {
       if (this.#config.durability === 'none') this.advanced()
     }
     return appended
+  }
+
+  /** Appends a transaction marker. If this throws a `TidemarkError`, nothing was appended. */
+  appendMarker(marker: StoredMarker): void {
+    const bytes = this.#log.appendMarker(marker, this.leaderEpoch)
+    this.#acks.appended(this.#log.logEndOffset, bytes)
+    if (this.#config.durability === 'none') this.advanced()
   }
 
   /** Calls `reached` once `condition` holds for all records below `offset`, or with an error at `deadlineMs` (monotonic). */
@@ -350,9 +368,14 @@ export class Partition implements LogListener, ParkingPlace {
 
   #advanceHighWatermark(offset: number): void {
     if (offset <= this.#highWatermark) return
+    const { transactions } = this.#log
+    const blockedAt = transactions !== undefined && this.stableOffset < this.#highWatermark ? this.stableOffset : undefined
     this.#highWatermark = offset
+    transactions?.committedBelow(offset)
     const bytes = this.#acks.committed(offset)
-    for (const fetch of [...this.parked]) fetch.bytesCommitted(bytes)
+    // A marker makes the records behind its transaction readable. Their size is not tracked, so let the fetches read again.
+    const isUnblocked = blockedAt !== undefined && this.stableOffset > blockedAt
+    for (const fetch of [...this.parked]) fetch.bytesCommitted(isUnblocked ? Number.POSITIVE_INFINITY : bytes)
   }
 }
 

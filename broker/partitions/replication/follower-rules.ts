@@ -5,6 +5,8 @@
  * leader's. It never truncates to the high watermark.
  */
 import type { PartitionLog } from '../../../log/partition-log.ts'
+import { readBaseOffset, readLastOffset } from '../../../protocol/batch-header.ts'
+import { splitBatches } from '../../../protocol/batch-reader.ts'
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import type { EpochEnd, ReplicaFetchPartition } from '../../../protocol/gen/tidemark/v1/replica.ts'
@@ -20,7 +22,8 @@ export type Step =
   /** Retry later: one of the two nodes has stale metadata, or the leader has failed to serve the partition. */
   | { readonly kind: 'wait'; readonly error: TidemarkError }
 
-export type FollowerLog = Pick<PartitionLog, 'logStartOffset' | 'logEndOffset' | 'flushedOffset' | 'leaderEpochs' | 'epochEnd'>
+export type FollowerLog = Pick<PartitionLog, 'logStartOffset' | 'logEndOffset' | 'flushedOffset' | 'leaderEpochs' | 'epochEnd'> &
+  Partial<Pick<PartitionLog, 'transactions' | 'cleanOffset'>>
 
 export function nextFetch(
   log: FollowerLog,
@@ -44,7 +47,7 @@ export function nextFetch(
 export function stepFor(
   log: FollowerLog,
   fetchOffset: number,
-  { error, diverging, batches, logStartOffset }: ReplicaFetchResultMessage,
+  { error, diverging, batches, logStartOffset, sparseBelow }: ReplicaFetchResultMessage,
 ): Step {
   if (error !== undefined) {
     if (error.code !== 'OFFSET_OUT_OF_RANGE') return { kind: 'wait', error: fromErrorDetail(error) }
@@ -54,7 +57,23 @@ export function stepFor(
   }
   if (fetchOffset !== log.logEndOffset) return { kind: 'nothing' }
   if (diverging !== undefined) return truncationFor(log, diverging, logStartOffset)
-  return batches.length === 0 ? { kind: 'nothing' } : { kind: 'append', batches }
+  if (batches.length === 0) return { kind: 'nothing' }
+  const open = sparseBelow > fetchOffset ? log.transactions?.oldestOpen : undefined
+  return open === undefined ? { kind: 'append', batches } : stepWithOpenTransaction(log, open.firstOffset, batches, logStartOffset)
+}
+
+/**
+ * Handles batches from a compacted range while the follower has an open transaction. The follower must not cross a compaction gap, because
+ * the marker of that transaction may have been in it. Instead it discards the part of its log that is not compacted, and fetches the
+ * leader's version, in which the outcome is already applied. A follower at a gap lacks committed records, so it is not in sync.
+ */
+function stepWithOpenTransaction(log: FollowerLog, firstOffset: number, received: readonly Buffer[], leaderStart: number): Step {
+  const batches = received.flatMap(splitBatches)
+  const expectedAt = (index: number): number => (index === 0 ? log.logEndOffset : readLastOffset(batches[index - 1] as Buffer) + 1)
+  const gapAt = batches.findIndex((batch, index) => readBaseOffset(batch) > expectedAt(index))
+  if (gapAt !== 0) return { kind: 'append', batches: gapAt < 0 ? batches : batches.slice(0, gapAt) }
+  const offset = Math.min(firstOffset, log.cleanOffset ?? 0)
+  return offset > log.logStartOffset ? { kind: 'truncate', offset } : { kind: 'reset', offset: leaderStart }
 }
 
 function truncationFor(log: FollowerLog, leader: EpochEnd, leaderStart: number): Step {
