@@ -4,6 +4,7 @@
  */
 import type { ActiveController } from '../controller/active-controller.ts'
 import type { AccessChange } from '../controller/metadata/access.ts'
+import { levelOf } from '../controller/metadata/feature-levels.ts'
 import type { MetadataView } from '../controller/metadata-view.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC, SCHEDULED_TOPIC } from '../protocol/internal-topics.ts'
@@ -42,11 +43,16 @@ import { ProducerPool } from './records/producer-pool.ts'
 import type { RemoteNode } from './records/remote-node.ts'
 import { Router, type RouterParts } from './records/router.ts'
 import type { RemoteSchedules, Schedules } from './schedules/schedules.ts'
+import type { GroupParticipant, QueueParticipant } from './transactions/participants.ts'
+import type { RemoteTransactions } from './transactions/remote-transactions.ts'
+import type { Transactions } from './transactions/transactions.ts'
+import type { MarkerReceiver } from './transactions/write-markers.ts'
 import type { RemoteWebhooks } from './webhooks/operations/webhooks.ts'
 import type { Webhooks } from './webhooks/webhooks.ts'
 
 /** Every operation that this node calls on another one. */
 export type RemoteBroker = RemoteNode &
+  RemoteTransactions &
   RemoteGroups &
   RemoteQueues &
   RemoteJobs &
@@ -89,6 +95,7 @@ export interface BrokerParts {
   readonly createGroups: (partitions: PartitionRegistry) => Promise<GroupCoordinator>
   readonly createQueues: (broker: Broker) => Promise<Queues>
   readonly createSchedules: (broker: Broker) => Promise<Schedules>
+  readonly createTransactions: (broker: Broker) => Promise<Transactions>
 }
 
 export class Broker implements PartitionServices {
@@ -108,6 +115,7 @@ export class Broker implements PartitionServices {
   readonly lazyGroups: LazyCoordinator<GroupCoordinator>
   readonly lazyQueues: LazyCoordinator<Queues>
   readonly lazySchedules: LazyCoordinator<Schedules>
+  readonly lazyTransactions: LazyCoordinator<Transactions>
   readonly lazyShares: LazyCoordinator<ShareGroups> = new LazyCoordinator(async () => {
     const { ShareGroups } = await import('./queues/shares/share-groups.ts')
     return new ShareGroups(this.runtime, this.config)
@@ -150,6 +158,7 @@ export class Broker implements PartitionServices {
     this.lazyGroups = new LazyCoordinator(() => parts.createGroups(this.partitions))
     this.lazyQueues = new LazyCoordinator(() => parts.createQueues(this))
     this.lazySchedules = new LazyCoordinator(() => parts.createSchedules(this))
+    this.lazyTransactions = new LazyCoordinator(() => parts.createTransactions(this))
     const { nodeId, sessionTimeoutMs } = config
     this.router = new Router<RemoteBroker>({
       nodeId,
@@ -193,6 +202,21 @@ export class Broker implements PartitionServices {
     return this.lazyShares.loaded
   }
 
+  /** The transaction subsystem. Throws if `lazyTransactions` has not been loaded yet. */
+  get transactions(): Transactions {
+    return this.lazyTransactions.loaded
+  }
+
+  /** Loads the feature that owns a participant of a transaction. */
+  async markerReceiver(participant: GroupParticipant | QueueParticipant): Promise<MarkerReceiver> {
+    if (participant.kind === 'group') {
+      const [{ groupReceiver }] = await Promise.all([import('./groups/marker-receiver.ts'), this.lazyGroups.load()])
+      return groupReceiver(this, participant)
+    }
+    const [{ queueReceiver }] = await Promise.all([import('./queues/marker-receiver.ts'), this.lazyQueues.load()])
+    return queueReceiver(this, participant)
+  }
+
   get state(): ServingState {
     return this.#state
   }
@@ -211,11 +235,13 @@ export class Broker implements PartitionServices {
       coordinator.load().catch((error: unknown) => this.runtime.log.error(event, { error: TidemarkError.from(error) }))
     }
     const loadCoordinators = (): void => {
-      const { topics, pushes } = this.view.image
+      const { topics, pushes, featureLevel } = this.view.image
       // Coordinators must run even without requests: sessions, leases and offsets expire, and `/metrics` reports lag.
       load(topics.has(CONSUMER_OFFSETS_TOPIC), 'groups.not-loaded', this.lazyGroups)
       load(topics.has(QUEUE_STATE_TOPIC), 'queues.not-loaded', this.lazyQueues)
       load(topics.has(SCHEDULED_TOPIC), 'schedules.not-loaded', this.lazySchedules)
+      // Partitions can have open transactions even if `__transaction_state` was deleted.
+      load(featureLevel >= levelOf('transactions'), 'transactions.not-loaded', this.lazyTransactions)
       load(pushes.size > 0, 'push.not-loaded', this.lazyWebhooks)
     }
     this.view.subscribe(loadCoordinators)
@@ -231,6 +257,7 @@ export class Broker implements PartitionServices {
     this.lazyGroups.close(reason)
     this.lazyQueues.close(reason)
     this.lazySchedules.close(reason)
+    this.lazyTransactions.close(reason)
     this.lazyWebhooks.close(reason)
     this.lazyShares.close(reason)
     for (const drain of [...this.#drains]) drain()

@@ -15,6 +15,9 @@ export const QUEUE_STATE_TOPIC = '__queue_state'
 /** Delayed records, which are written to their target topics when they are due. */
 export const SCHEDULED_TOPIC = '__scheduled'
 
+/** The state of transactional producers. */
+export const TRANSACTION_STATE_TOPIC = '__transaction_state'
+
 const STATE_CONFIG = {
   'cleanup.policy': 'compact',
   durability: 'fsync',
@@ -29,6 +32,7 @@ const STATE_CONFIG = {
 export const INTERNAL_TOPICS: ReadonlyMap<string, Readonly<Record<string, string>>> = new Map<string, Record<string, string>>([
   [CONSUMER_OFFSETS_TOPIC, STATE_CONFIG],
   [QUEUE_STATE_TOPIC, STATE_CONFIG],
+  [TRANSACTION_STATE_TOPIC, STATE_CONFIG],
   // Must fit the largest record that any other topic accepts.
   [SCHEDULED_TOPIC, { ...STATE_CONFIG, 'max.message.bytes': '64MiB' }],
   [AUDIT_TOPIC, { durability: 'fsync', 'retention.ms': '90d', 'retention.bytes': '1GiB', 'segment.bytes': '16MiB' }],

@@ -17,6 +17,7 @@ export interface RequiredPermission {
 const topic = (operation: AclOperation): RequiredPermission => ({ operation, type: 'topic' })
 const group = (operation: AclOperation): RequiredPermission => ({ operation, type: 'group' })
 const cluster = (operation: AclOperation): RequiredPermission => ({ operation, type: 'cluster' })
+const transactionalId = (operation: AclOperation): RequiredPermission => ({ operation, type: 'transactional-id' })
 const either = (...permissions: readonly RequiredPermission[]): readonly RequiredPermission[] =>
   permissions.map((permission) => ({ ...permission, or: 'either' }))
 
@@ -102,6 +103,13 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'Schedules/CountDelayedRecords': [topic('describe')],
   'Schedules/ListDelayedRecords': [topic('read')],
   'Schedules/CancelDelayedRecords': [topic('delete')],
+  'Transactions/InitTransactions': either(topic('write'), group('read'), cluster('idempotent-write')),
+  // Only the principal that allocated a producer may use it. A commit needs the permissions of the transaction's writes.
+  'Transactions/HeartbeatTransaction': NONE,
+  'Transactions/EndTransaction': [topic('write')],
+  'TransactionAdmin/ListTransactions': [transactionalId('describe')],
+  'TransactionAdmin/ListOpenTransactions': [topic('describe')],
+  'TransactionAdmin/AbortTransaction': [cluster('alter')],
 }
 
 /** The permissions for each Kafka API, keyed by its name. */
@@ -127,6 +135,14 @@ export const KAFKA_PERMISSIONS: Readonly<Record<string, readonly RequiredPermiss
   DeleteRecords: [topic('delete')],
   InitProducerId: INIT_PRODUCER,
   OffsetForLeaderEpoch: [topic('describe')],
+  AddPartitionsToTxn: [transactionalId('write'), topic('write')],
+  AddOffsetsToTxn: [transactionalId('write'), group('read')],
+  EndTxn: [transactionalId('write')],
+  WriteTxnMarkers: [cluster('alter')],
+  TxnOffsetCommit: [transactionalId('write'), ...COMMIT],
+  DescribeProducers: [topic('read')],
+  DescribeTransactions: [transactionalId('describe')],
+  ListTransactions: [transactionalId('describe')],
   DescribeAcls: [cluster('describe')],
   CreateAcls: [cluster('alter')],
   DeleteAcls: [cluster('alter')],
@@ -166,6 +182,7 @@ const WORK = [group('read'), topic('read')]
 export const HTTP_PERMISSIONS: Readonly<Record<string, readonly RequiredPermission[]>> = {
   'GET /topics/{topic}/records': [topic('read')],
   'POST /topics/{topic}/records': [topic('write')],
+  'POST /transactions': [topic('write')],
   'POST /queues/{topic}/receive': WORK,
   'POST /queues/{topic}/ack': WORK,
   'POST /queues/{topic}/retry': WORK,

@@ -158,10 +158,11 @@ function checkCluster({
     throw invalid('groups.rebalance_timeout must not exceed groups.rebalance_timeout_max')
 }
 
-export type ConfigOverrides = Partial<Omit<NodeConfig, 'limits' | 'groups' | 'queues'>> & {
+export type ConfigOverrides = Partial<Omit<NodeConfig, 'limits' | 'groups' | 'queues' | 'transactions'>> & {
   readonly limits?: Partial<Limits>
   readonly groups?: Partial<GroupSettings>
   readonly queues?: Partial<QueueSettings>
+  readonly transactions?: Partial<NodeConfig['transactions']>
 }
 
 /** The default configuration with overrides, for embedded nodes. */
@@ -173,6 +174,7 @@ export function defaultNodeConfig(overrides: ConfigOverrides = {}): NodeConfig {
     limits: Object.freeze({ ...config.limits, ...overrides.limits }),
     groups: Object.freeze({ ...config.groups, ...overrides.groups }),
     queues: Object.freeze({ ...config.queues, ...overrides.queues }),
+    transactions: Object.freeze({ ...config.transactions, ...overrides.transactions }),
   })
 }
 
@@ -180,7 +182,13 @@ export function defaultNodeConfig(overrides: ConfigOverrides = {}): NodeConfig {
 function configOf(values: Record<string, unknown>): NodeConfig {
   const get = <T>(key: string): T => values[key] as T
   const config: Record<string, unknown> = { tls: tlsOf(get) }
-  const sections: Record<Section, Record<string, unknown>> = { auth: { oidc: oidcOf(get) }, groups: {}, queues: {}, limits: {} }
+  const sections: Record<Section, Record<string, unknown>> = {
+    auth: { oidc: oidcOf(get) },
+    groups: {},
+    queues: {},
+    transactions: {},
+    limits: {},
+  }
   for (const [key, { field }] of Object.entries(NODE_SETTINGS)) {
     if (field === undefined) continue
     const [first = '', second] = field.split('.')

@@ -35,6 +35,7 @@ export interface Limits {
   readonly groupMembersMax: number
   readonly groupOffsetsMax: number
   readonly groupMetricsMax: number
+  readonly transactionsMax: number
 }
 
 export interface GroupSettings {
@@ -60,6 +61,12 @@ export interface QueueSettings {
   /** Maximum number of unfinished jobs tracked per queue. */
   readonly unfinished: number
   /** Partition count used when `__queue_state` is created. */
+  readonly statePartitions: number
+}
+
+export interface TransactionSettings {
+  readonly timeoutMaxMs: number
+  /** Partition count used when `__transaction_state` is created. */
   readonly statePartitions: number
 }
 
@@ -145,5 +152,6 @@ export interface NodeConfig {
   readonly replicaLagMaxMs: number
   readonly groups: GroupSettings
   readonly queues: QueueSettings
+  readonly transactions: TransactionSettings
   readonly limits: Limits
 }

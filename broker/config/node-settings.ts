@@ -7,7 +7,7 @@ const GIB = 1024 ** 3
 const DAY_MS = 86_400_000
 
 /** The nested objects of `NodeConfig`. */
-export type Section = 'auth' | 'groups' | 'queues' | 'limits'
+export type Section = 'auth' | 'groups' | 'queues' | 'transactions' | 'limits'
 
 /** The path of a field in `NodeConfig`. `tls` and `auth.oidc` are excluded, because `config.ts` builds each from several settings. */
 type Field = Exclude<keyof NodeConfig | { [S in Section]: `${S}.${keyof NodeConfig[S] & string}` }[Section], Section | 'tls' | 'auth.oidc'>
@@ -337,6 +337,18 @@ const ROWS = {
     defaultText: '12',
     text: 'Number of partitions of `__queue_state`, which is created when the first queue is used. Cannot be changed afterwards. The leaders of these partitions coordinate the queues.',
   },
+  'transactions.timeout_max': {
+    field: 'transactions.timeoutMaxMs',
+    type: duration(1000, 7 * DAY_MS),
+    defaultText: '15m',
+    text: 'The longest transaction timeout that a client may request. An open transaction blocks read-committed consumers of its partitions.',
+  },
+  'transactions.state_partitions': {
+    field: 'transactions.statePartitions',
+    type: integer(1, 1000),
+    defaultText: '12',
+    text: 'Number of partitions of `__transaction_state`, which is created when the first transaction is used. Cannot be changed afterwards. The leaders of these partitions coordinate the transactions.',
+  },
   'limits.connections': {
     field: 'limits.connectionsMax',
     type: integer(1, 1_000_000),
@@ -488,6 +500,12 @@ const ROWS = {
     type: integer(1, 100_000),
     defaultText: '1000',
     text: 'Maximum number of members in a consumer group; further members get GROUP_MAX_SIZE_REACHED.',
+  },
+  'limits.transactions': {
+    field: 'limits.transactionsMax',
+    type: integer(1, 10_000_000),
+    defaultText: '100000',
+    text: 'Maximum number of transactional producers that one node coordinates. An idle producer counts for an hour, or for seven days if it has a `transactional.id`.',
   },
   'limits.group_offsets': {
     field: 'limits.groupOffsetsMax',

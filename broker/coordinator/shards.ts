@@ -95,12 +95,17 @@ export class Shards<E extends Entity<StateRecord>, StateRecord> {
 
   /** Like `shardOf`, but throws `COORDINATOR_NOT_AVAILABLE` instead of creating the topic. */
   existingShardOf(key: string): Shard<E, StateRecord> {
+    return this.existingShardAt(this.#parts.topic.partitionOf(key)?.number ?? 0, key)
+  }
+
+  /** Like `existingShardOf`, for a coordinator that chooses the partition itself. `key` appears only in errors. */
+  existingShardAt(number: number, key: string): Shard<E, StateRecord> {
     const { topic, kind, isUpToDate } = this.#parts
-    const keyPartition = topic.partitionOf(key)
-    if (keyPartition === undefined)
+    const metadata = topic.metadata?.partitions[number]
+    if (metadata === undefined)
       throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', `no ${kind.noun} has been used yet`, { retryAfterMs: 200 })
-    const shard = this.#leadership.find(keyPartition.number)
-    if (shard === undefined) throw this.#notCoordinatorError(key, keyPartition)
+    const shard = this.#leadership.find(number)
+    if (shard === undefined) throw this.#notCoordinatorError(key, { number, metadata })
     if (!isUpToDate())
       throw new TidemarkError(
         'COORDINATOR_NOT_AVAILABLE',
@@ -110,6 +115,11 @@ export class Shards<E extends Entity<StateRecord>, StateRecord> {
         },
       )
     return shard
+  }
+
+  /** Creates the topic if it does not exist, and then waits for this node's shards to load. */
+  ensureTopic(): Promise<void> {
+    return this.#leadership.ensureTopic()
   }
 
   /** Checks leadership now, instead of waiting for the next metadata change or tick. */

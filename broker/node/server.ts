@@ -368,6 +368,10 @@ class Node implements RunningNode {
         const { Schedules } = await import('../schedules/schedules.ts')
         return new Schedules(broker)
       },
+      createTransactions: async (broker) => {
+        const { Transactions } = await import('../transactions/transactions.ts')
+        return new Transactions(broker, { isUpToDate: () => cluster.isUpToDate, graceMs: () => cluster.staleLeaderMaxMs })
+      },
     })
     return this.#broker
   }

@@ -1,18 +1,20 @@
 /** Reads batches from a local log for the node's own use: coordinator replay, queues, dead letters, schedules and offset lookups. */
-import type { PartitionLog } from '../../log/partition-log.ts'
+import { readCommitted, type TransactionalLog } from '../../log/committed-reads.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
 
 /** The default size of one read. */
 export const READ_STEP_BYTES: number = 256 * 1024
 
-type ReadableLog = Pick<PartitionLog, 'read'>
+type ReadableLog = Omit<TransactionalLog, 'readCached'>
 
 /**
  * Returns about `maxBytes` of whole batches before `endOffset`, starting with the one that contains `from`. With a `maxBytes` of 1, returns
  * one batch. The result is empty if compaction has removed every record in the range.
+ *
+ * `endOffset` must be at or below the last stable offset. Aborted batches and markers are returned without their records.
  */
 export async function readLog(log: ReadableLog, from: number, endOffset: number, maxBytes: number = READ_STEP_BYTES): Promise<Buffer[]> {
-  return (await log.read(from, maxBytes, endOffset)).flatMap(splitBatches)
+  return (await readCommitted(log, from, maxBytes, endOffset)).flatMap(splitBatches)
 }
 
 /**

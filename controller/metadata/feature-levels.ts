@@ -37,6 +37,7 @@ const FEATURES = {
   'empty-cleanup-policy': { level: 3, title: 'an empty cleanup.policy' },
   'produce-limits': { level: 3, title: 'limits on the age or the decompressed size of records' },
   'capped-min-isr': { level: 3, title: 'a min.insync.replicas above the replication factor' },
+  transactions: { level: 4, title: 'transactions' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

@@ -40,6 +40,7 @@ export const BROKER_LAYERS: readonly string[] = [
   'topics',
   'records',
   'coordinator',
+  'transactions',
   'groups',
   'queues',
   'schedules',
@@ -72,6 +73,11 @@ export const PURE: readonly string[] = [
   'broker/groups/sessions.ts',
   'broker/groups/topic-view.ts',
   'broker/groups/uniform-assignor.ts',
+  'broker/transactions/decisions.ts',
+  'broker/transactions/markers.ts',
+  'broker/transactions/participants.ts',
+  'broker/transactions/producer-records.ts',
+  'broker/transactions/transactional-ids.ts',
 ]
 
 function startingWith(paths: readonly string[]): RegExp {

@@ -5,7 +5,10 @@
  * is 0. Otherwise it is parked until a commit satisfies it, and then reads again.
  *
  * Batches are never split. The first batch is returned even if it exceeds the limits, so that a large record cannot block a consumer.
+ *
+ * By default a fetch is read-committed: it ends at the last stable offset, and returns aborted batches and markers without their records.
  */
+import { type BatchesWithAborted, readCachedWithAborted, readWithAborted, withoutAborted } from '../../../log/committed-reads.ts'
 import { readBatchSize, readLastOffset } from '../../../protocol/batch-header.ts'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -48,7 +51,18 @@ export function fetchPartition(topic: string, partition: number, offset: number)
   return { topic, topicId: undefined, partition, leaderEpoch: undefined, lastEpoch: undefined, offset, maxBytes: 0, isSuspect: false }
 }
 
+/**
+ * How a fetch treats transactions:
+ *
+ * - `committed`: reads up to the last stable offset. Aborted batches and markers have no records.
+ * - `client-filtered`: reads up to the last stable offset, and returns the stored batches with the aborted transactions, as Kafka does.
+ * - `uncommitted`: returns the stored batches up to the high watermark.
+ */
+export type Isolation = 'committed' | 'client-filtered' | 'uncommitted'
+
 export interface FetchRequest {
+  /** The default is `committed`. */
+  readonly isolation?: Isolation | undefined
   readonly maxWaitMs: number
   readonly minBytes: number
   /** Maximum bytes in the response. 0 selects `DEFAULT_RESPONSE_BYTES`. */
@@ -60,9 +74,12 @@ export interface FetchResult {
   readonly topic: string
   readonly partition: number
   readonly error: TidemarkError | undefined
+  /** The end of the readable range: the last stable offset, unless the isolation is `uncommitted`. */
   readonly highWatermark: number
   readonly logStartOffset: number
   readonly batches: readonly Buffer[]
+  /** The aborted transactions that overlap the batches. Set only for the isolation `client-filtered`. */
+  readonly aborted?: BatchesWithAborted['aborted']
 }
 
 export interface FetchResponse {
@@ -208,9 +225,10 @@ class FetchOperation implements PendingFetch {
       if (isBeyondEnd(partition, entry)) return undefined
       partition.log.checkOffset(entry.offset)
       checkNotTruncated(partition, entry)
-      if (entry.offset >= partition.highWatermark || (budgetBytes <= 0 && !isFirst)) return resultOf(partition, [])
-      const batches = entry.isSuspect ? undefined : partition.log.readCached(entry.offset, budgetBytes, partition.highWatermark)
-      return batches === undefined ? undefined : resultOf(partition, withinBudget(batches, budgetBytes, isFirst))
+      const endOffset = this.#endOffsetOf(partition)
+      if (entry.offset >= endOffset || (budgetBytes <= 0 && !isFirst)) return resultOf(partition, endOffset, [])
+      const read = entry.isSuspect ? undefined : readCachedWithAborted(partition.log, entry.offset, budgetBytes, endOffset)
+      return read && this.#resultOf(partition, read, budgetBytes, isFirst)
     } catch (error) {
       return failedResult(entry, TidemarkError.from(error))
     }
@@ -233,7 +251,7 @@ class FetchOperation implements PendingFetch {
       partition.checkWatermarkKnown()
       if (!isCurrent) throw leadershipUnknown(partition.name, this.#broker.config.nodeId)
       partition.log.checkOffset(entry.offset)
-      return resultOf(partition, [])
+      return resultOf(partition, this.#endOffsetOf(partition), [])
     } catch (error) {
       return failedResult(entry, TidemarkError.from(error))
     }
@@ -244,9 +262,9 @@ class FetchOperation implements PendingFetch {
     this.#memory.take(budgetBytes)
     try {
       const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
-      const batches = await partition.log.read(entry.offset, budgetBytes, partition.highWatermark, entry.isSuspect)
+      const read = await readWithAborted(partition.log, entry.offset, budgetBytes, this.#endOffsetOf(partition), entry.isSuspect)
       this.#broker.counters.coldReadCount++
-      return resultOf(partition, withinBudget(batches, budgetBytes, isFirst))
+      return this.#resultOf(partition, read, budgetBytes, isFirst)
     } catch (caught) {
       const error = TidemarkError.from(caught)
       const isRelinquished = error.code === 'CORRUPT_LOG' && this.#broker.damage()?.isRelinquished(entry) === true
@@ -254,6 +272,18 @@ class FetchOperation implements PendingFetch {
     } finally {
       this.#memory.release(budgetBytes)
     }
+  }
+
+  #endOffsetOf(partition: Partition): number {
+    return this.#request.isolation === 'uncommitted' ? partition.highWatermark : partition.stableOffset
+  }
+
+  #resultOf(partition: Partition, read: BatchesWithAborted, budgetBytes: number, isFirst: boolean): FetchResult {
+    const { isolation = 'committed' } = this.#request
+    const isFiltered = isolation === 'committed' && partition.log.transactions !== undefined
+    const batches = withinBudget(isFiltered ? withoutAborted(read) : read.batches, budgetBytes, isFirst)
+    const result = resultOf(partition, this.#endOffsetOf(partition), batches)
+    return isolation === 'client-filtered' ? { ...result, aborted: read.aborted } : result
   }
 
   #finish(results: FetchResult[], bytes: number): void {
@@ -269,7 +299,7 @@ class FetchOperation implements PendingFetch {
     try {
       const partitions = this.#request.partitions.map((entry) => this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId))
       // Another partition may have committed new records during a disk read.
-      if (partitions.some((partition, index) => partition.highWatermark !== results[index]?.highWatermark)) {
+      if (partitions.some((partition, index) => this.#endOffsetOf(partition) !== results[index]?.highWatermark)) {
         this.#readWhenMemoryAvailable()
         return
       }
@@ -336,12 +366,12 @@ function isCutShort({ batches, highWatermark }: FetchResult, { offset }: FetchPa
   return readLastOffset(last, at) + 1 < highWatermark
 }
 
-function resultOf(partition: Partition, batches: readonly Buffer[]): FetchResult {
+function resultOf(partition: Partition, endOffset: number, batches: readonly Buffer[]): FetchResult {
   return {
     topic: partition.topic,
     partition: partition.partition,
     error: undefined,
-    highWatermark: partition.highWatermark,
+    highWatermark: endOffset,
     logStartOffset: partition.log.logStartOffset,
     batches,
   }

@@ -6,7 +6,7 @@
  * partition in the order in which they were sent.
  */
 import { checkTimestampUnit } from '../../../log/append-checks.ts'
-import { hasNodeProducerId } from '../../../protocol/batch-header.ts'
+import { hasNodeProducerId, isTransactionalBatch } from '../../../protocol/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { AUDIT_TOPIC, isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
@@ -14,6 +14,7 @@ import type { RequestContext } from '../../access/request-context.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import type { FirstBatches } from '../first-batches.ts'
+import { checkTransactionalBatch } from '../transactional-batches.ts'
 
 export type ProduceDeps = Pick<
   PartitionServices,
@@ -36,6 +37,8 @@ export interface ProducePartition {
   readonly batch: Buffer
   /** For a conditional append, the required log end offset. */
   readonly expectedOffset?: number | undefined
+  /** The number of the transaction to which the coordinator has confirmed that this partition belongs. */
+  readonly transactionNumber?: number | undefined
 }
 
 export interface ProduceRequest {
@@ -53,6 +56,8 @@ export interface ProduceRequest {
   readonly allowsAnyTimeUnit?: boolean
   /** Per-connection state for producers that pipeline batches before their first acknowledgement. */
   readonly firstBatches?: FirstBatches
+  /** True for Kafka producers. Their batches may open a transaction only with a `transactionNumber`. */
+  readonly needsRegistration?: boolean
 }
 
 export interface ProduceResult {
@@ -128,10 +133,11 @@ function appendOne(
   context: RequestContext,
   broker: ProduceDeps,
   entry: ProducePartition,
-  { acks, hasWaited = false, isFromNode = false, allowsAnyTimeUnit = false, firstBatches }: ProduceRequest,
+  request: ProduceRequest,
   deadlineMs: number,
   settle: (result: ProduceResult) => void,
 ): void {
+  const { acks, hasWaited = false, isFromNode = false, allowsAnyTimeUnit = false, firstBatches } = request
   const bytes = entry.batch.length
   let partition: Partition
   let release: (() => void) | undefined
@@ -147,6 +153,7 @@ function appendOne(
     if (acks === 'all') partition.checkEnoughReplicas()
     checkExpectedOffset(partition, entry)
     if (!allowsAnyTimeUnit && partition.config.timestampType === 'create') checkTimestampUnit(entry.batch)
+    if (isTransactionalBatch(entry.batch)) checkTransactionalBatch(partition, entry, request, broker.view.image)
     firstBatches?.check(entry, partition, broker.view.image)
     release = admit(context, broker, partition, bytes, hasWaited)
     const appended = partition.append(entry.batch)

@@ -31,6 +31,15 @@ import type { ProduceRequest } from '../../records/operations/produce.ts'
 import type { Hop } from '../../records/remote-node.ts'
 import type { ScheduleChange, ScheduleDescription } from '../../schedules/recurring.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
+import type { Registration } from '../../transactions/decisions.ts'
+import type { Inquiry, Marker, ProducerEpoch, Resolution } from '../../transactions/markers.ts'
+import type { Participant } from '../../transactions/participants.ts'
+import type {
+  EndedTransaction,
+  EndTransactionRequest,
+  InitializedProducer,
+  RemoteTransactions,
+} from '../../transactions/remote-transactions.ts'
 import type { WebhookDescription } from '../../webhooks/operations/webhooks.ts'
 import { decodeListOffsetsResults, encodeFetchRequest, encodeListOffsetsRequest, encodeProduceRequest } from './log-codec.ts'
 
@@ -203,6 +212,35 @@ export class GrpcRemoteNode implements RemoteBroker {
     const { error, notWritten, baseOffset } = result
     if (error !== undefined) throw fromErrorDetail(error, notWritten ? 'failed' : 'indeterminate')
     return baseOffset
+  }
+
+  async initTransactions(timeoutMs: number): Promise<InitializedProducer> {
+    return (await this.#transactions()).initTransactions(timeoutMs)
+  }
+
+  async heartbeatTransaction(client: ProducerEpoch): Promise<void> {
+    return (await this.#transactions()).heartbeatTransaction(client)
+  }
+
+  async endTransaction(request: EndTransactionRequest): Promise<EndedTransaction> {
+    return (await this.#transactions()).endTransaction(request)
+  }
+
+  async registerParticipants(request: Registration): Promise<number> {
+    return (await this.#transactions()).registerParticipants(request)
+  }
+
+  async resolveTransactions(inquiries: readonly Inquiry[]): Promise<Resolution[]> {
+    return (await this.#transactions()).resolveTransactions(inquiries)
+  }
+
+  async writeMarkers(marker: Marker, participants: readonly Participant[]): Promise<(TidemarkError | undefined)[]> {
+    return (await this.#transactions()).writeMarkers(marker, participants)
+  }
+
+  async #transactions(): Promise<RemoteTransactions> {
+    const { remoteTransactions } = await import('./remote-transactions.ts')
+    return remoteTransactions((method, request) => this.#call(method, request))
   }
 
   async #call<Request, Response>(method: MethodDefinition<Request, Response>, request: Request): Promise<Response> {

@@ -24,6 +24,7 @@ import { QUEUE_COORDINATOR, QUEUES } from './lazy-queue-services.ts'
 import { QUOTAS } from './lazy-quotas-service.ts'
 import { SCHEDULES } from './lazy-schedules-service.ts'
 import { addLazyService, type LoadedService } from './lazy-service.ts'
+import { TRANSACTION_COORDINATOR, TRANSACTIONS } from './lazy-transaction-services.ts'
 import { WEBHOOKS } from './lazy-webhook-service.ts'
 import { createLogService } from './log-service.ts'
 import { createQuorumService } from './quorum-service.ts'
@@ -35,7 +36,19 @@ import { statusOf, stillStarting } from './status.ts'
 /** A grpc-js server, or any other object that services can be added to. */
 export type ServiceHost = Pick<grpc.Server, 'addService'>
 
-const LAZY_SERVICES = [GROUPS, QUOTAS, ACCESS, QUEUES, QUEUE_COORDINATOR, DEAD_LETTERS, REDRIVE, SCHEDULES, WEBHOOKS]
+const LAZY_SERVICES = [
+  GROUPS,
+  QUOTAS,
+  ACCESS,
+  QUEUES,
+  QUEUE_COORDINATOR,
+  DEAD_LETTERS,
+  REDRIVE,
+  SCHEDULES,
+  WEBHOOKS,
+  TRANSACTIONS,
+  TRANSACTION_COORDINATOR,
+]
 
 /** Creates the service with the given full name, such as `tidemark.v1.Cluster`, without a gRPC server. */
 export async function loadService(broker: Broker, name: string): Promise<LoadedService> {

@@ -82,7 +82,12 @@ export function handleProduce(call: KafkaCall, request: Request): PendingRespons
       const { acks, timeoutMs } = checked(request)
       if (call.version < ZSTD_SINCE && partitions.some(isZstd))
         throw new TidemarkError('UNSUPPORTED_COMPRESSION', 'zstd requires Produce version 7 or later', { outcome: 'failed' })
-      produce(call.context, call.broker, { acks, timeoutMs, partitions, hasWaited: true, allowsAnyTimeUnit: true, firstBatches }, respond)
+      produce(
+        call.context,
+        call.broker,
+        { acks, timeoutMs, partitions, hasWaited: true, allowsAnyTimeUnit: true, firstBatches, needsRegistration: true },
+        respond,
+      )
     } catch (error) {
       reject(error)
     }

@@ -1,0 +1,94 @@
+/** Delivers the outcome of a transaction to its participants, and retries until each has committed it. */
+import { topicById } from '../../controller/metadata/lookup.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { backoffMs, sleep } from '../../protocol/retry.ts'
+import type { PartitionServices } from '../partitions/services.ts'
+import { LONG_POLL_GRACE_MS, type Router, type Target, THIS_NODE } from '../records/router.ts'
+import type { Marker } from './markers.ts'
+import { fromParticipantSets, type Participant, toParticipantSets } from './participants.ts'
+import { MARKER_TIMEOUT_MS, type WriteMarkersDeps, writeMarkers } from './write-markers.ts'
+import type { RemoteTransactions } from './remote-transactions.ts'
+
+export type MarkerSenderDeps = WriteMarkersDeps &
+  Pick<PartitionServices, 'catchUp' | 'view'> & { readonly router: Router<RemoteTransactions> }
+
+/** A delivery logs a warning after this many attempts, which take about half a minute. */
+const WARN_AT_ATTEMPT = 80
+
+interface Failure {
+  readonly participant: Participant
+  readonly error: TidemarkError
+}
+
+export class MarkerSender {
+  readonly #broker: MarkerSenderDeps
+
+  constructor(broker: MarkerSenderDeps) {
+    this.#broker = broker
+  }
+
+  /** Resolves when every participant has committed the marker or no longer exists. Rejects once `isWanted` returns false. */
+  async send(marker: Marker, participants: Iterable<Participant>, isWanted: () => boolean): Promise<void> {
+    const { timers, random, log } = this.#broker.runtime
+    let remaining = [...participants]
+    for (let attempt = 1; remaining.length > 0; attempt++) {
+      if (attempt > 1) await sleep(backoffMs(attempt - 1, random), timers)
+      if (!isWanted()) throw new TidemarkError('NOT_COORDINATOR', `this node no longer coordinates producer ${marker.producerId}`)
+      const failures = await this.#attempt(marker, remaining)
+      remaining = await this.#withoutDeleted(failures.map(({ participant }) => participant))
+      if (attempt === WARN_AT_ATTEMPT && remaining.length > 0)
+        log.warn('transaction.markers-delayed', {
+          producerId: marker.producerId,
+          count: remaining.length,
+          error: failures[0]?.error.message,
+        })
+    }
+  }
+
+  async #attempt(marker: Marker, participants: readonly Participant[]): Promise<Failure[]> {
+    const unlocated: Failure[] = []
+    const locate = async (participant: Participant): Promise<(Target & { readonly participant: Participant })[]> => {
+      try {
+        const target = participant.kind === 'partition' ? participant : await (await this.#broker.markerReceiver(participant)).locate()
+        return [{ ...target, participant }]
+      } catch (error) {
+        unlocated.push({ participant, error: TidemarkError.from(error) })
+        return []
+      }
+    }
+    const byLeader = this.#broker.router.byLeader((await Promise.all(participants.map(locate))).flat())
+    const failures = await Promise.all(
+      Array.from(byLeader, ([nodeId, targets]) =>
+        this.#toLeader(
+          marker,
+          nodeId,
+          targets.map(({ participant }) => participant),
+        ),
+      ),
+    )
+    return unlocated.concat(...failures)
+  }
+
+  async #toLeader(marker: Marker, nodeId: number, led: readonly Participant[]): Promise<Failure[]> {
+    // The results are in the order of the request, which groups the participants.
+    const participants = fromParticipantSets(toParticipantSets(led))
+    try {
+      const errors = await this.#broker.router.toNode(THIS_NODE, nodeId, {
+        kind: 'idempotent',
+        timeoutMs: MARKER_TIMEOUT_MS + LONG_POLL_GRACE_MS,
+        local: () => writeMarkers(this.#broker, marker, participants),
+        remote: (node) => node.writeMarkers(marker, participants),
+      })
+      return participants.flatMap((participant, at) => (errors[at] === undefined ? [] : [{ participant, error: errors[at] }]))
+    } catch (error) {
+      return participants.map((participant) => ({ participant, error: TidemarkError.from(error) }))
+    }
+  }
+
+  /** Drops the participants whose topic was deleted. The controller must confirm that, because this node may not know a new topic yet. */
+  async #withoutDeleted(participants: Participant[]): Promise<Participant[]> {
+    const { view, catchUp } = this.#broker
+    const exists = (one: Participant): boolean => one.kind === 'group' || topicById(view.image, one.topicId) !== undefined
+    return participants.every(exists) || !(await catchUp.sync()) ? participants : participants.filter(exists)
+  }
+}

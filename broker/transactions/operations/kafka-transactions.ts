@@ -1,0 +1,109 @@
+/**
+ * The transaction calls of Kafka producers. A client needs `write` on its transactional id. It sends these calls to the coordinator itself,
+ * so they are not forwarded.
+ */
+import { hasClientProducerId, isTransactionalBatch, readProducerEpoch, readProducerId } from '../../../protocol/batch-header.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
+import type { ProducePartition } from '../../records/operations/produce.ts'
+import { checkParticipantCount, type EndRequest, type InitRequest, type Registration } from '../decisions.ts'
+import type { ProducerEpoch } from '../markers.ts'
+import type { Participant, PartitionParticipant } from '../participants.ts'
+import { checkTransactionalId } from '../transactional-ids.ts'
+import { checkedTimeout, checkParticipants, type LibraryTransactionsDeps } from './library-transactions.ts'
+
+export type KafkaTransactionsDeps = LibraryTransactionsDeps & Pick<PartitionServices, 'partitions'>
+
+type Context = Pick<RequestContext, 'access'>
+
+/** Throws unless the caller may run transactions with this id. */
+export function authorizeTransactionalId({ access }: Context, broker: Pick<KafkaTransactionsDeps, 'checkServing'>, id: string): void {
+  broker.checkServing()
+  access.check('write', 'transactional-id', id)
+  checkTransactionalId(id)
+}
+
+export async function initKafkaProducer(
+  context: Context,
+  broker: KafkaTransactionsDeps,
+  { id, timeoutMs, expected }: Omit<InitRequest, 'owner'>,
+): Promise<ProducerEpoch> {
+  authorizeTransactionalId(context, broker, id)
+  checkedTimeout(broker.config, timeoutMs)
+  await broker.transactions.enable()
+  return broker.transactions.coordinator.init({ id, timeoutMs, expected })
+}
+
+/**
+ * Adds participants to the open transaction; their `topicId` may be empty. Returns one entry per participant: the reason why it cannot be
+ * added, or undefined. If any has a reason, none is added.
+ */
+export async function addParticipants(
+  context: Context,
+  broker: KafkaTransactionsDeps,
+  request: Omit<Registration, 'add'>,
+): Promise<(TidemarkError | undefined)[]> {
+  authorizeTransactionalId(context, broker, request.id)
+  checkParticipantCount(request.participants.length)
+  const checked = await checkParticipants(context.access, broker, request.participants)
+  const refusals = checked.map((one) => (TidemarkError.is(one) ? one : undefined))
+  if (refusals.every((refusal) => refusal === undefined))
+    await broker.transactions.coordinator.register({ ...request, participants: checked as Participant[], add: true })
+  return refusals
+}
+
+/** Ends the open transaction, and returns the id and epoch for the next one. See `TransactionCoordinator.end` for `connection`. */
+export async function endKafkaTransaction(
+  context: Context,
+  broker: KafkaTransactionsDeps,
+  request: EndRequest,
+  connection: number,
+): Promise<ProducerEpoch> {
+  authorizeTransactionalId(context, broker, request.id)
+  return broker.transactions.coordinator.end(request, connection)
+}
+
+/**
+ * Asks the coordinator about the batches of a produce request that would open a transaction in their partition, and returns the entries
+ * with `transactionNumber` set. Returns them synchronously if there are no such batches. `add` is true in Kafka's transaction protocol V2,
+ * in which the client does not add partitions itself.
+ */
+export function registerBatches(
+  context: Context,
+  broker: KafkaTransactionsDeps,
+  { id, add }: Pick<Registration, 'id' | 'add'>,
+  entries: readonly ProducePartition[],
+): readonly ProducePartition[] | Promise<readonly ProducePartition[]> {
+  authorizeTransactionalId(context, broker, id)
+  const opening = new Map(
+    entries.flatMap((entry) => openedPartition(context, broker, entry).map((partition) => [entry, partition] as const)),
+  )
+  const [first, ...others] = Array.from(opening.keys(), ({ batch }) => producerEpochOf(batch))
+  if (first === undefined) return entries
+  if (others.some(({ producerId, epoch }) => producerId !== first.producerId || epoch !== first.epoch))
+    throw invalidRequest('the transactional batches of one request must have the same producer id and epoch')
+  return broker.transactions
+    .register({ id, ...first, participants: [...opening.values()], add })
+    .then((transactionNumber) => entries.map((entry) => (opening.has(entry) ? { ...entry, transactionNumber } : entry)))
+}
+
+/** The partition in which the batch would open a transaction. Empty if it would not, or if the produce operation is going to reject it. */
+function openedPartition({ access }: Context, broker: KafkaTransactionsDeps, entry: ProducePartition): PartitionParticipant[] {
+  const { topic, partition, batch } = entry
+  if (!isTransactionalBatch(batch) || !hasClientProducerId(batch) || isInternalTopic(topic) || !access.allows('write', 'topic', topic))
+    return []
+  try {
+    const { log, topicId, isLeader } = broker.partitions.find(topic, partition, entry.topicId)
+    const { producerId, epoch } = producerEpochOf(batch)
+    return isLeader && log.transactions?.open.get(producerId)?.epoch !== epoch ? [{ kind: 'partition', topic, topicId, partition }] : []
+  } catch {
+    return []
+  }
+}
+
+function producerEpochOf(batch: Buffer): ProducerEpoch {
+  return { producerId: readProducerId(batch), epoch: readProducerEpoch(batch) }
+}

@@ -1,0 +1,135 @@
+/**
+ * The transaction calls of the client library, which the HTTP API also uses. Any node accepts them and forwards them to the coordinator, in
+ * one attempt. The caller retries.
+ */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { isInternalTopic, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { validateGroupId } from '../../../protocol/names.ts'
+import { formatDuration } from '../../../protocol/units.ts'
+import { type Access, CLUSTER_NAME } from '../../access/access.ts'
+import type { NodeConfig } from '../../config/node-config.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
+import { internalTopicError } from '../../records/operations/produce.ts'
+import type { Caller, Router } from '../../records/router.ts'
+import { checkParticipantCount } from '../decisions.ts'
+import type { ProducerEpoch } from '../markers.ts'
+import type { Participant } from '../participants.ts'
+import type { EndedTransaction, EndTransactionRequest, InitializedProducer, RemoteTransactions } from '../remote-transactions.ts'
+import { COORDINATOR_TIMEOUT_MS, type Transactions } from '../transactions.ts'
+
+export type LibraryTransactionsDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'runtime' | 'view'> & {
+  readonly router: Router<RemoteTransactions>
+  readonly transactions: Transactions
+}
+
+/** Allocates a transactional producer. A `timeoutMs` of 0 selects the maximum. */
+export async function initTransactions(caller: Caller, broker: LibraryTransactionsDeps, timeoutMs: number): Promise<InitializedProducer> {
+  const { config, transactions, router } = broker
+  const { access } = caller
+  broker.checkServing()
+  // A transaction may consist of offsets or acknowledgements only.
+  if (!access.allowsSome('write', 'topic') && !access.allowsSome('read', 'group')) access.check('idempotent-write', 'cluster', CLUSTER_NAME)
+  const checkedMs = checkedTimeout(config, timeoutMs || config.transactions.timeoutMaxMs)
+  await transactions.enable()
+  const partition = chooseShard(broker)
+  return router.toLeader(
+    caller,
+    { topic: TRANSACTION_STATE_TOPIC, partition },
+    {
+      kind: 'idempotent',
+      timeoutMs: COORDINATOR_TIMEOUT_MS,
+      local: async () => ({
+        ...(await transactions.coordinator.initLibrary(partition, access.principal, checkedMs)),
+        coordinatorId: config.nodeId,
+      }),
+      remote: (node) => node.initTransactions(timeoutMs),
+    },
+  )
+}
+
+export async function heartbeatTransaction(caller: Caller, broker: LibraryTransactionsDeps, client: ProducerEpoch): Promise<void> {
+  const { transactions, router } = broker
+  broker.checkServing()
+  await router.toLeader(caller, transactions.coordinatorOfProducer(client.producerId), {
+    kind: 'idempotent',
+    timeoutMs: COORDINATOR_TIMEOUT_MS,
+    local: () => transactions.coordinator.heartbeat(caller.access.principal, client),
+    remote: (node) => node.heartbeatTransaction(client),
+  })
+}
+
+/**
+ * Commits or aborts a transaction. If a participant does not exist or is not authorized, a commit becomes an abort and rejects with that
+ * error. An abort succeeds regardless; such participants get no marker, and abort when they inquire.
+ */
+export async function endTransaction(
+  caller: Caller,
+  broker: LibraryTransactionsDeps,
+  request: EndTransactionRequest,
+): Promise<EndedTransaction> {
+  const { config, transactions, router } = broker
+  broker.checkServing()
+  checkParticipantCount(request.participants.length)
+  return router.toLeader(caller, transactions.coordinatorOfProducer(request.producerId), {
+    kind: 'idempotent',
+    timeoutMs: COORDINATOR_TIMEOUT_MS,
+    local: async () => {
+      const checked = await checkParticipants(caller.access, broker, request.participants)
+      const participants = checked.filter((one): one is Participant => !TidemarkError.is(one))
+      const refusal = checked.find(TidemarkError.is)
+      const ended = await transactions.coordinator.endLibrary(caller.access.principal, { ...request, participants, refusal })
+      return { ...ended, coordinatorId: config.nodeId }
+    },
+    remote: (node) => node.endTransaction(request),
+  })
+}
+
+/** Throws `INVALID_TRANSACTION_TIMEOUT` unless the node allows the timeout. */
+export function checkedTimeout({ transactions: { timeoutMaxMs } }: Pick<NodeConfig, 'transactions'>, timeoutMs: number): number {
+  if (timeoutMs > 0 && timeoutMs <= timeoutMaxMs) return timeoutMs
+  const message = `the transaction timeout is ${timeoutMs} ms, but must be from 1 ms to ${formatDuration(timeoutMaxMs)} (transactions.timeout_max)`
+  throw invalidRequest(message, 'INVALID_TRANSACTION_TIMEOUT')
+}
+
+/** Returns each participant with its topic id, or the reason why the client cannot include it in a transaction. */
+export async function checkParticipants(
+  access: Access,
+  { catchUp, view }: Pick<LibraryTransactionsDeps, 'catchUp' | 'view'>,
+  participants: readonly Participant[],
+): Promise<(Participant | TidemarkError)[]> {
+  await catchUp.ensureAll(participants.flatMap((one) => (one.kind === 'group' ? [] : [{ ...one, topicId: one.topicId || undefined }])))
+  const check = (participant: Participant): Participant => {
+    if (participant.kind !== 'partition') {
+      access.check('read', 'group', participant.group)
+      validateGroupId(participant.group)
+    }
+    if (participant.kind === 'group') return participant
+    const { kind, topic, topicId, partition } = participant
+    access.check(kind === 'queue' ? 'read' : 'write', 'topic', topic)
+    if (isInternalTopic(topic)) throw internalTopicError(topic)
+    const metadata = view.image.topics.get(topic)
+    if (metadata === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic.slice(0, 300))}`, 'UNKNOWN_TOPIC')
+    if (topicId !== '' && topicId !== metadata.topicId)
+      throw invalidRequest(`topic ${topic} was deleted and created again`, 'UNKNOWN_TOPIC_ID')
+    if (metadata.partitions[partition] === undefined)
+      throw invalidRequest(`topic ${topic} has no partition ${partition}`, 'UNKNOWN_PARTITION')
+    return { ...participant, topicId: metadata.topicId }
+  }
+  return participants.map((participant) => {
+    try {
+      return check(participant)
+    } catch (error) {
+      return TidemarkError.from(error)
+    }
+  })
+}
+
+/** Picks a partition of `__transaction_state` for a new producer. One that this node leads saves forwarding. */
+function chooseShard({ config, runtime, transactions }: LibraryTransactionsDeps): number {
+  const leaders = transactions.topic.metadata?.partitions.map(({ leader }) => leader) ?? []
+  const ledBy = (isWanted: (leader: number) => boolean): number[] => leaders.flatMap((leader, number) => (isWanted(leader) ? [number] : []))
+  const local = ledBy((leader) => leader === config.nodeId)
+  const candidates = local.length > 0 ? local : ledBy((leader) => leader >= 0)
+  return candidates[Math.floor(runtime.random.float() * candidates.length)] ?? 0
+}

@@ -1,0 +1,63 @@
+/** The participants of a transaction, and their grouped form in requests and records. Pure. */
+import type { ParticipantSet } from '../../protocol/gen/tidemark/v1/transactions.ts'
+
+/** A partition that has received records. */
+export interface PartitionParticipant {
+  readonly kind: 'partition'
+  readonly topic: string
+  readonly topicId: string
+  readonly partition: number
+}
+
+/** A consumer group that has pending offsets. */
+export interface GroupParticipant {
+  readonly kind: 'group'
+  readonly group: string
+}
+
+/** A partition of a queue that has pending acknowledgements. */
+export interface QueueParticipant extends Omit<PartitionParticipant, 'kind'> {
+  readonly kind: 'queue'
+  readonly group: string
+}
+
+export type Participant = PartitionParticipant | GroupParticipant | QueueParticipant
+
+/** Participants by `participantKey`. */
+export type Participants = ReadonlyMap<string, Participant>
+
+export function participantKey(participant: Participant): string {
+  if (participant.kind === 'group') return `group ${participant.group}`
+  return `${participant.topicId} ${participant.partition} ${groupOf(participant)}`
+}
+
+export function participantsOf(participants: Iterable<Participant>): Map<string, Participant> {
+  return new Map(Array.from(participants, (participant) => [participantKey(participant), participant]))
+}
+
+/** Groups participants by topic and group. The order changes unless those of one set are adjacent. */
+export function toParticipantSets(participants: Iterable<Participant>): ParticipantSet[] {
+  const sets = new Map<string, ParticipantSet>()
+  for (const participant of participants) {
+    const { topic, topicId } = participant.kind === 'group' ? { topic: '', topicId: '' } : participant
+    const group = groupOf(participant)
+    const key = `${topicId} ${topic} ${group}`
+    const set = sets.get(key) ?? { group, topic, topicId, partitions: [] }
+    if (participant.kind !== 'group') set.partitions.push(participant.partition)
+    sets.set(key, set)
+  }
+  return [...sets.values()]
+}
+
+export function fromParticipantSets(sets: readonly ParticipantSet[]): Participant[] {
+  return sets.flatMap(({ group, topic, topicId, partitions }): Participant[] => {
+    if (topic === '') return [{ kind: 'group', group }]
+    return partitions.map((partition) =>
+      group === '' ? { kind: 'partition', topic, topicId, partition } : { kind: 'queue', group, topic, topicId, partition },
+    )
+  })
+}
+
+function groupOf(participant: Participant): string {
+  return participant.kind === 'partition' ? '' : participant.group
+}

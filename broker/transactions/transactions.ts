@@ -1,0 +1,139 @@
+/** The transaction subsystem of a node: its coordinator, and the calls with which the node's participants reach any coordinator. */
+import { enableFeature } from '../../controller/enable-feature.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { TRANSACTION_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
+import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
+import type { PartitionServices } from '../partitions/services.ts'
+import { type Target, THIS_NODE } from '../records/router.ts'
+import { type CoordinatorParts, TransactionCoordinator } from './coordinator.ts'
+import type { Registration } from './decisions.ts'
+import { HangingTransactions } from './hanging-transactions.ts'
+import { MarkerSender, type MarkerSenderDeps } from './marker-sender.ts'
+import type { Inquiry, Resolution } from './markers.ts'
+import { shardOfId, shardOfProducer } from './transactional-ids.ts'
+
+export type TransactionsDeps = MarkerSenderDeps & Pick<PartitionServices, 'config' | 'controller' | 'producerIds' | 'time'>
+
+/** Timeout of a call to a coordinator on another node. The coordinator responds once its change is committed or has failed. */
+export const COORDINATOR_TIMEOUT_MS = 15_000
+
+/** Maximum number of inquiries in one call. */
+const INQUIRIES_MAX = 1000
+
+interface WaitingInquiry {
+  readonly inquiry: Inquiry
+  readonly resolution: Deferred<Resolution>
+}
+
+export class Transactions {
+  readonly topic: InternalTopic
+  readonly coordinator: TransactionCoordinator
+  readonly hanging: HangingTransactions
+  readonly #broker: TransactionsDeps
+  /** The inquiries of the current event loop turn, which are sent together. */
+  #waiting: WaitingInquiry[] = []
+
+  constructor(broker: TransactionsDeps, lease: Pick<CoordinatorParts, 'isUpToDate' | 'graceMs'>) {
+    const { config, view, controller, partitions, producerIds, runtime, time } = broker
+    const sender = new MarkerSender(broker)
+    this.#broker = broker
+    this.topic = new InternalTopic({
+      name: TRANSACTION_STATE_TOPIC,
+      view,
+      controller,
+      partitions: config.transactions.statePartitions,
+      ...replicationSettings(config),
+    })
+    const parts = { config, view, partitions, producerIds, runtime, time, topic: this.topic, ...lease }
+    this.coordinator = new TransactionCoordinator({ ...parts, sendMarkers: (...delivery) => sender.send(...delivery) })
+    this.hanging = new HangingTransactions(broker, (inquiry) => this.inquire(inquiry))
+  }
+
+  /**
+   * Prepares the cluster for transactions: raises its feature level and creates `__transaction_state`. Rejects with `UPGRADE_REQUIRED`
+   * while a node runs an older version.
+   */
+  async enable(): Promise<void> {
+    await enableFeature(this.#broker, 'transactions')
+    await this.coordinator.ensureTopic()
+  }
+
+  /** The partition of `__transaction_state` whose leader coordinates the transactional id. Throws if the topic does not exist. */
+  coordinatorOfId(id: string): Target {
+    return { topic: TRANSACTION_STATE_TOPIC, partition: shardOfId(id, this.#partitionCount()) }
+  }
+
+  /** Like `coordinatorOfId`, for a producer id. */
+  coordinatorOfProducer(producerId: number): Target {
+    return { topic: TRANSACTION_STATE_TOPIC, partition: shardOfProducer(producerId, this.#partitionCount()) }
+  }
+
+  /**
+   * Adds or verifies participants of a Kafka producer's transaction at its coordinator, in one attempt. Returns the number of the
+   * transaction. The caller must have authorized the client.
+   */
+  async register(request: Registration): Promise<number> {
+    return this.#broker.router.toLeader(THIS_NODE, this.coordinatorOfId(request.id), {
+      kind: 'idempotent',
+      timeoutMs: COORDINATOR_TIMEOUT_MS,
+      local: () => this.coordinator.register(request),
+      remote: (node) => node.registerParticipants(request),
+    })
+  }
+
+  /** Asks the coordinator about an open transaction, in one attempt. */
+  inquire(inquiry: Inquiry): Promise<Resolution> {
+    const resolution = createDeferred<Resolution>()
+    if (this.#waiting.push({ inquiry, resolution }) === 1) this.#broker.runtime.timers.nextTurn(() => void this.#sendInquiries())
+    return resolution.promise
+  }
+
+  /** Answers inquiries as the coordinator. */
+  resolve(inquiries: readonly Inquiry[]): Promise<Resolution[]> {
+    return Promise.all(inquiries.map((inquiry) => this.coordinator.resolve(inquiry)))
+  }
+
+  close(reason: TidemarkError): void {
+    this.hanging.close()
+    this.coordinator.close(reason)
+  }
+
+  async #sendInquiries(): Promise<void> {
+    const waiting = this.#waiting
+    this.#waiting = []
+    try {
+      // If the topic was deleted, a new, empty one makes the coordinator report every transaction as unknown.
+      await this.enable()
+      for (const [partition, ofShard] of Map.groupBy(waiting, ({ inquiry }) => this.coordinatorOfProducer(inquiry.producerId).partition))
+        for (let at = 0; at < ofShard.length; at += INQUIRIES_MAX) void this.#sendTo(partition, ofShard.slice(at, at + INQUIRIES_MAX))
+    } catch (error) {
+      for (const { resolution } of waiting) resolution.reject(error)
+    }
+  }
+
+  async #sendTo(partition: number, waiting: readonly WaitingInquiry[]): Promise<void> {
+    const inquiries = waiting.map(({ inquiry }) => inquiry)
+    try {
+      const resolutions = await this.#broker.router.toLeader(
+        THIS_NODE,
+        { topic: TRANSACTION_STATE_TOPIC, partition },
+        {
+          kind: 'idempotent',
+          timeoutMs: COORDINATOR_TIMEOUT_MS,
+          local: () => this.resolve(inquiries),
+          remote: (node) => node.resolveTransactions(inquiries),
+        },
+      )
+      for (const [at, { resolution }] of waiting.entries()) resolution.resolve(resolutions[at] as Resolution)
+    } catch (error) {
+      for (const { resolution } of waiting) resolution.reject(error)
+    }
+  }
+
+  #partitionCount(): number {
+    const count = this.topic.metadata?.partitions.length
+    if (count !== undefined) return count
+    throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'no transaction has been used yet', { retryAfterMs: 200, outcome: 'failed' })
+  }
+}

@@ -1,0 +1,65 @@
+/** Applies the outcome of a transaction to the participants that this node leads or coordinates. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { isInternalTopic } from '../../protocol/internal-topics.ts'
+import type { Partition } from '../partitions/partition.ts'
+import type { PartitionServices } from '../partitions/services.ts'
+import { internalTopicError } from '../records/operations/produce.ts'
+import type { Target } from '../records/router.ts'
+import { type Marker, markerToAppend } from './markers.ts'
+import type { GroupParticipant, Participant, PartitionParticipant, QueueParticipant } from './participants.ts'
+
+/** A group or queue as a participant. Those features are higher layers, so they implement this interface. */
+export interface MarkerReceiver {
+  /** The partition whose leader must receive the marker. */
+  locate(): Promise<Target>
+  /** Applies the marker on that leader, and resolves once the result is committed. Must be idempotent. */
+  end(marker: Marker): Promise<void>
+}
+
+export interface WriteMarkersDeps extends Pick<PartitionServices, 'checkServing' | 'partitions' | 'runtime'> {
+  markerReceiver(participant: GroupParticipant | QueueParticipant): Promise<MarkerReceiver>
+}
+
+/** How long to wait for a marker to be committed. The coordinator retries after that. */
+export const MARKER_TIMEOUT_MS = 10_000
+
+/** Applies the marker to each participant and waits until it is committed. Returns the error of each, or undefined on success. */
+export function writeMarkers(
+  broker: WriteMarkersDeps,
+  marker: Marker,
+  participants: readonly Participant[],
+): Promise<(TidemarkError | undefined)[]> {
+  const write = async (participant: Participant): Promise<TidemarkError | undefined> => {
+    try {
+      broker.checkServing()
+      if (participant.kind === 'partition') return await writeToPartition(broker, marker, participant)
+      await (await broker.markerReceiver(participant)).end(marker)
+      return undefined
+    } catch (error) {
+      return TidemarkError.from(error)
+    }
+  }
+  return Promise.all(participants.map(write))
+}
+
+function writeToPartition(
+  { partitions, runtime }: WriteMarkersDeps,
+  marker: Marker,
+  { topic, topicId, partition: number }: PartitionParticipant,
+): Promise<TidemarkError | undefined> {
+  if (isInternalTopic(topic)) throw internalTopicError(topic)
+  const partition = partitions.find(topic, number, topicId)
+  partition.checkLeadership(undefined)
+  partition.checkEnoughReplicas()
+  appendMarker(partition, marker)
+  // Wait even if nothing was appended, because the earlier copy of the marker may not be committed yet.
+  const deadlineMs = runtime.clock.monotonic() + MARKER_TIMEOUT_MS
+  return new Promise((resolve) => partition.when('committed', partition.log.logEndOffset, deadlineMs, resolve))
+}
+
+/** Appends the marker unless the log has it already. */
+export function appendMarker(partition: Partition, marker: Marker): void {
+  const { transactions } = partition.log
+  const stored = markerToAppend(transactions?.open.get(marker.producerId), transactions?.lastMarkerOf(marker.producerId), marker)
+  if (stored !== undefined) partition.appendMarker(stored)
+}
