@@ -54,7 +54,7 @@ export class CoordinatorView {
     if (!this.isLeaderAccepted) return true
     if (this.#status.hasMore || this.#clock.monotonic() >= this.#staleAtMs) return true
     if (this.#status.isFull) return false
-    return this.#status.rescanOffset !== undefined || (!this.#isAtLimit && this.#status.nextOffset < this.#partition.highWatermark)
+    return this.#status.rescanOffset !== undefined || (!this.#isAtLimit && this.#status.nextOffset < this.#partition.stableOffset)
   }
 
   leaderInfo(): LeaderInfo {

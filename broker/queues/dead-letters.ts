@@ -144,8 +144,8 @@ export class DeadLetterWriter {
   async #localBatchAt(source: TopicMetadata, partition: number, offset: number): Promise<readonly Buffer[]> {
     const present = requireLeaderPartition(this.#broker, { topic: source.name, topicId: source.topicId, partition })
     if (offset < present.log.logStartOffset) return []
-    if (offset >= present.highWatermark) throw notCommittedError(offset, present.highWatermark)
-    return readLog(present.log, offset, present.highWatermark, 1)
+    if (offset >= present.stableOffset) throw notCommittedError(offset, present.stableOffset)
+    return readLog(present.log, offset, present.stableOffset, 1)
   }
 
   async #topicFor(source: TopicMetadata, group: string): Promise<TopicMetadata> {
@@ -178,9 +178,9 @@ async function remoteBatchAt(node: RemoteNode, topic: string, partition: number,
   return result.batches
 }
 
-function notCommittedError(offset: number, highWatermark: number): TidemarkError {
+function notCommittedError(offset: number, stableOffset: number): TidemarkError {
   return new TidemarkError(
     'OFFSET_NOT_AVAILABLE',
-    `cannot dead-letter record ${offset} yet: the high watermark of its leader is ${highWatermark}`,
+    `cannot dead-letter record ${offset} yet: the last stable offset of its leader is ${stableOffset}`,
   )
 }

@@ -325,7 +325,7 @@ export class PartitionQueue {
    */
   async #initialRange(requests: readonly JobRequest[]): Promise<ScannedRange> {
     const { partition } = this.#parts
-    const start = requests.some(({ fromEnd }) => fromEnd) ? partition.highWatermark : partition.log.logStartOffset
+    const start = requests.some(({ fromEnd }) => fromEnd) ? partition.stableOffset : partition.log.logStartOffset
     // Start at offset 0 in a partition that was added after the group started. All its records are jobs, and those that retention has
     // already deleted count as expired.
     const from = start > 0 && (await this.#parts.isAddedLater()) ? 0 : start
