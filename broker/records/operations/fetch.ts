@@ -78,8 +78,15 @@ export interface FetchResult {
   readonly highWatermark: number
   readonly logStartOffset: number
   readonly batches: readonly Buffer[]
-  /** The aborted transactions that overlap the batches. Set only for the isolation `client-filtered`. */
+  /** The partition's actual high watermark and last stable offset. Set only if the partition has had transactions. */
+  readonly watermarks?: Watermarks
+  /** The aborted transactions that overlap the batches. Set only for the isolation `client-filtered`, if there are any. */
   readonly aborted?: BatchesWithAborted['aborted']
+}
+
+export interface Watermarks {
+  readonly highWatermark: number
+  readonly lastStableOffset: number
 }
 
 export interface FetchResponse {
@@ -283,7 +290,7 @@ class FetchOperation implements PendingFetch {
     const isFiltered = isolation === 'committed' && partition.log.transactions !== undefined
     const batches = withinBudget(isFiltered ? withoutAborted(read) : read.batches, budgetBytes, isFirst)
     const result = resultOf(partition, this.#endOffsetOf(partition), batches)
-    return isolation === 'client-filtered' ? { ...result, aborted: read.aborted } : result
+    return isolation === 'client-filtered' && read.aborted.length > 0 ? { ...result, aborted: read.aborted } : result
   }
 
   #finish(results: FetchResult[], bytes: number): void {
@@ -367,7 +374,7 @@ function isCutShort({ batches, highWatermark }: FetchResult, { offset }: FetchPa
 }
 
 function resultOf(partition: Partition, endOffset: number, batches: readonly Buffer[]): FetchResult {
-  return {
+  const result = {
     topic: partition.topic,
     partition: partition.partition,
     error: undefined,
@@ -375,6 +382,8 @@ function resultOf(partition: Partition, endOffset: number, batches: readonly Buf
     logStartOffset: partition.log.logStartOffset,
     batches,
   }
+  if (partition.log.transactions === undefined) return result
+  return { ...result, watermarks: { highWatermark: partition.highWatermark, lastStableOffset: partition.stableOffset } }
 }
 
 function failedResult(entry: FetchPartition, error: TidemarkError): FetchResult {

@@ -27,7 +27,7 @@ const PARTITIONS_MAX = 10_000
 
 /** A log position to resolve to an offset. */
 export type OffsetTarget =
-  /** The log start offset, the high watermark, or the record with the largest timestamp. */
+  /** The log start offset, the end of the readable range, or the record with the largest timestamp. */
   | { readonly kind: 'earliest' | 'latest' | 'max-timestamp' }
   /** The first record with a timestamp at or after this one. */
   | { readonly kind: 'timestamp'; readonly timestampMs: number }
@@ -45,6 +45,8 @@ export interface ListOffsetsPartition {
   /** The leader epoch that the client knows, which must match the partition's. Undefined skips the check. */
   readonly leaderEpoch: number | undefined
   readonly target: OffsetTarget
+  /** Searches up to the high watermark and includes aborted records. By default, the lookup ends at the last stable offset. */
+  readonly isUncommitted?: boolean
 }
 
 export interface ListOffsetsResult {
@@ -107,12 +109,12 @@ export async function findOffsets(broker: LogsDeps, partitions: readonly ListOff
   broker.checkServing()
   checkCount('partitions', partitions.length, PARTITIONS_MAX)
   return Promise.all(
-    partitions.map(async ({ topic, partition: number, leaderEpoch, target }): Promise<ListOffsetsResult> => {
+    partitions.map(async ({ topic, partition: number, leaderEpoch, target, isUncommitted = false }): Promise<ListOffsetsResult> => {
       try {
         await broker.catchUp.ensureAll([{ topic, partition: number }])
         const partition = broker.partitions.find(topic, number, undefined)
         partition.checkLeadership(leaderEpoch)
-        const found = await findOffset(broker, partition, target)
+        const found = await findOffset(broker, partition, target, isUncommitted)
         return { topic, partition: number, error: undefined, found, leaderEpoch: partition.leaderEpoch }
       } catch (error) {
         return { topic, partition: number, error: TidemarkError.from(error), found: undefined, leaderEpoch: undefined }
@@ -121,18 +123,23 @@ export async function findOffsets(broker: LogsDeps, partitions: readonly ListOff
   )
 }
 
-async function findOffset({ offsetLookups }: LogsDeps, partition: Partition, target: OffsetTarget): Promise<ListOffsetsResult['found']> {
+async function findOffset(
+  { offsetLookups }: LogsDeps,
+  partition: Partition,
+  target: OffsetTarget,
+  isUncommitted: boolean,
+): Promise<ListOffsetsResult['found']> {
   const { log } = partition
   if (target.kind === 'earliest') return { offset: log.logStartOffset, timestampMs: undefined }
   partition.checkWatermarkKnown()
-  const { highWatermark } = partition
+  const endOffset = isUncommitted ? partition.highWatermark : partition.stableOffset
   switch (target.kind) {
     case 'latest':
-      return { offset: highWatermark, timestampMs: undefined }
+      return { offset: endOffset, timestampMs: undefined }
     case 'max-timestamp':
-      return offsetLookups.runLimited(() => log.offsetOfMaxTimestamp(highWatermark))
+      return offsetLookups.runLimited(() => log.offsetOfMaxTimestamp(endOffset))
     case 'timestamp':
-      return offsetLookups.runLimited(() => log.offsetForTimestamp(target.timestampMs, highWatermark))
+      return offsetLookups.runLimited(() => log.offsetForTimestamp(target.timestampMs, endOffset))
     case 'offset':
       return offsetLookups.recordAt(partition, target.offset)
     case 'unknown':

@@ -1,9 +1,12 @@
 /**
  * Handles Fetch requests. Batches are written to the socket from the log's buffers, without copying.
  *
- * Fetch sessions are not supported: the session id is always 0, so clients send full fetch requests. There are no transactions either, so
- * the last stable offset equals the high watermark and the list of aborted transactions is empty.
+ * Fetch sessions are not supported: the session id is always 0, so clients send full fetch requests.
+ *
+ * Both isolation levels get the batches as they are stored, including markers. A `read_committed` client filters out the aborted records
+ * itself, using the list of aborted transactions in the response.
  */
+import { abortedForKafka } from '../../../../log/committed-reads.ts'
 import { freeRead } from '../../../../log/read-memory.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { createDeferred } from '../../../../runtime/deferred.ts'
@@ -18,7 +21,7 @@ type Request = Message<typeof FETCH.request>
 type Response = Draft<typeof FETCH.response>
 type PartitionResponse = Response['responses'][number]['partitions'][number]
 
-const READ_COMMITTED = 1
+export const READ_COMMITTED = 1
 
 /** The first request versions whose clients understand these error codes. */
 const STORAGE_ERROR_SINCE = 6
@@ -42,8 +45,10 @@ export function handleFetch(call: KafkaCall, request: Request): PendingResponse<
   }
   const start = (maxWaitMs: number): PendingFetch | undefined => {
     const { minBytes, maxBytes } = request
+    const isolation = request.isolationLevel === READ_COMMITTED ? 'client-filtered' : 'uncommitted'
+    const operation = { isolation, maxWaitMs, minBytes, maxBytes: Math.max(1, maxBytes), partitions } as const
     try {
-      return fetch(call.context, call.broker, call.memory, { maxWaitMs, minBytes, maxBytes: Math.max(1, maxBytes), partitions }, respond)
+      return fetch(call.context, call.broker, call.memory, operation, respond)
     } catch (caught) {
       const error = TidemarkError.from(caught)
       respond({ results: partitions.map((entry) => failed(entry, error)), bytes: 0 })
@@ -100,7 +105,6 @@ function responseOf(
   requested: readonly FetchPartition[],
   results: readonly FetchResult[],
 ): Response {
-  const abortedTransactions = isolationLevel === READ_COMMITTED ? [] : null
   // A fetch that is rejected as a whole has a single result.
   const refusal = results.length < requested.length ? results[0]?.error : undefined
   let at = 0
@@ -112,6 +116,7 @@ function responseOf(
         const entry = requested[at] as FetchPartition
         const result = refusal === undefined ? (results[at] as FetchResult) : failed(entry, refusal)
         at++
+        const abortedTransactions = isolationLevel === READ_COMMITTED ? abortedIn(result) : null
         return { partitionIndex: partition, abortedTransactions, ...partitionResponse(call, entry, result) }
       }),
     })),
@@ -122,13 +127,17 @@ function responseOf(
   }
 }
 
+function abortedIn({ watermarks, batches, aborted = [] }: FetchResult): { producerId: number; firstOffset: number }[] {
+  return watermarks === undefined ? [] : abortedForKafka({ batches: [...batches], aborted })
+}
+
 function partitionResponse(
   call: KafkaCall,
   entry: FetchPartition,
-  { error, highWatermark, logStartOffset, batches }: FetchResult,
+  { error, highWatermark, watermarks, logStartOffset, batches }: FetchResult,
 ): Omit<PartitionResponse, 'partitionIndex' | 'abortedTransactions'> {
   if (error === undefined)
-    return { errorCode: KAFKA_CODE.none, highWatermark, lastStableOffset: highWatermark, logStartOffset, records: batches }
+    return { errorCode: KAFKA_CODE.none, highWatermark, lastStableOffset: highWatermark, ...watermarks, logStartOffset, records: batches }
   const empty = { highWatermark: -1, lastStableOffset: -1, logStartOffset: -1, records: [] }
   if (error.code === 'LOG_TRUNCATED') return { ...empty, errorCode: KAFKA_CODE.none, ...divergenceOf(call, entry) }
   return { ...empty, errorCode: codeFor(call.version, error), currentLeader: leaderOf(error) }
@@ -140,9 +149,9 @@ function partitionResponse(
  */
 function divergenceOf({ broker }: KafkaCall, { topic, partition, topicId, lastEpoch = -1 }: FetchPartition): Partial<PartitionResponse> {
   try {
-    const { log, highWatermark } = broker.partitions.find(topic, partition, topicId)
+    const { log, highWatermark, stableOffset } = broker.partitions.find(topic, partition, topicId)
     const { logStartOffset } = log
-    return { divergingEpoch: log.epochEnd(lastEpoch), highWatermark, lastStableOffset: highWatermark, logStartOffset }
+    return { divergingEpoch: log.epochEnd(lastEpoch), highWatermark, lastStableOffset: stableOffset, logStartOffset }
   } catch {
     // The partition has just left this node. The client refreshes its metadata and retries.
     return {}

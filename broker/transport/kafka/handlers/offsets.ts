@@ -5,7 +5,7 @@ import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH } from '../schemas/data.ts'
-import { epochOf } from './fetch.ts'
+import { epochOf, READ_COMMITTED } from './fetch.ts'
 
 /** The negative timestamps with a special meaning, and the first version that supports each. */
 const SPECIAL_TIMESTAMPS: ReadonlyMap<number, { readonly since: number; readonly target: OffsetTarget | undefined }> = new Map([
@@ -25,13 +25,14 @@ type Found = Draft<typeof LIST_OFFSETS.response>['topics'][number]['partitions']
 
 export async function handleListOffsets(
   call: KafkaCall,
-  { topics }: Message<typeof LIST_OFFSETS.request>,
+  { topics, isolationLevel }: Message<typeof LIST_OFFSETS.request>,
 ): Promise<Draft<typeof LIST_OFFSETS.response>> {
   const requested = topics.flatMap(({ name, partitions }) =>
     partitions.map(({ partitionIndex, currentLeaderEpoch, timestamp }) => ({
       topic: name,
       partition: partitionIndex,
       leaderEpoch: epochOf(currentLeaderEpoch),
+      isUncommitted: isolationLevel !== READ_COMMITTED,
       place:
         timestamp >= 0 ? { since: 0, target: { kind: 'timestamp', timestampMs: timestamp } as const } : SPECIAL_TIMESTAMPS.get(timestamp),
     })),
