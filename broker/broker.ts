@@ -43,6 +43,7 @@ import { ProducerPool } from './records/producer-pool.ts'
 import type { RemoteNode } from './records/remote-node.ts'
 import { Router, type RouterParts } from './records/router.ts'
 import type { RemoteSchedules, Schedules } from './schedules/schedules.ts'
+import type { RemoteTransactionAdmin } from './transactions/operations/admin.ts'
 import type { GroupParticipant, QueueParticipant } from './transactions/participants.ts'
 import type { RemoteTransactions } from './transactions/remote-transactions.ts'
 import type { Transactions } from './transactions/transactions.ts'
@@ -53,6 +54,7 @@ import type { Webhooks } from './webhooks/webhooks.ts'
 /** Every operation that this node calls on another one. */
 export type RemoteBroker = RemoteNode &
   RemoteTransactions &
+  RemoteTransactionAdmin &
   RemoteGroups &
   RemoteQueues &
   RemoteJobs &

@@ -107,7 +107,8 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   // Only the principal that allocated a producer may use it. A commit needs the permissions of the transaction's writes.
   'Transactions/HeartbeatTransaction': NONE,
   'Transactions/EndTransaction': [topic('write')],
-  'TransactionAdmin/ListTransactions': [transactionalId('describe')],
+  // A principal also sees the producers that it has allocated.
+  'TransactionAdmin/ListTransactions': either(transactionalId('describe'), cluster('describe')),
   'TransactionAdmin/ListOpenTransactions': [topic('describe')],
   'TransactionAdmin/AbortTransaction': [cluster('alter')],
 }

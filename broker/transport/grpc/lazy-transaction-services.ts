@@ -1,4 +1,4 @@
-/** The transaction services for clients and between nodes, each loaded on its first call together with the transaction module. */
+/** The transaction services for clients, operators and other nodes, each loaded on its first call. */
 import type { LazyService } from './lazy-service.ts'
 
 export const TRANSACTIONS: LazyService = {
@@ -11,6 +11,18 @@ export const TRANSACTIONS: LazyService = {
       broker.lazyTransactions.load(),
     ])
     return { definition: TransactionsService, implementation: createTransactionsService(broker) }
+  },
+}
+
+export const TRANSACTION_ADMIN: LazyService = {
+  name: 'tidemark.v1.TransactionAdmin',
+  calls: ['ListTransactions', 'ListOpenTransactions', 'AbortTransaction'],
+  async load(broker) {
+    const [{ TransactionAdminService }, { createTransactionAdminService }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/transaction_admin.ts'),
+      import('./transaction-admin-service.ts'),
+    ])
+    return { definition: TransactionAdminService, implementation: createTransactionAdminService(broker) }
   },
 }
 

@@ -32,7 +32,16 @@ import type { Hop } from '../../records/remote-node.ts'
 import type { ScheduleChange, ScheduleDescription } from '../../schedules/recurring.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
 import type { Registration } from '../../transactions/decisions.ts'
+import type { PartitionTransaction, TransactionDescription } from '../../transactions/descriptions.ts'
 import type { Inquiry, Marker, ProducerEpoch, Resolution } from '../../transactions/markers.ts'
+import type {
+  AbortRequest,
+  AbortResult,
+  ListOpenTransactionsRequest,
+  ListTransactionsRequest,
+  RemoteTransactionAdmin,
+} from '../../transactions/operations/admin.ts'
+import type { Page as TransactionPage } from '../../transactions/operations/cluster-listing.ts'
 import type { Participant } from '../../transactions/participants.ts'
 import type {
   EndedTransaction,
@@ -236,6 +245,23 @@ export class GrpcRemoteNode implements RemoteBroker {
 
   async writeMarkers(marker: Marker, participants: readonly Participant[]): Promise<(TidemarkError | undefined)[]> {
     return (await this.#transactions()).writeMarkers(marker, participants)
+  }
+
+  async listTransactions(request: ListTransactionsRequest): Promise<TransactionPage<TransactionDescription>> {
+    return (await this.#transactionAdmin()).listTransactions(request)
+  }
+
+  async listOpenTransactions(request: ListOpenTransactionsRequest): Promise<TransactionPage<PartitionTransaction>> {
+    return (await this.#transactionAdmin()).listOpenTransactions(request)
+  }
+
+  async abortTransaction(request: AbortRequest): Promise<AbortResult> {
+    return (await this.#transactionAdmin()).abortTransaction(request)
+  }
+
+  async #transactionAdmin(): Promise<RemoteTransactionAdmin> {
+    const { remoteTransactionAdmin } = await import('./transaction-admin-codec.ts')
+    return remoteTransactionAdmin((method, request) => this.#call(method, request))
   }
 
   async #transactions(): Promise<RemoteTransactions> {

@@ -24,7 +24,7 @@ import { QUEUE_COORDINATOR, QUEUES } from './lazy-queue-services.ts'
 import { QUOTAS } from './lazy-quotas-service.ts'
 import { SCHEDULES } from './lazy-schedules-service.ts'
 import { addLazyService, type LoadedService } from './lazy-service.ts'
-import { TRANSACTION_COORDINATOR, TRANSACTIONS } from './lazy-transaction-services.ts'
+import { TRANSACTION_ADMIN, TRANSACTION_COORDINATOR, TRANSACTIONS } from './lazy-transaction-services.ts'
 import { WEBHOOKS } from './lazy-webhook-service.ts'
 import { createLogService } from './log-service.ts'
 import { createQuorumService } from './quorum-service.ts'
@@ -47,6 +47,7 @@ const LAZY_SERVICES = [
   SCHEDULES,
   WEBHOOKS,
   TRANSACTIONS,
+  TRANSACTION_ADMIN,
   TRANSACTION_COORDINATOR,
 ]
 
