@@ -16,6 +16,7 @@ import * as decisions from './decisions.ts'
 import { type LiveProducer, PRODUCERS } from './live-producer.ts'
 import type { Inquiry, ProducerEpoch, Resolution } from './markers.ts'
 import type { EndCause, ProducerRecord, TransactionalProducer, TransactionOutcome } from './producer-records.ts'
+import type { EndedTransaction } from './remote-transactions.ts'
 import { type ShardStep, TransactionShard, type TransactionShardParts } from './transaction-shard.ts'
 import { libraryId, shardOfId, shardOfProducer } from './transactional-ids.ts'
 
@@ -132,8 +133,8 @@ export class TransactionCoordinator {
     })
   }
 
-  /** Ends a transaction of the client library. `complete` is true if all markers are committed. */
-  async endLibrary(principal: string, request: decisions.LibraryEndRequest): Promise<{ nextEpoch: number; complete: boolean }> {
+  /** Ends a transaction of the client library. */
+  async endLibrary(principal: string, request: decisions.LibraryEndRequest): Promise<Omit<EndedTransaction, 'coordinatorId'>> {
     const id = libraryId(request.producerId)
     const shard = this.#shardOfId(id)
     const result = await shard.changeWhenComplete(id, (producer) => {
@@ -143,7 +144,7 @@ export class TransactionCoordinator {
     })
     const complete = await shard.whenComplete(id)
     if (TidemarkError.is(result)) throw result
-    return { nextEpoch: result, complete }
+    return { nextEpoch: result.next.epoch, complete, abortCause: result.marker.committed ? '' : result.cause }
   }
 
   /** Answers a participant that has an open transaction. */

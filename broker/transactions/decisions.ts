@@ -110,7 +110,7 @@ export function endTransaction(
     return { next: decide(open, { committed: commit, cause: 'client', next: result, bumpsEpoch }, context.nowMs), result }
   }
   const outcome = outcomeFor(current, request)
-  if (outcome?.cause === 'client') return { result: repeatedEnd(current, outcome, commit) }
+  if (outcome?.cause === 'client') return { result: repeatedEnd(current, outcome, commit).next }
   if (isCurrent) throw refusal('INVALID_TXN_STATE', `${current.id} has no open transaction`)
   // The coordinator has aborted the transaction, and no other client has taken over. This client can continue with the new epoch.
   if (bumpsEpoch && !commit && isSame(request, current.previous) && current.epoch <= TRANSACTION_EPOCH_MAX)
@@ -118,18 +118,18 @@ export function endTransaction(
   throw fencedError(current, request)
 }
 
-/** Ends a transaction of the client library. The result is the next epoch, or the error if a commit was turned into an abort. */
+/** Ends a transaction of the client library. The result is its outcome, or the error if a commit was turned into an abort. */
 export function endLibraryTransaction(
   current: TransactionalProducer,
   request: LibraryEndRequest,
   startedMs: number,
   nowMs: number,
-): Step<number | TidemarkError> {
+): Step<TransactionOutcome | TidemarkError> {
   const { commit, participants } = request
   if (!isUsable(current, request)) {
     const outcome = outcomeFor(current, request)
-    if (outcome?.cause === 'client') return { result: repeatedEnd(current, outcome, commit).epoch }
-    if (outcome !== undefined && !commit) return { result: outcome.next.epoch }
+    if (outcome?.cause === 'client') return { result: repeatedEnd(current, outcome, commit) }
+    if (outcome !== undefined && !commit) return { result: outcome }
     throw libraryError(current, request)
   }
   checkNotEnding(current)
@@ -137,7 +137,8 @@ export function endLibraryTransaction(
   const next = { producerId: current.producerId, epoch: current.epoch + 1 }
   const open = { ...begin(current, startedMs), participants: participantsOf(participants) }
   const ending = { committed: commit && refused === undefined, cause: refused ? 'refused' : 'client', next, bumpsEpoch: true } as const
-  return { next: decide(open, ending, nowMs), result: refused ?? next.epoch }
+  const ended = decide(open, ending, nowMs)
+  return { next: ended, result: refused ?? (ended.outcome as TransactionOutcome) }
 }
 
 /** Throws unless the client library may still write in this epoch. */
@@ -193,8 +194,9 @@ function decide(open: TransactionalProducer, { committed, cause, next, bumpsEpoc
   return { ...open, ...next, state: 'ending', updatedMs: nowMs, outcome: { marker, cause, next } }
 }
 
-function repeatedEnd({ id }: TransactionalProducer, { marker, next }: TransactionOutcome, commit: boolean): ProducerEpoch {
-  if (marker.committed === commit) return next
+function repeatedEnd({ id }: TransactionalProducer, outcome: TransactionOutcome, commit: boolean): TransactionOutcome {
+  const { marker } = outcome
+  if (marker.committed === commit) return outcome
   throw refusal('INVALID_TXN_STATE', `the transaction of ${id} is already ${marker.committed ? 'committed' : 'aborted'}`)
 }
 

@@ -18,6 +18,8 @@ export interface EndedTransaction {
   readonly nextEpoch: number
   /** True if every participant has applied the outcome. */
   readonly complete: boolean
+  /** The `EndCause` of an aborted transaction. Empty if it was committed. */
+  readonly abortCause: string
   readonly coordinatorId: number
 }
 

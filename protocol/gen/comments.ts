@@ -1173,6 +1173,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.EndTransactionResponse.next_epoch": "The epoch of the producer's next transaction. At 32767 the producer is exhausted, and the client must allocate a new one.",
  "tidemark.v1.EndTransactionResponse.complete": "True if every participant has applied the outcome. The node waits for that for at most a second. If false, the producer's next transaction is delayed until they have.",
  "tidemark.v1.EndTransactionResponse.coordinator_id": "The node that coordinates this producer at the moment.",
+ "tidemark.v1.EndTransactionResponse.abort_cause": "Why the transaction was aborted: client, timeout, silence, operator, abandoned or refused. Empty if it was committed.",
  "tidemark.v1.TransactionAdmin": "Finds and aborts transactions. Any node serves these calls for the whole cluster. A listing is not a snapshot: each node reports its own part, and a transaction may end at any time.",
  "tidemark.v1.TransactionAdmin.ListTransactions": "Lists transactional producers and their transactions as the coordinators know them, sorted by transactional id. A coordinator learns of an open transaction of the client library after about 2 s; until then, only ListOpenTransactions shows it.",
  "tidemark.v1.TransactionAdmin.ListOpenTransactions": "Lists the transactions that are open in partitions, sorted by topic, partition and first offset. The first transaction of a partition is the one that blocks its read-committed consumers.",

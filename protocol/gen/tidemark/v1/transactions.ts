@@ -72,6 +72,8 @@ export interface EndTransactionResponse {
   complete: boolean;
   /** The node that coordinates this producer at the moment. */
   coordinatorId: number;
+  /** Why the transaction was aborted: client, timeout, silence, operator, abandoned or refused. Empty if it was committed. */
+  abortCause: string;
 }
 
 function createBaseInitTransactionsRequest(): InitTransactionsRequest {
@@ -515,7 +517,7 @@ export const EndTransactionRequest: MessageFns<EndTransactionRequest> = {
 };
 
 function createBaseEndTransactionResponse(): EndTransactionResponse {
-  return { nextEpoch: 0, complete: false, coordinatorId: 0 };
+  return { nextEpoch: 0, complete: false, coordinatorId: 0, abortCause: "" };
 }
 
 export const EndTransactionResponse: MessageFns<EndTransactionResponse> = {
@@ -528,6 +530,9 @@ export const EndTransactionResponse: MessageFns<EndTransactionResponse> = {
     }
     if (message.coordinatorId !== 0) {
       writer.uint32(24).int32(message.coordinatorId);
+    }
+    if (message.abortCause !== "") {
+      writer.uint32(34).string(message.abortCause);
     }
     return writer;
   },
@@ -569,6 +574,14 @@ export const EndTransactionResponse: MessageFns<EndTransactionResponse> = {
             message.coordinatorId = reader.int32();
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.abortCause = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -589,6 +602,7 @@ export const EndTransactionResponse: MessageFns<EndTransactionResponse> = {
     message.nextEpoch = object.nextEpoch ?? 0;
     message.complete = object.complete ?? false;
     message.coordinatorId = object.coordinatorId ?? 0;
+    message.abortCause = object.abortCause ?? "";
     return message;
   },
 };
