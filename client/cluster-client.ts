@@ -22,6 +22,10 @@ export interface CallControl {
   readonly backoffMaxMs?: number
   /** Called before each attempt. */
   readonly onAttempt?: () => void
+  /** Called after each failed attempt. */
+  readonly onFailure?: (error: TidemarkError) => void
+  /** The node for the first attempt, if its address is known. Default: the preferred node. */
+  readonly nodeId?: number | undefined
 }
 
 /** The default timeout of one attempt, after which the next node is tried. */
@@ -102,13 +106,13 @@ export class ClusterClient {
     const deadlineMs = clock.monotonic() + (control.timeoutMs ?? this.requestTimeoutMs)
     const attemptTimeoutMs = control.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS
     const { signal, release } = linkAbort(control.signal, this.closed)
-    let controllerAddress: string | undefined
+    let nextAddress = control.nodeId === undefined ? undefined : this.#nodes.addressOf(control.nodeId)
     /** The attempt timeout for each node that has timed out. It doubles after every timeout, so that a slow node can eventually respond. */
     const extendedTimeoutsMs = new Map<string, number>()
     try {
       const attempt = async (): Promise<UnaryCalls[Name][1]> => {
-        const address = controllerAddress ?? this.#nodes.preferred
-        controllerAddress = undefined
+        const address = nextAddress ?? this.#nodes.preferred
+        nextAddress = undefined
         const timeoutMs = Math.max(1, Math.min(extendedTimeoutsMs.get(address) ?? attemptTimeoutMs, deadlineMs - clock.monotonic()))
         control.onAttempt?.()
         try {
@@ -117,10 +121,11 @@ export class ClusterClient {
           return response
         } catch (caught) {
           const error = TidemarkError.from(caught)
+          control.onFailure?.(error)
           if (NODE_FAILURES.has(error.code)) this.#nodes.failed(address)
           if (error.code === 'REQUEST_TIMED_OUT') extendedTimeoutsMs.set(address, 2 * timeoutMs)
           if (error.code === 'NOT_CONTROLLER' && error.leader !== undefined && error.leader.host !== '')
-            controllerAddress = formatAddress(error.leader.host, error.leader.port)
+            nextAddress = formatAddress(error.leader.host, error.leader.port)
           throw error
         }
       }

@@ -14,6 +14,8 @@ import { Queue } from './queue/queue.ts'
 import type { QueueOptions } from './queue/types.ts'
 import { isTokenCallbackFailure } from './auth/token-callback.ts'
 import type { ReadTopic } from './topic.ts'
+import { closeTransactionRunner, transactionRunner } from './transactions/lazy-runner.ts'
+import type { Transaction, TransactionOptions } from './transactions/types.ts'
 import { unreachableReason } from './transport/unreachable.ts'
 import type { ConnectOptions, ConsumerOptions, ProducerOptions } from './types.ts'
 
@@ -97,14 +99,29 @@ export class Tidemark implements AsyncDisposable {
   }
 
   /**
-   * Closes the consumers, flushes the producers for up to 10 s, and closes the connections. Rejects with the first error from a consumer or
-   * producer.
+   * Calls `work`, and then commits everything that it has sent and acknowledged through `tx` atomically. Resolves with the result of `work`
+   * once the commit is durable. `work` is called only once; if it throws, nothing takes effect and its error is rethrown.
+   *
+   * Any other failure is a `TidemarkError`. Its `outcome` is `failed` if nothing took effect, and `indeterminate` if the commit was
+   * requested but not confirmed.
+   */
+  async transaction<Result>(work: (tx: Transaction) => Result | PromiseLike<Result>, options: TransactionOptions = {}): Promise<Result> {
+    if (this.#isClosing) throw new TidemarkError('CLOSED', 'the client is closed', { outcome: 'failed' })
+    return (await transactionRunner(this.#client)).run(work, options)
+  }
+
+  /**
+   * Closes the consumers, waits up to 10 s for producers to flush and transactions to end, and closes the connections. Rejects with the
+   * first error from a consumer or producer.
    */
   async close(): Promise<void> {
     // Wait for every consumer and queue worker to close even if one fails, because the others still need the connections.
     const members = await Promise.allSettled([...this.#members].map((member) => member.close()))
     this.#isClosing = true
-    const producers = await Promise.allSettled([...this.#producers].map((producer) => producer.close()))
+    const producers = await Promise.allSettled([
+      ...[...this.#producers].map((producer) => producer.close()),
+      closeTransactionRunner(this.#client),
+    ])
     this.#client.close()
     const failed = [...members, ...producers].find((result) => result.status === 'rejected')
     if (failed !== undefined) throw failed.reason

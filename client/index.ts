@@ -86,6 +86,7 @@ export {
   topic,
   type WrittenTopic,
 } from './topic.ts'
+export type { Transaction, TransactionOptions, TransactionRecord } from './transactions/types.ts'
 export type {
   Acks,
   AuthOptions,

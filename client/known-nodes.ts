@@ -19,6 +19,7 @@ const NO_PROGRESS_STEP_MAX_MS = 2000
 export class KnownNodes {
   readonly bootstrap: readonly string[]
   #discovered: readonly string[] = []
+  readonly #addresses = new Map<number, string>()
   #preferred: string
   /** Monotonic time of the last response. */
   #lastResponseMs = 0
@@ -33,6 +34,11 @@ export class KnownNodes {
 
   get preferred(): string {
     return this.#preferred
+  }
+
+  /** The advertised address of a discovered node. */
+  addressOf(nodeId: number): string | undefined {
+    return this.#addresses.get(nodeId)
   }
 
   /** Records that a request to `address` failed. If that is the preferred node, switches to the next one. */
@@ -52,7 +58,10 @@ export class KnownNodes {
 
   /** Replaces the discovered nodes. An empty list is ignored. */
   learnAll(nodes: readonly NodeDescription[]): void {
-    if (nodes.length > 0) this.#discovered = addressesOf(nodes)
+    if (nodes.length === 0) return
+    this.#discovered = addressesOf(nodes)
+    this.#addresses.clear()
+    this.#learnIds(nodes)
   }
 
   /**
@@ -61,6 +70,12 @@ export class KnownNodes {
   learn(nodes: readonly NodeDescription[]): void {
     const fresh = addressesOf(nodes).filter((address) => !this.#discovered.includes(address))
     if (fresh.length > 0) this.#discovered = [...this.#discovered, ...fresh].slice(-KNOWN_MAX)
+    this.#learnIds(nodes)
+  }
+
+  #learnIds(nodes: readonly NodeDescription[]): void {
+    if (this.#addresses.size > KNOWN_MAX) this.#addresses.clear()
+    for (const { nodeId, host, port } of nodes) if (host !== '') this.#addresses.set(nodeId, formatAddress(host, port))
   }
 }
 

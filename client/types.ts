@@ -199,6 +199,8 @@ export interface ConsumerOptions extends ReadingOptions {
   readonly end?: EndPosition
   /** Reads only these partitions of each topic. Default: all partitions, including those added later. */
   readonly partitions?: readonly number[]
+  /** Also delivers the records of open and aborted transactions, up to the high watermark. Default false. */
+  readonly uncommitted?: boolean
 }
 
 /** The next offset to read in a partition. */
@@ -214,9 +216,9 @@ export interface PartitionLag {
   readonly partition: number
   /** The offset of the next record that the application will receive. */
   readonly position: bigint
-  /** The offset after the last readable record. */
+  /** The offset after the last readable record: the last stable offset, unless the consumer reads uncommitted records. */
   readonly highWatermark: bigint
-  /** `highWatermark - position`. In a compacted topic, this includes offsets whose records were removed. */
+  /** The number of records from `position` to `highWatermark`. In a compacted topic, this can include offsets whose records were removed. */
   readonly lag: bigint
 }
 

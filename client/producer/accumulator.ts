@@ -83,6 +83,12 @@ export class Accumulator {
     group?.appended()
   }
 
+  /** Like `append`, for a record whose partition the caller has chosen. */
+  appendTo(info: TopicInfo, queue: PartitionQueue, placed: PlacedRecord): void {
+    this.place(info, queue, placed, this.#client.runtime.clock.monotonic())
+    placed.group?.appended()
+  }
+
   /** The queue of the partition that a record goes to. Throws `UNKNOWN_PARTITION`. */
   queueFor(info: TopicInfo, record: EncodedRecord): PartitionQueue {
     return this.#choice.choose(info, record)

@@ -18,6 +18,7 @@ export interface PlacedRecord {
 export interface SequenceState {
   readonly id: number
   readonly epoch: number
+  readonly isTransactional?: boolean
   nextSequence: number
   /**
    * Whether the leader has appended a batch with this producer id. Until it has, the leader accepts any starting sequence number, so only
@@ -210,7 +211,7 @@ export class PartitionQueue {
       batch.baseSequence = identity.nextSequence
       identity.nextSequence = sequenceAfter(identity.nextSequence, batch.recordCount)
     }
-    return { id: identity.id, epoch: identity.epoch, baseSequence: batch.baseSequence }
+    return { id: identity.id, epoch: identity.epoch, baseSequence: batch.baseSequence, isTransactional: identity.isTransactional === true }
   }
 }
 
@@ -239,6 +240,8 @@ export class ProducerBatch {
   attemptCount = 0
   /** True if an attempt ended with an unknown outcome, so that the batch may be in the log. */
   mayBeWritten = false
+  /** True if the batch contains records that must be written together, so that it cannot be repartitioned. */
+  isIndivisible = false
   /** True once the batch's records have been reported as acknowledged or failed. */
   isSettled = false
   /** Why the last attempt failed. */

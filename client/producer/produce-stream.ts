@@ -14,18 +14,20 @@ export interface SentBatch {
   readonly batch: ProducerBatch
   readonly topicId: Buffer
   readonly leaderEpoch: number
+  readonly events: BatchEvents
 }
 
 /** Each batch results in exactly one call to `acknowledged`, `rejected` or `lost`. */
-export interface ProduceStreamEvents {
+export interface BatchEvents {
   acknowledged(sent: SentBatch, baseOffset: number, appendTimeMs: number): void
   /** The node returned an error. `isUnwritten` is true if it confirmed that nothing was written. */
   rejected(sent: SentBatch, error: TidemarkError, isUnwritten: boolean): void
   /** No response will arrive. The batch may have been written. */
   lost(sent: SentBatch, error: TidemarkError): void
-  /** The node is slow to respond, so the leader may have changed. Called repeatedly until it responds. */
-  unresponsive(sent: readonly SentBatch[]): void
 }
+
+/** Called repeatedly while the node is slow to respond, because the leader may have changed. */
+type OnUnresponsive = (sent: readonly SentBatch[]) => void
 
 interface ProduceRequest extends SentRequest {
   readonly sent: readonly SentBatch[]
@@ -51,7 +53,7 @@ export class ProduceStream {
   readonly #client: ClusterClient
   readonly #address: string
   readonly #settings: ProducerSettings
-  readonly #events: ProduceStreamEvents
+  readonly #onUnresponsive: OnUnresponsive
   readonly #requests: RequestStream<ProduceRequest, ProduceRequestMessage, ProduceResponseMessage>
   /**
    * Monotonic time of the last response to the oldest pending request. The next request's timeout starts no earlier, because on a slow link
@@ -59,15 +61,15 @@ export class ProduceStream {
    */
   #headCompletedMs = 0
 
-  constructor(client: ClusterClient, address: string, settings: ProducerSettings, events: ProduceStreamEvents) {
+  constructor(client: ClusterClient, address: string, settings: ProducerSettings, onUnresponsive: OnUnresponsive) {
     this.#client = client
     this.#address = address
     this.#settings = settings
-    this.#events = events
+    this.#onUnresponsive = onUnresponsive
     this.#requests = new RequestStream(client, address, (connection, stream) => connection.openProduce(stream), {
       onResponse: (request, response) => this.#onResponse(request, response),
       onLost: (requests, error) => {
-        for (const request of requests) for (const sent of request.sent) events.lost(sent, error)
+        for (const request of requests) for (const sent of request.sent) sent.events.lost(sent, error)
       },
       nextCheckMs: () => this.#nextCheckMs(),
       checkTimeouts: () => this.#checkTimeouts(),
@@ -128,15 +130,15 @@ export class ProduceStream {
     for (const [index, sent] of batches.entries()) {
       const result = response.partitions[index]
       if (result === undefined) {
-        this.#events.lost(
+        sent.events.lost(
           sent,
           new TidemarkError('INTERNAL', `the produce response from ${this.#address} does not include a requested partition`),
         )
         continue
       }
       this.#client.updatePartitionCount(sent.queue.topic, result.partitionCount, sent.topicId)
-      if (result.error !== undefined) this.#events.rejected(sent, fromErrorDetail(result.error), result.notWritten === true)
-      else this.#events.acknowledged(sent, result.baseOffset, result.logAppendTimeMs)
+      if (result.error !== undefined) sent.events.rejected(sent, fromErrorDetail(result.error), result.notWritten === true)
+      else sent.events.acknowledged(sent, result.baseOffset, result.logAppendTimeMs)
     }
   }
 
@@ -149,7 +151,7 @@ export class ProduceStream {
     const { waitedMs, timeoutMs } = this.#oldestWait()
     if (waitedMs >= timeoutMs) this.#requests.timeOut()
     else if (waitedMs >= UNRESPONSIVE_AFTER_MS)
-      this.#events.unresponsive([...this.#requests.pendingRequests.values()].flatMap(({ sent }) => sent))
+      this.#onUnresponsive([...this.#requests.pendingRequests.values()].flatMap(({ sent }) => sent))
   }
 
   /** How long the oldest request has been waiting for its response, and its timeout. */

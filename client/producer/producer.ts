@@ -8,16 +8,13 @@
  * `produce-stream.ts`. The acknowledgement resolves the promise in `send-group.ts`.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
+import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled, untilAborted } from '../../protocol/retry.ts'
 import { refOf, type TopicRef, type WrittenTopic } from '../topic.ts'
 import type { OutgoingRecord, ProducerOptions, Receipt } from '../types.ts'
-import { Accumulator } from './accumulator.ts'
-import { BlockedSends } from './blocked-sends.ts'
-import { type EncodedRecord, encodeRecord, withOwnBytes } from './record-encoding.ts'
-import { RecreatedTopics } from './recreated-topics.ts'
+import { Pipeline } from './pipeline.ts'
+import { encodeRecord, isMany } from './record-encoding.ts'
 import { SendGroup } from './send-group.ts'
-import { Sender } from './sender.ts'
 import { producerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 
@@ -44,10 +41,7 @@ const DEFAULT_CONDITION: EnqueueCondition = { topic: undefined, sinceMs: Number.
 export class Producer implements AsyncDisposable {
   readonly #client: ClusterClient
   readonly #onFailure: ProducerOptions['onFailure']
-  readonly #accumulator: Accumulator
-  readonly #recreated: RecreatedTopics
-  readonly #blocked: BlockedSends
-  readonly #sender: Sender
+  readonly #pipeline: Pipeline
   /** The topic metadata or buffer space that `enqueue` lacked when it last returned false. `ready` waits for it. */
   #enqueueCondition: EnqueueCondition = DEFAULT_CONDITION
   /** The first failure of an enqueued record since the last `flush`. */
@@ -64,23 +58,13 @@ export class Producer implements AsyncDisposable {
     this.#client = client
     this.#onFailure = options.onFailure
     const settings = producerSettings(options)
-    this.#accumulator = new Accumulator(client, settings, {
-      filled: () => this.#sender.wake(),
-      lost: (error, { topic, partition }, recordCount) => this.#lost(error, topic, partition, recordCount),
-      dropped: (topics) => {
-        this.#recreated.forget(topics)
-        this.#sender.renewProducerId()
-      },
-    })
-    this.#recreated = new RecreatedTopics(client, this.#accumulator)
-    this.#blocked = new BlockedSends(client, this.#accumulator, this.#recreated, settings)
-    this.#sender = new Sender(client, this.#accumulator, this.#recreated, settings)
+    this.#pipeline = new Pipeline(client, settings, (error, { topic, partition }, count) => this.#lost(error, topic, partition, count))
     client.closed.addEventListener('abort', this.#clientClosed, { once: true })
   }
 
   /** The size of all unacknowledged records, in bytes. */
   get bufferedBytes(): number {
-    return this.#accumulator.buffer.usedBytes
+    return this.#pipeline.accumulator.buffer.usedBytes
   }
 
   /**
@@ -131,24 +115,24 @@ export class Producer implements AsyncDisposable {
     this.#checkOpen()
     const ref = refOf(topic)
     const info = this.#client.lastKnownTopic(ref.name)
-    if (info === undefined || this.#blocked.mustWait(ref.name)) {
+    if (info === undefined || this.#pipeline.blocked.mustWait(ref.name)) {
       this.#enqueueCondition = { ...DEFAULT_CONDITION, topic: ref.name }
       return false
     }
     const encoded = encodeRecord(ref, record, this.#client.runtime.clock.now())
     if (encoded instanceof Promise) throw new TidemarkError('USAGE', 'enqueue requires synchronous codecs; use send instead')
-    const validationError = this.#accumulator.validate(info, encoded)
+    const validationError = this.#pipeline.accumulator.validate(info, encoded)
     if (validationError !== undefined) {
       const sinceMs = this.#client.runtime.clock.monotonic() - VALIDATION_METADATA_AGE_MAX_MS
       if (info.receivedAtMs >= sinceMs) throw validationError
       this.#enqueueCondition = { ...DEFAULT_CONDITION, topic: ref.name, sinceMs }
       return false
     }
-    if (!this.#accumulator.buffer.tryTake(encoded.sizeBytes)) {
+    if (!this.#pipeline.accumulator.buffer.tryTake(encoded.sizeBytes)) {
       this.#enqueueCondition = { ...DEFAULT_CONDITION, bytes: encoded.sizeBytes }
       return false
     }
-    this.#accumulator.append(info, encoded, undefined, 0)
+    this.#pipeline.accumulator.append(info, encoded, undefined, 0)
     return true
   }
 
@@ -161,7 +145,7 @@ export class Producer implements AsyncDisposable {
     this.#checkOpen()
     const condition = this.#enqueueCondition
     this.#enqueueCondition = DEFAULT_CONDITION
-    if (this.#blocked.codecLoading !== undefined) await untilAborted(this.#blocked.codecLoading, signal)
+    if (this.#pipeline.blocked.codecLoading !== undefined) await untilAborted(this.#pipeline.blocked.codecLoading, signal)
     const names = new Set([typeof topic === 'object' ? topic.name : topic, condition.topic])
     for (const name of names) {
       if (name === undefined) continue
@@ -169,10 +153,10 @@ export class Producer implements AsyncDisposable {
       const isNew = this.#client.lastKnownTopic(name) === undefined
       const found = isNew ? this.#client.refresh(name, true) : this.#client.topicSince(name, condition.sinceMs)
       await untilAborted(Promise.resolve(found), signal)
-      await untilAborted(this.#blocked.drained(name), signal)
-      await untilAborted(Promise.resolve(this.#recreated.held(name)), signal)
+      await untilAborted(this.#pipeline.blocked.drained(name), signal)
+      await untilAborted(Promise.resolve(this.#pipeline.recreated.held(name)), signal)
     }
-    await this.#accumulator.buffer.waitForSpace(condition.bytes, signal)
+    await this.#pipeline.accumulator.buffer.waitForSpace(condition.bytes, signal)
   }
 
   /**
@@ -180,9 +164,9 @@ export class Producer implements AsyncDisposable {
    * since the last `flush`.
    */
   async flush(options: { readonly signal?: AbortSignal } = {}): Promise<void> {
-    await untilAborted(this.#blocked.drained(), options.signal)
-    this.#sender.flushOpenBatches()
-    await this.#accumulator.flushed(options.signal)
+    await untilAborted(this.#pipeline.blocked.drained(), options.signal)
+    this.#pipeline.sender.flushOpenBatches()
+    await this.#pipeline.accumulator.flushed(options.signal)
     const failure = this.#firstFailure
     this.#firstFailure = undefined
     if (failure !== undefined) throw failure
@@ -212,27 +196,10 @@ export class Producer implements AsyncDisposable {
     try {
       const nowMs = this.#client.runtime.clock.now()
       const encoded = records.map((record) => encodeRecord(ref, record, nowMs))
-      const info = this.#client.lastKnownTopic(ref.name)
-      const appendedCount =
-        info !== undefined && !this.#blocked.mustWait(ref.name) && encoded.every(isEncoded) ? this.#appendFitting(info, encoded, group) : 0
-      if (appendedCount < encoded.length)
-        this.#blocked.add({ topic: ref.name, records: withOwnBytes(encoded, records), from: appendedCount, group, signal })
+      this.#pipeline.submit(ref.name, encoded, group, signal, records)
     } catch (caught) {
       group.failRest(TidemarkError.from(caught))
     }
-  }
-
-  /**
-   * Appends as many records as fit in the buffer, and returns their number. Appends none if any record is invalid according to the cached
-   * metadata; `BlockedSends` then checks again with fresh metadata.
-   */
-  #appendFitting(info: TopicInfo, encoded: readonly EncodedRecord[], group: SendGroup): number {
-    if (encoded.some((record) => this.#accumulator.validate(info, record) !== undefined)) return 0
-    for (const [index, record] of encoded.entries()) {
-      if (!this.#accumulator.buffer.tryTake(record.sizeBytes)) return index
-      this.#accumulator.append(info, record, group, index)
-    }
-    return encoded.length
   }
 
   /**
@@ -253,11 +220,7 @@ export class Producer implements AsyncDisposable {
       if (!this.#client.closed.aborted) await this.#flushWithTimeout()
     } finally {
       this.#client.closed.removeEventListener('abort', this.#clientClosed)
-      const unacknowledged = new TidemarkError('CLOSED', 'the producer was closed before the record was acknowledged')
-      this.#sender.close(unacknowledged)
-      this.#accumulator.close(unacknowledged)
-      this.#blocked.close(closedError())
-      this.#recreated.close()
+      this.#pipeline.close(new TidemarkError('CLOSED', 'the producer was closed before the record was acknowledged'), closedError())
       this.#ended()
     }
   }
@@ -274,14 +237,6 @@ export class Producer implements AsyncDisposable {
       timer.cancel()
     }
   }
-}
-
-function isMany<T>(records: T | readonly T[]): records is readonly T[] {
-  return Array.isArray(records)
-}
-
-function isEncoded(record: EncodedRecord | Promise<EncodedRecord>): record is EncodedRecord {
-  return !(record instanceof Promise)
 }
 
 function closedError(): TidemarkError {

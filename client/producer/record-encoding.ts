@@ -57,6 +57,15 @@ export function encodeRecord<K, V>(
   return encoded
 }
 
+export function isEncoded(record: EncodedRecord | Promise<EncodedRecord>): record is EncodedRecord {
+  return !(record instanceof Promise)
+}
+
+/** Distinguishes a list of records from a single record. */
+export function isMany<T>(records: T | readonly T[]): records is readonly T[] {
+  return Array.isArray(records)
+}
+
 function assembled(
   key: Buffer | null,
   value: Buffer | null,

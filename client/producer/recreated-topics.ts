@@ -3,7 +3,7 @@
  *
  * The mapping from keys to partitions changes, so the topic is held: no records are appended or sent until all in-flight batches have
  * completed. Records that were definitely not written are then repartitioned in order. Records that may have been written to the old topic
- * fail.
+ * fail, and so do batches that must not be split.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
@@ -75,7 +75,7 @@ export class RecreatedTopics {
   #redistribute(info: TopicInfo, queues: readonly PartitionQueue[]): void {
     const accumulator = this.#accumulator
     const old = queues.flatMap((queue) => queue.takeWaiting().map((batch) => ({ queue, batch }))).filter(({ batch }) => !batch.isSettled)
-    for (const { queue, batch } of old) if (!batch.mayBeWritten) this.#placeRecords(info, queue, batch)
+    for (const { queue, batch } of old) if (!batch.mayBeWritten && !batch.isIndivisible) this.#placeRecords(info, queue, batch)
     // Records with an explicit partition that no longer exists are still in their old queue.
     const orphaned = queues.flatMap((queue) => {
       const error = unknownPartitionError(info, queue.partition)
@@ -87,7 +87,7 @@ export class RecreatedTopics {
       'UNKNOWN_TOPIC_ID',
       `topic ${info.name} was deleted and created again; the records may have been written to the deleted topic`,
     )
-    for (const { queue, batch } of old) if (batch.mayBeWritten) accumulator.fail(queue, batch, recreated)
+    for (const { queue, batch } of old) if (batch.mayBeWritten || batch.isIndivisible) accumulator.fail(queue, batch, recreated)
   }
 
   #placeRecords(info: TopicInfo, old: PartitionQueue, batch: ProducerBatch): void {

@@ -21,17 +21,33 @@ import { backoffMs, sleep } from '../../protocol/retry.ts'
 import type { Accumulator } from './accumulator.ts'
 import type { PartitionQueue, ProducerBatch, SequenceState } from './partition-queue.ts'
 import { LOST_TRACK, MAY_STILL_COMMIT, NOTHING_WRITTEN } from './produce-errors.ts'
-import { ProduceStream, type SentBatch } from './produce-stream.ts'
+import type { BatchEvents, SentBatch } from './produce-stream.ts'
+import { ProduceStreams } from './produce-streams.ts'
 import type { RecreatedTopics } from './recreated-topics.ts'
 import type { ProducerSettings } from './settings.ts'
+
+/** Replaces parts of a sender, for the batches of a transaction. */
+export interface SenderOverrides {
+  /** Streams that other senders also use. Their owner closes them. */
+  readonly streams?: ProduceStreams
+  /** Returns the sequence state for a partition, instead of a producer id from the cluster. An exception fails the partition's batches. */
+  readonly identityOf?: (queue: PartitionQueue) => SequenceState
+  /** Called for each acknowledged batch, before its records succeed. */
+  readonly onAcknowledged?: (sent: SentBatch) => void
+}
 
 export class Sender {
   readonly #client: ClusterClient
   readonly #accumulator: Accumulator
   readonly #recreated: RecreatedTopics
   readonly #settings: ProducerSettings
-  /** The produce streams, keyed by node address. */
-  readonly #streams = new Map<string, ProduceStream>()
+  readonly #overrides: SenderOverrides
+  readonly #streams: ProduceStreams
+  readonly #events: BatchEvents = {
+    acknowledged: (sent, baseOffset, appendTimeMs) => this.#acknowledged(sent, baseOffset, appendTimeMs),
+    rejected: (sent, error, isUnwritten) => this.#failed(sent, error, !isUnwritten && !NOTHING_WRITTEN.has(error.code)),
+    lost: (sent, error) => this.#failed(sent, error, true),
+  }
   readonly #linger: Linger
   /**
    * The producer id to give to partitions that have none yet. When any partition has to stop using its id, this is cleared so that a new id
@@ -42,7 +58,15 @@ export class Sender {
   #isClosed = false
   #expiryTimer: Timer | undefined
 
-  constructor(client: ClusterClient, accumulator: Accumulator, recreated: RecreatedTopics, settings: ProducerSettings) {
+  constructor(
+    client: ClusterClient,
+    accumulator: Accumulator,
+    recreated: RecreatedTopics,
+    settings: ProducerSettings,
+    overrides: SenderOverrides,
+  ) {
+    this.#overrides = overrides
+    this.#streams = overrides.streams ?? new ProduceStreams(client, settings)
     this.#client = client
     this.#accumulator = accumulator
     this.#recreated = recreated
@@ -77,7 +101,7 @@ export class Sender {
     this.#isClosed = true
     this.#linger.close()
     this.#expiryTimer?.cancel()
-    for (const stream of this.#streams.values()) stream.close()
+    if (this.#overrides.streams === undefined) this.#streams.close()
     for (const queue of [...this.#accumulator.busy]) {
       for (const batch of queue.inFlight.splice(0).reverse()) {
         batch.mayBeWritten = true
@@ -106,13 +130,13 @@ export class Sender {
         if (this.#recreated.held(queue.topic) !== undefined || !queue.isSendable(nowMs, this.#settings.lingerMs)) continue
         const leader = this.#leaderOf(queue)
         if (leader === undefined) continue
-        const sent = { queue, batch: queue.take(this.#settings.compression), ...leader }
+        const sent = { queue, batch: queue.take(this.#settings.compression), events: this.#events, ...leader }
         const group = byNode.get(leader.address)
         if (group === undefined) byNode.set(leader.address, [sent])
         else group.push(sent)
         isMore = true
       }
-      for (const [address, sent] of byNode) this.#streamTo(address).send(sent)
+      for (const [address, sent] of byNode) this.#streams.send(address, sent)
     }
     this.#linger.arm(this.#accumulator.busy, nowMs)
   }
@@ -121,7 +145,7 @@ export class Sender {
   #leaderOf(queue: PartitionQueue): { address: string; topicId: Buffer; leaderEpoch: number } | undefined {
     if (this.#settings.idempotent && queue.identity === undefined) {
       this.#prepare(queue, async () => {
-        queue.identity = await this.#newIdentity()
+        queue.identity = this.#overrides.identityOf?.(queue) ?? (await this.#newIdentity())
       })
       return undefined
     }
@@ -174,54 +198,11 @@ export class Sender {
     }
   }
 
-  #streamTo(address: string): ProduceStream {
-    let stream = this.#streams.get(address)
-    if (stream === undefined) {
-      this.#closeIdle()
-      stream = new ProduceStream(this.#client, address, this.#settings, {
-        acknowledged: (sent, baseOffset, appendTimeMs) => this.#acknowledged(sent, baseOffset, appendTimeMs),
-        rejected: (sent, error, isUnwritten) => this.#failed(sent, error, !isUnwritten && !NOTHING_WRITTEN.has(error.code)),
-        lost: (sent, error) => this.#failed(sent, error, true),
-        unresponsive: (sent) => this.#checkForNewLeaders(address, sent),
-      })
-      this.#streams.set(address, stream)
-    }
-    return stream
-  }
-
-  /**
-   * Closes streams that have been idle for a long time, which indicates that their node no longer leads any partition that this producer
-   * writes to.
-   */
-  #closeIdle(): void {
-    const nowMs = this.#client.runtime.clock.monotonic()
-    for (const [address, stream] of this.#streams) {
-      if (!stream.isIdle(nowMs)) continue
-      stream.close()
-      this.#streams.delete(address)
-    }
-  }
-
-  /** Refreshes the metadata when a node is unresponsive, and abandons its stream if one of the partitions has a new leader. */
-  #checkForNewLeaders(address: string, sent: readonly SentBatch[]): void {
-    const topics = new Set(sent.map(({ queue }) => queue.topic))
-    Promise.all([...topics].map((topic) => this.#client.refresh(topic))).then(
-      () => {
-        const hasMoved = sent.some(({ queue, batch }) => {
-          const leader = this.#client.knownTopic(queue.topic)?.partitions[queue.partition]?.address
-          return leader !== undefined && leader !== address && queue.inFlight.includes(batch)
-        })
-        if (!hasMoved || this.#isClosed) return
-        this.#streams
-          .get(address)
-          ?.abandon(new TidemarkError('UNAVAILABLE', `${address} is not responding, and the partition has a new leader`))
-      },
-      // Ignore a failed refresh. The produce request still has its own timeout.
-      () => {},
-    )
-  }
-
-  #acknowledged({ queue, batch }: SentBatch, baseOffset: number, appendTimeMs: number): void {
+  #acknowledged(sent: SentBatch, baseOffset: number, appendTimeMs: number): void {
+    // A shared stream can still report a batch that `close` has failed.
+    if (this.#isClosed) return
+    const { queue, batch } = sent
+    this.#overrides.onAcknowledged?.(sent)
     queue.acknowledged(batch)
     if (batch.identity !== undefined) batch.identity.isKnown = true
     this.#accumulator.succeed(queue, batch, this.#settings.acks === 'none' ? -1 : baseOffset, appendTimeMs)
@@ -229,6 +210,7 @@ export class Sender {
   }
 
   #failed({ queue, batch }: SentBatch, error: TidemarkError, mayBeWritten: boolean): void {
+    if (this.#isClosed) return
     batch.lastError = error
     if (mayBeWritten) batch.mayBeWritten = true
     queue.isRecovering = true

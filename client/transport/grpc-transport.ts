@@ -53,19 +53,31 @@ const OPTIONS: grpc.ChannelOptions = {
   'grpc.client_idle_timeout_ms': IDLE_MS,
 }
 
-const CALLS = { ...ClusterService, ...GroupsService, ...QueuesService, ...QuotasService, ...logService }
-
 type Definition = grpc.MethodDefinition<unknown, unknown>
 
-/** Lazily loads the services that few applications use: authentication, ACLs, dead letters, delayed records, schedules and webhooks. */
-async function loadRareCalls(): Promise<Readonly<Record<string, Definition>>> {
-  const [{ AccessService }, { DeadLettersService }, { PushService }, { SchedulesService }] = await Promise.all([
-    import('../../protocol/gen/tidemark/v1/access.ts'),
-    import('../../protocol/gen/tidemark/v1/dead_letters.ts'),
-    import('../../protocol/gen/tidemark/v1/push.ts'),
-    import('../../protocol/gen/tidemark/v1/schedules.ts'),
-  ])
-  return { ...AccessService, ...DeadLettersService, ...PushService, ...SchedulesService } as unknown as Readonly<Record<string, Definition>>
+/** The definitions of the loaded services, by method name. */
+const CALLS = { ...ClusterService, ...GroupsService, ...QueuesService, ...QuotasService, ...logService } as unknown as Record<
+  string,
+  Definition | undefined
+>
+
+/**
+ * Adds the services that few applications use to `CALLS`: authentication, ACLs, dead letters, delayed records, schedules and webhooks.
+ * Transactions are loaded separately, so that authenticating does not load them.
+ */
+async function loadRareCalls(name: keyof UnaryCalls): Promise<void> {
+  const services = name.includes('Transaction')
+    ? [
+        import('../../protocol/gen/tidemark/v1/transactions.ts').then((module) => module.TransactionsService),
+        import('../../protocol/gen/tidemark/v1/transaction_admin.ts').then((module) => module.TransactionAdminService),
+      ]
+    : [
+        import('../../protocol/gen/tidemark/v1/access.ts').then((module) => module.AccessService),
+        import('../../protocol/gen/tidemark/v1/dead_letters.ts').then((module) => module.DeadLettersService),
+        import('../../protocol/gen/tidemark/v1/push.ts').then((module) => module.PushService),
+        import('../../protocol/gen/tidemark/v1/schedules.ts').then((module) => module.SchedulesService),
+      ]
+  Object.assign(CALLS, ...(await Promise.all(services)))
 }
 
 export interface GrpcTransportOptions {
@@ -213,9 +225,9 @@ class GrpcConnection implements Connection {
   }
 
   call<Name extends keyof UnaryCalls>(name: Name, request: UnaryCalls[Name][0], options: CallOptions): Promise<UnaryCalls[Name][1]> {
-    const known = (CALLS as unknown as Readonly<Record<string, Definition | undefined>>)[name]
+    const known = CALLS[name]
     if (known !== undefined) return this.#call(known, name, request, options)
-    return loadRareCalls().then((calls) => this.#call(calls[name] as Definition, name, request, options))
+    return loadRareCalls(name).then(() => this.#call(CALLS[name] as Definition, name, request, options))
   }
 
   #call<Name extends keyof UnaryCalls>(

@@ -12,6 +12,8 @@ import type * as quotas from '../../protocol/gen/tidemark/v1/quotas.ts'
 import type * as push from '../../protocol/gen/tidemark/v1/push.ts'
 import type * as queues from '../../protocol/gen/tidemark/v1/queues.ts'
 import type * as schedules from '../../protocol/gen/tidemark/v1/schedules.ts'
+import type * as transactionAdmin from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
+import type * as transactions from '../../protocol/gen/tidemark/v1/transactions.ts'
 import type { FetchRequestMessage, FetchResponseMessage, ProduceRequestMessage, ProduceResponseMessage } from '../../protocol/log-codec.ts'
 
 /** The request and response types of all unary calls. */
@@ -77,6 +79,12 @@ export interface UnaryCalls {
   listDelayedRecords: [schedules.ListDelayedRecordsRequest, schedules.ListDelayedRecordsResponse]
   countDelayedRecords: [schedules.CountDelayedRecordsRequest, schedules.CountDelayedRecordsResponse]
   cancelDelayedRecords: [schedules.CancelDelayedRecordsRequest, schedules.CancelDelayedRecordsResponse]
+  initTransactions: [transactions.InitTransactionsRequest, transactions.InitTransactionsResponse]
+  heartbeatTransaction: [transactions.HeartbeatTransactionRequest, transactions.HeartbeatTransactionResponse]
+  endTransaction: [transactions.EndTransactionRequest, transactions.EndTransactionResponse]
+  listTransactions: [transactionAdmin.ListTransactionsRequest, transactionAdmin.ListTransactionsResponse]
+  listOpenTransactions: [transactionAdmin.ListOpenTransactionsRequest, transactionAdmin.ListOpenTransactionsResponse]
+  abortTransaction: [transactionAdmin.AbortTransactionRequest, transactionAdmin.AbortTransactionResponse]
 }
 
 /** The maximum number of partitions that a node accepts in one request. */

@@ -1,0 +1,161 @@
+/** Implements `Transaction`: keeps encoded records and acknowledgements in memory until they are committed. */
+import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
+import type { Clock } from '../../runtime/runtime.ts'
+import { type EncodedRecord, encodeRecord, isEncoded, isMany, withOwnBytes } from '../producer/record-encoding.ts'
+import { refOf, type WrittenTopic } from '../topic.ts'
+import type { Message, OutgoingRecord } from '../types.ts'
+import { type Enlistable, isEnlistable } from './enlistment.ts'
+import type { Transaction } from './types.ts'
+
+/** The approximate memory use of a buffered record's objects. Without it, the limit would not bound a buffer of tiny records. */
+const RECORD_OBJECT_BYTES = 256
+
+/** Once records are being sent ahead, the buffer is emptied whenever it exceeds this size. */
+const SEND_AHEAD_BYTES = 1024 * 1024
+
+const DONE = Promise.resolve()
+
+/** Records by topic, each list in the order of the sends. */
+export type TopicRecords = ReadonlyMap<string, readonly EncodedRecord[]>
+
+/** Takes over the records of a full buffer. Resolves when it can take more. */
+export type SendAhead = (records: TopicRecords) => Promise<void>
+
+export class TransactionBuffer implements Transaction {
+  readonly #clock: Clock
+  readonly #sendAhead: SendAhead | undefined
+  readonly #acknowledged: Enlistable[] = []
+  #records = new Map<string, EncodedRecord[]>()
+  #sizeBytes = 0
+  #limitBytes: number
+  /** Resolves when all sends so far have been added or have failed. Undefined if none is pending. */
+  #pending: Promise<void> | undefined
+  #failure: TidemarkError | undefined
+  #isClosed = false
+
+  /** Without `sendAhead`, exceeding `limitBytes` fails the transaction. */
+  constructor(clock: Clock, limitBytes: number, sendAhead?: SendAhead) {
+    this.#clock = clock
+    this.#limitBytes = limitBytes
+    this.#sendAhead = sendAhead
+  }
+
+  get records(): TopicRecords {
+    return this.#records
+  }
+
+  get acknowledged(): readonly Enlistable[] {
+    return this.#acknowledged
+  }
+
+  /** The approximate memory use of the records. */
+  get sizeBytes(): number {
+    return this.#sizeBytes
+  }
+
+  get isEmpty(): boolean {
+    return this.#records.size === 0 && this.#acknowledged.length === 0
+  }
+
+  /** Calls `work`, closes the buffer, and waits for the sends that were not awaited. Rejects if `work` or any use of the buffer failed. */
+  async fill<Result>(work: (tx: Transaction) => Result | PromiseLike<Result>): Promise<Result> {
+    let result: Result
+    try {
+      result = await work(this)
+    } catch (error) {
+      this.discard()
+      throw error
+    }
+    this.#isClosed = true
+    if (this.#pending !== undefined) await this.#pending
+    if (this.#failure !== undefined) throw this.#failure
+    return result
+  }
+
+  /** Closes the buffer and drops its content. A `fill` that is still running rejects when its function returns. */
+  discard(): void {
+    this.#isClosed = true
+    this.#fail(closedError())
+  }
+
+  send<K, V>(topic: WrittenTopic<K, V>, records: OutgoingRecord<K, V> | readonly OutgoingRecord<K, V>[]): Promise<void> {
+    if (this.#isClosed) return Promise.reject(closedError())
+    try {
+      if (this.#failure !== undefined) throw this.#failure
+      const ref = refOf(topic)
+      const given = isMany(records) ? records : [records]
+      if (given.some(({ delay, deliverAt }) => delay !== undefined || deliverAt !== undefined))
+        throw new TidemarkError('USAGE', `a record for ${ref.name} has delay or deliverAt, which a transaction does not support`)
+      const nowMs = this.#clock.now()
+      const encoded = withOwnBytes(
+        given.map((record) => encodeRecord(ref, record, nowMs)),
+        given,
+      )
+      const added =
+        this.#pending === undefined && encoded.every(isEncoded) ? this.#add(ref.name, encoded) : this.#addLater(ref.name, encoded)
+      return added === undefined ? DONE : this.#track(added)
+    } catch (error) {
+      return this.#track(Promise.reject(this.#fail(error)))
+    }
+  }
+
+  ack(message: Message<unknown, unknown>): void {
+    if (this.#isClosed) throw closedError()
+    if (this.#failure !== undefined) throw this.#failure
+    if (!isEnlistable(message))
+      throw this.#fail(new TidemarkError('USAGE', 'ack requires a message from a consumer group or a job from a queue, not a copy of one'))
+    this.#acknowledged.push(message)
+  }
+
+  /** Returns a promise if the buffer is full and its records are being sent ahead. */
+  #add(topic: string, encoded: readonly EncodedRecord[]): Promise<void> | undefined {
+    if (encoded.length === 0) return undefined
+    const records = this.#records.get(topic) ?? []
+    this.#records.set(topic, records)
+    for (const record of encoded) {
+      records.push(record)
+      this.#sizeBytes += record.sizeBytes + RECORD_OBJECT_BYTES
+    }
+    if (this.#sizeBytes <= this.#limitBytes) return undefined
+    if (this.#sendAhead === undefined)
+      throw new TidemarkError('LIMIT_EXCEEDED', `a handler can send at most ${this.#limitBytes} bytes in its transaction`)
+    this.#limitBytes = Math.min(this.#limitBytes, SEND_AHEAD_BYTES)
+    return this.#sendAhead(this.#takeRecords())
+  }
+
+  /** Adds the records when they are encoded and all earlier sends have been added. */
+  async #addLater(topic: string, encoding: readonly (EncodedRecord | Promise<EncodedRecord>)[]): Promise<void> {
+    const [encoded] = await Promise.all([Promise.all(encoding.map(async (record) => record)), this.#pending])
+    if (this.#failure !== undefined) throw this.#failure
+    await this.#add(topic, encoded)
+  }
+
+  /** Makes `fill` and later sends wait for `added`. The result may be ignored, because `fill` also reports its rejection. */
+  #track(added: Promise<void>): Promise<void> {
+    const result = added.catch((error: unknown) => Promise.reject(this.#fail(error)))
+    const settled = (): void => {
+      if (this.#pending === pending) this.#pending = undefined
+    }
+    const pending = result.then(settled, settled)
+    this.#pending = pending
+    return result
+  }
+
+  /** Drops the content and records the failure, unless there was an earlier one. Returns the first failure. */
+  #fail(error: unknown): TidemarkError {
+    this.#takeRecords()
+    this.#acknowledged.length = 0
+    return (this.#failure ??= withOutcome(TidemarkError.from(error), 'failed'))
+  }
+
+  #takeRecords(): TopicRecords {
+    const records = this.#records
+    this.#records = new Map()
+    this.#sizeBytes = 0
+    return records
+  }
+}
+
+function closedError(): TidemarkError {
+  return new TidemarkError('CLOSED', 'the transaction has ended; tx can be used only until its function returns', { outcome: 'failed' })
+}

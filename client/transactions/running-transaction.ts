@@ -1,0 +1,164 @@
+/** One transaction from its start to its result: chooses how to write it, resends it after a transient abort, and handles cancellation. */
+import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
+import { cancelled } from '../../protocol/retry.ts'
+import { formatDuration } from '../../protocol/units.ts'
+import type { Timer } from '../../runtime/runtime.ts'
+import type { EncodedRecord } from '../producer/record-encoding.ts'
+import type { ProducerSettings } from '../producer/settings.ts'
+import { Attempt, type AttemptParts } from './attempt.ts'
+import { type TopicRecords, TransactionBuffer } from './buffer.ts'
+import { ENLIST, type Enlistment, type Enlistments } from './enlistment.ts'
+import type { SingleBatchWriter } from './single-batch.ts'
+import type { Transaction } from './types.ts'
+
+/** The maximum number of attempts of a transaction that is aborted for transient reasons. */
+const ATTEMPTS_MAX = 4
+
+export interface TransactionParts extends AttemptParts {
+  readonly singleBatch: SingleBatchWriter
+}
+
+/** Both fail the transaction, unless its commit has already been requested. */
+export interface TransactionControl {
+  readonly signal?: AbortSignal | undefined
+  readonly timeoutMs?: number | undefined
+}
+
+/** Decides whether the records of a buffer are written. */
+export type BufferFilter = (buffer: TransactionBuffer) => boolean
+
+export class RunningTransaction {
+  readonly #parts: TransactionParts
+  readonly #settings: ProducerSettings
+  readonly #signal: AbortSignal | undefined
+  readonly #timer: Timer | undefined
+  readonly #onAbort = (): void => this.cancel(cancelled(this.#signal, 'failed'))
+  #attempt: Attempt
+  #cancellation: TidemarkError | undefined
+  /** True if records were sent ahead. They are no longer in memory, so the transaction cannot be resent. */
+  #isSentAhead = false
+
+  /** The caller must call `dispose`. */
+  constructor(parts: TransactionParts, settings: ProducerSettings, { signal, timeoutMs }: TransactionControl) {
+    this.#parts = parts
+    this.#settings = settings
+    this.#signal = signal
+    this.#attempt = new Attempt(parts, settings)
+    if (timeoutMs !== undefined) this.#timer = parts.client.runtime.timers.after(timeoutMs, () => this.cancel(timedOut(timeoutMs)))
+    if (signal?.aborted) this.#onAbort()
+    else signal?.addEventListener('abort', this.#onAbort, { once: true })
+  }
+
+  cancel(error: TidemarkError): void {
+    this.#cancellation ??= error
+    this.#attempt.fail(error)
+  }
+
+  dispose(): void {
+    this.#timer?.cancel()
+    this.#signal?.removeEventListener('abort', this.#onAbort)
+  }
+
+  /** Calls `work` and commits its buffer. If the transaction fails first, this rejects without waiting for `work`. */
+  async run<Result>(work: (tx: Transaction) => Result | PromiseLike<Result>, bufferBytes: number): Promise<Result> {
+    if (this.#cancellation !== undefined) throw this.#cancellation
+    const attempt = this.#attempt
+    const buffer = new TransactionBuffer(this.#parts.client.runtime.clock, bufferBytes, (records) => {
+      this.#isSentAhead = true
+      return attempt.sendAhead(records)
+    })
+    let result: Result
+    try {
+      result = await new Promise<Result>((resolve, reject) => {
+        attempt.failed.addEventListener('abort', reject, { once: true })
+        buffer.fill(work).then(resolve, reject)
+      })
+    } catch (thrown) {
+      const hasFailedFirst = attempt.failed.aborted
+      buffer.discard()
+      const { error } = await attempt.abort(new TidemarkError('TRANSACTION_ABORTED'))
+      throw hasFailedFirst ? error : thrown
+    }
+    await this.commit([buffer], [])
+    return result
+  }
+
+  async commit(buffers: readonly TransactionBuffer[], given: readonly Enlistment[], isIncluded?: BufferFilter): Promise<void> {
+    const enlistments = [...given]
+    let error: TidemarkError | undefined
+    try {
+      this.#enlist(buffers, enlistments)
+    } catch (caught) {
+      this.#attempt.fail(caught)
+    }
+    try {
+      await this.#write(isIncluded ? () => mergedRecords(buffers.filter(isIncluded)) : mergedRecords(buffers), enlistments)
+    } catch (caught) {
+      error = TidemarkError.from(caught)
+      error = withOutcome(error, error.outcome ?? 'failed')
+    }
+    for (const enlistment of enlistments) enlistment.ended?.(error)
+    if (error !== undefined) throw error
+  }
+
+  /** Adds the enlistments of the acknowledged messages and jobs to `all`. */
+  #enlist(buffers: readonly TransactionBuffer[], all: Enlistment[]): void {
+    const byOwner = new Map<object, Enlistment>()
+    const enlistments: Enlistments = {
+      client: this.#parts.client,
+      of: <E extends Enlistment>(owner: object, create: () => E): E => {
+        const known = byOwner.get(owner)
+        if (known !== undefined) return known as E
+        const created = create()
+        byOwner.set(owner, created)
+        all.push(created)
+        return created
+      },
+    }
+    for (const { acknowledged } of buffers) for (const message of acknowledged) message[ENLIST](enlistments)
+  }
+
+  async #write(records: TopicRecords | (() => TopicRecords), enlistments: readonly Enlistment[]): Promise<void> {
+    const isSimple = !this.#isSentAhead && !this.#attempt.failed.aborted && enlistments.length === 0
+    if (isSimple && typeof records !== 'function' && records.size <= 1 && (await this.#writeSingleBatch(records))) return
+    for (let count = 1; ; count++) {
+      const failure = await this.#attempt.commit(records, enlistments)
+      if (failure === undefined) return
+      if (!failure.isTransient || this.#isSentAhead || count === ATTEMPTS_MAX) throw failure.error
+      if (this.#cancellation !== undefined) throw this.#cancellation
+      this.#attempt = new Attempt(this.#parts, this.#settings)
+    }
+  }
+
+  /** Returns false if the records, which are for at most one topic, need a coordinator. */
+  async #writeSingleBatch([only]: TopicRecords): Promise<boolean> {
+    try {
+      return only === undefined || (await this.#parts.singleBatch.write(...only, this.#settings, this.#attempt.failed))
+    } catch (caught) {
+      const { code, outcome = 'failed' } = TidemarkError.from(caught)
+      if (code !== 'CANCELLED' || this.#cancellation === undefined) throw caught
+      if (outcome === 'failed') throw this.#cancellation
+      // The batch cannot be recalled, so the transaction was not aborted.
+      const { code: reason, cause } = this.#cancellation
+      const detail = 'the transaction was cancelled or timed out while its batch was being written, so it may have committed'
+      throw new TidemarkError(reason === 'TRANSACTION_ABORTED' ? 'DELIVERY_TIMED_OUT' : reason, detail, { cause, outcome })
+    }
+  }
+}
+
+function mergedRecords(buffers: readonly TransactionBuffer[]): TopicRecords {
+  if (buffers.length === 1) return (buffers[0] as TransactionBuffer).records
+  const merged = new Map<string, EncodedRecord[]>()
+  for (const buffer of buffers)
+    for (const [topic, records] of buffer.records) {
+      const all = merged.get(topic) ?? []
+      merged.set(topic, all)
+      for (const record of records) all.push(record)
+    }
+  return merged
+}
+
+function timedOut(timeoutMs: number): TidemarkError {
+  const detail = `the transaction was aborted after its timeout of ${formatDuration(timeoutMs)}`
+  return new TidemarkError('TRANSACTION_ABORTED', detail, { outcome: 'failed' })
+}

@@ -1,0 +1,46 @@
+/** The public types of transactions. */
+import type { CompressionName } from '../../protocol/compression.ts'
+import type { Duration, Size } from '../../protocol/units.ts'
+import type { WrittenTopic } from '../topic.ts'
+import type { Message, OutgoingRecord } from '../types.ts'
+
+/** A record to send in a transaction. It cannot be delayed. */
+export type TransactionRecord<K, V> = Omit<OutgoingRecord<K, V>, 'delay' | 'deliverAt'>
+
+/**
+ * Collects records and acknowledgements, which take effect together or not at all. It is valid until the function that received it
+ * returns; later calls fail with `CLOSED`. If any call fails, the transaction fails, even if the error is caught.
+ */
+export interface Transaction {
+  /**
+   * Adds one or several records. Resolves when they are encoded and buffered; they are written when the transaction commits. A send that
+   * is not awaited is still part of the transaction.
+   */
+  send<K, V>(
+    topic: WrittenTopic<K, V>,
+    records: TransactionRecord<NoInfer<K>, NoInfer<V>> | readonly TransactionRecord<NoInfer<K>, NoInfer<V>>[],
+  ): Promise<void>
+  /**
+   * Acknowledges a job from a queue, or commits the offset of a message from a consumer group, as part of the transaction. The offset also
+   * covers all earlier messages of the partition.
+   */
+  ack(message: Message<unknown, unknown>): void
+}
+
+/** Options for `transaction`. Durations are milliseconds or strings such as `'30s'`. Sizes are bytes or strings such as `'1MiB'`. */
+export interface TransactionOptions {
+  /**
+   * Fails the transaction with `TRANSACTION_ABORTED` if its commit has not been requested this long after the call. Default: none. The
+   * node setting `transactions.timeout_max` (15 min) always limits the time from the first write to the commit.
+   */
+  readonly timeout?: Duration
+  /** Fails the transaction with `CANCELLED`, unless its commit has already been requested. */
+  readonly signal?: AbortSignal
+  /**
+   * How much memory the buffered records may use. Beyond it, they are written while the function is still running, and `send` waits for
+   * the cluster. Default 32 MiB.
+   */
+  readonly bufferBytes?: Size
+  /** The compression codec for batches. Default `none`. */
+  readonly compression?: CompressionName
+}
