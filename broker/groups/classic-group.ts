@@ -15,6 +15,7 @@ import {
   type ClassicSync,
   checkCommit,
   checkHeartbeat,
+  checkTransactionalCommit,
   disconnect,
   inconsistentProtocolError,
   type JoinResponse,
@@ -130,6 +131,11 @@ export class ClassicGroup {
         'UNKNOWN_MEMBER_ID',
         `group ${group} has ${this.members.size} members, so it accepts commits only from members`,
       )
+  }
+
+  /** Throws unless offsets in a transaction are from a member of the current generation. */
+  checkTransactionalCommit(caller: ClassicCaller & { readonly generation: number }): void {
+    checkTransactionalCommit(this.#state, caller, this.#group.group)
   }
 
   /** Throws `NON_EMPTY_GROUP` if the group has classic protocol members. */

@@ -170,6 +170,16 @@ export function checkCommit(state: ClassicState, caller: ClassicCaller & { reado
   if (state.phase === 'syncing' || isNew) throw rebalancing(group)
 }
 
+/** Like `checkCommit`, for offsets in a transaction. As in Kafka, these are accepted in the `syncing` phase too. */
+export function checkTransactionalCommit(
+  state: ClassicState,
+  caller: ClassicCaller & { readonly generation: number },
+  group: string,
+): void {
+  memberOf(state, caller, group)
+  checkGeneration(state, caller, group)
+}
+
 /** Removes a member. A static member may be identified by its instance id alone. */
 export function leave(state: ClassicState, { memberId, instanceId }: ClassicCaller, context: ClassicContext): ClassicState {
   if (state.pending.has(memberId)) {

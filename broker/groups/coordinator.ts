@@ -7,6 +7,7 @@ import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
+import { Lazy } from '../../runtime/lazy.ts'
 import type { Clock, Runtime, Timer } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
 import type { AccessControl } from '../access/access-control.ts'
@@ -19,6 +20,7 @@ import type { NodeServices } from '../membership/services.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { ClassicEnvironment } from './classic-group.ts'
 import type { GroupRecord } from './group-state.ts'
+import type { GroupTransactions, GroupTransactionsParts } from './group-transactions.ts'
 import { ImageTopics } from './image-topics.ts'
 import type { GroupLag } from './lag.ts'
 import { GROUPS, type LiveGroup } from './live-group.ts'
@@ -58,13 +60,15 @@ export interface CoordinatorParts {
   readonly isUpToDate: () => boolean
   /** How long the previous coordinator may keep responding after a failover. */
   readonly graceMs: () => number
+  /** Asks the transaction coordinator about a transaction with pending offsets. */
+  readonly inquire: GroupTransactionsParts['inquire']
 }
 
 export function createCoordinator({
   config,
   cluster,
   ...parts
-}: Pick<CoordinatorParts, 'runtime' | 'time' | 'partitions' | 'acls'> & {
+}: Pick<CoordinatorParts, 'runtime' | 'time' | 'partitions' | 'acls' | 'inquire'> & {
   readonly config: NodeConfig
   readonly cluster: Pick<NodeServices, 'view' | 'controller'> & { readonly isUpToDate: boolean; readonly staleLeaderMaxMs: number }
 }): GroupCoordinator {
@@ -94,6 +98,9 @@ export class GroupCoordinator {
   readonly topic: InternalTopic
   readonly patterns: TopicPatterns = new TopicPatterns()
   readonly lags: TtlCache<ReadonlyMap<string, GroupLag>>
+  /** The groups' part in transactions. It is loaded on first use. */
+  readonly transactions: Lazy<GroupTransactions> = new Lazy(() => this.#loadTransactions())
+  #transactions: GroupTransactions | undefined
   readonly #parts: CoordinatorParts
   readonly #shards: Shards<LiveGroup, GroupRecord>
   readonly #unsubscribe: () => void
@@ -117,7 +124,7 @@ export class GroupCoordinator {
       ...parts,
       kind: GROUPS,
       openLog: (partition) => new PartitionShardLog(partition, runtime, time),
-      prepare: (groups) => this.#loadPatterns(groups),
+      prepare: (groups) => this.#prepare([...groups]),
       // Recompute all assignments, because topics may have changed while the groups had no coordinator.
       activated: (shard) => this.#rebalanceAll(shard, () => true),
       tick: (shard) => this.#onTick(shard),
@@ -164,9 +171,18 @@ export class GroupCoordinator {
     this.#shards.close(reason)
   }
 
-  async #loadPatterns(groups: Iterable<LiveGroup>): Promise<void> {
-    const members = [...groups].flatMap(({ state }) => [...state.members.values()])
+  /** Loads the code that the replayed groups need. */
+  async #prepare(groups: readonly LiveGroup[]): Promise<void> {
+    const members = groups.flatMap(({ state }) => [...state.members.values()])
     if (members.some(({ topicPattern }) => topicPattern !== '')) await this.patterns.load()
+    if (groups.some(({ state }) => state.pending.size > 0)) await this.transactions.load()
+  }
+
+  async #loadTransactions(): Promise<GroupTransactions> {
+    const { GroupTransactions } = await import('./group-transactions.ts')
+    const { runtime, inquire, offsetsRetentionMs: retentionMs } = this.#parts
+    this.#transactions = new GroupTransactions({ runtime, inquire, context: () => ({ ...this.#context(), retentionMs }) })
+    return this.#transactions
   }
 
   #onTick(shard: GroupShard): void {
@@ -176,6 +192,7 @@ export class GroupCoordinator {
       if (group.needsRebalance) this.#rebalance(shard, group)
       if (group.state.members.size > 0) this.#expireSessions(shard, group, nowMs)
       else this.#tickClassic(shard, group, nowMs)
+      if (group.state.pending.size > 0) this.#transactions?.inquireOverdue(shard, group)
     }
   }
 

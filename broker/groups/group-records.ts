@@ -7,9 +7,10 @@ import {
   type HeldPartitions,
   MemberRecordValue,
   OffsetRecordValue,
+  PendingOffsetsValue,
 } from '../../protocol/gen/tidemark/v1/group_records.ts'
 import { ASSIGNOR_NAMES } from './assignor.ts'
-import type { GroupRecord, GroupValue, Held, Member, StoredOffset } from './group-state.ts'
+import type { GroupRecord, GroupValue, Held, Member, PendingOffset, PendingOffsets, StoredOffset } from './group-state.ts'
 import { type PartitionKey, partitionKey, partitionOf, TOPIC_ID_LENGTH, topicIdOf } from './partition-keys.ts'
 
 /** Encodes a group record as a key and a value. A null value is a tombstone. */
@@ -39,6 +40,8 @@ function subjectOf(record: GroupRecord): GroupRecordKey['subject'] {
       return { $case: 'memberId', value: record.memberId }
     case 'offset':
       return { $case: 'offset', value: { topicId: record.topicId, partition: record.partition } }
+    case 'pending':
+      return { $case: 'producerId', value: record.producerId }
   }
 }
 
@@ -51,6 +54,8 @@ function valueOf(record: GroupRecord): Buffer | null {
       return asBuffer(MemberRecordValue.encode(memberValue(record.value)).finish())
     case 'offset':
       return asBuffer(OffsetRecordValue.encode(offsetValue(record.value)).finish())
+    case 'pending':
+      return asBuffer(PendingOffsetsValue.encode(pendingValue(record.value)).finish())
   }
 }
 
@@ -67,6 +72,8 @@ function decode({ group, subject }: GroupRecordKey, value: Buffer | null): Group
       checkTopicId(topicId)
       return { kind: 'offset', group, topicId, partition, value: value && offsetOf(OffsetRecordValue.decode(value)) }
     }
+    case 'producerId':
+      return { kind: 'pending', group, producerId: subject.value, value: value && pendingOffsetsOf(PendingOffsetsValue.decode(value)) }
     default:
       throw new TidemarkError('CORRUPT_LOG', `a record of group ${JSON.stringify(group)} has a type that this version does not support`)
   }
@@ -101,6 +108,25 @@ function offsetValue({ leaderEpoch, ...offset }: StoredOffset): OffsetRecordValu
 
 function offsetOf({ leaderEpochPlusOne, ...value }: OffsetRecordValue): StoredOffset {
   return { ...value, leaderEpoch: leaderEpochPlusOne - 1 }
+}
+
+function pendingValue({ offsets, ...transaction }: PendingOffsets): PendingOffsetsValue {
+  const entries = Array.from(offsets, ([key, { leaderEpoch, ...offset }]) => ({
+    ...offset,
+    topicId: topicIdOf(key),
+    partition: partitionOf(key),
+    leaderEpochPlusOne: leaderEpoch + 1,
+  }))
+  return { ...transaction, offsets: entries }
+}
+
+function pendingOffsetsOf({ offsets: entries, ...transaction }: PendingOffsetsValue): PendingOffsets {
+  const offsets = new Map<PartitionKey, PendingOffset>()
+  for (const { topicId, partition, leaderEpochPlusOne, ...offset } of entries) {
+    checkTopicId(topicId)
+    offsets.set(partitionKey(topicId, partition), { ...offset, leaderEpoch: leaderEpochPlusOne - 1 })
+  }
+  return { ...transaction, offsets }
 }
 
 /** Converts partitions to their stored form, with one entry for each combination of topic, assignment epoch and revocation epoch. */

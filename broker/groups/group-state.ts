@@ -77,6 +77,26 @@ export interface StoredOffset {
   readonly topic: string
 }
 
+/** An offset that an open transaction has staged. */
+export interface PendingOffset extends Omit<StoredOffset, 'commitTimeMs' | 'progressTimeMs'> {
+  /** The member epoch in which the partition was assigned to the staging member. */
+  readonly assignedEpoch: number
+  /** Of two pending offsets for one partition, the one that was staged later has the higher value. */
+  readonly order: number
+}
+
+/** The offsets of one open transaction. A producer has at most one such record in a group. */
+export interface PendingOffsets {
+  /** The producer epoch of the transaction. */
+  readonly epoch: number
+  /** The number of a Kafka producer's transaction. Undefined for the client library. */
+  readonly number?: number | undefined
+  /** The member that staged the offsets. Empty for a non-member and for a member of a classic group. */
+  readonly memberId: string
+  /** Never empty. */
+  readonly offsets: ReadonlyMap<PartitionKey, PendingOffset>
+}
+
 /** The stored form of a classic protocol member. */
 export interface ClassicMember {
   readonly memberId: string
@@ -112,7 +132,7 @@ export interface GroupValue {
   readonly hadConsumerProtocol?: boolean | undefined
 }
 
-/** A change to a group, a member or a committed offset, as stored in `__consumer_offsets`. A null value is a tombstone. */
+/** A change to a group, a member, or committed or pending offsets, as stored in `__consumer_offsets`. A null value is a tombstone. */
 export type GroupRecord =
   | { readonly kind: 'group'; readonly group: string; readonly value: GroupValue | null }
   | { readonly kind: 'member'; readonly group: string; readonly memberId: string; readonly value: Member | null }
@@ -123,11 +143,15 @@ export type GroupRecord =
       readonly partition: number
       readonly value: StoredOffset | null
     }
+  | { readonly kind: 'pending'; readonly group: string; readonly producerId: number; readonly value: PendingOffsets | null }
+
+const NOTHING_PENDING: ReadonlyMap<number, PendingOffsets> = new Map()
 
 export class GroupState {
   readonly group: string
   readonly #members = new Map<string, Member>()
   readonly #offsets = new Map<PartitionKey, StoredOffset>()
+  #pending: Map<number, PendingOffsets> | undefined
   #epoch = 0
   #emptySinceMs = 0
   #classic: ClassicGeneration | undefined
@@ -165,9 +189,14 @@ export class GroupState {
     return this.#offsets
   }
 
+  /** The offsets of open transactions, by producer id. */
+  get pending(): ReadonlyMap<number, PendingOffsets> {
+    return this.#pending ?? NOTHING_PENDING
+  }
+
   /** True if the group has no records: it was deleted, has expired, or was never stored. */
   get isGone(): boolean {
-    return this.#epoch === 0 && this.#members.size === 0 && this.#offsets.size === 0
+    return this.#epoch === 0 && this.#members.size === 0 && this.#offsets.size === 0 && this.pending.size === 0
   }
 
   memberOfInstance(instanceId: string): Member | undefined {
@@ -193,6 +222,10 @@ export class GroupState {
         else this.#offsets.set(key, record.value)
         return
       }
+      case 'pending':
+        if (record.value === null) this.#pending?.delete(record.producerId)
+        else this.#pending = (this.#pending ?? new Map<number, PendingOffsets>()).set(record.producerId, record.value)
+        return
     }
   }
 }

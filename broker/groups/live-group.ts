@@ -4,6 +4,7 @@
  * Heartbeats and session expiry are handled here because they use the sessions. Other operations need only the persistent state.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Decision, Entity, EntityKind } from '../coordinator/shard.ts'
 import { ClassicGroup } from './classic-group.ts'
 import { inconsistentProtocolError } from './classic-membership.ts'
@@ -23,6 +24,22 @@ export interface HeartbeatContext extends Omit<MemberContext, 'knownEpoch'> {
   readonly peer: string
 }
 
+/** The inquiries about one transaction with pending offsets. Times are monotonic. */
+export interface PendingWatch {
+  readonly epoch: number
+  readonly number: number | undefined
+  /** When this coordinator first saw the transaction. */
+  readonly sinceMs: number
+  /** True if the offsets were staged before this coordinator loaded the group. */
+  readonly isInherited: boolean
+  inquiredAtMs: number
+  isInquiring: boolean
+  /** Whether the last inquiry reported the transaction as abandoned. */
+  wasAbandoned: boolean
+}
+
+const NO_WATCHES: ReadonlyMap<number, PendingWatch> = new Map()
+
 export class LiveGroup implements Entity<GroupRecord> {
   readonly state: GroupState
   readonly sessions: Sessions = new Sessions()
@@ -34,6 +51,11 @@ export class LiveGroup implements Entity<GroupRecord> {
   needsRebalance = false
   /** After a failed write, background work on this group pauses until this monotonic time. */
   retryAtMs = 0
+  /** True once the group's shard has closed. */
+  isClosed = false
+  /** One entry for each producer in `state.pending`. */
+  watches: ReadonlyMap<number, PendingWatch> = NO_WATCHES
+  #pendingChange: Deferred<void> | undefined
 
   constructor(group: string) {
     this.state = new GroupState(group)
@@ -50,6 +72,13 @@ export class LiveGroup implements Entity<GroupRecord> {
 
   apply(record: GroupRecord): void {
     this.state.apply(record)
+    if (record.kind === 'pending') this.#notifyPendingChange()
+  }
+
+  /** Resolves when a pending record changes, or when the shard closes. */
+  whenPendingChanges(): Promise<void> {
+    this.#pendingChange ??= createDeferred()
+    return this.#pendingChange.promise
   }
 
   changed(nowMs: number): void {
@@ -57,11 +86,14 @@ export class LiveGroup implements Entity<GroupRecord> {
     this.sessions.syncMembers(members, nowMs)
     this.parked.wakeChanged(members)
     this.classic.restoreGeneration(nowMs)
+    if (this.state.pending.size + this.watches.size > 0) this.#syncWatches(nowMs)
   }
 
   abortRequests(): void {
+    this.isClosed = true
     this.parked.wakeAll()
     this.classic.dismiss()
+    this.#notifyPendingChange()
   }
 
   /**
@@ -134,6 +166,23 @@ export class LiveGroup implements Entity<GroupRecord> {
     if (member === undefined) return { expired, records: [] }
     sessions.reserveForTakeover(member.memberId, context.monotonicMs)
     return { expired: [replaced as ExpiredMember], records: markAway(state, member, context) }
+  }
+
+  #notifyPendingChange(): void {
+    this.#pendingChange?.resolve()
+    this.#pendingChange = undefined
+  }
+
+  #syncWatches(sinceMs: number): void {
+    const watches = new Map<number, PendingWatch>()
+    // Replay does not set the written offset.
+    const isInherited = this.writtenOffset === 0
+    for (const [producerId, { epoch, number }] of this.state.pending) {
+      const watch = this.watches.get(producerId)
+      const fresh = { epoch, number, sinceMs, isInherited, inquiredAtMs: Number.NEGATIVE_INFINITY, isInquiring: false, wasAbandoned: false }
+      watches.set(producerId, watch?.epoch === epoch && watch.number === number ? watch : fresh)
+    }
+    this.watches = watches
   }
 
   /**

@@ -1,8 +1,14 @@
 /** A group as a participant of transactions. */
-import { TidemarkError } from '../../protocol/errors.ts'
 import type { GroupParticipant } from '../transactions/participants.ts'
 import type { MarkerReceiver } from '../transactions/write-markers.ts'
+import type { GroupCoordinator } from './coordinator.ts'
 
-export function groupReceiver(_broker: unknown, _participant: GroupParticipant): MarkerReceiver {
-  throw new TidemarkError('UNSUPPORTED', 'groups do not take part in transactions')
+export function groupReceiver({ groups }: { readonly groups: GroupCoordinator }, { group }: GroupParticipant): MarkerReceiver {
+  return {
+    locate: async () => {
+      await groups.topic.ensure()
+      return { topic: groups.topic.name, partition: groups.topic.partitionOf(group)?.number ?? 0 }
+    },
+    end: async (marker) => (await groups.transactions.load()).end(await groups.shardOf(group), group, marker),
+  }
 }

@@ -13,6 +13,7 @@ import { type GroupRecord, type GroupState, type Member, NEVER, offsetRecord, ty
 import { fencedInstanceError, unknownMember } from './member-changes.ts'
 import { MembersDraft } from './members-draft.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
+import { dropPendingOffsets, hasPendingOffset, isSuperseded } from './pending-offsets.ts'
 import { readersOf } from './readers.ts'
 import type { KnownTopic, TopicView } from './topic-view.ts'
 
@@ -47,6 +48,8 @@ export interface Commit {
   readonly memberEpoch?: number | undefined
   readonly partitions: readonly PartitionCommit[]
   readonly mayGoBack: boolean
+  /** True skips the membership check. */
+  readonly isUnfenced?: boolean
 }
 
 export interface CommitResult {
@@ -76,26 +79,42 @@ export interface Committed {
 export function commitOffsets(state: GroupState, commit: Commit, context: OffsetsContext): Committed {
   const member = committer(state, commit)
   const records = new Map<PartitionKey, GroupRecord>()
+  const accepted = state.pending.size === 0 ? undefined : new Map<PartitionKey, number>()
   const results = commit.partitions.map((requested): CommitResult => {
-    const { topic, partition } = requested
+    const { partition } = requested
     try {
-      const known = knownTopic(requested, context.topics)
-      const key = partitionKey(known.topicId, partition)
-      if (records.has(key)) throw new TidemarkError('INVALID_REQUEST', `${topic}-${partition} appears twice in the request`)
-      checkMetadata(requested)
-      if (commit.memberEpoch === undefined) checkOwner(known, requested, member)
-      else checkKafkaOwner(known, requested, member, commit.memberEpoch)
+      const { key, topic } = checkPartitionCommit(requested, member, commit.memberEpoch, records, context.topics)
       const present = state.offsets.get(key)
       if (present === undefined) checkOffsetLimit(state, records.size, context)
-      const value = nextOffset(present, requested, commit.mayGoBack, known.name, context)
-      if (value !== present) records.set(key, { kind: 'offset', group: state.group, topicId: known.topicId, partition, value })
-      return { topic: known.name, partition, error: undefined, offset: value.offset }
+      const value = nextOffset(present, requested, commit.mayGoBack, topic, context)
+      if (value !== present) records.set(key, { kind: 'offset', group: state.group, topicId: topicIdOf(key), partition, value })
+      accepted?.set(key, requested.offset)
+      return { topic, partition, error: undefined, offset: value.offset }
     } catch (error) {
       if (!TidemarkError.is(error)) throw error
-      return { topic, partition, error, offset: 0 }
+      return { topic: requested.topic, partition, error, offset: 0 }
     }
   })
-  return { records: [...groupCreationRecords(state, records.size, context.nowMs), ...records.values()], results }
+  const dropped = dropPendingOffsets(state, (key, pending) => isSuperseded(pending, accepted?.get(key), commit.mayGoBack))
+  return { records: [...groupCreationRecords(state, records.size, context.nowMs), ...records.values(), ...dropped], results }
+}
+
+/** Throws unless `member` may commit the offset. `earlier` has the partitions that the request has changed so far. */
+export function checkPartitionCommit(
+  requested: PartitionCommit,
+  member: Member | undefined,
+  memberEpoch: number | undefined,
+  earlier: { has(key: PartitionKey): boolean },
+  topics: TopicView,
+): { readonly key: PartitionKey; readonly topic: string } {
+  const { topic, partition } = requested
+  const known = knownTopic(requested, topics)
+  const key = partitionKey(known.topicId, partition)
+  if (earlier.has(key)) throw new TidemarkError('INVALID_REQUEST', `${topic}-${partition} appears twice in the request`)
+  checkMetadata(requested)
+  if (memberEpoch === undefined) checkOwner(known, requested, member)
+  else checkKafkaOwner(known, requested, member, memberEpoch)
+  return { key, topic: known.name }
 }
 
 /**
@@ -116,7 +135,7 @@ export function fetchOffset(
 
 /**
  * Overwrites committed offsets and fences the partitions' owners. The owners resume from the new offsets, and commits that they sent before
- * the reset are rejected.
+ * the reset are rejected. Pending offsets of these partitions are dropped.
  */
 export function resetOffsets(
   state: GroupState,
@@ -127,12 +146,13 @@ export function resetOffsets(
   for (const member of draft.members.values()) fence(draft, member, offsets)
   const members = draft.records(nowMs)
   const records = [...offsets].map(([key, position]) => offsetRecord(state.group, key, position, nowMs, topics.version))
-  return [...(members.length > 0 ? members : groupCreationRecords(state, records.length, nowMs)), ...records]
+  const dropped = dropPendingOffsets(state, (key) => offsets.has(key))
+  return [...(members.length > 0 ? members : groupCreationRecords(state, records.length, nowMs)), ...records, ...dropped]
 }
 
 /**
  * Deletes the offsets of deleted topics, and offsets that no member has used for `retentionMs`. Also deletes the group once it has no
- * offsets and has been empty for `retentionMs`.
+ * offsets and has been empty for `retentionMs`. A pending offset keeps the partition's committed offset and the group from expiring.
  */
 export function expireOffsets(
   state: GroupState,
@@ -144,23 +164,30 @@ export function expireOffsets(
   const held = new Set(readers.flatMap((reader) => reader.held))
   // If a classic group's protocol type is not `consumer`, its subscriptions cannot be decoded, so the members may be reading any topic.
   const hasOpaqueSubscription = readers.some((reader) => reader.topics === undefined)
-  const expired = [...state.offsets].filter(([key, { commitTimeMs, metadataVersion }]) => {
-    const topicId = topicIdOf(key)
-    // A missing topic counts as deleted only if this node's metadata is at least as new as the commit. Otherwise the node may not have
-    // received the topic yet.
-    if (topics.byId(topicId) === undefined && topics.version >= metadataVersion) return true
-    if (hasOpaqueSubscription || read.has(topicId) || held.has(key)) return false
-    return nowMs - Math.max(commitTimeMs, state.emptySinceMs) >= retentionMs
+  const expired = [...state.offsets].filter(([key, stored]) => {
+    if (isTopicDeleted(key, stored, topics)) return true
+    if (hasOpaqueSubscription || read.has(topicIdOf(key)) || held.has(key) || hasPendingOffset(state, key)) return false
+    return nowMs - Math.max(stored.commitTimeMs, state.emptySinceMs) >= retentionMs
   })
   const records = expired.map(([key]) => tombstone(state.group, key))
-  const isGroupExpired = readers.length === 0 && expired.length === state.offsets.size && nowMs - state.emptySinceMs >= retentionMs
+  const isUnused = readers.length === 0 && expired.length === state.offsets.size && state.pending.size === 0
+  const isGroupExpired = isUnused && nowMs - state.emptySinceMs >= retentionMs
   return isGroupExpired ? [...records, { kind: 'group', group: state.group, value: null }] : records
 }
 
-/** Returns the tombstones that delete a group and its offsets. Throws `NON_EMPTY_GROUP` if the group has members. */
+/**
+ * Whether the topic of an offset was deleted. A missing topic counts as deleted only if this node's metadata is at least as new as the
+ * offset. Otherwise the node may not have received the topic yet.
+ */
+export function isTopicDeleted(key: PartitionKey, { metadataVersion }: Pick<StoredOffset, 'metadataVersion'>, topics: TopicView): boolean {
+  return topics.byId(topicIdOf(key)) === undefined && topics.version >= metadataVersion
+}
+
+/** Returns the tombstones that delete a group with its committed and pending offsets. Throws `NON_EMPTY_GROUP` if it has members. */
 export function deleteGroup(state: GroupState): GroupRecord[] {
   checkEmpty(state)
-  return [...[...state.offsets.keys()].map((key) => tombstone(state.group, key)), { kind: 'group', group: state.group, value: null }]
+  const offsets = [...state.offsets.keys()].map((key) => tombstone(state.group, key))
+  return [...dropPendingOffsets(state, () => true), ...offsets, { kind: 'group', group: state.group, value: null }]
 }
 
 function checkEmpty({ group, members, classic }: GroupState): void {
@@ -205,10 +232,11 @@ export function knownTopic({ topic, topicId, partition }: NamedPartition, topics
 }
 
 /** Returns the committing member, or undefined for a non-member. Non-members may commit only to an empty group. */
-function committer(state: GroupState, { memberId, instanceId, memberEpoch }: Commit): Member | undefined {
+export function committer(state: GroupState, commit: Omit<Commit, 'partitions' | 'mayGoBack'>): Member | undefined {
   const { group, members } = state
+  const { memberId, instanceId, memberEpoch, isUnfenced = false } = commit
   if (memberId === '') {
-    if (members.size === 0) return undefined
+    if (members.size === 0 || isUnfenced) return undefined
     throw new TidemarkError('UNKNOWN_MEMBER_ID', `group ${group} has ${members.size} members, so it accepts commits only from members`)
   }
   const member = members.get(memberId)
@@ -219,7 +247,7 @@ function committer(state: GroupState, { memberId, instanceId, memberEpoch }: Com
     : unknownMember(group, memberId)
 }
 
-function checkOffsetLimit({ group, offsets }: GroupState, added: number, { offsetsMax }: OffsetsContext): void {
+export function checkOffsetLimit({ group, offsets }: GroupState, added: number, { offsetsMax }: Pick<OffsetsContext, 'offsetsMax'>): void {
   const max = offsetsMax()
   if (offsets.size + added >= max) throw new TidemarkError('LIMIT_EXCEEDED', `group ${group} would have more than ${max} offsets`)
 }
@@ -269,12 +297,13 @@ function checkKafkaOwner(
     )
 }
 
-function nextOffset(
+/** Returns the offset to store for a commit, or `present` if the commit changes nothing. */
+export function nextOffset(
   present: StoredOffset | undefined,
-  { offset, leaderEpoch, metadata }: PartitionCommit,
+  { offset, leaderEpoch, metadata }: Pick<PartitionCommit, 'offset' | 'leaderEpoch' | 'metadata'>,
   mayGoBack: boolean,
   topic: string,
-  { nowMs, topics, retentionMs }: OffsetsContext,
+  { nowMs, topics, retentionMs }: Omit<OffsetsContext, 'offsetsMax'>,
 ): StoredOffset {
   if (present !== undefined) {
     if (offset < present.offset && !mayGoBack) return present
@@ -286,7 +315,7 @@ function nextOffset(
 }
 
 /** Returns the record that creates an empty group, if offsets are being committed to a group that does not exist yet. */
-function groupCreationRecords(state: GroupState, changeCount: number, nowMs: number): GroupRecord[] {
+export function groupCreationRecords(state: GroupState, changeCount: number, nowMs: number): GroupRecord[] {
   return changeCount > 0 && state.epoch === 0 ? [{ kind: 'group', group: state.group, value: { epoch: 1, emptySinceMs: nowMs } }] : []
 }
 

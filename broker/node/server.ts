@@ -335,7 +335,7 @@ class Node implements RunningNode {
 
   #createBroker(dataDir: DataDir, cluster: NodeLifecycle): Broker {
     const config = this.#config
-    this.#broker = new Broker({
+    const broker: Broker = new Broker({
       runtime: this.#runtime,
       time: this.#time,
       config,
@@ -357,7 +357,8 @@ class Node implements RunningNode {
       createGroups: async (partitions) => {
         await this.#startLagHistory()
         const { createCoordinator } = await import('../groups/coordinator.ts')
-        return createCoordinator({ config, runtime: this.#runtime, time: this.#time, cluster, partitions, acls: this.#guard?.control })
+        const parts = { config, runtime: this.#runtime, time: this.#time, cluster, partitions, acls: this.#guard?.control }
+        return createCoordinator({ ...parts, inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry) })
       },
       createQueues: async (broker) => {
         await this.#startLagHistory()
@@ -373,7 +374,8 @@ class Node implements RunningNode {
         return new Transactions(broker, { isUpToDate: () => cluster.isUpToDate, graceMs: () => cluster.staleLeaderMaxMs })
       },
     })
-    return this.#broker
+    this.#broker = broker
+    return broker
   }
 
   #status(dataDir: DataDir, cluster: NodeLifecycle): NodeStatus {

@@ -3,6 +3,7 @@ import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
+import { waitAtMost } from '../../../protocol/retry.ts'
 import type { Access, AclOperation } from '../../access/access.ts'
 import { audited } from '../../access/audit/audited.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
@@ -27,9 +28,11 @@ import {
   fetchOffset,
   knownTopic,
   type NamedPartition,
+  type OffsetsContext,
   type PartitionCommit,
 } from '../offsets.ts'
-import { type PartitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
+import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
+import { dropPendingOffsets, hasPendingOffset, unstableOffsetError } from '../pending-offsets.ts'
 import { readersOf } from '../readers.ts'
 import type { TopicView } from '../topic-view.ts'
 import { checkGroupLimit } from './group-limit.ts'
@@ -44,6 +47,9 @@ export interface RemoteGroups {
 
 export const GROUPS_PER_REQUEST_MAX = 1000
 export const PARTITIONS_PER_REQUEST_MAX = 10_000
+
+/** How long a request waits for pending offsets to be committed or aborted. */
+const PENDING_WAIT_MS = 1000
 
 export interface GroupCoordinator {
   readonly group: string
@@ -82,6 +88,8 @@ export interface FetchOffsetsRequest {
   readonly memberEpoch?: number | undefined
   /** The partitions to look up. An empty list selects every partition with a committed offset. */
   readonly partitions: readonly OffsetQuery[]
+  /** Kafka's `require_stable`: a partition that has a pending offset gets `UNSTABLE_OFFSET_COMMIT` instead of its committed offset. */
+  readonly requireStable?: boolean | undefined
 }
 
 export type CommittedOffset = Pick<StoredOffset, 'offset' | 'leaderEpoch' | 'metadata' | 'commitTimeMs'>
@@ -189,22 +197,30 @@ export async function findCoordinators(
 
 /** Commits offsets for a group. Returns one result per partition, in request order. */
 export async function commitOffsets(
-  { access }: RequestContext,
+  context: RequestContext,
   broker: GroupsDeps,
   request: CommitOffsetsRequest,
 ): Promise<readonly CommitResult[]> {
-  const { group, partitions } = request
+  return onlyAllowed(
+    request.partitions,
+    await authorizeCommit(context, broker, request),
+    (allowed) => commitAllowed(broker, { ...request, partitions: allowed }),
+    ({ topic, partition }, error) => ({ topic, partition, error, offset: 0 }),
+  )
+}
+
+/** Throws unless the caller may commit offsets for the group. Returns a function that gives the authorization error of a partition. */
+export async function authorizeCommit(
+  { access }: RequestContext,
+  broker: GroupsDeps,
+  { group, partitions }: Pick<CommitOffsetsRequest, 'group' | 'partitions'>,
+): Promise<(commit: NamedPartition) => TidemarkError | undefined> {
   broker.checkServing()
   access.check('read', 'group', group)
   validateGroupId(group)
   checkCount('partitions', partitions.length, PARTITIONS_PER_REQUEST_MAX)
   await refreshMetadataFor(broker, access, 'read', partitions)
-  return onlyAllowed(
-    partitions,
-    (commit) => topicAuthorizationError(access, 'read', commit, broker.groups.topics),
-    (allowed) => commitAllowed(broker, { ...request, partitions: allowed }),
-    ({ topic, partition }, error) => ({ topic, partition, error, offset: 0 }),
-  )
+  return (commit) => topicAuthorizationError(access, 'read', commit, broker.groups.topics)
 }
 
 /**
@@ -255,13 +271,7 @@ async function commitAllowed(
       ? { memberId: '', instanceId: '', partitions, mayGoBack }
       : { memberId, instanceId, memberEpoch: generation, partitions, mayGoBack }
     if (state.epoch === 0) checkGroupLimit(broker)
-    let capacity: number | undefined
-    const committed = decideCommit(state, commit, {
-      nowMs: broker.time.atMost(),
-      topics: broker.groups.topics,
-      offsetsMax: () => state.offsets.size + (capacity ??= remainingOffsetCapacity(broker)),
-      retentionMs: broker.config.groups.offsetsRetentionMs,
-    })
+    const committed = decideCommit(state, commit, offsetsContext(broker, state))
     return {
       records: committed.records,
       respond: () => committed.results,
@@ -270,7 +280,19 @@ async function commitAllowed(
   })
 }
 
-async function resolveOffsets(broker: GroupsDeps, commits: readonly UnresolvedCommit[]): Promise<PartitionCommit[]> {
+/** The time, topics and limits for one change to the group's offsets. */
+export function offsetsContext(broker: GroupsDeps, state: GroupState): OffsetsContext {
+  let capacity: number | undefined
+  return {
+    nowMs: broker.time.atMost(),
+    topics: broker.groups.topics,
+    offsetsMax: () => state.offsets.size + (capacity ??= remainingOffsetCapacity(broker)),
+    retentionMs: broker.config.groups.offsetsRetentionMs,
+  }
+}
+
+/** Replaces `earliest` and `latest` with log offsets. */
+export async function resolveOffsets(broker: GroupsDeps, commits: readonly UnresolvedCommit[]): Promise<PartitionCommit[]> {
   const queries = commits.flatMap(({ topic, partition, offset }) =>
     typeof offset === 'number' ? [] : [{ topic, partition, target: { kind: offset } }],
   )
@@ -290,11 +312,14 @@ async function resolveOffsets(broker: GroupsDeps, commits: readonly UnresolvedCo
 /**
  * Returns a group's committed offsets, in request order. If the request lists no partitions, returns all offsets, sorted by topic and
  * partition.
+ *
+ * A member of the client library must not start before a pending offset. Its request waits briefly for the transaction to end, and then
+ * fails as a whole, because older libraries do not retry the error of a single partition.
  */
 export async function fetchOffsets(
   { access }: RequestContext,
   broker: GroupsDeps,
-  { group, memberId, memberEpoch, partitions }: FetchOffsetsRequest,
+  { group, memberId, memberEpoch, partitions, requireStable = false }: FetchOffsetsRequest,
 ): Promise<CommittedOffsets> {
   broker.checkServing()
   access.check('describe', 'group', group)
@@ -302,17 +327,45 @@ export async function fetchOffsets(
   checkCount('partitions', partitions.length, PARTITIONS_PER_REQUEST_MAX)
   await refreshMetadataFor(broker, access, 'describe', partitions)
   const shard = await broker.groups.shardOf(group)
-  return shard.change(group, ({ state, type, changedOffset }) => {
+  const isKafka = memberEpoch !== undefined
+  const read = (state: GroupState, member: Member | undefined): FetchOffsetsResult[] => {
     const { topics } = broker.groups
-    const isKafka = memberEpoch !== undefined
+    return partitions.length === 0
+      ? allOffsets(state, topics).filter(({ topic }) => access.allows('describe', 'topic', topic))
+      : partitions.map((selected) => fetchOneOffset(state, selected, member, topics, access))
+  }
+  if (!isKafka && memberId !== undefined) {
+    await waitForPendingOffsets(broker, shard.entities.get(group), ({ state }) =>
+      read(state, state.members.get(memberId)).some((result) => isUnstable(state, result)),
+    )
+  }
+  return shard.change(group, ({ state, type, changedOffset }) => {
     if (isKafka && type === 'consumer') checkEpoch(memberOf(state, memberId), memberEpoch)
     const member = isKafka ? undefined : memberOf(state, memberId)
-    const offsets = (): FetchOffsetsResult[] =>
-      partitions.length === 0
-        ? allOffsets(state, topics).filter(({ topic }) => access.allows('describe', 'topic', topic))
-        : partitions.map((selected) => fetchOneOffset(state, selected, member, topics, access))
-    return { records: [], respond: () => ({ partitions: offsets(), version: changedOffset }) }
+    const results = read(state, member).map((result) => {
+      if ((member === undefined && !requireStable) || !isUnstable(state, result)) return result
+      const error = unstableOffsetError(group, result.topic, result.partition)
+      if (member !== undefined) throw error
+      return { ...result, error, committed: undefined }
+    })
+    return { records: [], respond: () => ({ partitions: results, version: changedOffset }) }
   })
+}
+
+/** Waits until `isBlocked` returns false for the group's pending offsets, but at most `PENDING_WAIT_MS`. */
+export async function waitForPendingOffsets(
+  { runtime: { clock, timers } }: GroupsDeps,
+  live: LiveGroup | undefined,
+  isBlocked: (live: LiveGroup) => boolean,
+): Promise<void> {
+  if (live === undefined) return
+  const deadlineMs = clock.monotonic() + PENDING_WAIT_MS
+  while (live.state.pending.size > 0 && isBlocked(live) && clock.monotonic() < deadlineMs && !live.isClosed)
+    await waitAtMost(timers, Math.ceil(deadlineMs - clock.monotonic()), live.whenPendingChanges())
+}
+
+function isUnstable(state: GroupState, { topicId, partition, error }: FetchOffsetsResult): boolean {
+  return state.pending.size > 0 && error === undefined && hasPendingOffset(state, partitionKey(topicId as string, partition))
 }
 
 /** Lists the groups that this node coordinates, sorted by id. An empty `states` matches all groups, and an unknown state matches none. */
@@ -386,6 +439,7 @@ async function deleteSelectedOffsets(
     const { state } = live
     const { topics } = broker.groups
     const results: DeletedOffset[] = []
+    const deleted = new Set<PartitionKey>()
     const records = selection.flatMap((selected) => {
       const { topic } = selected
       const denial = access.refusal('read', 'topic', topic)
@@ -398,10 +452,11 @@ async function deleteSelectedOffsets(
         const error = new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
         results.push({ topic, partition: undefined, error, offset: undefined })
       }
-      return offsets.flatMap(({ key, stored: { offset } }) => {
+      return offsets.flatMap(({ key, offset }) => {
         const partition = partitionOf(key)
         try {
           const record = deleteOffset(state, key, topics)
+          deleted.add(key)
           results.push({ topic, partition, error: undefined, offset })
           return [record]
         } catch (error) {
@@ -410,7 +465,7 @@ async function deleteSelectedOffsets(
         }
       })
     })
-    return { records, respond: () => results }
+    return { records: [...records, ...dropPendingOffsets(state, (key) => deleted.has(key))], respond: () => results }
   })
 }
 
@@ -498,15 +553,17 @@ function summaryOf(live: LiveGroup, topics: TopicView, image: MetadataImage, isV
   }
 }
 
-/** Returns the selected offsets of a topic, even if the topic was deleted. */
+/** Returns the selected partitions that have a committed or pending offset, even if the topic was deleted. `offset` is the committed one. */
 function selectedOffsets(
   state: GroupState,
   { topic, partitions }: TopicSelection,
   topics: TopicView,
-): { readonly key: PartitionKey; readonly stored: StoredOffset }[] {
+): { readonly key: PartitionKey; readonly offset: number | undefined }[] {
   const topicId = topics.byName(topic)?.topicId
-  return [...state.offsets].flatMap(([key, stored]) => {
+  const pending = [...state.pending.values()].flatMap(({ offsets }) => [...offsets])
+  return [...new Map<PartitionKey, Pick<StoredOffset, 'topic'>>([...state.offsets, ...pending])].flatMap(([key, stored]) => {
+    const offset = state.offsets.get(key)?.offset
     const isOfTopic = topicId === undefined ? stored.topic === topic : topicIdOf(key) === topicId
-    return isOfTopic && (partitions.length === 0 || partitions.includes(partitionOf(key))) ? [{ key, stored }] : []
+    return isOfTopic && (partitions.length === 0 || partitions.includes(partitionOf(key))) ? [{ key, offset }] : []
   })
 }

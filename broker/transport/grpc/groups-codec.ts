@@ -100,7 +100,9 @@ function encodeAssignedPartitions({ topic, topicId, assignedEpoch, partitions }:
   return { topic, topicId: encodeTopicId(topicId), assignedEpoch, partitions: [...partitions] }
 }
 
-export function decodeCommitOffsetsRequest(message: CommitOffsetsRequestMessage): CommitOffsetsRequest {
+export function decodeCommitOffsetsRequest(
+  message: CommitOffsetsRequestMessage,
+): CommitOffsetsRequest & Pick<CommitOffsetsRequestMessage, 'transaction'> {
   return {
     group: message.group,
     memberId: message.memberId || undefined,
@@ -111,6 +113,7 @@ export function decodeCommitOffsetsRequest(message: CommitOffsetsRequestMessage)
       leaderEpoch: leaderEpochPlusOne - 1,
     })),
     mayGoBack: message.rewind,
+    transaction: message.transaction,
   }
 }
 

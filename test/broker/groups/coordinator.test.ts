@@ -75,6 +75,7 @@ it('members that expire while the log is unwritable are removed and reported onc
     membersMax: 1000,
     isUpToDate: () => true,
     graceMs: () => 0,
+    inquire: () => Promise.reject(new Error('this test has no transactions')),
   })
   await time.advance(200)
   const shard = await coordinator.shardOf('billing')

@@ -21,6 +21,9 @@ export interface GroupRecordKey {
     | //
     /** Marks the record that holds the committed offset of this partition. */
     { $case: "offset"; value: OffsetKey }
+    | //
+    /** Marks the record that holds the pending offsets of this transactional producer. Requires the feature level of transactions. */
+    { $case: "producerId"; value: number }
     | undefined;
 }
 
@@ -129,6 +132,37 @@ export interface OffsetRecordValue {
   topic: string;
 }
 
+/** The offsets that one open transaction has staged. The transaction's marker deletes the record. */
+export interface PendingOffsetsValue {
+  /** The producer epoch of the transaction. */
+  epoch: number;
+  /** The number of a Kafka producer's transaction. Absent for the client library, whose transactions each have their own epoch. */
+  number?:
+    | number
+    | undefined;
+  /** The member that staged the offsets. Empty for a non-member and for a member of a classic group. */
+  memberId: string;
+  offsets: PendingOffsetEntry[];
+}
+
+/** The pending offset of one partition. */
+export interface PendingOffsetEntry {
+  /** 22 characters of URL-safe base64. */
+  topicId: string;
+  partition: number;
+  offset: number;
+  leaderEpochPlusOne: number;
+  metadata: string;
+  /** The metadata version at the time of staging. The topic existed in that version. */
+  metadataVersion: number;
+  /** The topic name, for display. */
+  topic: string;
+  /** The member epoch in which the partition was assigned to the staging member. */
+  assignedEpoch: number;
+  /** Orders the pending offsets of different producers for one partition: the one that was staged later has the higher value. */
+  order: number;
+}
+
 function createBaseGroupRecordKey(): GroupRecordKey {
   return { group: "", subject: undefined };
 }
@@ -147,6 +181,9 @@ export const GroupRecordKey: MessageFns<GroupRecordKey> = {
         break;
       case "offset":
         OffsetKey.encode(message.subject.value, writer.uint32(34).fork()).join();
+        break;
+      case "producerId":
+        writer.uint32(40).uint64(message.subject.value);
         break;
     }
     return writer;
@@ -197,6 +234,14 @@ export const GroupRecordKey: MessageFns<GroupRecordKey> = {
             message.subject = { $case: "offset", value: OffsetKey.decode(reader, reader.uint32()) };
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.subject = { $case: "producerId", value: longToNumber(reader.uint64()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -231,6 +276,12 @@ export const GroupRecordKey: MessageFns<GroupRecordKey> = {
       case "offset": {
         if (object.subject?.value !== undefined && object.subject?.value !== null) {
           message.subject = { $case: "offset", value: OffsetKey.fromPartial(object.subject.value) };
+        }
+        break;
+      }
+      case "producerId": {
+        if (object.subject?.value !== undefined && object.subject?.value !== null) {
+          message.subject = { $case: "producerId", value: object.subject.value };
         }
         break;
       }
@@ -1113,6 +1164,258 @@ export const OffsetRecordValue: MessageFns<OffsetRecordValue> = {
     message.progressTimeMs = object.progressTimeMs ?? 0;
     message.metadataVersion = object.metadataVersion ?? 0;
     message.topic = object.topic ?? "";
+    return message;
+  },
+};
+
+function createBasePendingOffsetsValue(): PendingOffsetsValue {
+  return { epoch: 0, number: undefined, memberId: "", offsets: [] };
+}
+
+export const PendingOffsetsValue: MessageFns<PendingOffsetsValue> = {
+  encode(message: PendingOffsetsValue, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.epoch !== 0) {
+      writer.uint32(8).int32(message.epoch);
+    }
+    if (message.number !== undefined) {
+      writer.uint32(16).int32(message.number);
+    }
+    if (message.memberId !== "") {
+      writer.uint32(26).string(message.memberId);
+    }
+    for (const v of message.offsets) {
+      PendingOffsetEntry.encode(v!, writer.uint32(34).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PendingOffsetsValue {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePendingOffsetsValue();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.epoch = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.number = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.memberId = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.offsets.push(PendingOffsetEntry.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<PendingOffsetsValue>, I>>(base?: I): PendingOffsetsValue {
+    return PendingOffsetsValue.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<PendingOffsetsValue>, I>>(object: I): PendingOffsetsValue {
+    const message = createBasePendingOffsetsValue();
+    message.epoch = object.epoch ?? 0;
+    message.number = object.number ?? undefined;
+    message.memberId = object.memberId ?? "";
+    message.offsets = object.offsets?.map((e) => PendingOffsetEntry.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBasePendingOffsetEntry(): PendingOffsetEntry {
+  return {
+    topicId: "",
+    partition: 0,
+    offset: 0,
+    leaderEpochPlusOne: 0,
+    metadata: "",
+    metadataVersion: 0,
+    topic: "",
+    assignedEpoch: 0,
+    order: 0,
+  };
+}
+
+export const PendingOffsetEntry: MessageFns<PendingOffsetEntry> = {
+  encode(message: PendingOffsetEntry, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).int32(message.partition);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(24).uint64(message.offset);
+    }
+    if (message.leaderEpochPlusOne !== 0) {
+      writer.uint32(32).int32(message.leaderEpochPlusOne);
+    }
+    if (message.metadata !== "") {
+      writer.uint32(42).string(message.metadata);
+    }
+    if (message.metadataVersion !== 0) {
+      writer.uint32(48).uint64(message.metadataVersion);
+    }
+    if (message.topic !== "") {
+      writer.uint32(58).string(message.topic);
+    }
+    if (message.assignedEpoch !== 0) {
+      writer.uint32(64).uint64(message.assignedEpoch);
+    }
+    if (message.order !== 0) {
+      writer.uint32(72).uint64(message.order);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PendingOffsetEntry {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePendingOffsetEntry();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.leaderEpochPlusOne = reader.int32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.metadata = reader.string();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.metadataVersion = longToNumber(reader.uint64());
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.assignedEpoch = longToNumber(reader.uint64());
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.order = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<PendingOffsetEntry>, I>>(base?: I): PendingOffsetEntry {
+    return PendingOffsetEntry.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<PendingOffsetEntry>, I>>(object: I): PendingOffsetEntry {
+    const message = createBasePendingOffsetEntry();
+    message.topicId = object.topicId ?? "";
+    message.partition = object.partition ?? 0;
+    message.offset = object.offset ?? 0;
+    message.leaderEpochPlusOne = object.leaderEpochPlusOne ?? 0;
+    message.metadata = object.metadata ?? "";
+    message.metadataVersion = object.metadataVersion ?? 0;
+    message.topic = object.topic ?? "";
+    message.assignedEpoch = object.assignedEpoch ?? 0;
+    message.order = object.order ?? 0;
     return message;
   },
 };

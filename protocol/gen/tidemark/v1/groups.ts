@@ -219,6 +219,22 @@ export interface CommitOffsetsRequest {
    * nothing.
    */
   rewind: boolean;
+  /**
+   * Stages the offsets in a transaction instead of committing them. They are committed if the transaction commits and lists the group as
+   * a participant. If any partition has an error, no offset is staged. Cannot be combined with `rewind`.
+   */
+  transaction?: OffsetTransaction | undefined;
+}
+
+/**
+ * The transaction that offsets are staged in. The request fails with INVALID_PRODUCER_EPOCH if the transaction has ended, and with the
+ * retriable CONCURRENT_TRANSACTIONS while the producer's previous transaction still has pending offsets in the group.
+ */
+export interface OffsetTransaction {
+  /** The id from InitTransactions. */
+  producerId: number;
+  /** The epoch of the transaction. */
+  epoch: number;
 }
 
 /** An offset to commit. */
@@ -265,7 +281,8 @@ export interface FetchOffsetsRequest {
   partitions: PartitionOfGroup[];
   /**
    * Set by a member that is looking up its start offsets; an unknown id fails with UNKNOWN_MEMBER_ID. If empty, the response may be stale,
-   * because the node may not have learned yet that it is no longer the coordinator.
+   * because the node may not have learned yet that it is no longer the coordinator. If an open transaction includes one of the offsets,
+   * a member's request waits for up to a second, and then fails with the retriable UNSTABLE_OFFSET_COMMIT.
    */
   memberId: string;
 }
@@ -1383,7 +1400,7 @@ export const AssignedPartitions: MessageFns<AssignedPartitions> = {
 };
 
 function createBaseCommitOffsetsRequest(): CommitOffsetsRequest {
-  return { group: "", memberId: "", instanceId: "", partitions: [], rewind: false };
+  return { group: "", memberId: "", instanceId: "", partitions: [], rewind: false, transaction: undefined };
 }
 
 export const CommitOffsetsRequest: MessageFns<CommitOffsetsRequest> = {
@@ -1402,6 +1419,9 @@ export const CommitOffsetsRequest: MessageFns<CommitOffsetsRequest> = {
     }
     if (message.rewind !== false) {
       writer.uint32(40).bool(message.rewind);
+    }
+    if (message.transaction !== undefined) {
+      OffsetTransaction.encode(message.transaction, writer.uint32(50).fork()).join();
     }
     return writer;
   },
@@ -1459,6 +1479,14 @@ export const CommitOffsetsRequest: MessageFns<CommitOffsetsRequest> = {
             message.rewind = reader.bool();
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.transaction = OffsetTransaction.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1481,6 +1509,76 @@ export const CommitOffsetsRequest: MessageFns<CommitOffsetsRequest> = {
     message.instanceId = object.instanceId ?? "";
     message.partitions = object.partitions?.map((e) => CommitPartition.fromPartial(e)) || [];
     message.rewind = object.rewind ?? false;
+    message.transaction = (object.transaction !== undefined && object.transaction !== null)
+      ? OffsetTransaction.fromPartial(object.transaction)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseOffsetTransaction(): OffsetTransaction {
+  return { producerId: 0, epoch: 0 };
+}
+
+export const OffsetTransaction: MessageFns<OffsetTransaction> = {
+  encode(message: OffsetTransaction, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.producerId !== 0) {
+      writer.uint32(8).uint64(message.producerId);
+    }
+    if (message.epoch !== 0) {
+      writer.uint32(16).int32(message.epoch);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): OffsetTransaction {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseOffsetTransaction();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.producerId = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.epoch = reader.int32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<OffsetTransaction>, I>>(base?: I): OffsetTransaction {
+    return OffsetTransaction.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<OffsetTransaction>, I>>(object: I): OffsetTransaction {
+    const message = createBaseOffsetTransaction();
+    message.producerId = object.producerId ?? 0;
+    message.epoch = object.epoch ?? 0;
     return message;
   },
 };

@@ -1,0 +1,77 @@
+/** Stages a group's offsets in a transaction. They stay pending until the transaction ends. */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import type { ProducerEpoch } from '../../transactions/markers.ts'
+import type { Transactions } from '../../transactions/transactions.ts'
+import type { GroupShard } from '../coordinator.ts'
+import type { GroupTransactions } from '../group-transactions.ts'
+import type { Committed, CommitResult } from '../offsets.ts'
+import type { LiveGroup } from '../live-group.ts'
+import { type Staging, stageOffsets } from '../transactional-offsets.ts'
+import { checkGroupLimit } from './group-limit.ts'
+import {
+  authorizeCommit,
+  type CommitOffsetsRequest,
+  type GroupsDeps,
+  offsetsContext,
+  resolveOffsets,
+  waitForPendingOffsets,
+} from './groups.ts'
+
+export type StageOffsetsDeps = GroupsDeps & { readonly lazyTransactions: { load(): Promise<Transactions> } }
+
+/**
+ * Stages offsets in a transaction of the client library. They are fenced like a plain commit. Returns one result per partition, in request
+ * order. If any has an error, nothing was staged.
+ */
+export async function stageLibraryOffsets(
+  context: RequestContext,
+  broker: StageOffsetsDeps,
+  request: CommitOffsetsRequest & { readonly transaction: ProducerEpoch },
+): Promise<readonly CommitResult[]> {
+  const { group, memberId = '', instanceId = '', transaction } = request
+  const { producerId, epoch } = transaction
+  const refusals = request.partitions.map(await authorizeCommit(context, broker, request))
+  if (request.mayGoBack) throw invalidRequest('an offset in a transaction cannot move backwards (rewind)')
+  if (epoch < 0 || epoch > TRANSACTION_EPOCH_MAX)
+    throw invalidRequest(`the producer epoch is ${epoch}, but must be from 0 to ${TRANSACTION_EPOCH_MAX}`)
+  if (refusals.some((refusal) => refusal !== undefined))
+    return request.partitions.map(({ topic, partition }, at) => ({ topic, partition, error: refusals[at], offset: 0 }))
+  await (await broker.lazyTransactions.load()).enable()
+  const partitions = await resolveOffsets(broker, request.partitions)
+  const transactions = await broker.groups.transactions.load()
+  const shard = await broker.groups.shardOf(group)
+  // The previous transaction may have committed, so its offsets must not be replaced before its marker arrives.
+  const isPreviousPending = ({ state }: LiveGroup): boolean => (state.pending.get(producerId)?.epoch ?? epoch) < epoch
+  await waitForPendingOffsets(broker, shard.entities.get(group), isPreviousPending)
+  return shard.change(group, (live) => {
+    transactions.fences.of(group, producerId).checkOpen(transaction, live.state.pending.get(producerId))
+    if (isPreviousPending(live)) {
+      const message = `the last transaction of producer ${producerId} is still being completed in group ${group}`
+      throw new TidemarkError('CONCURRENT_TRANSACTIONS', message, { outcome: 'failed' })
+    }
+    if (memberId === '') live.classic.checkCommit(undefined, broker.runtime.clock.monotonic())
+    const staging = { memberId, instanceId, partitions, transaction, isAllOrNone: true }
+    const { records, results } = decideStaging(broker, { transactions, shard, live }, staging)
+    return { records, respond: () => results, isProgress: true }
+  })
+}
+
+/** Computes the staging of offsets within this node's limits. */
+export function decideStaging(
+  broker: GroupsDeps,
+  { transactions, shard, live }: { readonly transactions: GroupTransactions; readonly shard: GroupShard; readonly live: LiveGroup },
+  staging: Staging,
+): Committed {
+  const { state } = live
+  if (state.epoch === 0) checkGroupLimit(broker)
+  const max = broker.config.limits.groupOffsetsMax
+  if (transactions.pendingCount() + staging.partitions.length > max) {
+    const message = `this node would have more than ${max} offsets in open transactions (limits.group_offsets)`
+    throw new TidemarkError('LIMIT_EXCEEDED', message, { outcome: 'failed' })
+  }
+  transactions.watch(shard, live)
+  return stageOffsets(state, staging, offsetsContext(broker, state))
+}
