@@ -2,8 +2,8 @@
  * The aborted transactions of a partition, in the order of their markers.
  *
  * The newest entries are in memory and in the producer snapshot. Older ones are in immutable files of `ENTRIES_PER_FILE` entries, which are
- * read on demand. The snapshot lists each file with its checksum, so a missing or corrupt file is detected. The index is independent of the
- * segments, so compaction does not rewrite it.
+ * read on demand. The snapshot lists each file with its checksum, so a missing or corrupt file is detected, and recovery rebuilds it. The
+ * index is independent of the segments, so compaction does not rewrite it.
  *
  * ```
  * <offset of the first marker>.aborted = a table (`number-tables.ts`) of producer id, first offset and marker offset
@@ -90,6 +90,13 @@ export class AbortedIndex {
     return found.concat(recent)
   }
 
+  /** Returns the files that are missing or do not match their checksum. */
+  async damagedFiles(location: LogDirectory): Promise<AbortedFile[]> {
+    const damaged: AbortedFile[] = []
+    for (const file of [...this.#files]) if ((await readIfIntact(location, file)) === undefined) damaged.push(file)
+    return damaged
+  }
+
   /** Moves the entries below `durableOffset` into as many full files as possible. The caller must sync the directory. */
   async writeFiles({ files, directory }: LogDirectory, durableOffset: number): Promise<void> {
     while (indexOfMarker(this.#recent, durableOffset) >= ENTRIES_PER_FILE) {
@@ -124,12 +131,16 @@ export function abortedFileName({ firstMarkerOffset }: AbortedFile): string {
 }
 
 /** Reads one file of the index. Rejects with `CORRUPT_LOG` if it is missing or does not match its checksum. */
-export async function readAbortedFile({ files, directory }: LogDirectory, file: AbortedFile): Promise<AbortedTransaction[]> {
-  const path = `${directory}/${abortedFileName(file)}`
-  const content = await readLogFile(files, path)
-  if (content !== undefined && crc32c(content) === file.crc) return new TableReader(content).read(ENTRY_FIELDS)
-  const problem = content === undefined ? 'is missing' : 'has a wrong checksum. Delete it'
-  throw new TidemarkError('CORRUPT_LOG', `${path} ${problem}. The next start rebuilds it from the log`)
+async function readAbortedFile(location: LogDirectory, file: AbortedFile): Promise<AbortedTransaction[]> {
+  const content = await readIfIntact(location, file)
+  if (content !== undefined) return new TableReader(content).read(ENTRY_FIELDS)
+  const path = `${location.directory}/${abortedFileName(file)}`
+  throw new TidemarkError('CORRUPT_LOG', `${path} is missing or has a wrong checksum. Restart the node to rebuild it from the log`)
+}
+
+async function readIfIntact({ files, directory }: LogDirectory, file: AbortedFile): Promise<Buffer | undefined> {
+  const content = await readLogFile(files, `${directory}/${abortedFileName(file)}`)
+  return content !== undefined && crc32c(content) === file.crc ? content : undefined
 }
 
 type OffsetSpan = Pick<AbortedTransaction, 'firstOffset' | 'markerOffset'>

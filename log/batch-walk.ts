@@ -72,6 +72,11 @@ export function follows(offset: number, expected: number, sparseBelow: number): 
   return offset === expected || (offset > expected && offset <= sparseBelow)
 }
 
+/** Describes a batch whose offsets reach past `endOffset`, the end of its segment. */
+export function beyondSegment(batch: Buffer, endOffset: number): string {
+  return `a batch ends at offset ${readLastOffset(batch)}, but its segment ends before offset ${endOffset}`
+}
+
 export interface ReadRange {
   /** The read starts at the batch that contains this offset, or at the next batch if the offset is in a gap. */
   readonly offset: number

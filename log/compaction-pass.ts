@@ -3,7 +3,7 @@
  * from the start of the log, one group at a time.
  *
  * The range lies below the last stable offset, so the outcome of each transaction in it is known. Groups are swapped in order, so a
- * transactional batch never precedes a compaction gap and never outlives its marker. Followers rely on this (`follower-rules.ts`).
+ * transactional batch never outlives its marker, and no compaction gap lies between the two. Followers rely on this (`follower-rules.ts`).
  *
  * Every checksum is verified. A corrupt batch aborts the pass and is left in place.
  */
@@ -15,7 +15,7 @@ import type { FileHandle, Runtime } from '../runtime/runtime.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
 import type { AbortedTransaction } from './aborted-index.ts'
 import { cleanBatch, type CleaningCounts, type CleaningRules, YIELD_CHECK_RECORDS, readPlain } from './batch-cleaner.ts'
-import { batchChunks, type PlacedBatch } from './batch-walk.ts'
+import { batchChunks, beyondSegment, type PlacedBatch } from './batch-walk.ts'
 import { abortedLookup, transactionalRange } from './committed-reads.ts'
 import type { CompactionPace } from './compaction-pace.ts'
 import { type Cleanable, groupSegments, type SealedSegment } from './compaction-plan.ts'
@@ -37,6 +37,8 @@ export interface CompactionParts extends CopyParts {
   readonly producers: ProducerState
   readonly tail: LogTail
   readonly config: () => TopicConfig
+  /** Makes everything that was appended so far durable. */
+  readonly flush: () => Promise<void>
   readonly findAborted: (from: number, endOffset: number) => Promise<AbortedTransaction[]>
 }
 
@@ -101,9 +103,9 @@ export class CompactionPass {
   /** Adds the keys of the dirty range to the map. Returns the end of the range, or the first offset whose key did not fit. */
   async #buildKeyMap(keys: KeyOffsets): Promise<number> {
     const { cleanOffset, endOffset, segments } = this.#plan
-    for (const { segment, endOffset: segmentEnd } of segments) {
-      if (segmentEnd <= cleanOffset) continue
-      for await (const { batch, isAborted } of this.#batchesOf(segment)) {
+    for (const sealed of segments) {
+      if (sealed.endOffset <= cleanOffset) continue
+      for await (const { batch, isAborted } of this.#batchesOf(sealed)) {
         if (readLastOffset(batch) < cleanOffset || isAborted || isControl(readAttributes(batch))) continue
         const fullAt = await this.#addBatchKeys(keys, batch)
         if (fullAt !== undefined) return fullAt
@@ -153,8 +155,8 @@ export class CompactionPass {
   async #rewrite(group: readonly SealedSegment[], rules: CleaningRules): Promise<void> {
     let copy = group.length > 1 ? await this.#beginCopy(group) : undefined
     try {
-      for (const { segment } of group) {
-        for await (const { batch, position, isAborted } of this.#batchesOf(segment)) {
+      for (const sealed of group) {
+        for await (const { batch, position, isAborted } of this.#batchesOf(sealed)) {
           this.#isFirstOfEpoch = readLeaderEpoch(batch) > this.#epoch
           this.#epoch = Math.max(this.#epoch, readLeaderEpoch(batch))
           const cleaned = await cleanBatch(batch, rules, this.#counts, isAborted)
@@ -190,7 +192,7 @@ export class CompactionPass {
   async #copyStart(group: readonly SealedSegment[], end: number): Promise<SegmentCopy> {
     const copy = await this.#beginCopy(group)
     try {
-      for await (const { batch } of this.#batchesOf((group[0] as SealedSegment).segment, end)) await this.#write(copy, batch)
+      for await (const { batch } of this.#batchesOf(group[0] as SealedSegment, end)) await this.#write(copy, batch)
       return copy
     } catch (error) {
       await copy.discard()
@@ -224,7 +226,10 @@ export class CompactionPass {
   }
 
   /** Yields the batches in the first `end` bytes of a segment, subject to the compaction throttle. */
-  async *#batchesOf(segment: Segment, end: number = segment.sizeBytes): AsyncGenerator<PlacedBatch & { readonly isAborted: boolean }> {
+  async *#batchesOf(
+    { segment, endOffset }: SealedSegment,
+    end: number = segment.sizeBytes,
+  ): AsyncGenerator<PlacedBatch & { readonly isAborted: boolean }> {
     const { pace } = this.#limits
     const handle = await this.#open(segment)
     try {
@@ -242,6 +247,9 @@ export class CompactionPass {
         const abortedOf = abortedLookup(range === undefined ? [] : await this.#parts.findAborted(range.from, range.endOffset))
         for (const { batch, position } of chunk.value) {
           if (pace.shouldYield) await pace.pause(this.#signal)
+          // The checksum does not cover the base offset, which decides whether a batch is aborted and which records it supersedes.
+          if (readLastOffset(batch) >= endOffset)
+            throw new TidemarkError('CORRUPT_LOG', `${segment.path} at byte ${position}: ${beyondSegment(batch, endOffset)}`)
           yield { batch, position, isAborted: abortedOf(batch) !== undefined }
         }
       }

@@ -86,7 +86,7 @@ export class LogCompactor {
   async #dirtyRatioIfDue(highWatermark: number): Promise<number | undefined> {
     const { config, time, segments } = this.#parts
     const nowMs = time.atLeast() ?? 0
-    const plan = await this.#plan(highWatermark)
+    const plan = await this.#plan(this.#stableOffset(highWatermark))
     const dirtyRatio = dirtyRatioOf(plan)
     const { tombstonesUntilMs } = segments.compaction
     const isDirty = dirtyRatio > 0 && (dirtyRatio >= config().minCleanableDirtyRatio || (await exceedsMaxLag(plan, config(), nowMs)))
@@ -95,13 +95,16 @@ export class LogCompactor {
   }
 
   async #run(highWatermark: number, limits: CompactionLimits): Promise<CompactionResult> {
-    const { segments, writer, runtime, directory } = this.#parts
+    const { segments, writer, producers, flush, runtime, directory } = this.#parts
     const startedMs = runtime.clock.monotonic()
     const counts = { passCount: 0, removedCount: 0, readBytes: 0, writtenBytes: 0, unreadableCount: 0, tombstonesUntilMs: 0 }
     const bytesBefore = this.#sizeBytes()
+    const stableOffset = this.#stableOffset(highWatermark)
+    // Compaction applies the outcome of a transaction irreversibly, so the marker must be durable even if the topic does not require it.
+    if (producers.transactions !== undefined) await flush()
     // Segments sealed after this point are left for the next compaction.
-    const first = await this.#plan(highWatermark)
-    for (let plan = first; plan.segments.length > 0; plan = await this.#plan(highWatermark, first.endOffset)) {
+    const first = await this.#plan(stableOffset)
+    for (let plan = first; plan.segments.length > 0; plan = await this.#plan(first.endOffset)) {
       counts.tombstonesUntilMs = 0
       const pass = new CompactionPass(this.#parts, {
         plan,
@@ -121,10 +124,13 @@ export class LogCompactor {
     return counts
   }
 
-  #plan(highWatermark: number, endOffset: number = highWatermark): Promise<Cleanable> {
-    const { segments, producers, config, time } = this.#parts
-    const stableOffset = producers.transactions?.stableOffset(highWatermark) ?? highWatermark
-    return findCleanable(segments.all, segments.compaction, Math.min(stableOffset, endOffset), config(), time.atLeast() ?? 0)
+  #stableOffset(highWatermark: number): number {
+    return this.#parts.producers.transactions?.stableOffset(highWatermark) ?? highWatermark
+  }
+
+  #plan(endOffset: number): Promise<Cleanable> {
+    const { segments, config, time } = this.#parts
+    return findCleanable(segments.all, segments.compaction, endOffset, config(), time.atLeast() ?? 0)
   }
 
   #sizeBytes(): number {

@@ -2,7 +2,8 @@
  * Reads the files of a closed log for `tidemark log dump`. It never writes. It continues past a wrong checksum, but stops and reports
  * corruption where no batch can be parsed.
  */
-import { type BatchHeader, isChecksumValid, readBatchHeader } from '../protocol/batch-header.ts'
+import { type BatchHeader, isChecksumValid, isTransactional, readAttributes, readBatchHeader } from '../protocol/batch-header.ts'
+import { readMarker } from '../protocol/control-batch.ts'
 import type { FileHandle, Files } from '../runtime/runtime.ts'
 import { batchChunks, type Damage } from './batch-walk.ts'
 
@@ -29,6 +30,13 @@ export async function* dumpSegment(files: Files, path: string, position = 0): As
   } finally {
     await handle.close()
   }
+}
+
+/** The part that a batch has in a transaction: its records, or the marker that ends it. Undefined for a batch outside of transactions. */
+export function transactionRole(batch: Buffer): 'records' | 'commit' | 'abort' | undefined {
+  const marker = readMarker(batch)
+  if (marker !== undefined) return marker.committed ? 'commit' : 'abort'
+  return isTransactional(readAttributes(batch)) ? 'records' : undefined
 }
 
 async function* dumpOpen(handle: FileHandle, from: number, fileBytes: number): AsyncGenerator<DumpedItem> {

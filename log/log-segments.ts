@@ -180,12 +180,12 @@ export class LogSegments {
   }
 
   /**
-   * Ensures that the checkpoint lists `segments`, and must be called before they are deleted. Recovery adopts every segment file that is
-   * newer than the checkpoint, and would otherwise restore them.
+   * Ensures that the checkpoint covers all of `segments`, and must be called before they are deleted. Recovery adopts every segment file
+   * that is newer than the checkpoint, and would otherwise restore them. The producer snapshot would also miss their markers.
    */
   async #ensureCheckpointed(segments: readonly Segment[], flushedOffset: number): Promise<void> {
-    const marked = new Set(this.#checkpoint.segments.map(({ baseOffset }) => baseOffset))
-    if (segments.some(({ baseOffset }) => !marked.has(baseOffset))) await this.checkpoint(flushedOffset)
+    const marked = new Map(this.#checkpoint.segments.map(({ baseOffset, sizeBytes }) => [baseOffset, sizeBytes]))
+    if (segments.some(({ baseOffset, sizeBytes }) => marked.get(baseOffset) !== sizeBytes)) await this.checkpoint(flushedOffset)
   }
 
   /** Whether the segments are all sealed and adjacent in the log. */

@@ -33,7 +33,7 @@ import type { LeaderEpochs } from './leader-epochs.ts'
 import type { LogParts } from './log-parts.ts'
 import { LogSegments } from './log-segments.ts'
 import { LogWriter } from './log-writer.ts'
-import type { ProducerBatch, ProducerState } from './producer-state.ts'
+import type { ProducerBatch, ProducerState, ProducerSummary } from './producer-state.ts'
 import type { RecoveredLog } from './recovery.ts'
 import { LogRetention } from './retention.ts'
 import { type ScrubCursor, type ScrubStep, scrubStep } from './scrub.ts'
@@ -119,6 +119,7 @@ export class PartitionLog {
       writer: this.#writer,
       producers: this.#producers,
       config: () => this.#config,
+      flush: () => this.flush(),
       findAborted: (from, endOffset) => this.findAborted(from, endOffset),
     })
   }
@@ -176,11 +177,6 @@ export class PartitionLog {
     return this.#compactor
   }
 
-  /** The log is compacted below this offset. */
-  get cleanOffset(): number {
-    return this.#segments.compaction.cleanOffset
-  }
-
   /** Undefined unless the log has had a transactional batch. */
   get transactions(): TransactionState | undefined {
     return this.#producers.transactions
@@ -201,6 +197,10 @@ export class PartitionLog {
   /** Whether the log has state for this producer, and so can verify the sequence number of its next batch. */
   knowsProducer(producerId: number): boolean {
     return this.#producers.knows(producerId)
+  }
+
+  producerSummaries(): ProducerSummary[] {
+    return this.#producers.summaries()
   }
 
   setListener(listener: LogListener): void {
@@ -367,7 +367,12 @@ export class PartitionLog {
   /** The aborted transactions that overlap the offsets from `from` up to `endOffset`, in the order of their markers. */
   async findAborted(from: number, endOffset: number): Promise<AbortedTransaction[]> {
     const location = { files: this.#parts.files, directory: this.directory }
-    return this.#retryOnSegmentRemoval(async () => this.transactions?.aborted.find(location, from, endOffset) ?? [])
+    return this.#retryOnSegmentRemoval(async () => this.transactions?.aborted.find(location, from, endOffset) ?? []).catch(
+      (error: unknown) => {
+        // The files of a closed or deleted log may be gone, which is not corruption.
+        throw this.#ended ?? error
+      },
+    )
   }
 
   /** The first record below `endOffset` whose timestamp is `timestampMs` or later. */

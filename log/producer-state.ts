@@ -34,6 +34,14 @@ export interface ProducerBatch {
   readonly recordCount: number
 }
 
+/** The epoch and last sequence number of a producer's latest batch, and when this replica appended or recovered it. */
+export interface ProducerSummary {
+  readonly producerId: number
+  readonly epoch: number
+  readonly lastSequence: number
+  readonly lastSeenMs: number
+}
+
 interface BatchMetadata {
   readonly epoch: number
   readonly baseSequence: number
@@ -64,6 +72,14 @@ export class ProducerState {
 
   knows(producerId: number): boolean {
     return this.#producers.has(producerId)
+  }
+
+  /** Describes every tracked producer, least recently active first. */
+  summaries(): ProducerSummary[] {
+    return Array.from(this.#producers, ([producerId, { lastSeenMs, batches }]) => {
+      const { epoch, lastSequence } = batches.at(-1) as BatchMetadata
+      return { producerId, epoch, lastSequence, lastSeenMs }
+    })
   }
 
   /**

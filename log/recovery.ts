@@ -6,12 +6,20 @@
  * truncated: recovery fails with `CORRUPT_LOG` and changes nothing. Valid batches after the checkpoint are rewritten and synced before they
  * are served, because they may exist only in the page cache. Recovery is idempotent.
  */
-import { isChecksumValid, isTransactionalBatch, readBaseOffset, readLastOffset, readLeaderEpoch } from '../protocol/batch-header.ts'
+import {
+  isChecksumValid,
+  isControl,
+  isTransactional,
+  readAttributes,
+  readBaseOffset,
+  readLastOffset,
+  readLeaderEpoch,
+} from '../protocol/batch-header.ts'
 import type { Log } from '../runtime/runtime.ts'
-import { abortedFileName, type LogDirectory } from './aborted-index.ts'
+import type { LogDirectory } from './aborted-index.ts'
 import { producerOf } from './append-checks.ts'
 import { replaceFile } from '../runtime/atomic-file.ts'
-import { type Damage, follows, type PlacedBatch } from './batch-walk.ts'
+import { beyondSegment, type Damage, follows, type PlacedBatch } from './batch-walk.ts'
 import type { Checkpoint, CompactionState } from './checkpoint.ts'
 import { readLogFile } from './data-dir-files.ts'
 import { isDiskFull } from './directory-health.ts'
@@ -55,7 +63,8 @@ export async function recoverLog(parts: SegmentParts, options: RecoveryOptions):
   // After a clean shutdown no segment is read here. The log end is validated before the first write instead.
   if (!options.isClean || extendsPastCheckpoint(segments, start)) await checkEnd(parts, directory, start)
   const epochs = await readEpochs(parts, directory, start.recoveryOffset)
-  const snapshot = await readSnapshot(parts, directory, names, start.recoveryOffset)
+  const location = { files: parts.files, directory }
+  const snapshot = await readSnapshot(location, start.recoveryOffset)
   const isRebuilt = start.segments.length > 0 && (epochs === undefined || snapshot === undefined)
   const replay = isRebuilt
     ? new Replay(new LeaderEpochs(), new ProducerState(), nowMs)
@@ -66,7 +75,7 @@ export async function recoverLog(parts: SegmentParts, options: RecoveryOptions):
       isEpochsMissing: epochs === undefined,
       isSnapshotMissing: snapshot === undefined,
     })
-    await replayDurablePart({ files: parts.files, directory }, segments, start, replay)
+    await replayDurablePart(location, segments, start, replay)
     await saveState(parts, directory, start.recoveryOffset, replay)
   }
   const tail = await recoverTail(segments, start, replay, options)
@@ -285,37 +294,41 @@ async function readEpochs(parts: SegmentParts, directory: string, recoveryOffset
   return epochs
 }
 
-/** Reads the checkpoint's producer snapshot. Returns undefined if it is missing or corrupt, or lists a file that is missing. */
-async function readSnapshot(
-  parts: SegmentParts,
-  directory: string,
-  names: readonly string[],
-  recoveryOffset: number,
-): Promise<ProducerState | undefined> {
-  const content = await readLogFile(parts.files, `${directory}/${offsetName(recoveryOffset, SNAPSHOT_SUFFIX)}`)
+/** Reads the checkpoint's producer snapshot. Returns undefined if it, or a file of the aborted index that it lists, is missing or corrupt. */
+async function readSnapshot(location: LogDirectory, recoveryOffset: number): Promise<ProducerState | undefined> {
+  const content = await readLogFile(location.files, `${location.directory}/${offsetName(recoveryOffset, SNAPSHOT_SUFFIX)}`)
   const state = content && ProducerState.parse(content)
   if (state?.transactions === undefined) return state
-  const present = new Set(names)
-  return state.transactions.aborted.files.every((file) => present.has(abortedFileName(file))) ? state : undefined
+  return (await state.transactions.aborted.damagedFiles(location)).length === 0 ? state : undefined
 }
 
 /** Rebuilds the producer state and leader epochs from all batches before the checkpoint. */
 async function replayDurablePart(location: LogDirectory, segments: readonly Segment[], start: Checkpoint, replay: Replay): Promise<void> {
-  for (const mark of start.segments) {
+  for (const [at, mark] of start.segments.entries()) {
     const segment = segments.find((one) => one.baseOffset === mark.baseOffset)
+    const endOffset = start.segments[at + 1]?.baseOffset ?? start.recoveryOffset
     let batchError: Damage | undefined
     const end = await segment?.scan({ from: 0, to: mark.sizeBytes, firstOffset: mark.baseOffset, checkCrc: false }, (batch, position) => {
-      const epoch = readLeaderEpoch(batch)
-      // Check that leader epochs never decrease. The checksum does not cover the epoch, and a wrong one could make a replica truncate valid
-      // records.
-      if (epoch < replay.epochs.latest) batchError = { position, what: `leader epoch ${epoch} follows ${replay.epochs.latest}` }
-      // A flipped bit in a marker or in a transactional batch could turn an aborted transaction into a committed one.
-      else if (isTransactionalBatch(batch) && !isChecksumValid(batch)) batchError = { position, what: 'the checksum is wrong' }
-      else replay.apply(batch)
+      const what = replayProblem(batch, replay.epochs.latest, endOffset)
+      if (what === undefined) replay.apply(batch)
+      else batchError = { position, what }
       return batchError === undefined
     })
     const damage = batchError ?? end?.damage
     if (damage !== undefined) throw corruptLogError(`${segment?.path} at byte ${damage.position}: ${damage.what}`)
     await replay.producers.transactions?.aborted.writeFiles(location, start.recoveryOffset).catch(ignoreFullDisk)
   }
+}
+
+/** Describes corruption that would make the rebuilt state wrong for other batches too. `endOffset` is the end of the batch's segment. */
+function replayProblem(batch: Buffer, latestEpoch: number, endOffset: number): string | undefined {
+  // The checksum does not cover the leader epoch, and a wrong one could make a replica truncate valid records.
+  const epoch = readLeaderEpoch(batch)
+  if (epoch < latestEpoch) return `leader epoch ${epoch} follows ${latestEpoch}`
+  // A flipped bit in a marker or a transactional batch could change the outcome of other batches. A marker has both flags, so it is
+  // verified even if one of them has flipped.
+  const attributes = readAttributes(batch)
+  if (!isTransactional(attributes) && !isControl(attributes)) return undefined
+  if (!isChecksumValid(batch)) return `the checksum of the batch at offset ${readBaseOffset(batch)} is wrong`
+  return readLastOffset(batch) < endOffset ? undefined : beyondSegment(batch, endOffset)
 }

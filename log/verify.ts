@@ -4,9 +4,8 @@
  * A finding has severity `damage` if data is lost or a node would refuse to open the partition. It is `repairable` if the next start fixes
  * it automatically, such as an index that can be rebuilt or a tail that was never acknowledged as durable.
  */
-import { crc32c } from '../protocol/crc32c.ts'
-import { abortedFileName } from './aborted-index.ts'
 import type { Files } from '../runtime/runtime.ts'
+import { abortedFileName } from './aborted-index.ts'
 import { follows } from './batch-walk.ts'
 import { type Checkpoint, parseCheckpoint } from './checkpoint.ts'
 import { readLogFile } from './data-dir-files.ts'
@@ -30,6 +29,7 @@ import { readPartitionFile } from './partition-directory.ts'
 import { ProducerState } from './producer-state.ts'
 import { chooseSegments, isStray, withoutCheckpoint } from './segment-files.ts'
 import { TimeIndex } from './time-index.ts'
+import { type SavedTransactions, TransactionCheck } from './verify-transactions.ts'
 
 export interface Finding {
   readonly file: string
@@ -78,7 +78,7 @@ class Verifier {
     const names = await this.#files.list(this.#directory)
     await this.#checkPartitionFile()
     const checkpoint = await this.#readCheckpoint()
-    await this.#checkState(checkpoint)
+    const transactions = new TransactionCheck(await this.#checkState(checkpoint))
     const start = checkpoint ?? withoutCheckpoint(names)
     await this.#checkMarks(start, names)
     const chosen = chooseSegments(names, start)
@@ -92,8 +92,17 @@ class Verifier {
           'damage',
           `begins at offset ${id.baseOffset} where ${expectedBase} is expected`,
         )
-      expectedBase = await this.#checkSegment(id, at === ids.length - 1, start)
+      expectedBase = await this.#checkSegment(id, at === ids.length - 1, start, transactions)
     }
+    // Corrupt batches are reported already, and would make an intact snapshot look wrong.
+    const mismatch = this.#findings.some(({ severity }) => severity === 'damage') ? undefined : transactions.snapshotMismatch()
+    if (mismatch !== undefined)
+      this.#report(
+        offsetName(start.recoveryOffset, SNAPSHOT_SUFFIX),
+        undefined,
+        'damage',
+        `${mismatch}; delete it, and the next start rebuilds it`,
+      )
     for (const name of names) if (isStray(name, chosen)) this.#report(name, undefined, 'repairable', 'is a leftover and will be removed')
     return {
       directory: this.#directory,
@@ -133,9 +142,12 @@ class Verifier {
     }
   }
 
-  /** Checks the producer snapshot, the aborted index and the leader epochs, which recovery can rebuild from the log. */
-  async #checkState(checkpoint: Checkpoint | undefined): Promise<void> {
-    if (checkpoint === undefined || checkpoint.segments.length === 0) return
+  /**
+   * Checks the producer snapshot, the aborted index and the leader epochs, which recovery can rebuild from the log. Returns the saved
+   * transaction state if it is intact.
+   */
+  async #checkState(checkpoint: Checkpoint | undefined): Promise<SavedTransactions | undefined> {
+    if (checkpoint === undefined || checkpoint.segments.length === 0) return undefined
     const epochs = await this.#read(LEADER_EPOCHS_FILE)
     if (epochs === undefined || LeaderEpochs.parse(epochs) === undefined)
       this.#report(LEADER_EPOCHS_FILE, undefined, 'repairable', epochs === undefined ? 'is missing' : 'is damaged')
@@ -143,12 +155,13 @@ class Verifier {
     const snapshot = await this.#read(name)
     const producers = snapshot && ProducerState.parse(snapshot)
     if (producers === undefined) this.#report(name, undefined, 'repairable', snapshot === undefined ? 'is missing' : 'is damaged')
-    for (const file of producers?.transactions?.aborted.files ?? []) {
-      const content = await this.#read(abortedFileName(file))
-      if (content === undefined) this.#report(abortedFileName(file), undefined, 'repairable', 'is missing')
-      else if (crc32c(content) !== file.crc)
-        this.#report(abortedFileName(file), undefined, 'damage', 'is damaged; delete it, and the next start rebuilds it')
-    }
+    const location = { files: this.#files, directory: this.#directory }
+    const damaged = (await producers?.transactions?.aborted.damagedFiles(location)) ?? []
+    for (const file of damaged) this.#report(abortedFileName(file), undefined, 'repairable', 'is missing or damaged')
+    if (producers === undefined || damaged.length > 0) return undefined
+    const { logStartOffset: startOffset, recoveryOffset: endOffset } = checkpoint
+    const { open = new Map(), aborted } = producers.transactions ?? {}
+    return { startOffset, endOffset, open, aborted: (await aborted?.find(location, startOffset, endOffset)) ?? [] }
   }
 
   async #checkMarks({ segments }: Checkpoint, names: readonly string[]): Promise<void> {
@@ -163,7 +176,12 @@ class Verifier {
    * Verifies a segment and its indexes. Returns the expected base offset of the next segment, or undefined if corruption prevents
    * determining it.
    */
-  async #checkSegment(id: SegmentId, isLast: boolean, { segments, compaction, recoveryOffset }: Checkpoint): Promise<number | undefined> {
+  async #checkSegment(
+    id: SegmentId,
+    isLast: boolean,
+    { segments, compaction, recoveryOffset }: Checkpoint,
+    transactions: TransactionCheck,
+  ): Promise<number | undefined> {
     const base = id.baseOffset
     const name = segmentName(id, LOG_SUFFIX)
     const durableBytes = segments.find((mark) => mark.baseOffset === base)?.sizeBytes ?? 0
@@ -185,6 +203,8 @@ class Verifier {
       if (!item.isChecksumRight) this.#report(name, position, severity, `the checksum of the batch at offset ${header.baseOffset} is wrong`)
       if (!follows(header.baseOffset, expected, compaction.sparseBelow))
         this.#report(name, position, severity, `offset ${header.baseOffset} where ${expected} is expected`)
+      const problem = transactions.checkBatch(item.batch)
+      if (problem !== undefined && item.isChecksumRight) this.#report(name, position, severity, problem)
       indexes.checkBatch(position, header.lastOffset, header.maxTimestamp)
       expected = header.lastOffset + 1
       end = position + header.sizeBytes

@@ -10,7 +10,7 @@ export function addLog(program: Command): void {
   const log = program.command('log').description('inspect and verify segments and data directories offline')
   log
     .command('dump <segment>')
-    .description('print the batches of a .log file')
+    .description('print the batches and transaction markers of a .log file')
     .action((segment: string, _flags: object, command: Command) => dump(segment, command.optsWithGlobals()))
   log
     .command('verify <directory>')
@@ -19,7 +19,7 @@ export function addLog(program: Command): void {
 }
 
 async function dump(segment: string, options: GlobalOptions): Promise<void> {
-  const [{ dumpSegment }, { LOG_SUFFIX }, { nodeFiles }, { compressionOfNumber }, { codecOf }] = await Promise.all([
+  const [{ dumpSegment, transactionRole }, { LOG_SUFFIX }, { nodeFiles }, { compressionOfNumber }, { codecOf }] = await Promise.all([
     import('../../log/dump.ts'),
     import('../../log/file-names.ts'),
     import('../../runtime/node-files.ts'),
@@ -35,6 +35,7 @@ async function dump(segment: string, options: GlobalOptions): Promise<void> {
       rows.push({ position: item.position, damage: item.what })
     } else {
       const { header, position } = item
+      const transaction = transactionRole(item.batch)
       rows.push({
         position,
         baseOffset: header.baseOffset,
@@ -47,6 +48,7 @@ async function dump(segment: string, options: GlobalOptions): Promise<void> {
         producer: header.producerId,
         sequence: header.baseSequence,
         checksum: item.isChecksumRight ? 'right' : 'WRONG',
+        ...(transaction !== undefined && { producerEpoch: header.producerEpoch, transaction }),
       })
     }
     if (item.kind === 'damage' || !item.isChecksumRight) process.exitCode = EXIT.failed

@@ -94,7 +94,7 @@ describe('cleaning a batch', () => {
     expect((await readRecords(cleaned)).map((record) => [record.offset, String(record.value)])).toEqual([[1, value]])
   })
 
-  it('keeps undecodable batches and batches that hold no data records', async () => {
+  it('keeps undecodable batches, and markers only while they are needed', async () => {
     const lies = await batchAt(10, ['a', '1'])
     lies.writeInt16BE(readAttributes(lies) | 3, AT.attributes)
     updateChecksum(lies, 0)
@@ -104,6 +104,7 @@ describe('cleaning a batch', () => {
     const control = await batchAt(10, ['a', '1'])
     control.writeInt16BE(0x20, AT.attributes)
     updateChecksum(control, 0)
-    expect(await cleanBatch(control, rulesOf({ a: 90 }), countsOf())).toBe(control)
+    expect(await cleanBatch(control, rulesOf({ a: 90 }, { isNeeded: () => true }), countsOf())).toBe(control)
+    expect(await cleanBatch(control, rulesOf({ a: 90 }), countsOf())).toBeUndefined()
   })
 })

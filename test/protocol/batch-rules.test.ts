@@ -179,7 +179,7 @@ describe('a produced batch is refused', () => {
   })
 
   it.each([
-    ['transactional', 0x10],
+    ['transactional, without a producer id', 0x10],
     ['a control batch', 0x20],
     ['cleaned', 0x40],
   ])('that claims to be %s: those are not accepted from producers (J02)', (_what, bit) => {

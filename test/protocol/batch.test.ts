@@ -157,7 +157,7 @@ describe('a record batch', () => {
   it.each([
     ['another format', 16, 1, 'CORRUPT_BATCH'],
     ['a control batch', 22, 0x20, 'INVALID_RECORD'],
-    ['a transactional batch', 22, 0x10, 'INVALID_RECORD'],
+    ['a transactional batch without a producer id', 22, 0x10, 'INVALID_RECORD'],
     ['append time from a client', 22, 0x08, 'INVALID_TIMESTAMP'],
     ['an unknown codec', 22, 0x05, 'UNSUPPORTED_COMPRESSION'],
     ['unknown attributes', 21, 0x01, 'CORRUPT_BATCH'],

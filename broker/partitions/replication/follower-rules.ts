@@ -16,14 +16,14 @@ import type { ReplicaFetchResultMessage } from '../../../protocol/replica-codec.
 export type Step =
   | { readonly kind: 'append'; readonly batches: readonly Buffer[] }
   | { readonly kind: 'truncate'; readonly offset: number }
-  /** The leader does not have the records that the follower needs next, so the follower restarts at the leader's log start offset. */
+  /** The leader no longer has the batches that the follower needs next, so the follower restarts at the leader's log start offset. */
   | { readonly kind: 'reset'; readonly offset: number }
   | { readonly kind: 'nothing' }
   /** Retry later: one of the two nodes has stale metadata, or the leader has failed to serve the partition. */
   | { readonly kind: 'wait'; readonly error: TidemarkError }
 
 export type FollowerLog = Pick<PartitionLog, 'logStartOffset' | 'logEndOffset' | 'flushedOffset' | 'leaderEpochs' | 'epochEnd'> &
-  Partial<Pick<PartitionLog, 'transactions' | 'cleanOffset'>>
+  Partial<Pick<PartitionLog, 'transactions'>>
 
 export function nextFetch(
   log: FollowerLog,
@@ -58,22 +58,24 @@ export function stepFor(
   if (fetchOffset !== log.logEndOffset) return { kind: 'nothing' }
   if (diverging !== undefined) return truncationFor(log, diverging, logStartOffset)
   if (batches.length === 0) return { kind: 'nothing' }
-  const open = sparseBelow > fetchOffset ? log.transactions?.oldestOpen : undefined
-  return open === undefined ? { kind: 'append', batches } : stepWithOpenTransaction(log, open.firstOffset, batches, logStartOffset)
+  const mayMissMarker = sparseBelow > fetchOffset && log.transactions?.oldestOpen !== undefined
+  return mayMissMarker ? stepWithOpenTransaction(log, batches, logStartOffset) : { kind: 'append', batches }
 }
 
 /**
  * Handles batches from a compacted range while the follower has an open transaction. The follower must not cross a compaction gap, because
- * the marker of that transaction may have been in it. Instead it discards the part of its log that is not compacted, and fetches the
- * leader's version, in which the outcome is already applied. A follower at a gap lacks committed records, so it is not in sync.
+ * the marker of that transaction may have been in it. Instead it discards its log and fetches the leader's, in which the outcome is already
+ * applied. A follower at a gap lacks committed records, so it is not in sync.
+ *
+ * Truncating the log would not be safe: the leader may have removed tombstones from the truncated range because every replica had them,
+ * and the follower would keep the records that they deleted.
  */
-function stepWithOpenTransaction(log: FollowerLog, firstOffset: number, received: readonly Buffer[], leaderStart: number): Step {
+function stepWithOpenTransaction(log: FollowerLog, received: readonly Buffer[], leaderStart: number): Step {
   const batches = received.flatMap(splitBatches)
   const expectedAt = (index: number): number => (index === 0 ? log.logEndOffset : readLastOffset(batches[index - 1] as Buffer) + 1)
   const gapAt = batches.findIndex((batch, index) => readBaseOffset(batch) > expectedAt(index))
-  if (gapAt !== 0) return { kind: 'append', batches: gapAt < 0 ? batches : batches.slice(0, gapAt) }
-  const offset = Math.min(firstOffset, log.cleanOffset ?? 0)
-  return offset > log.logStartOffset ? { kind: 'truncate', offset } : { kind: 'reset', offset: leaderStart }
+  if (gapAt === 0) return { kind: 'reset', offset: leaderStart }
+  return { kind: 'append', batches: gapAt < 0 ? batches : batches.slice(0, gapAt) }
 }
 
 function truncationFor(log: FollowerLog, leader: EpochEnd, leaderStart: number): Step {
