@@ -47,6 +47,11 @@ export function append(
   return broker.producers.use(`${target.topicId} ${target.partition}`, builder.recordCount, write)
 }
 
+/** Like `append`, for a batch that already has a producer id and a sequence number. */
+export function appendIdempotent(context: RequestContext, broker: AppendDeps, batch: PartitionBatch, retryMs: number): Promise<number> {
+  return route(context, broker, batch, { kind: 'idempotent', timeoutMs: CLIENT_TIMEOUT_MS, retryMs, hasWaited: false })
+}
+
 /**
  * Appends a batch that the node generated, such as delayed records that are due, without retries. `writer` names the memory budget that the
  * batch is charged to.

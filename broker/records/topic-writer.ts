@@ -50,6 +50,8 @@ export interface WriteOptions {
    * For a conditional write, the required log end offset. The write is atomic, so the records must fit into one batch for one partition.
    */
   readonly expectedOffset?: number | undefined
+  /** Replaces the default way to append a batch, for example to write it in a transaction. */
+  readonly append?: typeof append
 }
 
 /** Stores records until they are due. Resolves with one result per record, in order. */
@@ -125,7 +127,7 @@ export class TopicWriter {
   async #writeNow(records: readonly NewRecord[], options: WriteOptions): Promise<WrittenRecord[]> {
     const results = new Array<WrittenRecord>(records.length)
     const { clock, random } = this.#broker.runtime
-    const { expectedOffset } = options
+    const { expectedOffset, append: appendBatch = append } = options
     const untilMs = clock.monotonic() + options.retryMs
     const topic = currentTopic(this.#broker.view.image, this.#topic)
     const keyless = pickAvailablePartition(topic, Math.floor(random.float() * Number.MAX_SAFE_INTEGER))
@@ -142,7 +144,7 @@ export class TopicWriter {
           const entry = { topic: topic.name, topicId: topic.topicId, partition, expectedOffset }
           const written =
             failed ??
-            (await append(this.#context, this.#broker, entry, builder, untilMs - clock.monotonic()).catch((error: unknown) =>
+            (await appendBatch(this.#context, this.#broker, entry, builder, untilMs - clock.monotonic()).catch((error: unknown) =>
               TidemarkError.from(error),
             ))
           const isError = TidemarkError.is(written)

@@ -27,7 +27,14 @@ export const KNOWN_READING: KnownOptions<ReadingOptions> = {
   signal: true,
 }
 
-const KNOWN_OPTIONS: KnownOptions<ConsumerOptions> = { group: true, start: true, end: true, partitions: true, ...KNOWN_READING }
+const KNOWN_OPTIONS: KnownOptions<ConsumerOptions> = {
+  group: true,
+  start: true,
+  end: true,
+  partitions: true,
+  ...{ uncommitted: true },
+  ...KNOWN_READING,
+}
 
 /** Validates the options of a consumer without a group and applies defaults. Throws `USAGE` for an invalid option. */
 export function consumerSettings(options: ConsumerOptions): ConsumerSettings {
