@@ -78,7 +78,6 @@ class Rig {
   readonly chance: Chance
   /** The rare situations that have occurred. */
   readonly reached: Set<string>
-  readonly #config: TopicConfig
   readonly #time = new ManualTime()
   #history: HistoryBatch[] = []
   #highWatermark = 0
@@ -90,7 +89,6 @@ class Rig {
   constructor(seed: number, config: TopicConfig, reached: Set<string>) {
     this.chance = streamOf(seed, 'transactions')
     this.reached = reached
-    this.#config = config
     this.leader = new Replica(config, this.#time, this.chance)
     this.follower = new Replica(config, this.#time, this.chance)
   }
