@@ -1,4 +1,9 @@
-/** Computes the lag of a group in one partition, in records and in time. Pure. */
+/**
+ * Computes the lag of a group in one partition, in records and in time. Pure.
+ *
+ * Lag covers only the records that the group can read now, so an open transaction does not make a consumer appear stalled. The backlog
+ * behind such a transaction is reported separately.
+ */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { LogPosition } from '../records/log-position.ts'
 import type { StoredOffset } from './group-state.ts'
@@ -10,7 +15,10 @@ export interface PartitionLag {
   readonly lagMs: number
   /** How long the committed offset has not advanced while there were records to read, or 0 if there is no lag. */
   readonly noProgressMs: number
+  /** The number of unread offsets from the first open transaction to the high watermark. They are not part of the lag. */
+  readonly blockedRecords: number
   readonly logStartOffset: number
+  /** The end of the readable records, which is the last stable offset. */
   readonly highWatermark: number
 }
 
@@ -23,18 +31,19 @@ export type GroupLag = ReadonlyMap<PartitionKey, PartitionLag | TidemarkError>
  */
 export function lagOf(
   stored: StoredOffset | undefined,
-  { logStartOffset, highWatermark, found }: LogPosition,
+  { logStartOffset, stableOffset, highWatermark, found, recordCount }: LogPosition,
   nowMs: number,
 ): PartitionLag {
   const from = Math.max(stored?.offset ?? 0, logStartOffset)
-  const lagRecords = Math.max(0, highWatermark - from)
+  const lagRecords = recordCount ?? Math.max(0, stableOffset - from)
   const oldestMs = lagRecords > 0 ? (found?.timestampMs ?? nowMs) : nowMs
   return {
     lagRecords,
     // Clamp to 0, because the record's timestamp comes from the producer's clock, which may be ahead.
     lagMs: Math.max(0, nowMs - oldestMs),
     noProgressMs: lagRecords > 0 ? Math.max(0, nowMs - Math.max(oldestMs, stored?.progressTimeMs ?? 0)) : 0,
+    blockedRecords: Math.max(0, highWatermark - Math.max(from, stableOffset)),
     logStartOffset,
-    highWatermark,
+    highWatermark: stableOffset,
   }
 }

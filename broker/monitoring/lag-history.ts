@@ -14,7 +14,7 @@ import { partitionsOf } from '../groups/operations/group-lag.ts'
 import { partitionOf, topicIdOf } from '../groups/partition-keys.ts'
 import type { Queues } from '../queues/queues.ts'
 import type { LogPosition } from '../records/log-position.ts'
-import { lookUpPositions, type PositionQuery } from '../records/log-positions.ts'
+import { countRecords, lookUpPositions, type PositionQuery } from '../records/log-positions.ts'
 import { type LagCurve, LagCurves, POINT_MS } from './lag-curves.ts'
 
 export type LagHistoryDeps = GroupLagDeps & {
@@ -108,7 +108,11 @@ export class LagHistory {
     let count = 0
     const recordChunk = async (): Promise<void> => {
       await this.#loadEndOffsets(ends, chunk)
-      const lags = chunk.map((reader) => lagOf(reader, ends))
+      const unread = chunk.flatMap(({ places }) =>
+        places.map(({ topic, partition, nextOffset: from }) => ({ topic, partition, from, end: ends.get(`${topic}/${partition}`) })),
+      )
+      const counts = await countRecords(this.#broker, unread)
+      const lags = chunk.map((reader) => lagOf(reader, ends, counts.splice(0, reader.places.length)))
       await this.#loadOldestTimestamps(oldest, chunk, lags)
       chunk.forEach(({ name }, at) => {
         const { records, unfinished } = lags[at] as Unread
@@ -198,18 +202,20 @@ export class LagHistory {
   }
 }
 
-function lagOf({ version, places }: Reader, ends: Ends): Unread {
+/** `unreadCounts` has the number of records from `nextOffset` on, for each of the reader's partitions. */
+function lagOf({ version, places }: Reader, ends: Ends, unreadCounts: readonly number[]): Unread {
   let records = 0
   /** The number of records that were deleted before they were read. */
   let lost = 0
   const unfinished: PositionQuery[] = []
-  for (const { topic, partition, startOffset, nextOffset, waiting } of places) {
+  for (const [at, { topic, partition, startOffset, nextOffset, waiting }] of places.entries()) {
     const end = ends.get(`${topic}/${partition}`)
     if (end === undefined || TidemarkError.is(end)) records = Number.NaN
     else {
       lost += Math.max(0, end.logStartOffset - startOffset)
-      records += waiting + Math.max(0, end.highWatermark - Math.max(nextOffset, end.logStartOffset))
-      if (Math.max(startOffset, end.logStartOffset) < end.highWatermark)
+      const unreadCount = unreadCounts[at] as number
+      records += waiting + unreadCount
+      if (unreadCount > 0 || Math.max(startOffset, end.logStartOffset) < Math.min(nextOffset, end.stableOffset))
         unfinished.push({ topic, partition, target: { kind: 'offset', offset: startOffset } })
     }
   }

@@ -24,21 +24,23 @@ export class BatchReader {
   }
 
   /**
-   * Returns the offsets of at least `count` records starting at `from`. Returns fewer if the scan reaches the high watermark or has read
+   * Returns the offsets of at least `count` records starting at `from`. Returns fewer if the scan reaches the last stable offset or has read
    * `AHEAD_BYTES`.
    */
   async ahead(from: number, count: number): Promise<{ readonly upTo: number; readonly offsets: readonly number[] }> {
-    const { log, highWatermark } = this.#partition
+    const { log, stableOffset } = this.#partition
     const offsets: number[] = []
     let upTo = from
-    for (let readBytes = 0; offsets.length < count && upTo < highWatermark && readBytes < AHEAD_BYTES; ) {
-      const batches = await readLog(log, upTo, highWatermark)
+    for (let readBytes = 0; offsets.length < count && upTo < stableOffset && readBytes < AHEAD_BYTES; ) {
+      const batches = await readLog(log, upTo, stableOffset)
       // All remaining committed records were deleted.
-      if (batches.length === 0) upTo = highWatermark
+      if (batches.length === 0) upTo = stableOffset
       for (const batch of batches) {
-        if (offsets.length >= count) break
+        // Include trailing markers and aborted batches, so that the queue does not stop just before them.
+        if (offsets.length >= count && readRecordCount(batch) > 0) break
         upTo = await this.#addOffsets(batch, upTo, offsets, count + REST_RECORDS_MAX)
         readBytes += batch.length
+        if (upTo <= readLastOffset(batch)) break
       }
     }
     return { upTo, offsets }
@@ -46,12 +48,12 @@ export class BatchReader {
 
   /** Returns the batches that contain the given offsets, skipping deleted ones. `offsets` must be sorted. */
   async at(offsets: readonly number[]): Promise<readonly Buffer[]> {
-    const { log, highWatermark } = this.#partition
+    const { log, stableOffset } = this.#partition
     const found: Buffer[] = []
     let read: readonly Buffer[] = []
     for (const offset of offsets) {
       if (offset < log.logStartOffset || (found.length > 0 && readLastOffset(found.at(-1) as Buffer) >= offset)) continue
-      if (read.length === 0 || readLastOffset(read.at(-1) as Buffer) < offset) read = await readLog(log, offset, highWatermark)
+      if (read.length === 0 || readLastOffset(read.at(-1) as Buffer) < offset) read = await readLog(log, offset, stableOffset)
       const batch = read.find((one) => readLastOffset(one) >= offset)
       if (batch !== undefined && readBaseOffset(batch) <= offset) found.push(batch)
     }

@@ -115,13 +115,13 @@ export class JobReader {
   }
 
   /**
-   * Throws a retriable error if a leased offset is not below this node's high watermark. The coordinator may redeliver a job that another
+   * Throws a retriable error if a leased offset is not below this node's last stable offset. The coordinator may redeliver a job that another
    * leader scanned. This node may not have that record yet, or may have lost leadership, and must not report the record as deleted.
    */
   #checkCommitted(offset: number): void {
-    const { name, highWatermark } = this.#partition
-    if (offset < highWatermark) return
-    const message = `cannot deliver job ${offset} of ${name} yet: the high watermark on this node is ${highWatermark}`
+    const { name, stableOffset } = this.#partition
+    if (offset < stableOffset) return
+    const message = `cannot deliver job ${offset} of ${name} yet: the last stable offset on this node is ${stableOffset}`
     throw new TidemarkError('OFFSET_NOT_AVAILABLE', message, { retryAfterMs: 100 })
   }
 }

@@ -47,7 +47,7 @@ export class RecordReader {
   }
 
   /**
-   * Returns `count` records starting at `from`, or fewer if it reaches the high watermark or the memory budget. If `mayWait` is true and
+   * Returns `count` records starting at `from`, or fewer if it reaches the last stable offset or the memory budget. If `mayWait` is true and
    * there is no memory even for the first record, waits for memory, and rejects with `BUSY` if none becomes available.
    */
   async ahead(from: number, count: number, mayWait: boolean): Promise<RecordRange> {
@@ -59,7 +59,7 @@ export class RecordReader {
     this.#cached = { from, upTo, records }
     lease.resize(records.length === 0 ? 0 : lease.bytes - dropped.reduce((sum, record) => sum + memoryOf(record), 0))
     const windowBytes = WINDOW_BYTES + count * RECORD_OVERHEAD_BYTES
-    const endOffset = this.#partition.highWatermark
+    const endOffset = this.#partition.stableOffset
     while (records.length < count && upTo < endOffset) {
       const selection = { from: upTo, maxBytes: windowBytes - lease.bytes, needsFirst: records.length === 0 }
       const decoded = await this.#read(lease, READ_STEP_BYTES, endOffset, selection).catch(ignoreIfPartial(records.length))
@@ -79,7 +79,7 @@ export class RecordReader {
    */
   async at(offsets: readonly number[], maxBytes: number, mayWait: boolean): Promise<FoundRecords> {
     const lease = this.#foundLease
-    const { log, highWatermark } = this.#partition
+    const { log, stableOffset } = this.#partition
     const records = new Map<number, RecordView>()
     const selection = { offsets: new Set(offsets), upTo: (offsets.at(-1) ?? 0) + 1 }
     const windowBytes = maxBytes + offsets.length * RECORD_OVERHEAD_BYTES
@@ -90,7 +90,7 @@ export class RecordReader {
       if (cached?.offset === offset) records.set(offset, cached)
       while (!records.has(offset) && offset >= readUpTo && offset >= log.logStartOffset) {
         const limits = { maxBytes: windowBytes - lease.bytes, needsFirst: records.size === 0 }
-        const decoded = await this.#read(lease, 1, highWatermark, { ...selection, ...limits, from: offset }).catch(
+        const decoded = await this.#read(lease, 1, stableOffset, { ...selection, ...limits, from: offset }).catch(
           ignoreIfPartial(records.size),
         )
         for (const record of decoded?.records ?? []) records.set(record.offset, record)

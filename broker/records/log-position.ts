@@ -1,7 +1,13 @@
 /** A leader's response to an offset lookup. */
 export interface LogPosition {
   readonly logStartOffset: number
+  /** The end of the range that read-committed consumers can read. */
+  readonly stableOffset: number
   readonly highWatermark: number
+  /** True if the partition has had transactions. Markers and aborted records then occupy offsets. */
+  readonly hasTransactions?: boolean
   /** The record that was looked up, or undefined if there is none. */
   readonly found: { readonly offset: number; readonly timestampMs: number } | undefined
+  /** The number of committed records from `found` to `stableOffset`. Set only for a lookup by offset, and only if `hasTransactions`. */
+  readonly recordCount?: number | undefined
 }

@@ -1,8 +1,8 @@
-/** Queries partition leaders for log start offsets, high watermarks and record timestamps. */
+/** Queries partition leaders for the offset ranges of logs, record timestamps and record counts. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { LogPosition } from './log-position.ts'
 import type { LogsDeps } from './operations/logs.ts'
-import { findOffsets, type ListOffsetsResult, type OffsetTarget } from './operations/logs.ts'
+import { findOffsets, type ListOffsetsPartition, type ListOffsetsResult, type OffsetTarget } from './operations/logs.ts'
 import type { Router } from './router.ts'
 import { THIS_NODE } from './router.ts'
 
@@ -17,12 +17,14 @@ const PARTITIONS_PER_CALL = 3000
 export interface PositionQuery {
   readonly topic: string
   readonly partition: number
-  /** The position to look up in addition to the log start offset and high watermark. */
+  /** The position to look up in addition to the offset range. */
   readonly target: OffsetTarget
+  /** Whether `target` may resolve to a record of an open or aborted transaction. */
+  readonly isUncommitted?: boolean
 }
 
 /**
- * Looks up the log start offset, the high watermark and the target position of each queried partition at its leader. Returns one result per
+ * Looks up the offset range and the target position of each queried partition at its leader. Returns one result per
  * query, in order. A result is an error if the lookup failed or the leader did not respond.
  */
 export async function lookUpPositions(
@@ -46,19 +48,45 @@ export async function lookUpPositions(
   return positions
 }
 
+/** The records of a partition from `from` to its last stable offset. `end` is the result of an earlier lookup in that partition. */
+export interface UnreadRange {
+  readonly topic: string
+  readonly partition: number
+  readonly from: number
+  readonly end: LogPosition | TidemarkError | undefined
+}
+
+/**
+ * Counts the committed records in each range. Only partitions that have had transactions need a request to their leader. If that request
+ * fails, the result is the number of offsets, which is an upper bound. The result is NaN if `end` is not known.
+ */
+export async function countRecords(broker: LogPositionsDeps, ranges: readonly UnreadRange[]): Promise<number[]> {
+  const queries: (PositionQuery & { readonly index: number })[] = []
+  const counts = ranges.map(({ topic, partition, from, end }, index) => {
+    if (end === undefined || TidemarkError.is(end)) return Number.NaN
+    const offsetCount = Math.max(0, end.stableOffset - Math.max(from, end.logStartOffset))
+    if (offsetCount > 0 && end.hasTransactions === true) queries.push({ topic, partition, target: { kind: 'offset', offset: from }, index })
+    return offsetCount
+  })
+  if (queries.length === 0) return counts
+  const positions = await lookUpPositions(broker, queries)
+  for (const [at, { index }] of queries.entries()) {
+    const position = positions[at]
+    if (!TidemarkError.is(position) && position?.recordCount !== undefined) counts[index] = position.recordCount
+  }
+  return counts
+}
+
 async function lookUpAtLeader(
   broker: LogPositionsDeps,
   leader: number,
   queries: readonly PositionQuery[],
 ): Promise<(LogPosition | TidemarkError)[]> {
-  const partitions = queries.flatMap(({ topic, partition, target }) =>
-    [{ kind: 'earliest' } as const, { kind: 'latest' } as const, target].map((lookup) => ({
-      topic,
-      partition,
-      leaderEpoch: undefined,
-      target: lookup,
-    })),
-  )
+  const partitions = queries.flatMap(({ topic, partition, target, isUncommitted = false }): ListOffsetsPartition[] => [
+    { topic, partition, leaderEpoch: undefined, target: { kind: 'earliest' } },
+    { topic, partition, leaderEpoch: undefined, target: { kind: 'latest' } },
+    { topic, partition, leaderEpoch: undefined, target, isUncommitted },
+  ])
   try {
     const results = await broker.router.toNode(THIS_NODE, leader, {
       kind: 'read',
@@ -81,7 +109,10 @@ function positionOf(results: readonly ListOffsetsResult[]): LogPosition | Tidema
     return new TidemarkError('INTERNAL', 'the leader returned an incomplete response')
   return {
     logStartOffset: earliest.found.offset,
-    highWatermark: latest.found.offset,
+    stableOffset: latest.found.offset,
+    highWatermark: latest.highWatermark ?? latest.found.offset,
+    hasTransactions: latest.highWatermark !== undefined,
+    recordCount: atTarget.recordCount,
     found: atTarget.found && { offset: atTarget.found.offset, timestampMs: Math.max(0, atTarget.found.timestampMs ?? 0) },
   }
 }

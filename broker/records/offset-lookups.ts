@@ -7,10 +7,12 @@ import type { TimedOffset } from '../../log/time-lookup.ts'
 import { codecOf, readAttributes, readLastOffset } from '../../protocol/batch-header.ts'
 import { scanBatch } from '../../protocol/record-scanner.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
+import { Lazy } from '../../runtime/lazy.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import { readLog } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
+import type { TransactionalLookups } from './transactional-lookups.ts'
 
 const CONCURRENT_MAX = 4
 const RESULTS_MAX = 10_000
@@ -18,6 +20,11 @@ const RESULTS_MAX = 10_000
 type Lookup = Promise<TimedOffset | undefined>
 
 export class OffsetLookups {
+  /** The lookups for partitions that have had transactions. */
+  readonly transactional: Lazy<TransactionalLookups> = new Lazy(async () => {
+    const { TransactionalLookups } = await import('./transactional-lookups.ts')
+    return new TransactionalLookups(this.#memory, (lookUp) => this.runLimited(lookUp))
+  })
   readonly #memory: ReadMemory
   readonly #semaphore = new Semaphore(CONCURRENT_MAX)
   /**
@@ -31,7 +38,7 @@ export class OffsetLookups {
   }
 
   /** Runs a lookup that reads batches, within the concurrency limit. */
-  async runLimited(lookUp: () => Lookup): Lookup {
+  async runLimited<Result>(lookUp: () => Promise<Result>): Promise<Result> {
     await this.#semaphore.acquire()
     try {
       return await lookUp()
@@ -43,7 +50,7 @@ export class OffsetLookups {
   /** The first committed record at `offset` or after it. */
   async recordAt(partition: Partition, offset: number): Lookup {
     const from = Math.max(offset, partition.log.logStartOffset)
-    if (from >= partition.highWatermark) return undefined
+    if (from >= partition.stableOffset) return undefined
     if (isCompacted(partition.config)) return this.runLimited(() => this.#read(partition, from))
     const key = `${partition.topicId}/${partition.partition}/${partition.leaderEpoch}/${from}`
     const known = this.#results.get(key)
@@ -60,7 +67,7 @@ export class OffsetLookups {
     }
   }
 
-  async #read({ log, highWatermark }: Partition, from: number): Lookup {
+  async #read({ log, stableOffset }: Partition, from: number): Lookup {
     let found: TimedOffset | undefined
     const select = (offset: number, timestampMs: number): 'skip' | 'stop' => {
       if (offset < from) return 'skip'
@@ -70,7 +77,7 @@ export class OffsetLookups {
     // Read batches until a record is found, because compaction may have removed every record of a batch.
     for (let next = from, isMissing = true; isMissing; ) {
       next = Math.max(next, log.logStartOffset)
-      const [batch] = next < highWatermark ? await readLog(log, next, highWatermark, 1) : []
+      const [batch] = next < stableOffset ? await readLog(log, next, stableOffset, 1) : []
       if (batch === undefined) break
       isMissing = await scanBatch(batch, { select }, this.#memory.scannerOptions)
       next = readLastOffset(batch) + 1

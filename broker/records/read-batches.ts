@@ -18,8 +18,11 @@ const TIMEOUT_MS = 10_000
 
 const UNREADABLE: ReadonlySet<ErrorCode> = new Set(['CORRUPT_BATCH', 'LIMIT_EXCEEDED'])
 
+type ReadIsolation = 'committed' | 'uncommitted'
+
 export interface LogRange {
   readonly logStartOffset: number
+  readonly stableOffset: number
   readonly highWatermark: number
 }
 
@@ -31,21 +34,27 @@ export async function logRangeOf(broker: LogPositionsDeps, { topic, partition }:
 
 /**
  * Reads batches from the partition's leader, starting with the one that contains `offset`, which must be committed. The result is empty if
- * compaction has removed all remaining records.
+ * compaction has removed all remaining records. By default, the read ends at the last stable offset.
  */
-export function readBatches(broker: LogPositionsDeps, target: Target, offset: number): Promise<Buffer[]> {
+export function readBatches(
+  broker: LogPositionsDeps,
+  target: Target,
+  offset: number,
+  isolation: ReadIsolation = 'committed',
+): Promise<Buffer[]> {
   const { topic, topicId, partition } = target
   return broker.router.toLeader(THIS_NODE, target, {
     kind: 'read',
     timeoutMs: TIMEOUT_MS,
     local: () => {
       const local = requireLeaderPartition(broker, target)
-      if (offset >= local.highWatermark) throw notAvailable(target, offset)
-      return readLocalBatches(local, offset, READ_STEP_BYTES, local.highWatermark)
+      const endOffset = isolation === 'committed' ? local.stableOffset : local.highWatermark
+      if (offset >= endOffset) throw notAvailable(target, offset)
+      return readLocalBatches(local, offset, READ_STEP_BYTES, endOffset, isolation)
     },
     remote: async (node) => {
       const entry = { ...fetchPartition(topic, partition, offset), topicId }
-      const [result] = await node.fetch({ maxWaitMs: 0, minBytes: 0, maxBytes: READ_STEP_BYTES, partitions: [entry] })
+      const [result] = await node.fetch({ isolation, maxWaitMs: 0, minBytes: 0, maxBytes: READ_STEP_BYTES, partitions: [entry] })
       if (result?.error !== undefined && result.error.code !== 'OFFSET_OUT_OF_RANGE') throw result.error
       if (result === undefined || result.error !== undefined || offset >= result.highWatermark) throw notAvailable(target, offset)
       return result.batches.flatMap(splitBatches)
@@ -64,8 +73,15 @@ export function requireLeaderPartition(broker: Pick<PartitionServices, 'partitio
 /**
  * Reads batches from a local partition. Rejects with a retriable error if `offset` is out of range, as when retention has just deleted it.
  */
-export async function readLocalBatches(partition: Partition, offset: number, maxBytes: number, endOffset: number): Promise<Buffer[]> {
+export async function readLocalBatches(
+  partition: Partition,
+  offset: number,
+  maxBytes: number,
+  endOffset: number,
+  isolation: ReadIsolation = 'committed',
+): Promise<Buffer[]> {
   try {
+    if (isolation === 'uncommitted') return (await partition.log.read(offset, maxBytes, endOffset)).flatMap(splitBatches)
     return await readLog(partition.log, offset, endOffset, maxBytes)
   } catch (error) {
     throw TidemarkError.from(error).code === 'OFFSET_OUT_OF_RANGE' ? notAvailable(partition, offset) : error

@@ -11,7 +11,7 @@ import { ResponseShare } from '../limits/response-memory.ts'
 import type { NodeServices } from '../membership/services.ts'
 import { currentTopic } from './current-topic.ts'
 import type { FetchDeps } from './operations/fetch.ts'
-import { type FetchRequest, type FetchResponse, type FetchResult, fetch, fetchPartition } from './operations/fetch.ts'
+import { type FetchRequest, type FetchResponse, type FetchResult, fetch, fetchPartition, type Isolation } from './operations/fetch.ts'
 import { type ReadRecord, RecordMerge } from './record-merge.ts'
 import type { Router } from './router.ts'
 import { LONG_POLL_GRACE_MS } from './router.ts'
@@ -43,6 +43,8 @@ export interface ReadStart {
   readonly positions: Positions
   /** If true, partitions missing from `positions`, including those added later, are read from offset 0. */
   readonly followsGrowth: boolean
+  /** If true, also reads the records of open and aborted transactions. */
+  readonly isUncommitted: boolean
 }
 
 export class TopicReader {
@@ -52,6 +54,7 @@ export class TopicReader {
   readonly #broker: TopicReaderDeps
   readonly #topic: TopicMetadata
   readonly #followsGrowth: boolean
+  readonly #isolation: Isolation
   readonly #positions: Map<number, number>
   readonly #memory: ResponseShare
   #heldBytes = 0
@@ -62,11 +65,13 @@ export class TopicReader {
    * Creates a reader that starts at `positions`. Set `readsAhead` if `next` will be called repeatedly, so that it decodes records in
    * advance. Throws `INVALID_REQUEST` for too many partitions.
    */
-  constructor(context: RequestContext, broker: TopicReaderDeps, { topic, positions, followsGrowth }: ReadStart, readsAhead: boolean) {
+  constructor(context: RequestContext, broker: TopicReaderDeps, start: ReadStart, readsAhead: boolean) {
+    const { topic, positions, followsGrowth, isUncommitted } = start
     this.#context = context
     this.#broker = broker
     this.#topic = topic
     this.#followsGrowth = followsGrowth
+    this.#isolation = isUncommitted ? 'uncommitted' : 'committed'
     this.#positions = new Map(positions)
     this.#memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
     this.lease = new ReadLease(broker.readMemory)
@@ -102,8 +107,8 @@ export class TopicReader {
         .filter(({ batches }) => batches.length > 0)
         .map(({ partition, batches }) => ({ partition, from: this.#offsetOf(partition), batches: batches.flatMap(splitBatches) }))
       await this.#ahead.load(fetched, max)
-      // If batches arrived, skip the wait below. Even if compaction left no records to return in them, they have advanced the read
-      // positions.
+      // If batches arrived, skip the wait below. Even if they have no records, as after compaction or an abort, they have advanced the
+      // read positions.
       if (fetched.length > 0) continue
       const waitedMs = runtime.clock.monotonic() - startedMs
       isIdle = error === undefined
@@ -168,7 +173,8 @@ export class TopicReader {
     const results = await Promise.all(
       [...byLeader].map(async ([leader, entries]) => {
         const maxBytes = Math.max(STEP_BYTES_MIN, Math.floor(stepBytes / entries.length))
-        const request = { maxWaitMs, minBytes: 1, maxBytes: stepBytes, partitions: entries.map((entry) => ({ ...entry, maxBytes })) }
+        const partitions = entries.map((entry) => ({ ...entry, maxBytes }))
+        const request = { isolation: this.#isolation, maxWaitMs, minBytes: 1, maxBytes: stepBytes, partitions }
         const own = await this.#fetchFrom(leader, request, round.signal)
         const hasBatches = own.some(({ batches }) => batches.length > 0)
         if (maxWaitMs > 0 && (hasBatches || firstError(own) !== undefined)) round.abort()

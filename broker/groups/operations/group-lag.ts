@@ -33,6 +33,7 @@ export interface GroupMetric {
   readonly lagRecords: number
   readonly lagMs: number
   readonly noProgressMs: number
+  readonly blockedRecords: number
   readonly isPaused: boolean
 }
 

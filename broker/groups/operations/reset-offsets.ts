@@ -242,14 +242,14 @@ function resultOf(
   return { ...partitionInfo, error: undefined, offset, isClamped: offset !== unclamped }
 }
 
-function resolveTarget(target: ResetTarget, { logStartOffset, highWatermark, found }: LogPosition, previous: number | undefined): number {
+function resolveTarget(target: ResetTarget, { logStartOffset, stableOffset, found }: LogPosition, previous: number | undefined): number {
   switch (target.kind) {
     case 'earliest':
       return logStartOffset
     case 'latest':
-      return highWatermark
+      return stableOffset
     case 'timestamp':
-      return found?.offset ?? highWatermark
+      return found?.offset ?? stableOffset
     case 'shift':
       return (previous ?? logStartOffset) + target.by
     case 'offsets':

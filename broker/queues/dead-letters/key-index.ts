@@ -5,6 +5,8 @@
  * An index reads the log once and then follows new records, so a redrive costs one pass over the log instead of one per dead letter. To
  * bound its memory, an index holds only the keys of a range of offsets, its *window*. Records after the window only update those keys. A
  * dead letter whose original is outside the window needs a new index.
+ *
+ * In a partition with transactions, an index ends at the last stable offset, because a later record may still be aborted.
  */
 import { KeyOffsets } from '../../../log/key-offsets.ts'
 import { readLastOffset } from '../../../protocol/batch-header.ts'
@@ -68,9 +70,19 @@ export class KeyIndex {
     return this.#isBuilt
   }
 
-  /** Whether the index includes every record of the log, even uncommitted ones. */
+  /** Whether the index has reached the log end offset or, in a partition with transactions, the last stable offset. */
   get isCurrent(): boolean {
-    return this.#next >= this.#partition.log.logEndOffset
+    return this.#next >= this.#endOffset
+  }
+
+  /** The first offset that has not been indexed. */
+  get nextOffset(): number {
+    return this.#next
+  }
+
+  get #endOffset(): number {
+    const { log, stableOffset } = this.#partition
+    return log.transactions === undefined ? log.logEndOffset : stableOffset
   }
 
   /** Whether `offset` is in the indexed range. Always false after a leader change, which may have truncated the log. */
@@ -92,11 +104,11 @@ export class KeyIndex {
     while (!this.isCurrent) {
       if (clock.monotonic() > deadlineMs) return false
       const from = Math.max(this.#next, log.logStartOffset)
-      const { highWatermark } = this.#partition
-      const batches = await readLocalBatches(this.#partition, from, READ_STEP_BYTES, log.logEndOffset)
+      const { stableOffset } = this.#partition
+      const batches = await readLocalBatches(this.#partition, from, READ_STEP_BYTES, this.#endOffset)
       for (const batch of batches) await this.#add(batch)
       // Compaction has removed the rest of the committed records.
-      if (batches.length === 0) this.#next = Math.max(this.#next, from, highWatermark)
+      if (batches.length === 0) this.#next = Math.max(this.#next, from, stableOffset)
       if (!this.isCurrent) await new Promise<void>((resolve) => timers.nextTurn(resolve))
     }
     this.#isBuilt = true

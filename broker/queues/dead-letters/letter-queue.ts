@@ -98,7 +98,7 @@ export class LetterQueue {
 
   async scan({ isWanted, maxLetters, maxBytes, ...range }: ScanRequest): Promise<Scan> {
     const from = Math.max(range.from, this.log.logStartOffset, this.#state.progress?.startOffset ?? 0)
-    const endOffset = Math.min(range.upTo, this.log.highWatermark, from + SCANNED_OFFSETS_MAX)
+    const endOffset = Math.min(range.upTo, this.log.stableOffset, from + SCANNED_OFFSETS_MAX)
     const letters: Letter[] = []
     const own = new Set<number>()
     let [next, scannedBytes, letterBytes] = [from, 0, 0]

@@ -14,6 +14,7 @@ import { sleep } from '../../../protocol/retry.ts'
 import { isCompacted } from '../../../protocol/topic-config.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { NodeServices } from '../../membership/services.ts'
+import { READ_STEP_BYTES } from '../../partitions/log-reads.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { AppendDeps } from '../../records/append.ts'
 import { produceLocally } from '../../records/append.ts'
@@ -90,9 +91,9 @@ export class Originals {
   async inspect(request: InspectRequest): Promise<Inspection> {
     this.#broker.checkServing()
     const partition = requireLeaderPartition(this.#broker, request)
-    const { highWatermark, log } = partition
+    const { highWatermark, stableOffset, log } = partition
     const { claims, checkKeys } = request
-    const isInLog = (offset: number): boolean => offset >= log.logStartOffset && offset < highWatermark
+    const isInLog = (offset: number): boolean => offset >= log.logStartOffset && offset < stableOffset
     const offsets = claims.map(({ offset }) => offset).filter(isInLog)
     const needsIndex = checkKeys && offsets.length > 0
     const index = needsIndex ? await this.#currentIndex(partition, offsets) : undefined
@@ -116,7 +117,7 @@ export class Originals {
 
   /**
    * Appends a batch of redriven records, and resolves when it is committed. In a compacted topic, rejects with `BUSY` and writes nothing if
-   * one of the keys has been written since `inspect`.
+   * one of the keys has been written since `inspect`, or at or above the last stable offset.
    */
   async append(context: RequestContext, request: AppendRequest): Promise<void> {
     const { topic, topicId, batch, originOffsets } = request
@@ -129,6 +130,10 @@ export class Originals {
         const keys = await this.#read(partition, originOffsets, Number.POSITIVE_INFINITY, ({ key }) => key && Buffer.from(key))
         const deadlineMs = this.#deadline()
         while (!index.isCurrent) if (!(await index.catchUp(deadlineMs))) throw keysChanged(request)
+        for (let next = index.nextOffset; next < partition.log.logEndOffset; ) {
+          if (this.#broker.runtime.clock.monotonic() > deadlineMs) throw keysChanged(request)
+          next = await this.#checkUnindexed(partition, next, keys)
+        }
         // Nothing is awaited between this check and the append, so no producer can write one of the keys in between.
         for (const [offset, key] of keys) if (!key || !index.covers(offset) || index.newestOf(key) !== offset) throw keysChanged(request)
       }
@@ -137,6 +142,25 @@ export class Originals {
     }
     const partitions = [{ topic, topicId, partition: request.partition, leaderEpoch: undefined, batch }]
     await produceLocally(context, this.#broker, { acks: 'all', timeoutMs: APPEND_TIMEOUT_MS, isFromNode: true, partitions })
+  }
+
+  /**
+   * Reads the next records at or above the last stable offset, which no index includes, and throws `BUSY` if one of them has one of the
+   * keys. Returns the offset at which to continue.
+   */
+  async #checkUnindexed(partition: Partition, from: number, keys: ReadonlyMap<number, Buffer | null | undefined>): Promise<number> {
+    const { logStartOffset, logEndOffset } = partition.log
+    const wanted = new Set(keys.values().map((key) => key?.toString('latin1')))
+    const batches = await readLocalBatches(partition, Math.max(from, logStartOffset), READ_STEP_BYTES, logEndOffset, 'uncommitted')
+    for (const batch of batches)
+      for await (const records of decodablePortions(this.#broker.readMemory, batch, { from }))
+        if (records.some(({ key }) => key !== null && wanted.has(key.toString('latin1')))) {
+          const message = `cannot redrive to ${partition.name} yet: a key has a newer record in or behind an open transaction`
+          throw new TidemarkError('BUSY', message, { retryAfterMs: 200 })
+        }
+    const last = batches.at(-1)
+    if (last === undefined) throw keysChanged(partition)
+    return readLastOffset(last) + 1
   }
 
   /**
@@ -164,7 +188,7 @@ export class Originals {
     for (const offset of offsets) {
       if (found.has(offset)) continue
       if (found.size > 0 && this.#broker.runtime.clock.monotonic() > deadlineMs) break
-      const [batch] = await readLocalBatches(partition, offset, 1, partition.highWatermark)
+      const [batch] = await readLocalBatches(partition, offset, 1, partition.stableOffset)
       const lastOffset = batch === undefined ? offset : readLastOffset(batch)
       for (const other of offsets) if (other >= offset && other <= lastOffset && !found.has(other)) found.set(other, undefined)
       if (batch === undefined) continue

@@ -84,7 +84,7 @@ export class DeadLetterPages {
     const overQuota = detail === 'none' ? undefined : quotas.refusal(context, 'consumer_byte_rate')
     if (overQuota !== undefined) throw overQuota
     const queue = await LetterQueue.open(this.broker, name)
-    const endOffset = Math.min(cursor.endOffset ?? Number.POSITIVE_INFINITY, queue.log.highWatermark)
+    const endOffset = Math.min(cursor.endOffset ?? Number.POSITIVE_INFINITY, queue.log.stableOffset)
     if (!isDryRun && !(await new Redrive(this, queue).recover()))
       throw new TidemarkError('BUSY', 'an interrupted redrive of these dead letters is being completed', {
         retryAfterMs: 10,

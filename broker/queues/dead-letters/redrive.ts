@@ -160,7 +160,8 @@ export class Redrive {
         }))
         return undefined
       }
-      const batches = await readBatches(broker, target, next)
+      // The batch may have been appended behind an open transaction. Missing it there would write the records twice.
+      const batches = await readBatches(broker, target, next, 'uncommitted')
       const found = batches.find(
         (batch) => readProducerId(batch) === pending.producerId && readBaseSequence(batch) === pending.baseSequence,
       )

@@ -8,7 +8,7 @@ import type { AccessServices } from '../../access/services.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import { groupConfigOf } from '../../groups/group-config.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
-import { lookUpPositions } from '../../records/log-positions.ts'
+import { countRecords, lookUpPositions } from '../../records/log-positions.ts'
 import type { QueueSummary, TrackedJob } from '../coordinator.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
 import { listQueues } from '../list-queues.ts'
@@ -85,31 +85,33 @@ export async function describe(broker: DescribeQueuesDeps, queues: readonly Part
     broker,
     named.map(({ topic, partition, startOffset }) => ({ topic, partition, target: { kind: 'offset', offset: startOffset } })),
   )
-  const nowMs = broker.time.atMost()
-  return named.map(
-    ({ group, topic, partition, ready, delayed, leased, dead, startOffset, nextOffset, totals, warnings, unstarted }, at) => {
-      const position = positions[at]
-      const { paused: isPaused } = groupConfigOf(broker.view.image, group)
-      const known = {
-        group,
-        topic,
-        partition,
-        delayed,
-        leased,
-        dead,
-        startOffset,
-        isPaused,
-        totals,
-        warnings,
-        isStarted: unstarted === undefined,
-      }
-      if (position === undefined || TidemarkError.is(position)) return { ...known, ready, error: position, oldestAgeMs: 0 }
-      const newCount = Math.max(0, position.highWatermark - Math.max(nextOffset, position.logStartOffset))
-      const oldestAgeMs = position.found === undefined ? 0 : Math.max(0, nowMs - position.found.timestampMs)
-      const firstOffset = known.isStarted ? startOffset : position.logStartOffset
-      return { ...known, startOffset: firstOffset, ready: ready + newCount, error: undefined, oldestAgeMs }
-    },
+  const newCounts = await countRecords(
+    broker,
+    named.map(({ topic, partition, nextOffset }, at) => ({ topic, partition, from: nextOffset, end: positions[at] })),
   )
+  const nowMs = broker.time.atMost()
+  return named.map(({ group, topic, partition, ready, delayed, leased, dead, startOffset, totals, warnings, unstarted }, at) => {
+    const position = positions[at]
+    const { paused: isPaused } = groupConfigOf(broker.view.image, group)
+    const known = {
+      group,
+      topic,
+      partition,
+      delayed,
+      leased,
+      dead,
+      startOffset,
+      isPaused,
+      totals,
+      warnings,
+      isStarted: unstarted === undefined,
+    }
+    if (position === undefined || TidemarkError.is(position)) return { ...known, ready, error: position, oldestAgeMs: 0 }
+    const newCount = newCounts[at] as number
+    const oldestAgeMs = position.found === undefined ? 0 : Math.max(0, nowMs - position.found.timestampMs)
+    const firstOffset = known.isStarted ? startOffset : position.logStartOffset
+    return { ...known, startOffset: firstOffset, ready: ready + newCount, error: undefined, oldestAgeMs }
+  })
 }
 
 export interface PeekedJob extends TrackedJob {
@@ -206,7 +208,7 @@ export async function purgeQueues(
       try {
         if (TidemarkError.is(position)) throw position
         const queueId = { group, topicId: metadata.topicId, partition }
-        const range = { from: position.logStartOffset, upTo: position.highWatermark }
+        const range = { from: position.logStartOffset, upTo: position.stableOffset }
         const purged = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(queueId), {
           kind: 'idempotent',
           permissions: [['delete', 'group', group]],

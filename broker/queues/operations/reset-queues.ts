@@ -171,8 +171,8 @@ export async function resolveTargets(
     const position = positions.get(wanted)
     if (position === undefined)
       return new TidemarkError('UNKNOWN_PARTITION', `topic ${topic} has no partition ${partition}`, { outcome: 'failed' })
-    const { logStartOffset, highWatermark, found } = position
-    const offset = target.kind === 'offset' ? target.offset : (found?.offset ?? highWatermark)
+    const { logStartOffset, stableOffset, highWatermark, found } = position
+    const offset = target.kind === 'offset' ? target.offset : (found?.offset ?? stableOffset)
     if (offset >= logStartOffset && offset <= highWatermark) return { partition, offset }
     const message = `cannot reset to offset ${offset}: ${topic}-${partition} starts at ${logStartOffset} and ends at ${highWatermark}`
     return new TidemarkError('OFFSET_OUT_OF_RANGE', message, { outcome: 'failed' })

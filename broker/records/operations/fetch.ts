@@ -8,7 +8,13 @@
  *
  * By default a fetch is read-committed: it ends at the last stable offset, and returns aborted batches and markers without their records.
  */
-import { type BatchesWithAborted, readCachedWithAborted, readWithAborted, withoutAborted } from '../../../log/committed-reads.ts'
+import {
+  type BatchesWithAborted,
+  readCachedWithAborted,
+  readWithAborted,
+  type TransactionalLog,
+  withoutAborted,
+} from '../../../log/committed-reads.ts'
 import { readBatchSize, readLastOffset } from '../../../protocol/batch-header.ts'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -234,7 +240,7 @@ class FetchOperation implements PendingFetch {
       checkNotTruncated(partition, entry)
       const endOffset = this.#endOffsetOf(partition)
       if (entry.offset >= endOffset || (budgetBytes <= 0 && !isFirst)) return resultOf(partition, endOffset, [])
-      const read = entry.isSuspect ? undefined : readCachedWithAborted(partition.log, entry.offset, budgetBytes, endOffset)
+      const read = entry.isSuspect ? undefined : readCachedWithAborted(this.#logOf(partition), entry.offset, budgetBytes, endOffset)
       return read && this.#resultOf(partition, read, budgetBytes, isFirst)
     } catch (error) {
       return failedResult(entry, TidemarkError.from(error))
@@ -269,7 +275,7 @@ class FetchOperation implements PendingFetch {
     this.#memory.take(budgetBytes)
     try {
       const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
-      const read = await readWithAborted(partition.log, entry.offset, budgetBytes, this.#endOffsetOf(partition), entry.isSuspect)
+      const read = await readWithAborted(this.#logOf(partition), entry.offset, budgetBytes, this.#endOffsetOf(partition), entry.isSuspect)
       this.#broker.counters.coldReadCount++
       return this.#resultOf(partition, read, budgetBytes, isFirst)
     } catch (caught) {
@@ -279,6 +285,12 @@ class FetchOperation implements PendingFetch {
     } finally {
       this.#memory.release(budgetBytes)
     }
+  }
+
+  /** The log to read. An uncommitted fetch does not need the aborted transactions, whose lookup may read files. */
+  #logOf({ log }: Partition): TransactionalLog {
+    if (this.#request.isolation !== 'uncommitted' || log.transactions === undefined) return log
+    return { transactions: undefined, read: log.read.bind(log), readCached: log.readCached.bind(log), findAborted: async () => [] }
   }
 
   #endOffsetOf(partition: Partition): number {

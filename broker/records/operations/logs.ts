@@ -11,6 +11,7 @@ import { checkCount } from '../../limits/request-checks.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import type { OffsetLookups } from '../offset-lookups.ts'
+import type { LogView, TransactionalLookups } from '../transactional-lookups.ts'
 
 export type LogsDeps = Pick<PartitionServices, 'audit' | 'catchUp' | 'checkServing' | 'config' | 'partitions' | 'runtime'> & {
   readonly offsetLookups: OffsetLookups
@@ -27,12 +28,18 @@ const PARTITIONS_MAX = 10_000
 
 /** A log position to resolve to an offset. */
 export type OffsetTarget =
-  /** The log start offset, the end of the readable range, or the record with the largest timestamp. */
-  | { readonly kind: 'earliest' | 'latest' | 'max-timestamp' }
+  /** The log start offset. */
+  | { readonly kind: 'earliest' }
+  /** The end of the readable range. */
+  | { readonly kind: 'latest' }
+  /** The record with the largest timestamp. */
+  | { readonly kind: 'max-timestamp' }
   /** The first record with a timestamp at or after this one. */
   | { readonly kind: 'timestamp'; readonly timestampMs: number }
   /** The first record at or after this offset, used to get its timestamp. */
   | { readonly kind: 'offset'; readonly offset: number }
+  /** The start of the last `count` records before `beforeOffset`, by default before the end of the readable range. */
+  | { readonly kind: 'last'; readonly count: number; readonly beforeOffset?: number | undefined }
   /**
    * A position type that only a newer version supports. The lookup fails for that partition, and the other partitions of the request are
    * still served.
@@ -60,6 +67,10 @@ export interface ListOffsetsResult {
   readonly found: { readonly offset: number; readonly timestampMs: number | undefined } | undefined
   /** The partition's current leader epoch. Undefined on error. */
   readonly leaderEpoch: number | undefined
+  /** Set only if the partition has had transactions. */
+  readonly highWatermark?: number | undefined
+  /** For a lookup by offset in a partition that has had transactions: the number of readable records from that offset on. */
+  readonly recordCount?: number | undefined
 }
 
 export interface DeleteRecordsPartition {
@@ -85,6 +96,8 @@ export interface PartitionLogDescription extends LogDescription {
   /** Set if the high watermark may be too low: this node is not the leader, or is a new leader that has not established it yet. */
   readonly error: TidemarkError | undefined
   readonly highWatermark: number
+  /** Set only if the partition has had transactions. */
+  readonly lastStableOffset?: number
 }
 
 /**
@@ -115,7 +128,7 @@ export async function findOffsets(broker: LogsDeps, partitions: readonly ListOff
         const partition = broker.partitions.find(topic, number, undefined)
         partition.checkLeadership(leaderEpoch)
         const found = await findOffset(broker, partition, target, isUncommitted)
-        return { topic, partition: number, error: undefined, found, leaderEpoch: partition.leaderEpoch }
+        return { topic, partition: number, error: undefined, ...found, leaderEpoch: partition.leaderEpoch }
       } catch (error) {
         return { topic, partition: number, error: TidemarkError.from(error), found: undefined, leaderEpoch: undefined }
       }
@@ -123,28 +136,51 @@ export async function findOffsets(broker: LogsDeps, partitions: readonly ListOff
   )
 }
 
-async function findOffset(
-  { offsetLookups }: LogsDeps,
-  partition: Partition,
-  target: OffsetTarget,
-  isUncommitted: boolean,
-): Promise<ListOffsetsResult['found']> {
-  const { log } = partition
-  if (target.kind === 'earliest') return { offset: log.logStartOffset, timestampMs: undefined }
+type Found = Pick<ListOffsetsResult, 'found' | 'highWatermark' | 'recordCount'>
+
+async function findOffset({ offsetLookups }: LogsDeps, partition: Partition, target: OffsetTarget, isUncommitted: boolean): Promise<Found> {
+  const { log, highWatermark } = partition
+  if (target.kind === 'earliest') return atOffset(log.logStartOffset)
   partition.checkWatermarkKnown()
-  const endOffset = isUncommitted ? partition.highWatermark : partition.stableOffset
+  if (target.kind === 'unknown') throw new TidemarkError('INVALID_REQUEST', `unknown offset position ${target.name}`)
+  if (log.transactions !== undefined) {
+    const view = { partition, isUncommitted, endOffset: isUncommitted ? highWatermark : partition.stableOffset }
+    if (target.kind === 'latest') return { highWatermark, ...atOffset(view.endOffset) }
+    return { highWatermark, ...(await findAmongTransactions(await offsetLookups.transactional.load(), view, target)) }
+  }
   switch (target.kind) {
     case 'latest':
-      return { offset: endOffset, timestampMs: undefined }
+      return atOffset(highWatermark)
     case 'max-timestamp':
-      return offsetLookups.runLimited(() => log.offsetOfMaxTimestamp(endOffset))
+      return { found: await offsetLookups.runLimited(() => log.offsetOfMaxTimestamp(highWatermark)) }
     case 'timestamp':
-      return offsetLookups.runLimited(() => log.offsetForTimestamp(target.timestampMs, endOffset))
+      return { found: await offsetLookups.runLimited(() => log.offsetForTimestamp(target.timestampMs, highWatermark)) }
     case 'offset':
-      return offsetLookups.recordAt(partition, target.offset)
-    case 'unknown':
-      throw new TidemarkError('INVALID_REQUEST', `unknown offset position ${target.name}`)
+      return { found: await offsetLookups.recordAt(partition, target.offset) }
+    case 'last':
+      return atOffset(Math.max(log.logStartOffset, Math.min(target.beforeOffset ?? highWatermark, highWatermark) - target.count))
   }
+}
+
+async function findAmongTransactions(
+  lookups: TransactionalLookups,
+  view: LogView,
+  target: Exclude<OffsetTarget, { readonly kind: 'earliest' | 'latest' | 'unknown' }>,
+): Promise<Found> {
+  switch (target.kind) {
+    case 'max-timestamp':
+      return { found: await lookups.atMaxTimestamp(view) }
+    case 'timestamp':
+      return { found: await lookups.atTimestamp(view, target.timestampMs) }
+    case 'offset':
+      return lookups.recordsFrom(view, target.offset)
+    case 'last':
+      return atOffset(await lookups.startOfLast(view, target.count, target.beforeOffset ?? view.endOffset))
+  }
+}
+
+function atOffset(offset: number): Found {
+  return { found: { offset, timestampMs: undefined } }
 }
 
 export interface EpochQuery {
@@ -293,6 +329,7 @@ export function describePartition(partition: Partition): PartitionLogDescription
     partition: partition.partition,
     error: highWatermarkError(partition),
     highWatermark: partition.highWatermark,
+    ...(partition.log.transactions !== undefined && { lastStableOffset: partition.stableOffset }),
     ...partition.log.describe(),
   }
 }

@@ -79,6 +79,7 @@ export function encodeProduceRequest({ timeoutMs, partitions }: ProduceRequest):
 
 export function decodeFetchRequest(message: FetchRequestMessage): FetchRequest {
   return {
+    ...(message.uncommitted === true && { isolation: 'uncommitted' }),
     maxWaitMs: message.maxWaitMs,
     minBytes: message.minBytes,
     maxBytes: message.maxBytes,
@@ -95,7 +96,7 @@ export function decodeFetchRequest(message: FetchRequestMessage): FetchRequest {
   }
 }
 
-export function encodeFetchRequest({ partitions, ...limits }: FetchRequest): FetchRequestMessage {
+export function encodeFetchRequest({ partitions, isolation, ...limits }: FetchRequest): FetchRequestMessage {
   const entries = partitions.map(({ topic, partition, offset, maxBytes, leaderEpoch, lastEpoch, isSuspect }) => ({
     topic,
     partition,
@@ -106,7 +107,7 @@ export function encodeFetchRequest({ partitions, ...limits }: FetchRequest): Fet
     lastEpochPlusOne: encodeEpoch(lastEpoch),
     suspect: isSuspect,
   }))
-  return { correlationId: 0, ...limits, partitions: entries }
+  return { correlationId: 0, ...limits, ...(isolation === 'uncommitted' && { uncommitted: true }), partitions: entries }
 }
 
 export function encodeFetchResults(correlationId: number, results: readonly FetchResult[]): FetchResponseMessage {
@@ -114,21 +115,23 @@ export function encodeFetchResults(correlationId: number, results: readonly Fetc
 }
 
 export function decodeListOffsetsRequest({ partitions }: ListOffsetsRequest): ListOffsetsPartition[] {
-  return partitions.map(({ topic, partition, leaderEpochPlusOne, target }) => ({
+  return partitions.map(({ topic, partition, leaderEpochPlusOne, target, uncommitted }) => ({
     topic,
     partition,
     leaderEpoch: decodeEpoch(leaderEpochPlusOne),
     target: decodeTarget(target),
+    ...(uncommitted === true && { isUncommitted: true }),
   }))
 }
 
 export function encodeListOffsetsRequest(partitions: readonly ListOffsetsPartition[]): ListOffsetsRequest {
   return {
-    partitions: partitions.map(({ topic, partition, leaderEpoch, target }) => ({
+    partitions: partitions.map(({ topic, partition, leaderEpoch, target, isUncommitted }) => ({
       topic,
       partition,
       leaderEpochPlusOne: encodeEpoch(leaderEpoch),
       target: encodeTarget(target),
+      ...(isUncommitted === true && { uncommitted: true }),
     })),
   }
 }
@@ -143,6 +146,8 @@ function decodeTarget(target: TargetMessage): OffsetTarget {
       return { kind: 'timestamp', timestampMs: target.value }
     case 'atOffset':
       return { kind: 'offset', offset: target.value }
+    case 'lastRecords':
+      return { kind: 'last', ...target.value }
     case 'position': {
       const kind = KIND_OF_POSITION[target.value]
       return kind === undefined ? { kind: 'unknown', name: String(target.value) } : { kind }
@@ -168,6 +173,8 @@ function encodeTarget(target: OffsetTarget): TargetMessage {
       return { $case: 'timestampMs', value: target.timestampMs }
     case 'offset':
       return { $case: 'atOffset', value: target.offset }
+    case 'last':
+      return { $case: 'lastRecords', value: { count: target.count, beforeOffset: target.beforeOffset } }
     case 'unknown':
       return { $case: 'position', value: Number(target.name) as OffsetPosition }
   }
@@ -175,7 +182,7 @@ function encodeTarget(target: OffsetTarget): TargetMessage {
 
 export function encodeListOffsetsResults(results: readonly ListOffsetsResult[]): ListOffsetsResponse {
   return {
-    partitions: results.map(({ topic, partition, error, found, leaderEpoch }) => ({
+    partitions: results.map(({ topic, partition, error, found, leaderEpoch, highWatermark, recordCount }) => ({
       topic,
       partition,
       error: toErrorDetail(error),
@@ -183,17 +190,21 @@ export function encodeListOffsetsResults(results: readonly ListOffsetsResult[]):
       offset: found?.offset ?? 0,
       timestampMs: Math.max(0, found?.timestampMs ?? 0),
       leaderEpoch: leaderEpoch ?? 0,
+      highWatermark,
+      recordCount,
     })),
   }
 }
 
 export function decodeListOffsetsResults({ partitions }: ListOffsetsResponse): ListOffsetsResult[] {
-  return partitions.map(({ topic, partition, error, found, offset, timestampMs, leaderEpoch }) => ({
+  return partitions.map(({ topic, partition, error, found, offset, timestampMs, leaderEpoch, highWatermark, recordCount }) => ({
     topic,
     partition,
     error: fromErrorDetail(error),
     found: found ? { offset, timestampMs } : undefined,
     leaderEpoch,
+    highWatermark,
+    recordCount,
   }))
 }
 

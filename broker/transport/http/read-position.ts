@@ -25,6 +25,7 @@ export interface PositionQuery {
   readonly from: string
   /** The `Last-Event-ID` header of a reconnecting stream. It replaces the offsets of `from`. */
   readonly lastEventId: string | undefined
+  readonly isUncommitted: boolean
 }
 
 export function formatCursor(positions: Positions): string {
@@ -42,8 +43,10 @@ export async function resolveStart(context: RequestContext, broker: Broker, name
   // the topic's partitions.
   const selected = parseCursor(query.from)?.size ?? topic.partitions.length
   const followsGrowth = isAll || (named === undefined && selected >= topic.partitions.length)
-  const positions = cursor ?? (await positionsAt(context, broker, name, [...new Set(requested ?? topic.partitions.keys())], from))
-  return { topic, positions, followsGrowth }
+  const { isUncommitted } = query
+  const partitions = [...new Set(requested ?? topic.partitions.keys())]
+  const positions = cursor ?? (await positionsAt(context, broker, name, partitions, { from, isUncommitted }))
+  return { topic, positions, followsGrowth, isUncommitted }
 }
 
 function parseCursor(text: string): Positions | undefined {
@@ -69,7 +72,7 @@ async function positionsAt(
   broker: Broker,
   topic: string,
   partitions: readonly number[],
-  from: string,
+  { from, isUncommitted }: Pick<PositionQuery, 'from' | 'isUncommitted'>,
 ): Promise<Positions> {
   const offset = numberOf(/^\d+$/.test(from) ? from : undefined, 'from', 0, Number.MAX_SAFE_INTEGER)
   if (offset !== undefined) return new Map(partitions.map((partition) => [partition, offset]))
@@ -78,11 +81,14 @@ async function positionsAt(
   // A retry looks up only the partitions that have no offset yet. Looking up `latest` again would skip the records that were written
   // meanwhile.
   await broker.router.retry(context, broker.router.failoverMs, async () => {
-    const open = partitions.filter((partition) => !positions.has(partition)).map((partition) => ({ topic, partition, target }))
+    const open = partitions
+      .filter((partition) => !positions.has(partition))
+      .map((partition) => ({ topic, partition, target, isUncommitted }))
     const found = await lookUpPositions(broker, open)
     for (const [at, { partition }] of open.entries()) {
       const position = found[at]
-      if (position !== undefined && !TidemarkError.is(position)) positions.set(partition, position.found?.offset ?? position.highWatermark)
+      if (position === undefined || TidemarkError.is(position)) continue
+      positions.set(partition, position.found?.offset ?? (isUncommitted ? position.highWatermark : position.stableOffset))
     }
     const error = found.find((position) => TidemarkError.is(position))
     if (error !== undefined) throw error

@@ -23,7 +23,10 @@ const PREVIEW_MAX = 1024 ** 3
 
 export async function readRecords(exchange: Exchange, broker: Broker, caller: RequestContext, topic: string): Promise<void> {
   const { request, response } = exchange
-  const params = queryOf(request, ['partition', 'from', 'limit', 'wait', 'preview'])
+  const params = queryOf(request, ['partition', 'from', 'limit', 'wait', 'preview', 'uncommitted'])
+  const { uncommitted = 'false' } = params
+  if (uncommitted !== 'true' && uncommitted !== 'false')
+    throw invalidRequest(`uncommitted is ${JSON.stringify(uncommitted.slice(0, 80))}, expected true or false`)
   const isStream = wantsEvents(request)
   const isRawValue = /\bapplication\/octet-stream\b/.test(request.headers.accept ?? '')
   if (isRawValue && ![params.partition, params.from].every((param) => /^\d+$/.test(param ?? '')))
@@ -38,7 +41,8 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
   const lastEventId = isStream ? request.headers['last-event-id']?.toString() : undefined
   await runLongRequest(broker, caller, [['read', 'topic', topic]], async (context) => {
     const { signal } = context
-    const start = await resolveStart(context, broker, topic, { partition: params.partition, from, lastEventId })
+    const position = { partition: params.partition, from, lastEventId, isUncommitted: uncommitted === 'true' }
+    const start = await resolveStart(context, broker, topic, position)
     const reader = new TopicReader(context, broker, start, isStream)
     try {
       if (isStream) await streamEvents(response, reader, textOf, signal)

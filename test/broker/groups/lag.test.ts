@@ -9,7 +9,12 @@ function stored(offset: number, progressTimeMs = NOW_MS - 500): StoredOffset {
 }
 
 function at(logStartOffset: number, highWatermark: number, timestampMs?: number) {
-  return { logStartOffset, highWatermark, found: timestampMs === undefined ? undefined : { offset: 0, timestampMs } }
+  return {
+    logStartOffset,
+    stableOffset: highWatermark,
+    highWatermark,
+    found: timestampMs === undefined ? undefined : { offset: 0, timestampMs },
+  }
 }
 
 describe('the lag of a group', () => {

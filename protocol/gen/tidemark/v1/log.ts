@@ -32,7 +32,7 @@ export namespace Acks {
 export const OffsetPosition = {
   /** EARLIEST - The log start offset. */
   EARLIEST: 0,
-  /** LATEST - The high watermark: the offset the next readable record will have. */
+  /** LATEST - The end of the readable records: the last stable offset, or the high watermark for an `uncommitted` lookup. */
   LATEST: 1,
   /** MAX_TIMESTAMP - The record with the largest timestamp. */
   MAX_TIMESTAMP: 2,
@@ -131,6 +131,11 @@ export interface FetchRequest {
   maxBytes: number;
   /** The partitions to read. The node fills the response in this order. */
   partitions: FetchPartition[];
+  /**
+   * By default, a fetch ends at the last stable offset, and transaction markers and aborted batches are returned without their records.
+   * If true, the fetch returns the stored batches up to the high watermark. The client must then skip control batches.
+   */
+  uncommitted?: boolean | undefined;
 }
 
 /** The fetch position in one partition. */
@@ -169,7 +174,7 @@ export interface PartitionFetchResult {
   error:
     | ErrorDetail
     | undefined;
-  /** One past the last record that may be read. */
+  /** One past the last record that may be read: the last stable offset, or the high watermark for an `uncommitted` fetch. */
   highWatermark: number;
   /** The oldest offset that can still be read. */
   logStartOffset: number;
@@ -196,12 +201,27 @@ export interface ListOffsetsPartition {
     /** The first record with a timestamp at or after this one, in Unix milliseconds. */
     { $case: "timestampMs"; value: number }
     | //
-    /**
-     * Finds the first record at or after this offset, in order to get its timestamp. If the offset equals the high watermark, `found` is
-     * false.
-     */
+    /** Finds the first record at or after this offset, in order to get its timestamp. If there is no such record, `found` is false. */
     { $case: "atOffset"; value: number }
+    | //
+    /**
+     * The offset at which the last records start. Older nodes return the earliest offset instead, so rely on the result only if it has a
+     * `high_watermark`. Otherwise, subtract the count from the latest offset.
+     */
+    { $case: "lastRecords"; value: LastRecords }
     | undefined;
+  /**
+   * By default, the lookup ends at the last stable offset and ignores aborted records. If true, it covers all records up to the high
+   * watermark.
+   */
+  uncommitted?: boolean | undefined;
+}
+
+/** The last records of a partition. Transaction markers and aborted records are not counted. */
+export interface LastRecords {
+  count: number;
+  /** Counts backwards from this offset. If absent, counts from the latest offset. */
+  beforeOffset?: number | undefined;
 }
 
 /** One offset per entry of the request. */
@@ -224,6 +244,15 @@ export interface PartitionOffset {
   /** The timestamp of the record at `offset`, in Unix milliseconds. 0 if the request was for the earliest or latest offset. */
   timestampMs: number;
   leaderEpoch: number;
+  /** The partition's high watermark. Set only if the partition has had transactions. */
+  highWatermark?:
+    | number
+    | undefined;
+  /**
+   * For `at_offset` in a partition that has had transactions: the number of readable records from that offset on. It is exact for at least
+   * the first 256 KiB. Beyond them, markers and aborted records are counted too.
+   */
+  recordCount?: number | undefined;
 }
 
 /** Partitions to delete the oldest records from. Each succeeds or fails independently. */
@@ -305,7 +334,7 @@ export interface PartitionLogDescription {
     | undefined;
   /** The oldest offset that can be read. */
   logStartOffset: number;
-  /** One past the last record that may be read. */
+  /** One past the last record that all in-sync replicas have. */
   highWatermark: number;
   /** One past the last record that is durable on this node. */
   flushedOffset: number;
@@ -314,6 +343,8 @@ export interface PartitionLogDescription {
   /** Bytes of all segments, without indexes. */
   sizeBytes: number;
   segmentCount: number;
+  /** One past the last record that read-committed consumers may read. If absent, it equals the high watermark. */
+  lastStableOffset?: number | undefined;
 }
 
 function createBaseOpenStream(): OpenStream {
@@ -838,7 +869,7 @@ export const PartitionProduceResult: MessageFns<PartitionProduceResult> = {
 };
 
 function createBaseFetchRequest(): FetchRequest {
-  return { correlationId: 0, maxWaitMs: 0, minBytes: 0, maxBytes: 0, partitions: [] };
+  return { correlationId: 0, maxWaitMs: 0, minBytes: 0, maxBytes: 0, partitions: [], uncommitted: undefined };
 }
 
 export const FetchRequest: MessageFns<FetchRequest> = {
@@ -857,6 +888,9 @@ export const FetchRequest: MessageFns<FetchRequest> = {
     }
     for (const v of message.partitions) {
       FetchPartition.encode(v!, writer.uint32(42).fork()).join();
+    }
+    if (message.uncommitted !== undefined) {
+      writer.uint32(48).bool(message.uncommitted);
     }
     return writer;
   },
@@ -914,6 +948,14 @@ export const FetchRequest: MessageFns<FetchRequest> = {
             message.partitions.push(FetchPartition.decode(reader, reader.uint32()));
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.uncommitted = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -936,6 +978,7 @@ export const FetchRequest: MessageFns<FetchRequest> = {
     message.minBytes = object.minBytes ?? 0;
     message.maxBytes = object.maxBytes ?? 0;
     message.partitions = object.partitions?.map((e) => FetchPartition.fromPartial(e)) || [];
+    message.uncommitted = object.uncommitted ?? undefined;
     return message;
   },
 };
@@ -1328,7 +1371,7 @@ export const ListOffsetsRequest: MessageFns<ListOffsetsRequest> = {
 };
 
 function createBaseListOffsetsPartition(): ListOffsetsPartition {
-  return { topic: "", partition: 0, leaderEpochPlusOne: 0, target: undefined };
+  return { topic: "", partition: 0, leaderEpochPlusOne: 0, target: undefined, uncommitted: undefined };
 }
 
 export const ListOffsetsPartition: MessageFns<ListOffsetsPartition> = {
@@ -1352,6 +1395,12 @@ export const ListOffsetsPartition: MessageFns<ListOffsetsPartition> = {
       case "atOffset":
         writer.uint32(48).uint64(message.target.value);
         break;
+      case "lastRecords":
+        LastRecords.encode(message.target.value, writer.uint32(66).fork()).join();
+        break;
+    }
+    if (message.uncommitted !== undefined) {
+      writer.uint32(56).bool(message.uncommitted);
     }
     return writer;
   },
@@ -1417,6 +1466,22 @@ export const ListOffsetsPartition: MessageFns<ListOffsetsPartition> = {
             message.target = { $case: "atOffset", value: longToNumber(reader.uint64()) };
             continue;
           }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.target = { $case: "lastRecords", value: LastRecords.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.uncommitted = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1456,7 +1521,81 @@ export const ListOffsetsPartition: MessageFns<ListOffsetsPartition> = {
         }
         break;
       }
+      case "lastRecords": {
+        if (object.target?.value !== undefined && object.target?.value !== null) {
+          message.target = { $case: "lastRecords", value: LastRecords.fromPartial(object.target.value) };
+        }
+        break;
+      }
     }
+    message.uncommitted = object.uncommitted ?? undefined;
+    return message;
+  },
+};
+
+function createBaseLastRecords(): LastRecords {
+  return { count: 0, beforeOffset: undefined };
+}
+
+export const LastRecords: MessageFns<LastRecords> = {
+  encode(message: LastRecords, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.count !== 0) {
+      writer.uint32(8).uint64(message.count);
+    }
+    if (message.beforeOffset !== undefined) {
+      writer.uint32(16).uint64(message.beforeOffset);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): LastRecords {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseLastRecords();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.count = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.beforeOffset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<LastRecords>, I>>(base?: I): LastRecords {
+    return LastRecords.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<LastRecords>, I>>(object: I): LastRecords {
+    const message = createBaseLastRecords();
+    message.count = object.count ?? 0;
+    message.beforeOffset = object.beforeOffset ?? undefined;
     return message;
   },
 };
@@ -1517,7 +1656,17 @@ export const ListOffsetsResponse: MessageFns<ListOffsetsResponse> = {
 };
 
 function createBasePartitionOffset(): PartitionOffset {
-  return { topic: "", partition: 0, error: undefined, found: false, offset: 0, timestampMs: 0, leaderEpoch: 0 };
+  return {
+    topic: "",
+    partition: 0,
+    error: undefined,
+    found: false,
+    offset: 0,
+    timestampMs: 0,
+    leaderEpoch: 0,
+    highWatermark: undefined,
+    recordCount: undefined,
+  };
 }
 
 export const PartitionOffset: MessageFns<PartitionOffset> = {
@@ -1542,6 +1691,12 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
     }
     if (message.leaderEpoch !== 0) {
       writer.uint32(56).int32(message.leaderEpoch);
+    }
+    if (message.highWatermark !== undefined) {
+      writer.uint32(64).uint64(message.highWatermark);
+    }
+    if (message.recordCount !== undefined) {
+      writer.uint32(72).uint64(message.recordCount);
     }
     return writer;
   },
@@ -1615,6 +1770,22 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
             message.leaderEpoch = reader.int32();
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.highWatermark = longToNumber(reader.uint64());
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.recordCount = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1641,6 +1812,8 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
     message.offset = object.offset ?? 0;
     message.timestampMs = object.timestampMs ?? 0;
     message.leaderEpoch = object.leaderEpoch ?? 0;
+    message.highWatermark = object.highWatermark ?? undefined;
+    message.recordCount = object.recordCount ?? undefined;
     return message;
   },
 };
@@ -2191,6 +2364,7 @@ function createBasePartitionLogDescription(): PartitionLogDescription {
     logEndOffset: 0,
     sizeBytes: 0,
     segmentCount: 0,
+    lastStableOffset: undefined,
   };
 }
 
@@ -2222,6 +2396,9 @@ export const PartitionLogDescription: MessageFns<PartitionLogDescription> = {
     }
     if (message.segmentCount !== 0) {
       writer.uint32(72).uint32(message.segmentCount);
+    }
+    if (message.lastStableOffset !== undefined) {
+      writer.uint32(80).uint64(message.lastStableOffset);
     }
     return writer;
   },
@@ -2311,6 +2488,14 @@ export const PartitionLogDescription: MessageFns<PartitionLogDescription> = {
             message.segmentCount = reader.uint32();
             continue;
           }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.lastStableOffset = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2339,6 +2524,7 @@ export const PartitionLogDescription: MessageFns<PartitionLogDescription> = {
     message.logEndOffset = object.logEndOffset ?? 0;
     message.sizeBytes = object.sizeBytes ?? 0;
     message.segmentCount = object.segmentCount ?? 0;
+    message.lastStableOffset = object.lastStableOffset ?? undefined;
     return message;
   },
 };
