@@ -12,6 +12,8 @@ export class CoordinatorView {
   #staleAtMs = Number.POSITIVE_INFINITY
   /** True if the coordinator turned none of the last scanned records into jobs, because the queue has too many unfinished jobs. */
   #isAtLimit = false
+  /** True if a transaction has ended since the last round was started. */
+  #isOutdated = false
 
   constructor(partition: Partition, clock: Clock) {
     this.#partition = partition
@@ -51,7 +53,7 @@ export class CoordinatorView {
     // offset would otherwise miss the records written during the pause.
     if (this.#status === undefined || !this.isCurrentEpoch) return true
     if (isPaused) return false
-    if (!this.isLeaderAccepted) return true
+    if (!this.isLeaderAccepted || this.#isOutdated) return true
     if (this.#status.hasMore || this.#clock.monotonic() >= this.#staleAtMs) return true
     if (this.#status.isFull) return false
     return this.#status.rescanOffset !== undefined || (!this.#isAtLimit && this.#status.nextOffset < this.#partition.stableOffset)
@@ -65,6 +67,15 @@ export class CoordinatorView {
 
   invalidate(): void {
     this.#leaderEpoch = -1
+  }
+
+  /** Records that the coordinator may have jobs that `status` does not show. The response to a round in progress may not show them either. */
+  markOutdated(): void {
+    this.#isOutdated = true
+  }
+
+  beginRound(): void {
+    this.#isOutdated = false
   }
 
   beginEpoch(): void {

@@ -19,11 +19,13 @@ import { PartitionShardLog } from '../coordinator/shard-log.ts'
 import { Shards } from '../coordinator/shards.ts'
 import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
+import type { Marker } from '../transactions/markers.ts'
 import { type DeadLetterWriter, LETTERS_MAX } from './dead-letters.ts'
-import { applyTimeouts, decideRound } from './decide-round.ts'
+import { applyTimeouts, decideRound, refusedSettlements } from './decide-round.ts'
 import { type DeadJobResult, deleteState, expireJobs, finishDead, purge, restart } from './finish-jobs.ts'
 import { rescanOffset } from './intake.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
+import { QueueTransactions, type QueueTransactionsParts } from './queue-transactions.ts'
 import { queueKey } from './queue-records.ts'
 import {
   BLOCK_OFFSETS,
@@ -100,7 +102,7 @@ export interface PeekResult {
   readonly initialPartitionCount?: number | undefined
 }
 
-export interface CoordinatorParts {
+export interface CoordinatorParts extends Pick<QueueTransactionsParts, 'inquire' | 'wakeLeader'> {
   readonly nodeId: number
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
   readonly time: SharedTime
@@ -118,6 +120,7 @@ export class QueueCoordinator {
   readonly topic: InternalTopic
   readonly #parts: CoordinatorParts
   readonly #shards: Shards<LiveQueue, QueueRecord>
+  readonly #transactions: QueueTransactions
   readonly #unsubscribe: () => void
   #copyingCount = 0
   /** The difference between each shard's clock and the monotonic clock. */
@@ -127,12 +130,16 @@ export class QueueCoordinator {
     const { runtime, view, time } = parts
     this.#parts = parts
     this.topic = parts.topic
+    this.#transactions = new QueueTransactions({ ...parts, nowMs: (shard) => this.#nowMs(shard) })
     this.#shards = new Shards({
       ...parts,
       kind: QUEUES,
       openLog: (partition) => new PartitionShardLog(partition, runtime, time),
       prepare: async () => {},
-      activated: (shard) => this.#removeOrphanedQueues(shard),
+      activated: (shard) => {
+        this.#removeOrphanedQueues(shard)
+        this.#transactions.adopt(shard)
+      },
       tick: (shard) => this.#onTick(shard),
     })
     this.#unsubscribe = view.subscribe((_image, { removedTopics }) => {
@@ -168,11 +175,12 @@ export class QueueCoordinator {
       return { records: result.records, respond: () => ({ state: queue.state, results: result.results }) }
     })
     const nowMs = this.#nowMs(shard)
+    if (state.pendingAcks !== undefined) this.#transactions.expediteBlockers(state, calls, results)
     return {
       ...queueStatus(state, nowMs, settings),
-      answers: results.map(({ errors, leased }) => ({
-        lost: errors.flatMap((error, index) => (error === undefined ? [] : [index])),
-        leased: leased.map(({ offset, attempt, untilMs, isSuspect, isLast }) => ({
+      answers: results.map((result) => ({
+        ...refusedSettlements(result),
+        leased: result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast }) => ({
           offset,
           attempt,
           isLast,
@@ -181,6 +189,12 @@ export class QueueCoordinator {
         })),
       })),
     }
+  }
+
+  /** Applies the outcome of a transaction to the jobs that it has acknowledged, and resolves when that is committed. */
+  async endTransaction(queueId: QueueId, marker: Marker): Promise<void> {
+    const key = queueKey(queueId)
+    await this.#transactions.applyMarker(await this.#shards.shardOf(key), key, marker)
   }
 
   /** Lists the queues in the shards that this node has loaded. An undefined filter matches all queues. */
@@ -351,6 +365,7 @@ export class QueueCoordinator {
     const monotonicMs = this.#parts.runtime.clock.monotonic()
     for (const [key, queue] of shard.entities) {
       if (monotonicMs < queue.retryAtMs) continue
+      if (queue.state.pendingAcks !== undefined) this.#transactions.inquireOverdue(shard, key, queue.state)
       if (queue.state.dead.size > 0) void this.#copyDeadLetters(shard, key, queue)
       if ((queue.state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) continue
       shard
@@ -431,16 +446,20 @@ function withLeaseGrace(call: WorkerCall): WorkerCall {
  */
 const DEAD_POLL_MS = 200
 
+/** How often the partition leader polls while acknowledgements are pending, in case the notification of their outcome is lost. */
+const PENDING_POLL_MS = 1000
+
 function queueStatus(state: QueueState, nowMs: number, { leases: leasesMax, unfinished }: QueueSettings): QueueStatus {
   const { counts, nextTimeMs, progress } = state
   const waitMs = nextTimeMs === undefined ? undefined : Math.max(0, nextTimeMs - nowMs)
+  const pollMs = counts.dead > 0 ? DEAD_POLL_MS : state.pendingAcks && PENDING_POLL_MS
   return {
     nextOffset: progress?.nextOffset ?? 0,
     leaderEpoch: progress?.leaderEpoch,
     readyCount: counts.ready,
     hasMore: counts.leased < leasesMax && state.available(1).length > 0,
     isFull: counts.leased >= leasesMax,
-    nextChangeMs: counts.dead > 0 ? Math.min(DEAD_POLL_MS, waitMs ?? DEAD_POLL_MS) : waitMs,
+    nextChangeMs: pollMs === undefined ? waitMs : Math.min(pollMs, waitMs ?? pollMs),
     hasBacklogs: (progress?.backlogs.length ?? 0) > 0,
     rescanOffset: rescanOffset(state, unfinished),
   }

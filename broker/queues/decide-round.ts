@@ -6,9 +6,10 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { Draft } from './draft.ts'
 import { admit, expire, type IntakeLimits, refill } from './intake.ts'
 import { type GrantedLease, grantedLeaseOf, type LeaseContext, leaseJobs } from './lease-jobs.ts'
-import type { QueueRecord, QueueState, Round } from './queue-state.ts'
+import { acknowledgesInTransaction, leadershipProof } from './pending-acks.ts'
+import type { QueueRecord, QueueState, Round, RoundAnswer } from './queue-state.ts'
 import type { LeaderInfo, RoundRequest, WorkerCall } from './round.ts'
-import { endBackoffs, expireDueJobs, leaseLostError, settle } from './settle-jobs.ts'
+import { blockedError, endBackoffs, expireDueJobs, leaseLostError, settle } from './settle-jobs.ts'
 
 export interface RoundContext extends IntakeLimits, LeaseContext {
   /** The number of partitions of the topic. */
@@ -54,7 +55,8 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   const leased = isLogContinuous ? leaseJobs(state, draft, request.calls, context) : []
   const results = request.calls.map((_, at) => ({ errors: errors[at] ?? [], leased: leased[at] ?? [] }))
   draft.round = round === undefined ? undefined : { id: round, answers: results.map(toStoredResult) }
-  return { records: draft.records(), results }
+  const records = draft.records()
+  return { records: records.length === 0 && request.calls.some(acknowledgesInTransaction) ? leadershipProof(state) : records, results }
 }
 
 /** Expires the leases and backoffs that are due, without waiting for a worker request. */
@@ -65,19 +67,24 @@ export function applyTimeouts(state: QueueState, nowMs: number): readonly QueueR
   return draft.records()
 }
 
-function toStoredResult({ errors, leased }: WorkerResult): Round['answers'][number] {
-  return {
-    lost: errors.flatMap((error, index) => (error === undefined ? [] : [index])),
-    leased: leased.map(({ offset }) => offset),
-  }
+/** The indexes of the settlements that had no effect. */
+export function refusedSettlements({ errors }: WorkerResult): Required<Pick<RoundAnswer, 'lost' | 'blocked'>> {
+  const lost = errors.flatMap((error, index) => (error === undefined ? [] : [index]))
+  return { lost, blocked: lost.filter((index) => errors[index]?.code === 'CONCURRENT_TRANSACTIONS') }
+}
+
+function toStoredResult(result: WorkerResult): RoundAnswer {
+  return { ...refusedSettlements(result), leased: result.leased.map(({ offset }) => offset) }
 }
 
 /** Rebuilds the results for a retried round whose first response was lost. Omits the jobs whose leases have expired in the meantime. */
 function replayRound(state: QueueState, calls: readonly WorkerCall[], { answers }: Round): WorkerResult[] {
   return calls.map(({ worker, settlements }, at) => {
-    const { lost, leased } = answers[at] ?? { lost: [], leased: [] }
+    const { lost, blocked = [], leased }: RoundAnswer = answers[at] ?? { lost: [], leased: [] }
     return {
-      errors: settlements.map(({ offset }, index) => (lost.includes(index) ? leaseLostError(offset) : undefined)),
+      errors: settlements.map(({ offset }, index) =>
+        blocked.includes(index) ? blockedError(offset) : lost.includes(index) ? leaseLostError(offset) : undefined,
+      ),
       leased: leased.flatMap((offset) => {
         const job = state.job(offset)
         return job?.state === 'leased' && job.worker === worker ? [grantedLeaseOf(offset, job)] : []

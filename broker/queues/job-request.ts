@@ -42,6 +42,8 @@ export interface JobResponse {
   readonly bytes: number
   /** Settlements that had no effect, because the worker no longer holds the lease. */
   readonly lost: readonly Settlement[]
+  /** The entries of `lost` that can be retried, because only a pending transactional acknowledgement has prevented them. */
+  readonly blocked?: readonly Settlement[] | undefined
   /** How long the request waited on this node. The jobs' lease durations start at the end of this wait. */
   readonly waitedMs: number
   /** A warning about misconfigured workers, such as workers that disagree on ordering by key. */

@@ -152,6 +152,12 @@ export class PartitionQueue {
     void this.#runRounds()
   }
 
+  /** Serves the waiting requests after a transaction has ended, which may have unblocked a key or resumed a lease. */
+  wake(): void {
+    this.#view.markOutdated()
+    void this.#runRounds()
+  }
+
   close(reason: TidemarkError): void {
     this.#isClosed = true
     this.#failAll(reason)
@@ -244,6 +250,7 @@ export class PartitionQueue {
     const calls = this.#selectCalls()
     if (calls.length === 0) return
     const requests = calls.map(({ request }) => request)
+    this.#view.beginRound()
     try {
       const leader = this.#view.leaderInfo()
       partition.checkLeadership(leader.epoch)
@@ -408,7 +415,7 @@ export class PartitionQueue {
     const nowMs = this.#parts.clock.monotonic()
     const warning = this.#ordering.isMixed ? this.#parts.mixedOrdering : undefined
     calls.forEach((call, at) => {
-      const { leased, lost } = responses[at] as WorkerResponse
+      const { leased, lost, blocked } = responses[at] as WorkerResponse
       const { worker, settlements, wanted, maxBytes, takesBatches } = call.request
       if (call.isDone) {
         this.release(worker, leased)
@@ -421,8 +428,10 @@ export class PartitionQueue {
       this.release(worker, excess)
       if (gone.length > 0) this.#settle(worker, gone)
       if (count > 0) this.#recordBytes = packed.bytes / count
-      if (count > 0 || settlements.length > 0 || wanted.max === 0)
-        call.complete({ ...packed, lost: lost.map((index) => settlements[index] as Settlement), waitedMs: nowMs - call.arrivedMs, warning })
+      if (count === 0 && settlements.length === 0 && wanted.max > 0) return
+      const settlementAt = (index: number): Settlement => settlements[index] as Settlement
+      const refused = { lost: lost.map(settlementAt), blocked: blocked?.map(settlementAt) }
+      call.complete({ ...packed, ...refused, waitedMs: nowMs - call.arrivedMs, warning })
     })
   }
 

@@ -4,6 +4,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import {
   type QueueBlockExtras,
   QueueBlockValue,
+  type QueuePendingAcks,
   QueueProgressValue,
   QueueRecordKey,
   QueueRecordState,
@@ -18,6 +19,7 @@ import {
   type QueueId,
   type QueueProgress,
   type QueueRecord,
+  transactionKey,
 } from './queue-state.ts'
 
 type StoredState = Exclude<Job['state'], 'finished'>
@@ -77,7 +79,8 @@ function valueOf(record: QueueRecord): Buffer | null {
  * value goes into `scannedOffset`. An older version that ignores backlogs then redelivers some jobs, but loses none.
  */
 function valueOfProgress({ round, backlogs, nextOffset, ...progress }: QueueProgress): QueueProgressValue {
-  const answers = round?.answers.map(({ lost, leased }) => ({ lost: [...lost], leased: [...leased] })) ?? []
+  const answers =
+    round?.answers.map(({ lost, blocked = [], leased }) => ({ lost: [...lost], blocked: [...blocked], leased: [...leased] })) ?? []
   return {
     ...progress,
     nextOffset: Math.min(nextOffset, ...backlogs.map(({ offset }) => offset)),
@@ -114,7 +117,8 @@ function valueOfBlock(block: Block): QueueBlockValue {
 }
 
 function needsExtras(job: Job | undefined): boolean {
-  return job !== undefined && (job.state === 'finished' || job.excusedCount > 0 || job.isSuspect || job.isolation !== 'shared')
+  if (job === undefined) return false
+  return job.state === 'finished' || job.excusedCount > 0 || job.isSuspect || job.isolation !== 'shared' || job.transaction !== undefined
 }
 
 function extrasOf(block: Block): QueueBlockExtras {
@@ -123,7 +127,20 @@ function extrasOf(block: Block): QueueBlockExtras {
     excusedCounts: jobs.map(({ excusedCount }) => excusedCount),
     flags: jobs.map(({ isSuspect, isolation }) => (isSuspect ? SUSPECT : 0) | ISOLATION_BITS[isolation]),
     finished: [...block.keys()].filter((offset) => block[offset]?.state === 'finished'),
+    pendingAcks: pendingAcksOf(block),
   }
+}
+
+function pendingAcksOf(block: Block): QueuePendingAcks[] {
+  const byTransaction = new Map<string, QueuePendingAcks>()
+  for (const [offset, job] of block.entries()) {
+    if (job?.transaction === undefined) continue
+    const key = transactionKey(job.transaction)
+    const acks = byTransaction.get(key) ?? { ...job.transaction, offsets: [] }
+    acks.offsets.push(offset)
+    byTransaction.set(key, acks)
+  }
+  return [...byTransaction.values()]
 }
 
 function blockOfValue(value: QueueBlockValue): Block {
@@ -148,5 +165,11 @@ function blockOfValue(value: QueueBlockValue): Block {
     }
   }
   for (const offset of value.extras?.finished ?? []) if (offset < BLOCK_OFFSETS) block[offset] = FINISHED_JOB
+  for (const { offsets, ...transaction } of value.extras?.pendingAcks ?? [])
+    for (const offset of offsets) {
+      const job = block[offset]
+      if (job?.state !== 'leased') throw new TidemarkError('CORRUPT_LOG', `entry ${offset} has a pending acknowledgement but no lease`)
+      block[offset] = { ...job, transaction }
+    }
   return block
 }

@@ -10,6 +10,7 @@
  * Offsets are grouped into blocks. Each block is one record of the state log, and is rewritten whenever one of its jobs changes. A block
  * without unfinished jobs is deleted, so the size of the state depends on the unfinished jobs and not on the length of the partition.
  */
+import type { ProducerEpoch } from '../transactions/markers.ts'
 import { TimeQueue } from './time-queue.ts'
 
 /**
@@ -62,6 +63,17 @@ export interface Job {
    * counts as a failed attempt.
    */
   readonly isolation: 'shared' | 'pending' | 'alone'
+  /** The transaction in which the worker has acknowledged this leased job. The lease cannot end before it does: see `pending-acks.ts`. */
+  readonly transaction?: ProducerEpoch | undefined
+}
+
+/** The jobs that are acknowledged in one transaction whose outcome has not arrived. */
+export interface PendingAcks extends ProducerEpoch {
+  readonly offsets: Set<number>
+}
+
+export function transactionKey({ producerId, epoch }: ProducerEpoch): string {
+  return `${producerId} ${epoch}`
 }
 
 export const NO_LEASE = {
@@ -159,8 +171,17 @@ export interface QueueProgress {
 export interface Round {
   /** The idempotency key that the partition leader chose. */
   readonly id: number
-  /** One entry per worker call, in order: the indexes of the settlements that had no effect, and the leased offsets. */
-  readonly answers: readonly { readonly lost: readonly number[]; readonly leased: readonly number[] }[]
+  /** One entry per worker call, in order. */
+  readonly answers: readonly RoundAnswer[]
+}
+
+export interface RoundAnswer {
+  /** The indexes of the settlements that had no effect. */
+  readonly lost: readonly number[]
+  /** The entries of `lost` that only a pending transactional acknowledgement has prevented. */
+  readonly blocked?: readonly number[]
+  /** The leased offsets. */
+  readonly leased: readonly number[]
 }
 
 export type QueueRecord = QueueId &
@@ -187,6 +208,7 @@ export class QueueState {
   /** The offsets of the unfinished jobs of each key, oldest first. */
   readonly #offsetsByKey = new Map<number, number[]>()
   readonly #dead = new Set<number>()
+  #pendingAcks: Map<string, PendingAcks> | undefined
   #readyCount = 0
   #delayedCount = 0
   #leasedCount = 0
@@ -233,6 +255,11 @@ export class QueueState {
   /** Offsets of dead jobs that have not been copied to the dead-letter topic yet. */
   get dead(): ReadonlySet<number> {
     return this.#dead
+  }
+
+  /** The open transactions that have acknowledged jobs, by `transactionKey`. Undefined if there are none. */
+  get pendingAcks(): ReadonlyMap<string, PendingAcks> | undefined {
+    return this.#pendingAcks
   }
 
   /** When the next lease or backoff expires, in milliseconds since 1970. Undefined if there is none. */
@@ -316,7 +343,7 @@ export class QueueState {
    */
   #waitsUntil(offset: number, timeMs: number): boolean {
     const job = this.job(offset)
-    return job?.timeMs === timeMs && job.state !== 'dead'
+    return job?.timeMs === timeMs && job.state !== 'dead' && job.transaction === undefined
   }
 
   #setBlock(number: number, block: Block): void {
@@ -340,9 +367,25 @@ export class QueueState {
     const key = after?.key ?? 0
     if (oldKey !== key && oldKey !== 0) this.#removeFromKey(oldKey, offset)
     if (oldKey !== key && key !== 0) this.#addToKey(key, offset)
-    if (after === undefined) return
+    if (previous?.transaction !== after?.transaction) this.#movePendingAck(offset, previous?.transaction, after?.transaction)
+    if (after === undefined || after.transaction !== undefined) return
     if (after.state !== 'dead' && after.timeMs > 0) this.#timed.add(offset, after.timeMs)
     if (after.state === 'ready' && after.timeMs === 0) this.#ready.add(offset, offset)
+  }
+
+  #movePendingAck(offset: number, from: ProducerEpoch | undefined, to: ProducerEpoch | undefined): void {
+    const all = this.#pendingAcks ?? new Map<string, PendingAcks>()
+    if (from !== undefined) {
+      const { offsets } = all.get(transactionKey(from)) as PendingAcks
+      offsets.delete(offset)
+      if (offsets.size === 0) all.delete(transactionKey(from))
+    }
+    if (to !== undefined) {
+      const acks = all.get(transactionKey(to)) ?? { producerId: to.producerId, epoch: to.epoch, offsets: new Set() }
+      acks.offsets.add(offset)
+      all.set(transactionKey(to), acks)
+    }
+    this.#pendingAcks = all.size === 0 ? undefined : all
   }
 
   #count({ state, timeMs }: Job, by: number): void {

@@ -8,12 +8,14 @@ import type { TopicPartition } from '../../protocol/ids.ts'
 import { QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
+import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
 import { Deadlines } from '../limits/deadlines.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { Router } from '../records/router.ts'
 import { THIS_NODE } from '../records/router.ts'
+import type { Transactions } from '../transactions/transactions.ts'
 import { type PeekResult, QueueCoordinator } from './coordinator.ts'
 import type { DeadLettersDeps } from './dead-letters.ts'
 import { DeadLetterWriter } from './dead-letters.ts'
@@ -26,7 +28,10 @@ import { RetentionGuard } from './retention-guard.ts'
 import type { RoundRequest, RoundResponse } from './round.ts'
 import { mixedOrderingMessage } from './warnings.ts'
 
-export type QueuesDeps = { readonly router: Router<RemoteQueues> } & Pick<PartitionServices, 'purgatory'> &
+export type QueuesDeps = {
+  readonly router: Router<RemoteQueues>
+  readonly lazyTransactions: Pick<LazyCoordinator<Transactions>, 'load'>
+} & Pick<PartitionServices, 'purgatory'> &
   DeadLettersDeps &
   RetentionGuardDeps
 
@@ -60,7 +65,11 @@ export class Queues {
     })
     const deadLetters = new DeadLetterWriter(broker)
     const parts = { nodeId, runtime, time, view, catchUp, partitions, topic, settings, deadLetters, isUpToDate, graceMs }
-    this.coordinator = new QueueCoordinator(parts)
+    this.coordinator = new QueueCoordinator({
+      ...parts,
+      inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry),
+      wakeLeader: (queueId) => this.#wakeLeader(queueId),
+    })
     this.retentionGuard = new RetentionGuard(broker)
     this.#unsubscribe = view.subscribe((image, { changedGroups }) => {
       if (changedGroups.length === 0) return
@@ -97,12 +106,13 @@ export class Queues {
 
   /**
    * Drops the cached position of a queue, which is needed when the queue is reset or deleted. Returns the number of waiting worker
-   * requests. Throws unless this node leads the partition.
+   * requests. Throws unless this node leads the partition. With `keepsPosition`, the queue only checks for available jobs.
    */
-  refresh(topic: string, queueId: QueueId): number {
+  refresh(topic: string, queueId: QueueId, keepsPosition = false): number {
     this.#broker.partitions.find(topic, queueId.partition, queueId.topicId).checkLeadership(undefined)
     const queue = this.#queues.get(queueKey(queueId))?.queue
-    queue?.refresh()
+    if (keepsPosition) queue?.wake()
+    else queue?.refresh()
     return queue?.waitingCount ?? 0
   }
 
@@ -141,6 +151,24 @@ export class Queues {
       local: () => this.coordinator.decide(topic, queueId, request),
       remote: (node) => node.decideJobs(topic, queueId, request),
     })
+  }
+
+  /** Notifies the partition leader that a transaction has ended. If that fails, the leader finds out when it next polls the coordinator. */
+  #wakeLeader(queueId: QueueId): void {
+    const { router, view } = this.#broker
+    const topic = view.image.topicNamesById.get(queueId.topicId)
+    if (topic === undefined) return
+    const woken = router.toLeader(
+      THIS_NODE,
+      { ...queueId, topic },
+      {
+        kind: 'idempotent',
+        timeoutMs: DECIDE_TIMEOUT_MS,
+        local: () => this.refresh(topic, queueId, true),
+        remote: (node) => node.refreshQueue(topic, queueId, true),
+      },
+    )
+    woken.catch(() => {})
   }
 
   /**

@@ -18,7 +18,7 @@ export interface RemoteQueues {
    * Makes the partition leader drop its cached position of the queue. Unlike the other calls, it goes to the leader instead of the
    * coordinator: see `Queues.refresh`.
    */
-  refreshQueue(topic: string, queueId: QueueId): Promise<number>
+  refreshQueue(topic: string, queueId: QueueId, keepsPosition?: boolean): Promise<number>
   reportRetention(queueId: QueueId, report: RetentionReport): Promise<void>
   peekQueue(queueId: QueueId, max: number): Promise<PeekResult>
   purgeQueue(topic: string, queueId: QueueId, range: PurgedRange): Promise<number>

@@ -1,8 +1,11 @@
 /** The messages of a round: the worker requests that a partition leader sends to the coordinator together, and the coordinator's response. */
+import type { ProducerEpoch } from '../transactions/markers.ts'
 import type { ScannedRange } from './intake.ts'
 
 export type SettlementOutcome =
   | { readonly kind: 'done' }
+  /** Acknowledge the job if the transaction commits. */
+  | { readonly kind: 'done-in-transaction'; readonly transaction: ProducerEpoch }
   /** Redeliver the job after the delay. */
   | { readonly kind: 'retry'; readonly delayMs: number; readonly reason: string }
   /** Dead-letter the job without a retry. */
@@ -88,6 +91,8 @@ export interface DecidedLease {
 export interface WorkerResponse {
   /** The indexes, in the worker's `settlements`, of those that had no effect because the worker no longer holds the lease. */
   readonly lost: readonly number[]
+  /** The entries of `lost` whose lease is still held, and that only a pending transactional acknowledgement has prevented. */
+  readonly blocked?: readonly number[]
   readonly leased: readonly DecidedLease[]
 }
 

@@ -2,13 +2,16 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { afterExpiry, afterReject, afterRelease, afterRetry } from './attempts.ts'
 import type { Draft } from './draft.ts'
-import type { Job, QueueState } from './queue-state.ts'
+import { type Job, type QueueState, transactionKey } from './queue-state.ts'
 import type { Settlement } from './round.ts'
 
 /** Maximum number of leases and backoffs that one decision expires. */
 const DUE_MAX = 1000
 
-/** Applies one settlement. Returns an error if the worker no longer holds the lease, or the partition has lost the record. */
+/**
+ * Applies one settlement. Returns an error if the worker no longer holds the lease, the partition has lost the record, or the job is
+ * acknowledged in another transaction that has not ended.
+ */
 export function settle(
   draft: Draft,
   worker: string,
@@ -22,12 +25,19 @@ export function settle(
     draft.set(offset, undefined)
     return new TidemarkError('INVALID_RECORD_STATE', `the partition has lost record ${offset}`, { outcome: 'failed' })
   }
+  if (job.transaction !== undefined && outcome.kind !== 'extend') {
+    if (outcome.kind === 'done-in-transaction' && transactionKey(outcome.transaction) === transactionKey(job.transaction)) return undefined
+    return blockedError(offset)
+  }
   const { totals } = draft
   switch (outcome.kind) {
     case 'done':
       draft.set(offset, undefined)
       totals.completed++
       totals.lastCompletedMs = nowMs
+      break
+    case 'done-in-transaction':
+      draft.set(offset, { ...job, transaction: outcome.transaction })
       break
     case 'retry':
       draft.set(offset, afterRetry(job, nowMs, outcome.delayMs, outcome.reason))
@@ -72,4 +82,8 @@ export function endBackoffs(draft: Draft): void {
 
 export function leaseLostError(offset: number): TidemarkError {
   return new TidemarkError('INVALID_RECORD_STATE', `record ${offset} is no longer leased to this worker`, { outcome: 'failed' })
+}
+
+export function blockedError(offset: number): TidemarkError {
+  return new TidemarkError('CONCURRENT_TRANSACTIONS', `record ${offset} is acknowledged in an open transaction`, { outcome: 'failed' })
 }

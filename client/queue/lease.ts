@@ -1,7 +1,7 @@
 /** The client-side state of a leased job, and of a settlement that is being sent. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
-import type { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
+import type { JobOutcome, JobTransaction } from '../../protocol/gen/tidemark/v1/queues.ts'
 
 export class Lease {
   readonly partition: number
@@ -21,6 +21,8 @@ export class Lease {
   isAutoExtended = true
   /** An extension request is in flight. */
   isExtending = false
+  /** The job is being acknowledged in a transaction, so the node may end the lease because that has committed. */
+  isInTransaction = false
   /**
    * Creates the error that explains why the lease ended. Undefined while the lease is held. It is a function because errors are expensive
    * to create and this one is rarely needed.
@@ -55,6 +57,9 @@ export interface PendingSettlement {
   readonly reason: string
   /** True for the lease extension that tells the node that a suspect job (one that may be crashing its workers) is starting. */
   readonly isStart: boolean
+  readonly transaction: JobTransaction | undefined
+  /** Withdraws the settlement unless it is in flight. */
+  readonly signal: AbortSignal | undefined
   /** The settlement fails if it is not confirmed by this time. */
   readonly deadlineMs: number
   /** An earlier request with this settlement failed, but may have been applied. */

@@ -12,14 +12,14 @@
  *   have stalled.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { JobOutcome, type LeasedJob, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
+import { JobOutcome, type JobTransaction, type LeasedJob, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { WATCH_EVERY_MS } from '../consumer/consumer.ts'
 import { partitionError } from '../leader-calls.ts'
-import { backoffMs } from '../../protocol/retry.ts'
+import { backoffMs, cancelled } from '../../protocol/retry.ts'
 import { Lease, type PendingSettlement } from './lease.ts'
 import { type InFlightRequest, QueuePartition } from './queue-partition.ts'
 import type { LeaseSettings } from './settings.ts'
@@ -60,6 +60,10 @@ export interface SettleOptions {
   readonly afterMs?: number
   readonly reason?: string
   readonly isStart?: boolean
+  /** Required for `DONE_IN_TRANSACTION`. */
+  readonly transaction?: JobTransaction
+  /** Withdraws the settlement unless it is in flight. */
+  readonly signal?: AbortSignal
 }
 
 export class Worker {
@@ -142,19 +146,26 @@ export class Worker {
 
   /**
    * Sends the outcome of a job, and resolves when it is durable. Rejects with `INVALID_RECORD_STATE` if the worker no longer holds the
-   * lease.
+   * lease. After `DONE_IN_TRANSACTION`, the worker keeps the lease until `committed` is called.
    */
-  settle(lease: Lease, outcome: JobOutcome, { afterMs = 0, reason = '', isStart = false }: SettleOptions = {}): Promise<void> {
+  settle(lease: Lease, outcome: JobOutcome, options: SettleOptions = {}): Promise<void> {
+    const { afterMs = 0, reason = '', isStart = false, transaction, signal } = options
     if (this.#state === 'ended') lease.endError ??= () => new TidemarkError('CLOSED', `${this.#nameOf(lease)}: the worker is closed`)
     if (lease.endError !== undefined) return Promise.reject(lease.endError())
-    if (outcome !== JobOutcome.EXTEND) this.#endLease(lease, () => this.#leaseError(lease, 'was already settled'))
+    if (endsLease(outcome)) this.#endLease(lease, () => this.#leaseError(lease, 'was already settled'))
     const { promise, resolve, reject } = createDeferred<void>()
     const nowMs = this.#client.runtime.clock.monotonic()
     const deadlineMs = Math.max(nowMs + this.#client.requestTimeoutMs, lease.untilMs)
-    const settlement = { lease, outcome, afterMs, reason, isStart, deadlineMs, mayBeApplied: false, resolve, reject }
+    const settlement = { lease, outcome, afterMs, reason, isStart, transaction, signal, deadlineMs, mayBeApplied: false, resolve, reject }
     this.#partitions.find(({ partition }) => partition === lease.partition)?.unsent.push(settlement)
     this.schedule()
     return promise
+  }
+
+  /** Ends a lease because the transaction that acknowledged the job has committed. */
+  committed(lease: Lease): void {
+    this.#endLease(lease, () => this.#leaseError(lease, 'was already settled'))
+    this.schedule()
   }
 
   /** Stops leasing jobs, and releases those that have not started. */
@@ -235,7 +246,7 @@ export class Worker {
       return false
     }
     const sentMs = this.#client.runtime.clock.monotonic()
-    const settlements = partition.unsent.splice(0, SETTLEMENTS_PER_REQUEST)
+    const settlements = partition.unsent.splice(0, SETTLEMENTS_PER_REQUEST).filter(isStillWanted)
     const timeoutMs = isParked ? MAX_WAIT_MS + RESPONSE_GRACE_MS : Math.max(2000, leaseMs / 3)
     const request = this.#streams.send(
       { partition, address, sentMs, settlements, maxJobs, isParked, deadlineMs: sentMs + timeoutMs },
@@ -244,7 +255,7 @@ export class Worker {
         topic,
         partition: partition.partition,
         worker: this.#id,
-        settlements: settlements.map(({ lease, outcome, afterMs, reason, isStart }) => ({
+        settlements: settlements.map(({ lease, outcome, afterMs, reason, isStart, transaction }) => ({
           offset: lease.record.offset,
           attempt: lease.attempt,
           outcome,
@@ -252,6 +263,7 @@ export class Worker {
           reason,
           start: isStart,
           recordGone: false,
+          transaction,
         })),
         maxJobs,
         maxBytes: Math.ceil(PREFETCH_BYTES_MAX / this.#partitions.length),
@@ -304,11 +316,7 @@ export class Worker {
     if (isTooSoon) this.#backOff(partition)
     else partition.failureCount = 0
     if (request.maxJobs > 0) partition.hasMore = response.jobs.length > 0
-    for (const settlement of request.settlements) {
-      const { offset } = settlement.lease.record
-      const isLost = response.lost.some((one) => one.offset === offset && one.attempt === settlement.lease.attempt)
-      this.#completeSettlement(settlement, isLost, request.sentMs)
-    }
+    this.#completeSettlements(request, response)
     if (response.jobs.length > 0) {
       this.#partitions = [...this.#partitions.filter((one) => one !== partition), partition]
       for (const job of response.jobs) this.#addLease(partition, job, request.sentMs + response.waitedMs)
@@ -325,13 +333,30 @@ export class Worker {
     }
   }
 
+  /** Completes the settlements of a request. Those that an open transaction has blocked are sent again after a backoff. */
+  #completeSettlements({ partition, settlements, sentMs }: InFlightRequest, response: WorkResponse): void {
+    const blocked: PendingSettlement[] = []
+    for (const settlement of settlements) {
+      const { lease, outcome } = settlement
+      const lost = response.lost.find(({ offset, attempt }) => offset === lease.record.offset && attempt === lease.attempt)
+      // An extension is never blocked. Such an entry belongs to another settlement of the same lease.
+      if (lost?.blocked === true && outcome !== JobOutcome.EXTEND) blocked.push(settlement)
+      else this.#completeSettlement(settlement, lost?.blocked === false, sentMs)
+    }
+    if (blocked.length === 0) return
+    const error = new TidemarkError('CONCURRENT_TRANSACTIONS', 'it is acknowledged in a transaction that has not ended')
+    for (const settlement of blocked) settlement.lastError = error
+    partition.unsent.unshift(...blocked)
+    this.#backOff(partition)
+  }
+
   #completeSettlement(settlement: PendingSettlement, isLost: boolean, sentMs: number): void {
     const { lease, outcome, afterMs, mayBeApplied } = settlement
     const isExtension = outcome === JobOutcome.EXTEND
     if (isExtension) lease.isExtending = false
     // The node may report a lease as lost because an earlier attempt, whose response never arrived, already settled the job. That must be
     // the case if the lease has not expired, because no other worker can have leased the job.
-    const wasSettled = mayBeApplied && !isExtension && lease.untilMs > this.#client.runtime.clock.monotonic()
+    const wasSettled = mayBeApplied && endsLease(outcome) && lease.untilMs > this.#client.runtime.clock.monotonic()
     if (!isLost || wasSettled) {
       if (isExtension) lease.untilMs = sentMs + afterMs
       settlement.resolve()
@@ -465,7 +490,7 @@ export class Worker {
   #lose(lease: Lease, how: string): void {
     if (lease.state === 'ended') return
     const error = this.#leaseError(lease, `is no longer leased to this worker: its lease ${how}`)
-    lease.abort(error)
+    if (!lease.isInTransaction) lease.abort(error)
     this.#endLease(lease, () => error)
   }
 
@@ -485,4 +510,15 @@ export class Worker {
       waiter.resolve()
     }
   }
+}
+
+function endsLease(outcome: JobOutcome): boolean {
+  return outcome !== JobOutcome.EXTEND && outcome !== JobOutcome.DONE_IN_TRANSACTION
+}
+
+/** Rejects the settlement and returns false if it was withdrawn. */
+function isStillWanted({ signal, reject }: PendingSettlement): boolean {
+  if (signal?.aborted !== true) return true
+  reject(cancelled(signal))
+  return false
 }

@@ -56,6 +56,8 @@ export interface ReceiveRequest {
 export interface SettleResult {
   /** Settlements that had no effect, because the worker no longer holds the lease. */
   readonly lost: readonly Settlement[]
+  /** Settlements that had no effect yet, because the job is acknowledged in an open transaction. They are not in `lost`. */
+  readonly blocked: readonly Settlement[]
   /**
    * True if the settlements in `lost` may have been applied after all, by an earlier attempt whose response was lost. That attempt would
    * have ended their leases.
@@ -152,8 +154,11 @@ export async function settleJobs(
   const onIndeterminate = (): void => {
     isIndeterminate = true
   }
-  const { lost } = await route(context, broker, request, () => request, { retryMs: broker.router.failoverMs, onIndeterminate })
-  return { lost, isIndeterminate }
+  const { lost, blocked = [] } = await route(context, broker, request, () => request, {
+    retryMs: broker.router.failoverMs,
+    onIndeterminate,
+  })
+  return { lost: lost.filter((settlement) => !blocked.includes(settlement)), blocked, isIndeterminate }
 }
 
 /** Ends the backoff of the delayed jobs in all partitions. */

@@ -1,9 +1,11 @@
 /**
  * The Work operation on a partition leader: validates and authorizes a worker's request, applies its quota, and submits it to the queue.
  */
+import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
+import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import { checkLength, checkRange, invalidRequest } from '../../limits/request-checks.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
@@ -11,10 +13,14 @@ import type { PartitionServices } from '../../partitions/services.ts'
 import type { Caller } from '../../records/router.ts'
 import { changesQueue, type JobRequest, type JobResponse } from '../job-request.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
+import { acknowledgesInTransaction } from '../pending-acks.ts'
 import type { Queues } from '../queues.ts'
 import type { Settlement, SettlementOutcome } from '../round.ts'
 
-export type QueueOperationDeps = Pick<PartitionServices, 'checkServing' | 'config' | 'partitions' | 'purgatory' | 'quotas' | 'runtime'> & {
+export type QueueOperationDeps = Pick<
+  PartitionServices,
+  'checkServing' | 'config' | 'partitions' | 'purgatory' | 'quotas' | 'runtime' | 'view'
+> & {
   readonly queues: Queues
 }
 
@@ -141,7 +147,7 @@ export function workPermissions({ group, topic }: Pick<PartitionWorkRequest, 'gr
 }
 
 /** Validates the request and applies the defaults. Throws `INVALID_REQUEST` for an invalid field. */
-function toJobRequest({ config, runtime }: QueueOperationDeps, request: PartitionWorkRequest): Omit<JobRequest, 'check'> {
+function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: PartitionWorkRequest): Omit<JobRequest, 'check'> {
   const { group, topic, worker, settlements, maxJobs, isOrdered, fromEnd, retryNow } = request
   validateGroupId(group)
   if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal and cannot be read as a queue`)
@@ -149,6 +155,12 @@ function toJobRequest({ config, runtime }: QueueOperationDeps, request: Partitio
   checkLength('worker', worker, WORKER_ID_LENGTH_MAX)
   if (settlements.length > JOBS_MAX)
     throw invalidRequest(`${settlements.length} settlements in one request, at most ${JOBS_MAX} are allowed`)
+  // An older node would ignore the pending acknowledgements if it became the coordinator. The error is retriable, because this node's
+  // metadata may lag.
+  if (acknowledgesInTransaction(request) && view.image.featureLevel < levelOf('transactions'))
+    throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'no transactional producer has been initialized in this cluster', {
+      outcome: 'failed',
+    })
   const leaseMs = request.leaseMs || LEASE_DEFAULT_MS
   checkRange('max_jobs', maxJobs, 0, JOBS_MAX)
   checkRange('lease_ms', leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
@@ -156,7 +168,7 @@ function toJobRequest({ config, runtime }: QueueOperationDeps, request: Partitio
   checkRange('attempts_max', attemptsMax, 1, ATTEMPTS_MAX)
   return {
     worker,
-    settlements: settlements.map((settlement) => ({ ...settlement, outcome: boundedOutcome(settlement.outcome) })),
+    settlements: settlements.map((settlement) => ({ ...settlement, outcome: boundedOutcome(settlement) })),
     wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart: request.reportsStart ?? false },
     maxBytes: Math.min(request.maxBytes || DEFAULT_RESPONSE_BYTES, config.limits.fetchBytesMax),
     deadlineMs: runtime.clock.monotonic() + Math.min(request.maxWaitMs, config.limits.fetchMaxWaitMs),
@@ -167,7 +179,13 @@ function toJobRequest({ config, runtime }: QueueOperationDeps, request: Partitio
   }
 }
 
-function boundedOutcome(outcome: SettlementOutcome): SettlementOutcome {
+function boundedOutcome({ attempt, outcome }: Settlement): SettlementOutcome {
+  if (outcome.kind === 'done-in-transaction') {
+    // With attempt 0, a delayed request could acknowledge a later delivery of the job.
+    if (attempt === 0) throw invalidRequest('an acknowledgement in a transaction needs the attempt number of the job')
+    checkRange('epoch of a transaction', outcome.transaction.epoch, 0, TRANSACTION_EPOCH_MAX)
+    checkRange('producer_id of a transaction', outcome.transaction.producerId, 0, Number.MAX_SAFE_INTEGER)
+  }
   if (outcome.kind === 'gone') throw invalidRequest('record_gone can only be set by a node')
   if (outcome.kind === 'extend') checkRange('after_ms of a lease extension', outcome.leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
   if (outcome.kind === 'retry') checkRange('after_ms of a retry', outcome.delayMs, 0, DELAY_MAX_MS)

@@ -5,6 +5,7 @@ import {
   type DescribeQueuesResponse,
   JobOrder,
   JobOutcome,
+  type LostJob,
   type PeekJobsResponse,
   type PurgeQueuesResponse,
   type ResetQueueRequest as ResetQueueMessage,
@@ -62,7 +63,8 @@ export function decodeWorkResponse(
   { error, jobs, lost, waitedMs, warning }: WorkResponse,
 ): JobResponse {
   if (error !== undefined) throw fromErrorDetail(error)
-  const isLost = ({ offset, attempt }: Settlement): boolean => lost.some((one) => one.offset === offset && one.attempt === attempt)
+  const settlementsOf = (listed: readonly LostJob[]): Settlement[] =>
+    settlements.filter(({ offset, attempt }) => listed.some((one) => one.offset === offset && one.attempt === attempt))
   return {
     jobs: jobs.map(({ offset, attempt, leaseMs, record, suspect, fromNode }) => ({
       attempt,
@@ -71,7 +73,8 @@ export function decodeWorkResponse(
       record: { offset, ...fromRecordMessage(record), isFromNode: fromNode },
     })),
     bytes: 0,
-    lost: settlements.filter(isLost),
+    lost: settlementsOf(lost),
+    blocked: settlementsOf(lost.filter(({ blocked }) => blocked)),
     waitedMs,
     warning: warning || undefined,
   }
@@ -79,7 +82,7 @@ export function decodeWorkResponse(
 
 export function encodeWorkResponse(correlationId: number, result: JobResponse | TidemarkError): WorkResponse {
   if (TidemarkError.is(result)) return { correlationId, error: toErrorDetail(result), jobs: [], lost: [], waitedMs: 0, warning: '' }
-  const { jobs, lost, waitedMs, warning = '' } = result
+  const { jobs, lost, blocked, waitedMs, warning = '' } = result
   return {
     correlationId,
     error: undefined,
@@ -91,7 +94,7 @@ export function encodeWorkResponse(correlationId: number, result: JobResponse | 
       fromNode: record.isFromNode === true,
       record: toRecordMessage(record),
     })),
-    lost: lost.map(({ offset, attempt }) => ({ offset, attempt })),
+    lost: lost.map((one) => ({ offset: one.offset, attempt: one.attempt, blocked: blocked?.includes(one) === true })),
     waitedMs: Math.floor(waitedMs),
     warning,
   }
@@ -144,7 +147,9 @@ export function decodeSettlement(message: SettlementMessage): Settlement {
   return { offset: message.offset, attempt: message.attempt, outcome: decodeOutcome(message) }
 }
 
-function decodeOutcome({ outcome, afterMs, reason, start, recordGone }: SettlementMessage): SettlementOutcome {
+function decodeOutcome({ outcome, afterMs, reason, start, recordGone, transaction }: SettlementMessage): SettlementOutcome {
+  if (transaction !== undefined && outcome !== JobOutcome.DONE_IN_TRANSACTION)
+    throw new TidemarkError('INVALID_REQUEST', 'only the outcome DONE_IN_TRANSACTION can have a transaction', { outcome: 'failed' })
   switch (outcome) {
     case JobOutcome.DONE:
       return { kind: recordGone ? 'gone' : 'done' }
@@ -156,13 +161,17 @@ function decodeOutcome({ outcome, afterMs, reason, start, recordGone }: Settleme
       return { kind: 'return' }
     case JobOutcome.EXTEND:
       return { kind: 'extend', leaseMs: afterMs, isStart: start }
+    case JobOutcome.DONE_IN_TRANSACTION:
+      if (transaction !== undefined) return { kind: 'done-in-transaction', transaction }
+      throw new TidemarkError('INVALID_REQUEST', 'the outcome DONE_IN_TRANSACTION needs a transaction', { outcome: 'failed' })
     default:
-      throw new TidemarkError('INVALID_REQUEST', `the outcome of a job is ${String(outcome)}, expected 1 to 5`, { outcome: 'failed' })
+      throw new TidemarkError('INVALID_REQUEST', `the outcome of a job is ${String(outcome)}, expected 1 to 6`, { outcome: 'failed' })
   }
 }
 
 const OUTCOMES: Readonly<Record<SettlementOutcome['kind'], JobOutcome>> = {
   done: JobOutcome.DONE,
+  'done-in-transaction': JobOutcome.DONE_IN_TRANSACTION,
   retry: JobOutcome.RETRY,
   reject: JobOutcome.REJECT,
   return: JobOutcome.RETURN,
@@ -179,5 +188,6 @@ export function encodeSettlement({ offset, attempt, outcome }: Settlement): Sett
     reason: 'reason' in outcome ? outcome.reason : '',
     start: outcome.kind === 'extend' && outcome.isStart === true,
     recordGone: outcome.kind === 'gone',
+    transaction: outcome.kind === 'done-in-transaction' ? outcome.transaction : undefined,
   }
 }

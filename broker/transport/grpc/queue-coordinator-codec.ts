@@ -91,7 +91,7 @@ export function decodeListing({ queues, loaded }: ListQueueStatesResponse): Queu
 export function encodeDecided({ answers, readyCount, ...status }: RoundResponse): DecideJobsResponse {
   return {
     ...status,
-    answers: answers.map(({ lost, leased }) => ({ lost: [...lost], leases: [...leased] })),
+    answers: answers.map(({ lost, blocked = [], leased }) => ({ lost: [...lost], blocked: [...blocked], leases: [...leased] })),
     ready: readyCount,
   }
 }
@@ -99,7 +99,7 @@ export function encodeDecided({ answers, readyCount, ...status }: RoundResponse)
 export function decodeDecided({ answers, ready, nextChangeMs, ...status }: DecideJobsResponse): RoundResponse {
   return {
     ...status,
-    answers: answers.map(({ lost, leases }) => ({ lost, leased: leases })),
+    answers: answers.map(({ lost, blocked, leases }) => ({ lost, blocked, leased: leases })),
     readyCount: ready,
     nextChangeMs,
   }

@@ -50,7 +50,7 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
     ),
     refresh: handle(
       same,
-      async (_, { queues }, { topic, ...place }: RefreshQueueRequest) => queues.refresh(topic, place),
+      async (_, { queues }, { topic, keepsPosition, ...place }: RefreshQueueRequest) => queues.refresh(topic, place, keepsPosition),
       (waitingCount) => ({ waitingCount }),
     ),
   }

@@ -18,11 +18,11 @@ const COPIED = new TidemarkError('BUSY')
  * Creates a dead-letter writer whose partition has a record at offset 7 in the given leader epoch. Creating the dead-letter topic always
  * fails, so that error shows that the record was found.
  */
-function lettersWith({ epoch = 3, highWatermark = 8, isKnown = true }): DeadLetterWriter {
+function lettersWith({ epoch = 3, stableOffset = 8, isKnown = true }): DeadLetterWriter {
   const batch = batchOf(['x'])
   patchBatch(batch, 0, 7, epoch)
   const partition = {
-    highWatermark,
+    stableOffset,
     log: { logStartOffset: 0, read: () => Promise.resolve([batch]) },
     checkLeadership() {},
     checkWatermarkKnown() {
@@ -53,7 +53,7 @@ it('a record is copied when its leader has it', async () => {
   await expect(lettersWith({}).copy(JOBS)).rejects.toBe(COPIED)
 })
 
-it.each([{ highWatermark: 7 }, { isKnown: false }])(
+it.each([{ stableOffset: 7 }, { isKnown: false }])(
   'a record does not count as deleted while its leader cannot confirm that: %o',
   async (partition) => {
     await expect(lettersWith(partition).copy(JOBS)).rejects.toMatchObject({ code: 'OFFSET_NOT_AVAILABLE', retriable: true })

@@ -114,6 +114,8 @@ export interface WorkerAnswer {
   /** The worker's settlements that had no effect because it no longer holds the lease, as indexes into `WorkerCall.settlements`. */
   lost: number[];
   leases: DecidedLease[];
+  /** The entries of `lost` whose lease is still held, and that only a pending transactional acknowledgement has prevented. */
+  blocked: number[];
 }
 
 /** A job that was leased. */
@@ -253,6 +255,8 @@ export interface RefreshQueueRequest {
   topic: string;
   topicId: string;
   partition: number;
+  /** Keep the cached position, and only check for available jobs. Sent when a transaction has ended. */
+  keepsPosition?: boolean | undefined;
 }
 
 /** Confirms that the partition leader has discarded its cached position of the queue. */
@@ -964,7 +968,7 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
 };
 
 function createBaseWorkerAnswer(): WorkerAnswer {
-  return { lost: [], leases: [] };
+  return { lost: [], leases: [], blocked: [] };
 }
 
 export const WorkerAnswer: MessageFns<WorkerAnswer> = {
@@ -978,6 +982,13 @@ export const WorkerAnswer: MessageFns<WorkerAnswer> = {
     }
     for (const v of message.leases) {
       DecidedLease.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.blocked.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.blocked) {
+        writer.uint32(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -1021,6 +1032,24 @@ export const WorkerAnswer: MessageFns<WorkerAnswer> = {
             message.leases.push(DecidedLease.decode(reader, reader.uint32()));
             continue;
           }
+          case 3: {
+            if (tag === 24) {
+              message.blocked.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.blocked.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1040,6 +1069,7 @@ export const WorkerAnswer: MessageFns<WorkerAnswer> = {
     const message = createBaseWorkerAnswer();
     message.lost = object.lost?.map((e) => e) || [];
     message.leases = object.leases?.map((e) => DecidedLease.fromPartial(e)) || [];
+    message.blocked = object.blocked?.map((e) => e) || [];
     return message;
   },
 };
@@ -2335,7 +2365,7 @@ export const ReportRetentionResponse: MessageFns<ReportRetentionResponse> = {
 };
 
 function createBaseRefreshQueueRequest(): RefreshQueueRequest {
-  return { group: "", topic: "", topicId: "", partition: 0 };
+  return { group: "", topic: "", topicId: "", partition: 0, keepsPosition: undefined };
 }
 
 export const RefreshQueueRequest: MessageFns<RefreshQueueRequest> = {
@@ -2351,6 +2381,9 @@ export const RefreshQueueRequest: MessageFns<RefreshQueueRequest> = {
     }
     if (message.partition !== 0) {
       writer.uint32(32).int32(message.partition);
+    }
+    if (message.keepsPosition !== undefined) {
+      writer.uint32(40).bool(message.keepsPosition);
     }
     return writer;
   },
@@ -2400,6 +2433,14 @@ export const RefreshQueueRequest: MessageFns<RefreshQueueRequest> = {
             message.partition = reader.int32();
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.keepsPosition = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2421,6 +2462,7 @@ export const RefreshQueueRequest: MessageFns<RefreshQueueRequest> = {
     message.topic = object.topic ?? "";
     message.topicId = object.topicId ?? "";
     message.partition = object.partition ?? 0;
+    message.keepsPosition = object.keepsPosition ?? undefined;
     return message;
   },
 };

@@ -128,6 +128,8 @@ export interface QueueRoundAnswer {
   lost: number[];
   /** Offsets of the jobs that were leased. */
   leased: number[];
+  /** The entries of `lost` that only a pending transactional acknowledgement has prevented. */
+  blocked: number[];
 }
 
 /** The jobs in one block of 64 offsets, as parallel lists: the n-th entry of each list belongs to the n-th entry of `offsets`. */
@@ -179,6 +181,16 @@ export interface QueueBlockExtras {
   flags: number[];
   /** Offsets, relative to the start of the block, of records that were marked finished before the queue had taken them in as jobs. */
   finished: number[];
+  /** The leased jobs that are acknowledged in transactions whose outcome has not arrived. */
+  pendingAcks: QueuePendingAcks[];
+}
+
+/** The jobs of a block that one transaction has acknowledged. */
+export interface QueuePendingAcks {
+  producerId: number;
+  epoch: number;
+  /** Relative to the start of the block. */
+  offsets: number[];
 }
 
 function createBaseQueueRecordKey(): QueueRecordKey {
@@ -796,7 +808,7 @@ export const QueueRound: MessageFns<QueueRound> = {
 };
 
 function createBaseQueueRoundAnswer(): QueueRoundAnswer {
-  return { lost: [], leased: [] };
+  return { lost: [], leased: [], blocked: [] };
 }
 
 export const QueueRoundAnswer: MessageFns<QueueRoundAnswer> = {
@@ -812,6 +824,13 @@ export const QueueRoundAnswer: MessageFns<QueueRoundAnswer> = {
       writer.uint32(18).fork();
       for (const v of message.leased) {
         writer.uint64(v);
+      }
+      writer.join();
+    }
+    if (message.blocked.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.blocked) {
+        writer.uint32(v);
       }
       writer.join();
     }
@@ -867,6 +886,24 @@ export const QueueRoundAnswer: MessageFns<QueueRoundAnswer> = {
 
             break;
           }
+          case 3: {
+            if (tag === 24) {
+              message.blocked.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.blocked.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -886,6 +923,7 @@ export const QueueRoundAnswer: MessageFns<QueueRoundAnswer> = {
     const message = createBaseQueueRoundAnswer();
     message.lost = object.lost?.map((e) => e) || [];
     message.leased = object.leased?.map((e) => e) || [];
+    message.blocked = object.blocked?.map((e) => e) || [];
     return message;
   },
 };
@@ -1270,7 +1308,7 @@ export const QueueBlockValue_ReasonsEntry: MessageFns<QueueBlockValue_ReasonsEnt
 };
 
 function createBaseQueueBlockExtras(): QueueBlockExtras {
-  return { excusedCounts: [], flags: [], finished: [] };
+  return { excusedCounts: [], flags: [], finished: [], pendingAcks: [] };
 }
 
 export const QueueBlockExtras: MessageFns<QueueBlockExtras> = {
@@ -1295,6 +1333,9 @@ export const QueueBlockExtras: MessageFns<QueueBlockExtras> = {
         writer.uint32(v);
       }
       writer.join();
+    }
+    for (const v of message.pendingAcks) {
+      QueuePendingAcks.encode(v!, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -1366,6 +1407,14 @@ export const QueueBlockExtras: MessageFns<QueueBlockExtras> = {
 
             break;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.pendingAcks.push(QueuePendingAcks.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1386,6 +1435,100 @@ export const QueueBlockExtras: MessageFns<QueueBlockExtras> = {
     message.excusedCounts = object.excusedCounts?.map((e) => e) || [];
     message.flags = object.flags?.map((e) => e) || [];
     message.finished = object.finished?.map((e) => e) || [];
+    message.pendingAcks = object.pendingAcks?.map((e) => QueuePendingAcks.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseQueuePendingAcks(): QueuePendingAcks {
+  return { producerId: 0, epoch: 0, offsets: [] };
+}
+
+export const QueuePendingAcks: MessageFns<QueuePendingAcks> = {
+  encode(message: QueuePendingAcks, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.producerId !== 0) {
+      writer.uint32(8).uint64(message.producerId);
+    }
+    if (message.epoch !== 0) {
+      writer.uint32(16).int32(message.epoch);
+    }
+    if (message.offsets.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.offsets) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueuePendingAcks {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueuePendingAcks();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.producerId = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.epoch = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag === 24) {
+              message.offsets.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.offsets.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueuePendingAcks>, I>>(base?: I): QueuePendingAcks {
+    return QueuePendingAcks.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueuePendingAcks>, I>>(object: I): QueuePendingAcks {
+    const message = createBaseQueuePendingAcks();
+    message.producerId = object.producerId ?? 0;
+    message.epoch = object.epoch ?? 0;
+    message.offsets = object.offsets?.map((e) => e) || [];
     return message;
   },
 };

@@ -37,6 +37,11 @@ export const JobOutcome = {
   RETURN: 4,
   /** EXTEND - Extend the lease. */
   EXTEND: 5,
+  /**
+   * DONE_IN_TRANSACTION - Acknowledge the job if `transaction` commits. Wait for the response, and then list the queue's partition in EndTransaction. Until the
+   * transaction ends, the lease does not expire and can only be extended. After an abort, the worker keeps the rest of its lease.
+   */
+  DONE_IN_TRANSACTION: 6,
 } as const;
 
 export type JobOutcome = typeof JobOutcome[keyof typeof JobOutcome];
@@ -48,6 +53,7 @@ export namespace JobOutcome {
   export type REJECT = typeof JobOutcome.REJECT;
   export type RETURN = typeof JobOutcome.RETURN;
   export type EXTEND = typeof JobOutcome.EXTEND;
+  export type DONE_IN_TRANSACTION = typeof JobOutcome.DONE_IN_TRANSACTION;
 }
 
 /** A worker's request for one partition. */
@@ -99,6 +105,16 @@ export interface Settlement {
   start: boolean;
   /** With DONE: the job was not delivered because its record is no longer in the log. Used only between nodes. */
   recordGone: boolean;
+  /** With DONE_IN_TRANSACTION: the transaction that decides the acknowledgement. */
+  transaction: JobTransaction | undefined;
+}
+
+/** A transaction of the Transactions service. */
+export interface JobTransaction {
+  /** The id from InitTransactions. */
+  producerId: number;
+  /** The epoch of the transaction. */
+  epoch: number;
 }
 
 /** The leased jobs, and the settlements that had no effect. */
@@ -155,6 +171,8 @@ export interface RecordHeader {
 export interface LostJob {
   offset: number;
   attempt: number;
+  /** The worker still holds the lease, but the job is acknowledged in a transaction whose outcome has not arrived. Retry the settlement. */
+  blocked: boolean;
 }
 
 /** Which queues to describe. */
@@ -199,7 +217,7 @@ export interface QueueDescription {
   deadLettered: number;
   /** Unfinished jobs that retention, or a request to delete records, removed from the log. */
   expired: number;
-  /** Unfinished jobs that compaction removed from the log. */
+  /** Offsets that had no job: records that compaction removed before they were finished, aborted records, and transaction markers. */
   compacted: number;
   /** Jobs that a purge discarded. */
   purged: number;
@@ -567,7 +585,16 @@ export const WorkRequest: MessageFns<WorkRequest> = {
 };
 
 function createBaseSettlement(): Settlement {
-  return { offset: 0, attempt: 0, outcome: 0, afterMs: 0, reason: "", start: false, recordGone: false };
+  return {
+    offset: 0,
+    attempt: 0,
+    outcome: 0,
+    afterMs: 0,
+    reason: "",
+    start: false,
+    recordGone: false,
+    transaction: undefined,
+  };
 }
 
 export const Settlement: MessageFns<Settlement> = {
@@ -592,6 +619,9 @@ export const Settlement: MessageFns<Settlement> = {
     }
     if (message.recordGone !== false) {
       writer.uint32(56).bool(message.recordGone);
+    }
+    if (message.transaction !== undefined) {
+      JobTransaction.encode(message.transaction, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -665,6 +695,14 @@ export const Settlement: MessageFns<Settlement> = {
             message.recordGone = reader.bool();
             continue;
           }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.transaction = JobTransaction.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -689,6 +727,76 @@ export const Settlement: MessageFns<Settlement> = {
     message.reason = object.reason ?? "";
     message.start = object.start ?? false;
     message.recordGone = object.recordGone ?? false;
+    message.transaction = (object.transaction !== undefined && object.transaction !== null)
+      ? JobTransaction.fromPartial(object.transaction)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseJobTransaction(): JobTransaction {
+  return { producerId: 0, epoch: 0 };
+}
+
+export const JobTransaction: MessageFns<JobTransaction> = {
+  encode(message: JobTransaction, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.producerId !== 0) {
+      writer.uint32(8).uint64(message.producerId);
+    }
+    if (message.epoch !== 0) {
+      writer.uint32(16).int32(message.epoch);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): JobTransaction {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseJobTransaction();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.producerId = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.epoch = reader.int32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<JobTransaction>, I>>(base?: I): JobTransaction {
+    return JobTransaction.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<JobTransaction>, I>>(object: I): JobTransaction {
+    const message = createBaseJobTransaction();
+    message.producerId = object.producerId ?? 0;
+    message.epoch = object.epoch ?? 0;
     return message;
   },
 };
@@ -1098,7 +1206,7 @@ export const RecordHeader: MessageFns<RecordHeader> = {
 };
 
 function createBaseLostJob(): LostJob {
-  return { offset: 0, attempt: 0 };
+  return { offset: 0, attempt: 0, blocked: false };
 }
 
 export const LostJob: MessageFns<LostJob> = {
@@ -1108,6 +1216,9 @@ export const LostJob: MessageFns<LostJob> = {
     }
     if (message.attempt !== 0) {
       writer.uint32(16).uint32(message.attempt);
+    }
+    if (message.blocked !== false) {
+      writer.uint32(24).bool(message.blocked);
     }
     return writer;
   },
@@ -1141,6 +1252,14 @@ export const LostJob: MessageFns<LostJob> = {
             message.attempt = reader.uint32();
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.blocked = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1160,6 +1279,7 @@ export const LostJob: MessageFns<LostJob> = {
     const message = createBaseLostJob();
     message.offset = object.offset ?? 0;
     message.attempt = object.attempt ?? 0;
+    message.blocked = object.blocked ?? false;
     return message;
   },
 };
