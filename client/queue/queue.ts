@@ -5,7 +5,7 @@ import { cancelled } from '../../protocol/retry.ts'
 import { type ReadTopic, refOf, type TopicRef } from '../topic.ts'
 import { ReceiveSession } from './receive-session.ts'
 import { checkQueue, receiveSettings, workSettings } from './settings.ts'
-import type { JobHandler, QueueOptions, ReceivedJob, ReceiveOptions, WorkOptions } from './types.ts'
+import type { JobHandler, QueueOptions, ReceivedJob, ReceiveOptions, TransactionalJobHandler, WorkOptions } from './types.ts'
 import { START_TIMEOUT_MS, WorkSession } from './work-session.ts'
 import type { WorkerSettings } from './worker.ts'
 
@@ -44,11 +44,14 @@ export class Queue<K, V> {
     return this.#options.group
   }
 
+  /** Like the other form of `work`, but commits the records that the handler sends with `tx` together with the job's acknowledgement. */
+  work(handler: TransactionalJobHandler<K, V>, options: WorkOptions<K, V> & { readonly delivery: 'effectively-once' }): Promise<void>
   /**
    * Calls `handler` for each job until `signal` aborts or the connection closes. Resolves once running handlers have finished and unstarted
    * jobs are released. Rejects only with non-retriable errors; an error that the handler throws does not stop the worker.
    */
-  async work(handler: JobHandler<K, V>, options: WorkOptions<K, V> = {}): Promise<void> {
+  work(handler: JobHandler<K, V>, options?: WorkOptions<K, V>): Promise<void>
+  async work(handler: TransactionalJobHandler<K, V>, options: WorkOptions<K, V> = {}): Promise<void> {
     // Check the handler up front. Without one, every job would fail and end up as a dead letter.
     if (typeof handler !== 'function') throw new TidemarkError('USAGE', 'work requires a handler function as its first argument')
     const settings = { ...workSettings(options), ...this.#common(options), startTimeoutMs: START_TIMEOUT_MS }

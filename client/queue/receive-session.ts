@@ -1,13 +1,16 @@
 /** Implements `Queue.receive`: yields jobs that the application settles itself. */
+import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { decodeRecord } from '../consumer/messages.ts'
 import { reasonOf } from '../reason.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
+import { ENLIST, type Enlistable, type Enlistments } from '../transactions/enlistment.ts'
+import { AckEnlistment } from './ack-enlistment.ts'
 import type { Lease } from './lease.ts'
 import { leaseMs, retryDelayMs, type ReceiveSettings } from './settings.ts'
-import type { ReceivedJob } from './types.ts'
+import type { QueueName, ReceivedJob } from './types.ts'
 import { Worker, type WorkerSettings } from './worker.ts'
 
 const LAST_SETTLEMENTS_MS = 2000
@@ -15,6 +18,7 @@ const LAST_SETTLEMENTS_MS = 2000
 export class ReceiveSession<K, V> {
   readonly #client: ClusterClient
   readonly #ref: TopicRef<K, V, never, never>
+  readonly #queue: QueueName
   readonly #worker: Worker
   readonly #ended = Promise.withResolvers<void>()
   /** Prefetched jobs that have not been yielded yet. */
@@ -29,6 +33,7 @@ export class ReceiveSession<K, V> {
   constructor(client: ClusterClient, ref: TopicRef<K, V, never, never>, settings: ReceiveSettings & WorkerSettings) {
     this.#client = client
     this.#ref = ref
+    this.#queue = settings
     this.#worker = new Worker(client, settings, {
       capacity: () => {
         this.#waiting = this.#waiting.filter(({ state }) => state === 'waiting')
@@ -110,7 +115,7 @@ export class ReceiveSession<K, V> {
     await waitAtMost(this.#client.runtime.timers, LAST_SETTLEMENTS_MS, this.#worker.drained())
   }
 
-  #jobMethods(lease: Lease): Pick<ReceivedJob<K, V>, 'attempt' | 'ack' | 'retry' | 'reject' | 'extend'> {
+  #jobMethods(lease: Lease): Pick<ReceivedJob<K, V>, 'attempt' | 'ack' | 'retry' | 'reject' | 'extend'> & Enlistable {
     const settle = (outcome: JobOutcome, details?: { readonly afterMs?: number; readonly reason?: string }): Promise<void> => {
       this.#unsettled.delete(lease)
       return this.#worker.settle(lease, outcome, details)
@@ -121,6 +126,14 @@ export class ReceiveSession<K, V> {
       retry: async ({ after = 0, reason = '' } = {}) => settle(JobOutcome.RETRY, { afterMs: retryDelayMs(after, 'after'), reason }),
       reject: (reason = '') => settle(JobOutcome.REJECT, { reason }),
       extend: async (duration) => this.#worker.settle(lease, JobOutcome.EXTEND, { afterMs: leaseMs(duration, 'the lease') }),
+      [ENLIST]: (enlistments) => this.#enlist(lease, enlistments),
     }
+  }
+
+  #enlist(lease: Lease, enlistments: Enlistments): void {
+    if (enlistments.client !== this.#client)
+      throw new TidemarkError('USAGE', 'a transaction can acknowledge only jobs that were received through the same connection')
+    this.#unsettled.delete(lease)
+    enlistments.of(this, () => new AckEnlistment(this.#worker, this.#queue)).leases.add(lease)
   }
 }

@@ -14,6 +14,7 @@ export interface LeaseSettings {
 }
 
 export interface WorkSettings extends LeaseSettings {
+  readonly isTransactional: boolean
   readonly concurrency: number
   readonly backoffMs: number
   readonly backoffMaxMs: number
@@ -35,6 +36,7 @@ const ATTEMPTS_MAX = 1_000_000
 const KNOWN_QUEUE: KnownOptions<QueueOptions> = { group: true, start: true }
 const KNOWN_RETRY: KnownOptions<RetryOptions> = { attempts: true, backoff: true, backoffMax: true }
 const KNOWN_WORK: KnownOptions<WorkOptions> = {
+  delivery: true,
   concurrency: true,
   ordering: true,
   retry: true,
@@ -65,11 +67,13 @@ export function checkQueue(options: QueueOptions): void {
 
 /** Validates the options of `Queue.work` and applies defaults. Throws `USAGE` or `INVALID_CONFIG` for an invalid option. */
 export function workSettings<K, V>(options: WorkOptions<K, V>): WorkSettings {
-  const { retry = {}, concurrency = 1 } = options
+  const { retry = {}, concurrency = 1, delivery = 'at-least-once' } = options
   checkKnown(options, KNOWN_WORK, 'work')
   checkKnown(retry, KNOWN_RETRY, 'retry')
+  checkChoice(delivery, ['at-least-once', 'effectively-once'], 'delivery')
   return {
     ...leaseSettings(options, retry.attempts, 'retry.attempts'),
+    isTransactional: delivery === 'effectively-once',
     concurrency: count(concurrency, 'concurrency', JOBS_MAX),
     backoffMs: retryDelayMs(retry.backoff ?? '10s', 'retry.backoff'),
     backoffMaxMs: retryDelayMs(retry.backoffMax ?? '1h', 'retry.backoffMax'),

@@ -1,5 +1,6 @@
 /** The public types of the queue API. */
 import type { Duration } from '../../protocol/units.ts'
+import type { Transaction } from '../transactions/types.ts'
 import type { Message } from '../types.ts'
 
 /** A record that is leased to one worker until the worker settles it or the lease expires. */
@@ -8,7 +9,7 @@ export interface Job<K, V> extends Message<K, V> {
   readonly attempt: number
 }
 
-/** A job from `receive`. The application must settle it once, with `ack`, `retry` or `reject`. */
+/** A job from `receive`. The application must settle it once, with `ack`, `retry` or `reject`, or with `tx.ack` in a transaction. */
 export interface ReceivedJob<K, V> extends Job<K, V> {
   /**
    * Acknowledges the job, and resolves when that is durable. Rejects with `INVALID_RECORD_STATE` if this worker no longer holds the lease.
@@ -66,6 +67,11 @@ interface TakingOptions {
 
 /** The options of `work`. */
 export interface WorkOptions<K = unknown, V = unknown> extends TakingOptions {
+  /**
+   * `at-least-once` (default): the job is acknowledged after its handler has returned. `effectively-once`: the handler gets `tx`, and the
+   * records that it sends with `tx` are committed in one transaction with the acknowledgement.
+   */
+  readonly delivery?: 'at-least-once' | 'effectively-once'
   /** Maximum number of concurrent handlers. Default 1. */
   readonly concurrency?: number
   readonly retry?: RetryOptions
@@ -76,7 +82,7 @@ export interface WorkOptions<K = unknown, V = unknown> extends TakingOptions {
   readonly timeout?: Duration
   /** How long running handlers may continue after the worker is stopped, before their signal aborts. Default 10 s. */
   readonly closeTimeout?: Duration
-  /** Called when a handler fails or a record cannot be decoded, for example to log the error. */
+  /** Called when a handler fails, a record cannot be decoded, or a job cannot be settled, for example to log the error. */
   readonly onError?: (error: unknown, job: Job<K | Buffer, V | Buffer>) => void
 }
 
@@ -97,3 +103,9 @@ export interface ReceiveOptions extends TakingOptions {
  * `signal` aborts when the lease is lost, or when `timeout` or `closeTimeout` is exceeded. The handler's result is then ignored.
  */
 export type JobHandler<K, V> = (job: Job<K, V>, context: { readonly signal: AbortSignal }) => unknown
+
+/**
+ * The handler of a worker with `delivery: 'effectively-once'`. The records that it sends with `tx` become visible if and only if the job is
+ * acknowledged. They are discarded if the handler throws.
+ */
+export type TransactionalJobHandler<K, V> = (job: Job<K, V>, context: { readonly signal: AbortSignal; readonly tx: Transaction }) => unknown

@@ -8,10 +8,13 @@ import { HandlerPool } from '../group/handler-pool.ts'
 import { reasonOf } from '../reason.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
+import type { TransactionBuffer } from '../transactions/buffer.ts'
+import { transactionRunner } from '../transactions/lazy-runner.ts'
+import type { JobCommitter } from './job-committer.ts'
 import type { Lease } from './lease.ts'
 import { Reject } from './reject.ts'
 import type { WorkSettings } from './settings.ts'
-import type { Job, JobHandler, WorkOptions } from './types.ts'
+import type { Job, JobHandler, TransactionalJobHandler, WorkOptions } from './types.ts'
 import { Worker, type WorkerSettings } from './worker.ts'
 
 /**
@@ -28,8 +31,8 @@ const LAST_SETTLEMENTS_MS = 2000
 export class WorkSession<K, V> {
   readonly #client: ClusterClient
   readonly #ref: TopicRef<K, V, never, never>
-  readonly #handler: JobHandler<K, V>
-  readonly #settings: WorkSettings
+  readonly #handler: TransactionalJobHandler<K, V>
+  readonly #settings: WorkSettings & WorkerSettings
   readonly #onError: WorkOptions<K, V>['onError']
   readonly #worker: Worker
   readonly #pool: HandlerPool
@@ -42,13 +45,15 @@ export class WorkSession<K, V> {
    */
   readonly #suspects: Lease[] = []
   #isolated: Promise<void> = Promise.resolve()
+  /** Undefined unless `delivery` is `effectively-once`. */
+  #committer: JobCommitter | undefined
   #failure: { readonly error: unknown } | undefined
   #closing: Promise<void> | undefined
 
   constructor(
     client: ClusterClient,
     ref: TopicRef<K, V, never, never>,
-    handler: JobHandler<K, V>,
+    handler: TransactionalJobHandler<K, V>,
     { settings, onError }: { readonly settings: WorkSettings & WorkerSettings; readonly onError: WorkOptions<K, V>['onError'] },
   ) {
     this.#client = client
@@ -71,7 +76,7 @@ export class WorkSession<K, V> {
 
   /** Starts the worker, and resolves when the session has been closed. Rejects if a non-retriable error stopped the session. */
   async run(): Promise<void> {
-    await this.#worker.start().catch((error: unknown) => {
+    await this.#start().catch((error: unknown) => {
       // Ignore the error if the session was closed during startup.
       if (this.#closing === undefined) this.#fail(error)
     })
@@ -85,6 +90,15 @@ export class WorkSession<K, V> {
     return this.#closing
   }
 
+  async #start(): Promise<void> {
+    if (this.#settings.isTransactional) {
+      const [{ JobCommitter }, runner] = await Promise.all([import('./job-committer.ts'), transactionRunner(this.#client)])
+      const parts = { runtime: this.#client.runtime, runner, worker: this.#worker, queue: this.#settings }
+      this.#committer = new JobCommitter({ ...parts, onFatalError: (error) => this.#fail(error) })
+    }
+    await this.#worker.start()
+  }
+
   async #end(): Promise<void> {
     const { timers } = this.#client.runtime
     const { closeTimeoutMs } = this.#settings
@@ -94,9 +108,15 @@ export class WorkSession<K, V> {
     this.#worker.abortAll(new TidemarkError('CLOSED', 'the worker was stopped before the handler finished'))
     // Give handlers one event loop turn to react to the abort.
     await new Promise<void>((resolve) => timers.nextTurn(resolve))
-    await waitAtMost(timers, Math.max(LAST_SETTLEMENTS_MS, closeTimeoutMs / 2), this.#worker.drained())
+    await waitAtMost(timers, Math.max(LAST_SETTLEMENTS_MS, closeTimeoutMs / 2), this.#settled())
+    this.#committer?.close()
     this.#worker.end()
     this.#ended.resolve()
+  }
+
+  /** Resolves when the results of all finished handlers have been confirmed or have failed. */
+  #settled(): Promise<void> {
+    return this.#committer?.idle().then(() => this.#worker.drained()) ?? this.#worker.drained()
   }
 
   #fail(error: unknown): void {
@@ -118,10 +138,11 @@ export class WorkSession<K, V> {
   async #runSuspects(): Promise<void> {
     this.#worker.releaseWaiting()
     await this.#pool.idle()
+    if (this.#committer !== undefined) await this.#committer.idle()
     for (let [lease] = this.#suspects; lease !== undefined; [lease] = this.#suspects) {
       await this.#worker.startAlone(lease)
       await this.#handle(lease)
-      await this.#worker.drained()
+      await this.#settled()
       this.#suspects.shift()
     }
     this.#worker.schedule()
@@ -164,14 +185,36 @@ export class WorkSession<K, V> {
 
   async #run(lease: Lease, job: Job<K, V>): Promise<void> {
     const { signal } = lease
+    const output = this.#committer?.createBuffer()
     try {
-      await this.#runWithTimeout(lease, async () => this.#handler(job, { signal }))
+      await this.#runWithTimeout(lease, async () =>
+        output === undefined
+          ? (this.#handler as JobHandler<K, V>)(job, { signal })
+          : output.fill((tx) => this.#handler(job, { signal, tx })),
+      )
+      if (!signal.aborted && output?.isEmpty === false) return await this.#commit(lease, job, output)
       if (!signal.aborted) this.#settle(lease, job, JobOutcome.DONE)
     } catch (error) {
+      output?.discard()
       if (!signal.aborted) this.#settle(lease, job, error instanceof Reject ? JobOutcome.REJECT : JobOutcome.RETRY, error)
     }
     // The handler was aborted and has returned. Retry the job now, so that other workers do not wait for the lease to expire.
     if (signal.aborted && lease.endError === undefined) this.#settle(lease, job, JobOutcome.RETRY)
+  }
+
+  /** Adds the job to the next transaction. Resolves when the next handler may start. */
+  async #commit(lease: Lease, job: Job<K, V>, output: TransactionBuffer): Promise<void> {
+    const guarded =
+      (callback: (error: TidemarkError) => void) =>
+      (error: TidemarkError): void => {
+        try {
+          callback(error)
+        } catch (thrown) {
+          this.#fail(thrown)
+        }
+      }
+    const report = guarded((error) => this.#onError?.(error, job))
+    await this.#committer?.add({ lease, output, report, fail: guarded((error) => this.#settle(lease, job, JobOutcome.RETRY, error)) })
   }
 
   /** Runs the handler. Throws `STALLED` if it exceeds the timeout. */
