@@ -1,7 +1,7 @@
 /**
  * Routes all HTTP requests except health checks and metrics. Loaded on the first such request.
  *
- * This does not use a web framework: there are seven routes with one path parameter each, and request bodies must be read under the node's
+ * This does not use a web framework: there are eight routes with at most one path parameter each, and request bodies must be read under the node's
  * memory budget, which rules out a framework's body parsing.
  */
 import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
@@ -39,6 +39,11 @@ export const ROUTES: readonly Route[] = [
   { method: 'POST', path: '/queues/{topic}/retry', handle: settle('retry') },
   { method: 'POST', path: '/queues/{topic}/reject', handle: settle('reject') },
   { method: 'POST', path: '/queues/{topic}/extend', handle: settle('extend') },
+  {
+    method: 'POST',
+    path: '/transactions',
+    handle: async (exchange, broker, context) => (await import('./transactions.ts')).transact(exchange, broker, context),
+  },
 ]
 
 /**

@@ -37,17 +37,22 @@ const CONTENT = {
   headersBase64: headers,
 }
 
+const PLACEMENT = {
+  partition: described(nonNegativeInteger, 'Default: chosen from the key, or any partition if there is no key.'),
+  timestamp: described({ type: ['integer', 'string'] }, 'Milliseconds since 1970, or a date. Default: now.'),
+}
+
 const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
   NewRecord: object(
     {
       ...CONTENT,
-      partition: described(nonNegativeInteger, 'Default: chosen from the key, or any partition if there is no key.'),
-      timestamp: described({ type: ['integer', 'string'] }, 'Milliseconds since 1970, or a date. Default: now.'),
+      ...PLACEMENT,
       delay: described({ type: ['number', 'string'] }, 'Writes the record after this delay: milliseconds, or a duration such as "15m".'),
       deliverAt: described({ type: ['number', 'string'] }, 'Writes the record at this time: milliseconds since 1970, or a date.'),
     },
     [],
   ),
+  TransactionRecord: object({ topic: text, ...CONTENT, ...PLACEMENT }, ['topic']),
   StoredRecord: object(
     {
       partition: nonNegativeInteger,
@@ -92,6 +97,7 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       written: described(nonNegativeInteger, 'The number of records that are known to be written.'),
       notWritten: described(list(nonNegativeInteger), 'Lines of an upload that were not written.'),
       indeterminate: described(list(nonNegativeInteger), 'Lines of an upload that may have been written.'),
+      late: described(list(text), 'Receipts whose lease has ended.'),
       lastLine: described(nonNegativeInteger, 'No line of the upload after this one was written.'),
     },
     ['code', 'message', 'retriable', 'retryAfterMs', 'help'],
@@ -101,7 +107,7 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
 
 interface Operation {
   readonly summary: string
-  readonly tag: 'Records' | 'Jobs'
+  readonly tag: 'Records' | 'Jobs' | 'Transactions'
   readonly query?: Readonly<Record<string, JsonSchema>>
   readonly headers?: Readonly<Record<string, JsonSchema>>
   /** The schemas of the request body, keyed by media type. */
@@ -208,6 +214,17 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
     request: json(object({ ...receipts, lease: duration }, ['lease'])),
     response: settled,
   },
+  'POST /transactions': {
+    summary: 'Writes records to any topics and acknowledges jobs, atomically. Responds when the transaction has committed.',
+    tag: 'Transactions',
+    request: json(object({ records: list(ref('TransactionRecord')), receipts: list(text) }, [])),
+    response: json(
+      object({
+        records: list(object({ topic: text, partition: nonNegativeInteger, offset: nonNegativeInteger })),
+        settled: nonNegativeInteger,
+      }),
+    ),
+  },
 }
 
 export function openApi(descriptors: ApiDescriptors, version: string): object {
@@ -236,18 +253,24 @@ function operationOf(route: string): object {
   const { summary, tag, query = {}, headers: given = {}, request, response } = OPERATIONS[route] as Operation
   const parameters = (location: string, schemas: Readonly<Record<string, JsonSchema>>) =>
     Object.entries(schemas).map(([name, schema]) => ({ name, in: location, schema, ...(location === 'path' && { required: true }) }))
-  const name = route.split('/').at(-1) ?? ''
+  const inPath = route.includes('{topic}') ? parameters('path', { topic: text }) : []
   return {
-    operationId: tag === 'Jobs' ? `${name}Jobs` : route.startsWith('GET') ? 'readRecords' : 'writeRecords',
+    operationId: operationIdOf(route, tag),
     summary,
     tags: [tag],
-    parameters: [...parameters('path', { topic: text }), ...parameters('query', query), ...parameters('header', given)],
+    parameters: [...inPath, ...parameters('query', query), ...parameters('header', given)],
     ...(request !== undefined && { requestBody: { required: true, content: contentOf(request) } }),
     responses: {
       200: { description: 'Success.', content: contentOf(response) },
       default: { description: 'An error.', content: contentOf(json(ref('Error'))) },
     },
   }
+}
+
+function operationIdOf(route: string, tag: Operation['tag']): string {
+  if (tag === 'Transactions') return 'commitTransaction'
+  if (tag === 'Jobs') return `${route.split('/').at(-1)}Jobs`
+  return route.startsWith('GET') ? 'readRecords' : 'writeRecords'
 }
 
 function callOf({ service, name, description, request, response }: CallSchema): object {

@@ -5,18 +5,18 @@ import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { type ReceivedJob, type ReceiveRequest, receiveJobs, reserveJobs, settleJobs, type Worker } from '../../queues/operations/jobs.ts'
 import { workPermissions } from '../../queues/operations/queues.ts'
+import { blockedJobsError, byWorkerAndPartition, type Receipt, receiptsOf } from '../../queues/operations/receipts.ts'
 import type { Settlement, SettlementOutcome } from '../../queues/round.ts'
 import { replyError, replyJson } from './exchange.ts'
 import { durationOf, isObject, type JsonObject, parseJson, withoutNulls } from './json.ts'
 import { runLongRequest, throwIfRevoked } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
+import { decodeReceipts, encodeReceipt } from './receipts.ts'
 import { replyRecords } from './record-output.ts'
 import { recordText, type Text } from './record-text.ts'
 import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'
 
 const BODY_BYTES_MAX = 1024 * 1024
-
-const RECEIPTS_MAX = 1000
 
 const RETRY_DELAY_DEFAULT = '10s'
 
@@ -62,27 +62,22 @@ export function settle(kind: SettlementKind) {
     const body = await bodyOf(exchange, ['receipt', 'receipts', ...OPTIONS[kind]])
     const outcome = outcomeOf(kind, body)
     if (body.receipt !== undefined && body.receipts !== undefined) throw invalidRequest('send either receipt or receipts, not both')
-    const given = body.receipts ?? [body.receipt]
-    if (!Array.isArray(given) || given.length > RECEIPTS_MAX)
-      throw invalidRequest(`receipts must be an array of at most ${RECEIPTS_MAX} receipts`)
-    const receipts = new Map(given.map((text) => [decodeReceipt(topic, text), text as string]))
+    const receipts = decodeReceipts(body.receipts ?? [body.receipt], topic)
     await broker.lazyQueues.load()
-    // One settlement request per worker and partition.
-    const groups = Map.groupBy(receipts.keys(), ({ group, worker, partition }) => JSON.stringify([group, worker, partition]))
     const late: string[] = []
     const failed: string[] = []
     const errors: TidemarkError[] = []
     let isIndeterminate = false
     await Promise.all(
-      [...groups.values()].map(async (batch) => {
+      byWorkerAndPartition(receipts.keys()).map(async (batch) => {
         const [first] = batch as [Receipt]
         const textsOf = (some: readonly Receipt[]): string[] => some.map((receipt) => receipts.get(receipt) as string)
         const settlements = batch.map(({ offset, attempt }): Settlement => ({ offset, attempt, outcome }))
         try {
           const result = await settleJobs(context, broker, first, first.partition, settlements)
-          late.push(
-            ...textsOf(batch.filter((one) => result.lost.some(({ offset, attempt }) => offset === one.offset && attempt === one.attempt))),
-          )
+          late.push(...textsOf(receiptsOf(batch, result.lost)))
+          failed.push(...textsOf(receiptsOf(batch, result.blocked)))
+          if (result.blocked.length > 0) errors.push(blockedJobsError())
           // If the node had to retry this request, an earlier attempt may have settled the jobs whose leases are now reported as lost. That
           // does not apply to `extend`, which does not end a lease.
           isIndeterminate ||= result.isIndeterminate && result.lost.length > 0 && kind !== 'extend'
@@ -128,27 +123,6 @@ function outcomeOf(kind: SettlementKind, body: JsonObject): SettlementOutcome {
       return { kind: 'extend', leaseMs: durationOf(body.lease, 'lease') }
     }
   }
-}
-
-interface Receipt extends Worker {
-  readonly partition: number
-  readonly offset: number
-  readonly attempt: number
-}
-
-function encodeReceipt({ group, worker, partition, offset, attempt }: Receipt): string {
-  return Buffer.from(JSON.stringify([group, worker, partition, offset, attempt])).toString('base64url')
-}
-
-function decodeReceipt(topic: string, text: unknown): Receipt {
-  try {
-    const [group, worker, partition, offset, attempt] = JSON.parse(Buffer.from(String(text), 'base64url').toString()) as unknown[]
-    if (typeof group === 'string' && typeof worker === 'string' && [partition, offset, attempt].every(Number.isSafeInteger))
-      return { topic, group, worker, partition: Number(partition), offset: Number(offset), attempt: Number(attempt) }
-  } catch {
-    // Falls through to the error below.
-  }
-  throw invalidRequest(`invalid receipt ${JSON.stringify(text)?.slice(0, 80) ?? '(missing)'}: use the receipt of a received job`)
 }
 
 async function bodyOf(exchange: BodyExchange, known: readonly string[]): Promise<JsonObject> {

@@ -13,7 +13,7 @@ import { type BodyExchange, contentType, type LineLimits, unsupportedContentType
 import { errorBody } from './status.ts'
 
 /** The limit for a JSON body, and for each line of an NDJSON upload. */
-const BODY_BYTES_MAX = 16 * 1024 * 1024
+export const BODY_BYTES_MAX = 16 * 1024 * 1024
 
 /**
  * How long an NDJSON upload retries a failed write. It is longer than a failover takes, because an upload may send faster than the cluster
@@ -114,7 +114,7 @@ type Checked = NewRecord | TidemarkError
  * Parses and validates a record, and returns it or the error. Returns a promise only if this node does not know the record's partition and
  * must check with the controller. This saves large bodies the cost of a promise per record.
  */
-function checkedRecord(writer: TopicWriter, json: ParsedJson, nowMs: number): Checked | Promise<Checked> {
+export function checkedRecord(writer: TopicWriter, json: ParsedJson, nowMs: number): Checked | Promise<Checked> {
   try {
     const record = parseRecord(json, nowMs)
     const refusal = writer.refusalOf(record)

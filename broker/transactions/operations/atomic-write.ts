@@ -1,0 +1,172 @@
+/** Runs a whole transaction within one request, for a client without a session. The node acts as the transactional producer. */
+import { sequenceAfter } from '../../../protocol/batch-header.ts'
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { cancelled } from '../../../protocol/retry.ts'
+import { TRANSACTION_HEARTBEAT_MS } from '../../../protocol/transactions.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { appendIdempotent } from '../../records/append.ts'
+import type { Caller } from '../../records/router.ts'
+import type { NewRecord, TopicWriter, WriteOptions, WrittenRecord } from '../../records/topic-writer.ts'
+import { checkParticipantCount } from '../decisions.ts'
+import type { ProducerEpoch } from '../markers.ts'
+import { NodeProducers, type ReturnedProducer } from '../node-producers.ts'
+import { type Participant, participantKey } from '../participants.ts'
+import type { Transactions } from '../transactions.ts'
+import { endTransaction, heartbeatTransaction, initTransactions, type LibraryTransactionsDeps } from './library-transactions.ts'
+
+export interface NodeTransaction {
+  readonly producer: ProducerEpoch
+  /** Adds a participant. Must be called before writing to it. Throws `LIMIT_EXCEEDED` if there are too many. */
+  include(participant: Participant): void
+}
+
+/** Starts writes of a transaction, and returns their promises. A step starts when all writes of the previous one have succeeded. */
+export type TransactionStep = (transaction: NodeTransaction) => readonly Promise<unknown>[]
+
+/** The producers of each node in this process. They are created by the node's first such request. */
+const PRODUCERS = new WeakMap<Transactions, NodeProducers>()
+
+/**
+ * Runs the steps in a transaction and commits it, with retries during a failover. If a step fails or the caller's signal aborts, aborts
+ * the transaction. The `outcome` of an error is `indeterminate` only if the transaction may have committed.
+ */
+export async function writeAtomically(
+  context: RequestContext,
+  broker: LibraryTransactionsDeps,
+  steps: readonly TransactionStep[],
+): Promise<void> {
+  const { transactions, runtime } = broker
+  const { principal } = context.access
+  const producers = PRODUCERS.get(transactions) ?? new NodeProducers(runtime)
+  PRODUCERS.set(transactions, producers)
+  await producers.use(principal, async (idle, keep) => {
+    const producer = idle ?? (await allocateProducer(context, broker))
+    const { returned, error } = await new RequestTransaction(context, broker, producer).run(steps)
+    if (returned !== undefined) keep(returned)
+    if (error?.code === 'INVALID_PRODUCER_ID_MAPPING') producers.clear(principal)
+    if (error !== undefined) throw error
+  })
+}
+
+async function allocateProducer(caller: Caller, broker: LibraryTransactionsDeps): Promise<ProducerEpoch> {
+  const { router } = broker
+  try {
+    const { producerId, epoch } = await router.retry(caller, router.failoverMs, () => initTransactions(caller, broker, 0))
+    return { producerId, epoch }
+  } catch (error) {
+    throw withOutcome(TidemarkError.from(error), 'failed')
+  }
+}
+
+/** Returns the step that writes the records of each topic. It passes each topic's results to `onWritten`, including the failures. */
+export function writeStep(
+  { router }: Pick<LibraryTransactionsDeps, 'router'>,
+  topics: ReadonlyMap<TopicWriter, readonly NewRecord[]>,
+  onWritten: (writer: TopicWriter, results: readonly WrittenRecord[]) => void,
+): TransactionStep {
+  return (transaction) => {
+    const options = { retryMs: router.failoverMs, append: transactionalAppend(transaction) }
+    return Array.from(topics, async ([writer, records]) => {
+      const results = await writer.write(records, options)
+      onWritten(writer, results)
+      const error = results.find((result) => result.error !== undefined)?.error
+      if (error !== undefined) throw error
+    })
+  }
+}
+
+/** `TopicWriter` appends one batch at a time to a partition, so the sequence numbers arrive in order. */
+function transactionalAppend(transaction: NodeTransaction): NonNullable<WriteOptions['append']> {
+  const { producerId: id, epoch } = transaction.producer
+  const sequences = new Map<string, number>()
+  return async (context, broker, target, builder, retryMs) => {
+    const participant = { kind: 'partition', topic: target.topic, topicId: target.topicId ?? '', partition: target.partition } as const
+    transaction.include(participant)
+    const baseSequence = sequences.get(participantKey(participant)) ?? 0
+    sequences.set(participantKey(participant), sequenceAfter(baseSequence, builder.recordCount))
+    const batch = builder.buildSync('none', { id, epoch, baseSequence, isTransactional: true })
+    return appendIdempotent(context, broker, { ...target, batch }, retryMs)
+  }
+}
+
+interface TransactionResult {
+  /** Undefined if the producer's next epoch is unknown. */
+  readonly returned?: ReturnedProducer | undefined
+  /** Undefined if the transaction has committed. */
+  readonly error?: TidemarkError
+}
+
+class RequestTransaction implements NodeTransaction {
+  readonly producer: ProducerEpoch
+  readonly #signal: AbortSignal
+  /** The caller without its signal, because the transaction must be ended even if the client has disconnected. */
+  readonly #caller: Caller
+  readonly #broker: LibraryTransactionsDeps
+  readonly #participants = new Map<string, Participant>()
+  #mayHaveCommitted = false
+
+  constructor({ access, clientId, signal }: RequestContext, broker: LibraryTransactionsDeps, producer: ProducerEpoch) {
+    this.producer = producer
+    this.#signal = signal
+    this.#caller = { access, clientId }
+    this.#broker = broker
+  }
+
+  include(participant: Participant): void {
+    const key = participantKey(participant)
+    if (!this.#participants.has(key)) checkParticipantCount(this.#participants.size + 1)
+    this.#participants.set(key, participant)
+  }
+
+  async run(steps: readonly TransactionStep[]): Promise<TransactionResult> {
+    const { runtime, router } = this.#broker
+    // A failed heartbeat needs no handling, because the commit reports whether the coordinator has aborted the transaction.
+    const heartbeats = runtime.timers.every(TRANSACTION_HEARTBEAT_MS, () => {
+      heartbeatTransaction(this.#caller, this.#broker, this.producer).catch(() => {})
+    })
+    try {
+      for (const step of steps) await allFinished(step(this))
+      if (this.#signal.aborted) throw cancelled(this.#signal)
+      return { returned: await router.retry(this.#caller, router.failoverMs, () => this.#commit()) }
+    } catch (error) {
+      return await this.#abort(TidemarkError.from(error))
+    } finally {
+      heartbeats.cancel()
+    }
+  }
+
+  async #commit(): Promise<ReturnedProducer> {
+    try {
+      return await this.#end(true)
+    } catch (error) {
+      this.#mayHaveCommitted ||= TidemarkError.from(error).outcome === 'indeterminate'
+      throw error
+    }
+  }
+
+  /**
+   * Aborts the transaction, which also reveals the outcome of a commit whose response was lost. One attempt is enough, because the
+   * coordinator aborts the transaction when the heartbeats stop.
+   */
+  async #abort(cause: TidemarkError): Promise<TransactionResult> {
+    try {
+      return { returned: await this.#end(false), error: withOutcome(cause, 'failed') }
+    } catch (error) {
+      // The coordinator has stored the opposite outcome.
+      if (this.#mayHaveCommitted && TidemarkError.from(error).code === 'INVALID_TXN_STATE') return {}
+      const isIndeterminate = this.#mayHaveCommitted && cause.code !== 'TRANSACTION_ABORTED'
+      return { error: withOutcome(cause, isIndeterminate ? 'indeterminate' : 'failed') }
+    }
+  }
+
+  async #end(commit: boolean): Promise<ReturnedProducer> {
+    const request = { ...this.producer, commit, participants: [...this.#participants.values()] }
+    const { nextEpoch, complete } = await endTransaction(this.#caller, this.#broker, request)
+    return { producerId: this.producer.producerId, epoch: nextEpoch, complete }
+  }
+}
+
+/** Like `Promise.all`, but waits for every write even after a failure, so that the abort does not overtake one. */
+async function allFinished(writes: readonly Promise<unknown>[]): Promise<void> {
+  for (const result of await Promise.allSettled(writes)) if (result.status === 'rejected') throw result.reason
+}

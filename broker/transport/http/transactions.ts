@@ -1,0 +1,134 @@
+/** `POST /transactions`: writes records to any topics and acknowledges jobs, atomically. */
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { authorize } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { Broker } from '../../broker.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import { workPermissions } from '../../queues/operations/queues.ts'
+import { acknowledgeStep, type Receipt } from '../../queues/operations/receipts.ts'
+import { type NewRecord, TopicWriter, type WrittenRecord } from '../../records/topic-writer.ts'
+import { writeAtomically, writeStep } from '../../transactions/operations/atomic-write.ts'
+import { replyError, replyJson } from './exchange.ts'
+import { isObject, type ParsedJson, parseJsonWithSource, withoutNulls } from './json.ts'
+import { checkNotInQuery } from './query.ts'
+import { decodeReceipts } from './receipts.ts'
+import { RECORD_FIELDS, recordListOf } from './record-json.ts'
+import { BODY_BYTES_MAX, checkedRecord } from './record-writes.ts'
+import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'
+
+const FIELDS = ['records', 'receipts']
+
+/** The records of one topic. */
+interface TopicRecords {
+  readonly topic: string
+  readonly writer: TopicWriter
+  readonly records: NewRecord[]
+  /** The index of each record in the request. */
+  readonly indexes: number[]
+}
+
+export async function transact(exchange: BodyExchange, broker: Broker, context: RequestContext): Promise<void> {
+  const request = new TransactionRequest(context, broker)
+  try {
+    await request.read(exchange)
+    replyJson(exchange, 200, await request.commit())
+  } catch (caught) {
+    const error = TidemarkError.from(caught)
+    if (error.code === 'INTERNAL') broker.runtime.log.error('http.failed', { path: exchange.request.url, error })
+    replyError(exchange, withOutcome(error, error.outcome ?? 'failed'), request.detailsOf(error))
+  }
+}
+
+class TransactionRequest {
+  readonly #context: RequestContext
+  readonly #broker: Broker
+  readonly #topics = new Map<string, TopicRecords>()
+  #receipts = new Map<Receipt, string>()
+  /** The index of the record that has caused each error. */
+  readonly #causes = new Map<string, number>()
+  readonly #late = new Set<string | undefined>()
+
+  constructor(context: RequestContext, broker: Broker) {
+    this.#context = context
+    this.#broker = broker
+  }
+
+  /** Reads, validates and authorizes the whole request before anything is written. */
+  async read({ request, body }: BodyExchange): Promise<void> {
+    checkNotInQuery(request, [...FIELDS, ...RECORD_FIELDS])
+    if (contentType(request) !== 'application/json') throw unsupportedContentType(request)
+    const parsed = parseJsonWithSource(await body.read(BODY_BYTES_MAX))
+    if (!isObject(parsed.json)) throw invalidRequest('the body must be a JSON object')
+    const fields = withoutNulls(parsed.json)
+    const unknown = Object.keys(fields).find((name) => !FIELDS.includes(name))
+    if (unknown !== undefined) throw invalidRequest(`unknown field ${JSON.stringify(unknown.slice(0, 80))}, expected records or receipts`)
+    if (Object.keys(fields).length === 0)
+      throw invalidRequest('records or receipts is required, as in {"records": [{"topic": "orders", "value": 1}]}')
+    this.#receipts = decodeReceipts(fields.receipts ?? [])
+    for (const receipt of this.#receipts.keys()) authorize(this.#context.access, workPermissions(receipt))
+    for (const [index, json] of (recordListOf(parsed) ?? []).entries()) {
+      try {
+        const added = this.#add(index, json)
+        if (added !== undefined) await added
+      } catch (caught) {
+        const error = TidemarkError.from(caught)
+        this.#causes.set(error.message, index)
+        throw error
+      }
+    }
+  }
+
+  /** Returns the body of the response. */
+  async commit(): Promise<object> {
+    const [context, broker, receipts] = [this.#context, this.#broker, this.#receipts]
+    const written: object[] = []
+    if (receipts.size === 0 && this.#topics.size === 0) return { records: written, settled: 0 }
+    await Promise.all([broker.lazyTransactions.load(), receipts.size > 0 ? broker.lazyQueues.load() : undefined])
+    const byWriter = new Map(Array.from(this.#topics.values(), (topic) => [topic.writer, topic]))
+    const onWritten = (writer: TopicWriter, results: readonly WrittenRecord[]): void => {
+      const { topic, indexes } = byWriter.get(writer) as TopicRecords
+      for (const [at, { partition, offset, error }] of results.entries()) {
+        const index = indexes[at] as number
+        if (error === undefined) written[index] = { topic, partition, offset }
+        else if (!this.#causes.has(error.message)) this.#causes.set(error.message, index)
+      }
+    }
+    // Acknowledge first, so that an expired receipt leaves no aborted records in the topics.
+    await writeAtomically(context, broker, [
+      acknowledgeStep(context, broker, receipts.keys(), (late) => late.forEach((receipt) => this.#late.add(receipts.get(receipt)))),
+      writeStep(broker, new Map(Array.from(byWriter, ([writer, { records }]) => [writer, records])), onWritten),
+    ])
+    return { records: written, settled: receipts.size }
+  }
+
+  /** The fields of an error response that identify the record or the receipts at fault. */
+  detailsOf({ message }: TidemarkError): Readonly<Record<string, unknown>> {
+    return { index: this.#causes.get(message), ...(this.#late.size > 0 && { late: [...this.#late] }) }
+  }
+
+  /** Returns a promise only if metadata must be looked up. This saves large bodies the cost of a promise per record. */
+  #add(index: number, parsed: ParsedJson): Promise<void> | undefined {
+    const { json } = parsed
+    if (!isObject(json) || typeof json.topic !== 'string')
+      throw invalidRequest('each record needs a topic, as in {"topic": "orders", "key": "c1", "value": {"total": 9}}')
+    const topic = this.#topics.get(json.topic)
+    if (topic === undefined) return this.#open(json.topic).then(() => this.#add(index, parsed))
+    const accept = (record: NewRecord | TidemarkError): undefined => {
+      if (TidemarkError.is(record)) throw record
+      if (record.due !== undefined) throw delayedRecordError()
+      topic.records.push(record)
+      topic.indexes.push(index)
+    }
+    const checked = checkedRecord(topic.writer, parsed, this.#broker.runtime.clock.now())
+    return checked instanceof Promise ? checked.then(accept) : accept(checked)
+  }
+
+  async #open(topic: string): Promise<void> {
+    const writer = await TopicWriter.open(this.#context, this.#broker, topic, () => Promise.reject(delayedRecordError()))
+    this.#topics.set(topic, { topic, writer, records: [], indexes: [] })
+  }
+}
+
+function delayedRecordError(): TidemarkError {
+  return invalidRequest('a transaction cannot contain delayed records: remove delay and deliverAt')
+}
