@@ -1,6 +1,6 @@
 /** `tidemark consume`: prints records. */
 import type { Command } from 'commander'
-import type { Consumer, Message, PartitionOffsets, StartPosition, Tidemark } from '../../client/index.ts'
+import type { Consumer, ConsumerOptions, Message, PartitionOffsets, StartPosition, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { wholeNumber } from '../terminal/arguments.ts'
 import { consumeAsMember } from './consume-group.ts'
@@ -20,6 +20,7 @@ interface ConsumeFlags {
   readonly follow?: boolean
   readonly group?: string
   readonly quiet?: boolean
+  readonly uncommitted?: boolean
 }
 
 type Bytes = Message<Buffer, Buffer>
@@ -43,6 +44,7 @@ export function addConsume(program: Command): void {
     .option('-n, --num <count>', 'exit after this many records')
     .option('-e, --exit-at-end', 'exit at the current end of the partitions')
     .option('-g, --group <group>', 'join this consumer group, start at its committed offsets and commit the printed records')
+    .option('--uncommitted', 'also print the records of open and aborted transactions')
     .option('-q, --quiet', 'print only the records')
     .option('--follow', 'keep waiting for new records (the default without -e)')
     .action((topics: readonly string[], flags: ConsumeFlags, command: Command) => consume(topics, flags, command.optsWithGlobals()))
@@ -60,7 +62,7 @@ function consume(names: readonly string[], flags: ConsumeFlags, options: GlobalO
   if (!isQuiet(flags, options)) reportTimeRange(range)
   return withClient(options, async (tm) => {
     const signal = interruptSignal()
-    const target = { topics: await resolveTopics(tm, topics, signal), partitions, signal }
+    const target = { topics: await resolveTopics(tm, topics, signal), partitions, uncommitted: flags.uncommitted ?? false, signal }
     if (target.topics.length === 0) throw new TidemarkError('UNKNOWN_TOPIC', `no topic matches ${names.join(' ')}`)
     const consumer = await openConsumer(tm, target, range, flags.exitAtEnd ?? false)
     await print(consumer, maxRecords, render)
@@ -74,6 +76,8 @@ function consumeInGroup(group: string, topics: Topics, flags: ConsumeFlags, opti
       'USAGE',
       '--group cannot be combined with --partitions or --exit-at-end: a group assigns the partitions and reads indefinitely',
     )
+  if (flags.uncommitted)
+    throw new TidemarkError('USAGE', '--group cannot be combined with --uncommitted: a group reads only committed records')
   const range = flags.offset === undefined ? undefined : parseOffsetRange(flags.offset, Date.now())
   if (range?.to !== undefined)
     throw new TidemarkError('USAGE', '--offset cannot have an end position with --group: a group reads indefinitely')
@@ -155,20 +159,23 @@ interface ReadTarget {
   readonly topics: readonly string[]
   /** The partitions to read. If undefined, all partitions are read. */
   readonly partitions?: readonly number[] | undefined
+  readonly uncommitted?: boolean
   readonly signal: AbortSignal
 }
 
+function optionsOf({
+  partitions,
+  uncommitted = false,
+  signal,
+}: ReadTarget): Pick<ConsumerOptions, 'partitions' | 'uncommitted' | 'signal'> {
+  return { ...(partitions !== undefined && { partitions }), uncommitted, signal }
+}
+
 async function openConsumer(tm: Tidemark, target: ReadTarget, range: OffsetRange, exitAtEnd: boolean): Promise<Consumer<Buffer, Buffer>> {
-  const { topics, partitions, signal } = target
   const to = range.to ?? (exitAtEnd ? ({ kind: 'end' } as const) : undefined)
   const start = await startOf(tm, target, range.from)
   const end = to === undefined ? undefined : to.kind === 'end' ? 'now' : { offset: await resolve(tm, target, to, exitAtEnd) }
-  return tm.consumer<Buffer, Buffer>(topics, {
-    start,
-    ...(end !== undefined && { end }),
-    ...(partitions !== undefined && { partitions }),
-    signal,
-  })
+  return tm.consumer<Buffer, Buffer>(target.topics, { ...optionsOf(target), start, ...(end !== undefined && { end }) })
 }
 
 /**
@@ -184,53 +191,50 @@ async function startOf(tm: Tidemark, target: ReadTarget, from: OffsetBound): Pro
 type OffsetOf = (topic: string, partition: number) => bigint
 
 /**
- * Resolves a bound to an offset for each partition. With `isWithinLog`, offsets are capped at the high watermark. A topic that does not
- * exist yet starts at 0, because a pattern may match it later or a node may create it automatically.
+ * Resolves a bound to an offset for each partition. With `isWithinLog`, offsets are capped at the end of the readable records. A topic that
+ * does not exist yet starts at 0, because a pattern may match it later or a node may create it automatically.
  */
 async function resolve(tm: Tidemark, target: ReadTarget, bound: OffsetBound, isWithinLog: boolean): Promise<OffsetOf> {
   const found = new Map<string, bigint>()
   for (const topic of target.topics) {
-    for (const { partition, earliest, highWatermark, atTime } of await boundsOf(tm, topic, target, bound)) {
-      const offset = offsetOf(bound, earliest, highWatermark, atTime)
-      found.set(`${partition} ${topic}`, isWithinLog && offset > highWatermark ? highWatermark : offset)
+    const ranges = await rangesOf(tm, topic, target)
+    if (ranges.length === 0) continue
+    const ends = await offsetsAt(tm, topic, target, 'latest')
+    const start =
+      bound.kind === 'time' ? { at: new Date(bound.timestampMs) } : bound.kind === 'beforeEnd' ? { last: bound.count } : undefined
+    const resolved = start === undefined ? ends : await offsetsAt(tm, topic, target, start)
+    for (const { partition, earliest } of ranges) {
+      const offset = offsetOf(bound, earliest) ?? resolved.get(partition) ?? 0n
+      const end = ends.get(partition) ?? offset
+      found.set(`${partition} ${topic}`, isWithinLog && offset > end ? end : offset)
     }
   }
   return (topic, partition) => found.get(`${partition} ${topic}`) ?? 0n
 }
 
-type Bounds = Pick<PartitionOffsets, 'partition' | 'earliest' | 'highWatermark'> & { readonly atTime: bigint | undefined }
-
 /**
- * Fetches the offsets needed to resolve `bound` in each partition. Returns an empty list if the topic does not exist; the consumer reports
- * that error later, unless the topic has been created by then.
+ * Fetches the offset range of each partition. Returns an empty list if the topic does not exist; the consumer reports that error later,
+ * unless the topic has been created by then.
  */
-async function boundsOf({ admin }: Tidemark, topic: string, { partitions, signal }: ReadTarget, bound: OffsetBound): Promise<Bounds[]> {
-  const options = { signal, ...(partitions !== undefined && { partitions }) }
+async function rangesOf({ admin }: Tidemark, topic: string, { partitions, signal }: ReadTarget): Promise<readonly PartitionOffsets[]> {
   try {
-    const times = bound.kind === 'time' ? await admin.offsetsForTimestamp(topic, bound.timestampMs, options) : []
-    const offsets = await admin.offsets(topic, options)
-    return offsets.map((one) => ({ ...one, atTime: times.find(({ partition }) => partition === one.partition)?.offset }))
+    return await admin.offsets(topic, { signal, ...(partitions !== undefined && { partitions }) })
   } catch (error) {
     if (TidemarkError.is(error) && error.code === 'UNKNOWN_TOPIC') return []
     throw error
   }
 }
 
-function offsetOf(bound: OffsetBound, earliest: bigint, highWatermark: bigint, atTime: bigint | undefined): bigint {
-  switch (bound.kind) {
-    case 'start':
-      return earliest
-    case 'end':
-      return highWatermark
-    case 'absolute':
-      return bound.offset < earliest ? earliest : bound.offset
-    case 'afterStart':
-      return earliest + BigInt(bound.count)
-    case 'beforeEnd': {
-      const offset = highWatermark - BigInt(bound.count)
-      return offset < earliest ? earliest : offset
-    }
-    case 'time':
-      return atTime ?? highWatermark
-  }
+/** The offsets at which a consumer would start, by partition. They depend on its isolation level. */
+async function offsetsAt(tm: Tidemark, topic: string, target: ReadTarget, start: StartPosition): Promise<ReadonlyMap<number, bigint>> {
+  // With an end offset of 0, the consumer fetches no records.
+  await using consumer = tm.consumer(topic, { ...optionsOf(target), start, end: { offset: () => 0n } })
+  return new Map((await consumer.positions()).map(({ partition, offset }) => [partition, offset]))
+}
+
+/** Resolves the bounds that depend only on the log start offset. */
+function offsetOf(bound: OffsetBound, earliest: bigint): bigint | undefined {
+  if (bound.kind === 'start') return earliest
+  if (bound.kind === 'absolute') return bound.offset < earliest ? earliest : bound.offset
+  return bound.kind === 'afterStart' ? earliest + BigInt(bound.count) : undefined
 }

@@ -8,7 +8,7 @@ import { type ReadTopic, refOf, type TopicRef } from '../topic.ts'
 import type { ConsumerOptions, Message, PartitionLag, PartitionPosition } from '../types.ts'
 import { type MessageBatch, streamOf } from './messages.ts'
 import { PartitionFetch } from './partition-fetch.ts'
-import { listOffsets, LATEST, planReading, type PartitionRange } from './positions.ts'
+import { planReading, type PartitionRange, unreadCounts } from './positions.ts'
 import { portionsOf, Reader, type TakenBatch } from './reader.ts'
 import { type ConsumerSettings, consumerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
@@ -118,20 +118,20 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     return this.#reader.positions()
   }
 
-  /** Fetches the high watermarks from the leaders and returns the lag of each partition. */
+  /** Fetches the end offsets from the leaders and returns the lag of each partition. */
   async lag(options: { readonly signal?: AbortSignal } = {}): Promise<PartitionLag[]> {
     await this.#start()
-    const partitions = [...this.#reader.partitions]
-    const ends = await listOffsets(this.#client, partitions, LATEST, options.signal)
-    return partitions.map(({ topic, partition, nextOffset: position }, index) => {
-      const highWatermark = ends[index] ?? 0
-      return {
-        topic,
-        partition,
-        position: BigInt(position),
-        highWatermark: BigInt(highWatermark),
-        lag: BigInt(Math.max(0, highWatermark - position)),
-      }
+    const uncommitted = this.#options.uncommitted || undefined
+    const partitions = this.#reader.partitions.map(({ topic, partition, nextOffset }) => ({
+      topic,
+      partition,
+      uncommitted,
+      position: nextOffset,
+    }))
+    const unread = await unreadCounts(this.#client, partitions, options.signal)
+    return partitions.map(({ topic, partition, position }, index) => {
+      const { end, count } = unread[index] as (typeof unread)[number]
+      return { topic, partition, position: BigInt(position), highWatermark: BigInt(end), lag: BigInt(count) }
     })
   }
 

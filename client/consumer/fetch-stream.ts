@@ -25,6 +25,7 @@ export interface FetchSettings {
   readonly fetchBytes: number
   readonly maxWaitMs: number
   readonly minBytes: number
+  readonly isUncommitted?: boolean
 }
 
 interface FetchRequest extends SentRequest {
@@ -109,6 +110,7 @@ export class FetchStream {
         // Ignore `minBytes` if a partition has an end position, because less data than that may remain before the end.
         minBytes: pending.some(({ partition }) => Number.isFinite(partition.endOffset)) ? 1 : this.#settings.minBytes,
         maxBytes,
+        uncommitted: this.#settings.isUncommitted || undefined,
         partitions: pending.map(({ partition }) => {
           const info = this.#client.knownTopic(partition.topic)
           partition.topicId ??= info?.topicId

@@ -10,6 +10,14 @@ import { inRequests } from '../transport/transport.ts'
 import { untilAborted, withRetries } from '../../protocol/retry.ts'
 import type { ConsumerOptions, EndPosition, StartPosition } from '../types.ts'
 
+/** A partition in an offset lookup. */
+export interface LookupPartition extends TopicPartition {
+  /** Includes the records of open and aborted transactions. */
+  readonly uncommitted?: boolean | undefined
+  /** Replaces the lookup's target for this partition. */
+  readonly target?: Target
+}
+
 /** The offset range to read from a partition. */
 export interface PartitionRange extends TopicPartition {
   readonly start: number
@@ -24,7 +32,7 @@ export interface PartitionRange extends TopicPartition {
 export async function planReading(client: ClusterClient, topics: Iterable<string>, options: ConsumerOptions): Promise<PartitionRange[]> {
   const { signal, start, end } = options
   const chosen = options.partitions && [...new Set(options.partitions)]
-  const selected: TopicPartition[] = []
+  const selected: LookupPartition[] = []
   // Refresh the metadata, because the cache may be missing recently added partitions.
   const infos = await Promise.all([...topics].map((topic) => untilAborted(client.refresh(topic, true), signal)))
   for (const info of infos) {
@@ -33,16 +41,16 @@ export async function planReading(client: ClusterClient, topics: Iterable<string
     const missing = numbers.find((partition) => info.partitions[partition] === undefined)
     if (missing !== undefined)
       throw new TidemarkError('UNKNOWN_PARTITION', `topic ${topic} has no partition ${missing}; it has ${info.partitions.length}`)
-    selected.push(...numbers.map((partition) => ({ topic, partition })))
+    selected.push(...numbers.map((partition) => ({ topic, partition, uncommitted: options.uncommitted || undefined })))
   }
   const starts = await startOffsets(client, selected, start, signal)
   const ends = await endOffsets(client, selected, end ?? 'never', signal)
-  return selected.map((entry, index) => ({ ...entry, start: starts[index] as number, end: ends[index] as number }))
+  return selected.map(({ topic, partition }, index) => ({ topic, partition, start: starts[index] as number, end: ends[index] as number }))
 }
 
 async function endOffsets(
   client: ClusterClient,
-  selected: readonly TopicPartition[],
+  selected: readonly LookupPartition[],
   end: EndPosition,
   signal: AbortSignal | undefined,
 ): Promise<number[]> {
@@ -54,20 +62,15 @@ async function endOffsets(
 /** The offset at which to start each partition. */
 export async function startOffsets(
   client: ClusterClient,
-  partitions: readonly TopicPartition[],
+  partitions: readonly LookupPartition[],
   start: StartPosition,
   signal?: AbortSignal,
 ): Promise<number[]> {
   if (start === 'earliest') return withDefaultZero(await listOffsets(client, partitions, EARLIEST, signal))
   if (start === 'latest') return withDefaultZero(await listOffsets(client, partitions, LATEST, signal))
   if ('offset' in start) return partitions.map(({ topic, partition }) => toOffset(start.offset(topic, partition)))
+  if ('last' in start) return startsOfLast(client, partitions, start.last, signal)
   const latest = withDefaultZero(await listOffsets(client, partitions, LATEST, signal))
-  if ('last' in start) {
-    if (!Number.isSafeInteger(start.last) || start.last < 0)
-      throw new TidemarkError('USAGE', `\`last\` is ${start.last}, expected a number of records`)
-    const earliest = withDefaultZero(await listOffsets(client, partitions, EARLIEST, signal))
-    return latest.map((end, index) => Math.max(earliest[index] as number, end - start.last))
-  }
   const found = await listOffsets(
     client,
     partitions,
@@ -75,6 +78,48 @@ export async function startOffsets(
     signal,
   )
   return found.map((offset, index) => offset ?? (latest[index] as number))
+}
+
+/** The offset at which the last `count` records of each partition start. */
+async function startsOfLast(
+  client: ClusterClient,
+  partitions: readonly LookupPartition[],
+  count: number,
+  signal: AbortSignal | undefined,
+): Promise<number[]> {
+  if (!Number.isSafeInteger(count) || count < 0) throw new TidemarkError('USAGE', `\`last\` is ${count}, expected a number of records`)
+  const ends = await listPartitionOffsets(client, partitions, LATEST, signal)
+  // Markers and aborted records occupy offsets, so the leader of a partition with transactions has to count the records.
+  const lookups = partitions.map((entry, index): LookupPartition => {
+    const end = ends[index] as PartitionOffset
+    return hasTransactions(end) ? { ...entry, target: { $case: 'lastRecords', value: { count, beforeOffset: end.offset } } } : entry
+  })
+  const starts = withDefaultZero(await listOffsets(client, lookups, EARLIEST, signal))
+  return ends.map((end, index) => Math.max(starts[index] as number, hasTransactions(end) ? 0 : end.offset - count))
+}
+
+/** Returns the end offset of each partition, and the number of records from `position` to there. */
+export async function unreadCounts(
+  client: ClusterClient,
+  partitions: readonly (LookupPartition & { readonly position: number })[],
+  signal: AbortSignal | undefined,
+): Promise<{ readonly end: number; readonly count: number }[]> {
+  const ends = await listPartitionOffsets(client, partitions, LATEST, signal)
+  const lookups = partitions.flatMap((entry, index): LookupPartition[] =>
+    hasTransactions(ends[index] as PartitionOffset) ? [{ ...entry, target: { $case: 'atOffset', value: entry.position } }] : [],
+  )
+  const counted = (lookups.length === 0 ? [] : await listPartitionOffsets(client, lookups, LATEST, signal)).values()
+  return partitions.map(({ position }, index) => {
+    const end = ends[index] as PartitionOffset
+    const offsetCount = Math.max(0, end.offset - position)
+    const recordCount = hasTransactions(end) ? counted.next().value?.recordCount : undefined
+    return { end: end.offset, count: Math.min(offsetCount, recordCount ?? offsetCount) }
+  })
+}
+
+/** A leader adds the high watermark to a result only if the partition has had transactions. */
+function hasTransactions({ highWatermark }: PartitionOffset): boolean {
+  return highWatermark !== undefined
 }
 
 /** The timeout of one attempt, after which the leader is looked up again. */
@@ -88,7 +133,7 @@ export const LATEST: Target = { $case: 'position', value: OffsetPosition.LATEST 
 /** Looks up offsets on the leaders. An entry is undefined if the timestamp is after the last record. Throws the first partition error. */
 export async function listOffsets(
   client: ClusterClient,
-  partitions: readonly TopicPartition[],
+  partitions: readonly LookupPartition[],
   target: Target,
   signal?: AbortSignal,
 ): Promise<(number | undefined)[]> {
@@ -99,7 +144,7 @@ export async function listOffsets(
 /** Sends ListOffsets to the leader of each partition, and retries across failovers until the client's request timeout. */
 export async function listPartitionOffsets(
   client: ClusterClient,
-  partitions: readonly TopicPartition[],
+  partitions: readonly LookupPartition[],
   target: Target,
   signal?: AbortSignal,
 ): Promise<PartitionOffset[]> {
@@ -113,14 +158,14 @@ export async function listPartitionOffsets(
   return partitions.map((entry) => found.get(keyOf(entry)) as PartitionOffset)
 }
 
-interface KnownPartition extends TopicPartition {
+interface KnownPartition extends LookupPartition {
   readonly leaderEpochPlusOne: number
 }
 
 /** Makes one attempt to list the offsets of these partitions, and adds the results to `found`. Returns the first partition error. */
 async function listOnce(
   client: ClusterClient,
-  partitions: readonly TopicPartition[],
+  partitions: readonly LookupPartition[],
   target: Target,
   found: Map<string, PartitionOffset>,
   signal: AbortSignal | undefined,
@@ -157,7 +202,7 @@ async function listOnNode(
   found: Map<string, PartitionOffset>,
   signal: AbortSignal | undefined,
 ): Promise<TidemarkError | undefined> {
-  const request = { partitions: group.map((entry) => ({ ...entry, target })) }
+  const request = { partitions: group.map((entry) => ({ target, ...entry })) }
   const call = client.connection(address).call('listOffsets', request, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal })
   const { partitions } = await untilAborted(call, signal)
   const results = new Map(partitions.map((result) => [keyOf(result), result]))

@@ -317,7 +317,8 @@ export class Reader<K, V> {
     const isCurrent = (): boolean => generation === partition.generation
     partition.isWaiting = true
     try {
-      const [offset = 0] = await listOffsets(this.#client, [partition], policy === 'earliest' ? EARLIEST : LATEST, this.#options.signal)
+      const lookup = { topic: partition.topic, partition: partition.partition, uncommitted: this.#options.settings.isUncommitted }
+      const [offset = 0] = await listOffsets(this.#client, [lookup], policy === 'earliest' ? EARLIEST : LATEST, this.#options.signal)
       // The log was truncated below offsets that were already delivered. Fail instead of resetting, because the position would move
       // backwards.
       if (isCurrent() && offset < partition.deliveredOffset) throw error

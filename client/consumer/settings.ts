@@ -32,7 +32,7 @@ const KNOWN_OPTIONS: KnownOptions<ConsumerOptions> = {
   start: true,
   end: true,
   partitions: true,
-  ...{ uncommitted: true },
+  uncommitted: true,
   ...KNOWN_READING,
 }
 
@@ -43,7 +43,10 @@ export function consumerSettings(options: ConsumerOptions): ConsumerSettings {
   checkStart(options.start)
   const bad = options.partitions?.find((partition) => !Number.isInteger(partition) || partition < 0)
   if (bad !== undefined) throw new TidemarkError('USAGE', `${bad} is not a partition`)
-  return readingSettings(options, '5m')
+  const { uncommitted = false } = options
+  if (typeof uncommitted !== 'boolean')
+    throw new TidemarkError('USAGE', `uncommitted is ${JSON.stringify(uncommitted)}; expected true or false`)
+  return { ...readingSettings(options, '5m'), isUncommitted: uncommitted }
 }
 
 /** Throws `USAGE` if `start` is a keyword other than `earliest`, `latest` or one of `others`. */
