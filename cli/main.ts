@@ -25,6 +25,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<RegisterCommand>>> = {
   push: async () => (await import('./webhooks/webhook.ts')).addPush,
   delayed: async () => (await import('./schedules/delayed.ts')).addDelayed,
   schedule: async () => (await import('./schedules/schedule.ts')).addSchedule,
+  transaction: async () => (await import('./transactions/transaction.ts')).addTransaction,
   offsets: async () => (await import('./topics/offsets.ts')).addOffsets,
   user: async () => (await import('./security/user.ts')).addUser,
   token: async () => (await import('./security/token.ts')).addToken,

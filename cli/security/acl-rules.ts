@@ -52,8 +52,8 @@ export function operationsOf({ read, write, operation = [] }: RuleFlags): RuleOp
 }
 
 /**
- * Creates one rule for each combination of a resource and an operation that applies to it. If no operation is given, a group resource gets
- * `read`. Throws `USAGE` if any given operation or resource is not used by a rule.
+ * Creates one rule for each combination of a resource and an operation that applies to it. If no operation is given, a group gets `read`
+ * and a transactional id `write`. Throws `USAGE` if any given operation or resource is not used by a rule.
  */
 export function rulesOf(user: string, flags: RuleFlags): Rule[] {
   const resources = resourcesOf(flags)
@@ -64,7 +64,8 @@ export function rulesOf(user: string, flags: RuleFlags): Rule[] {
   const rules = resources.flatMap((resource): Rule[] => {
     const kind = kindOf(resource)
     const applicable = operations.filter((operation) => OPERATIONS[kind].includes(operation))
-    if (applicable.length === 0 && kind === 'group' && operations.length === 0) applicable.push('read')
+    if (operations.length === 0 && kind === 'group') applicable.push('read')
+    if (operations.length === 0 && kind === 'transactional id') applicable.push('write')
     if (applicable.length === 0)
       throw new TidemarkError('USAGE', `specify an operation for ${nameOf(resource)}: ${OPERATIONS[kind].join(', ')}`)
     return applicable.map((operation) => ({ ...resource, ...common, operation }))

@@ -17,6 +17,9 @@ const SHELLS = ['bash', 'zsh', 'fish'] as const
 /** Commands that take the name of a group. */
 const TAKES_GROUP = new Set(['group describe', 'group lag', 'group pause', 'group resume', 'group reset', 'group delete'])
 
+/** Commands that take a transactional id. */
+const TAKES_TRANSACTION = new Set(['transaction describe', 'transaction abort'])
+
 /** Commands that take the name of a topic. */
 const TAKES_TOPIC = new Set([
   'produce',
@@ -128,8 +131,9 @@ export async function suggest(program: Command, words: readonly string[], option
   const flags = [...command.options, ...program.options].map((option) => option.long).filter((long) => typeof long === 'string')
   const topics = TAKES_TOPIC.has(path.join(' ')) ? await topicNames(cluster) : []
   const groups = TAKES_GROUP.has(path.join(' ')) ? await groupNames(cluster) : []
+  const transactions = TAKES_TRANSACTION.has(path.join(' ')) ? await transactionalIds(cluster) : []
   const shells = path.join(' ') === 'completion' ? SHELLS : []
-  return [...names, ...topics, ...groups, ...shells, ...new Set(flags)]
+  return [...names, ...topics, ...groups, ...transactions, ...shells, ...new Set(flags)]
 }
 
 function topicNames(options: GlobalOptions): Promise<string[]> {
@@ -140,8 +144,12 @@ function groupNames(options: GlobalOptions): Promise<string[]> {
   return namesOf(options, async ({ admin }) => (await admin.groups.list()).map(({ group }) => group))
 }
 
+function transactionalIds(options: GlobalOptions): Promise<string[]> {
+  return namesOf(options, async ({ admin }) => (await admin.transactions.list()).transactions.flatMap(({ id }) => id ?? []))
+}
+
 /**
- * Fetches topic or group names for completion. Returns an empty list on any error and prints nothing, so that completion does not disturb
+ * Fetches names from the cluster for completion. Returns an empty list on any error and prints nothing, so that completion does not disturb
  * the shell.
  */
 async function namesOf(options: GlobalOptions, list: (tm: Tidemark) => Promise<string[]>): Promise<string[]> {

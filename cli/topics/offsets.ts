@@ -1,8 +1,10 @@
-/** `tidemark offsets`: shows the start and end offsets of a topic's partitions. */
+/** `tidemark offsets`: shows the start and end offsets of a topic's partitions, and the transactions that block consumers. */
 import type { Command } from 'commander'
+import type { Admin } from '../../client/admin/admin.ts'
 import { durationOf } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
-import { printRows, type Row } from '../terminal/output.ts'
+import { type OutputFormat, printRows, type Row } from '../terminal/output.ts'
+import { ageText, nameOf } from '../transactions/transaction-text.ts'
 
 export function addOffsets(program: Command): void {
   program
@@ -18,8 +20,10 @@ function offsets(topic: string, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
     const timeoutMs = Math.min(LEADER_WAIT_MS, durationOf(options.timeout, '--timeout'))
     const { offsets: known, failed } = await admin.knownOffsets(topic, { timeoutMs })
+    const isBlocked = known.some(({ highWatermark, lastStableOffset = highWatermark }) => lastStableOffset < highWatermark)
+    const blockers = isBlocked ? await blockersOf(admin, topic, options.output) : undefined
     const rows: (Row & { readonly partition: number })[] = [
-      ...known.map(({ partition, earliest, highWatermark, logEnd, sizeBytes, segmentCount }) => ({
+      ...known.map(({ partition, earliest, highWatermark, lastStableOffset = highWatermark, logEnd, sizeBytes, segmentCount }) => ({
         partition,
         earliest,
         latest: logEnd,
@@ -27,6 +31,7 @@ function offsets(topic: string, options: GlobalOptions): Promise<void> {
         records: highWatermark - earliest,
         bytes: sizeBytes,
         segments: segmentCount,
+        ...(blockers && { lastStableOffset, ...blockers.get(partition) }),
       })),
       ...failed.map(({ partition, error }) => ({ partition, error: error.code })),
     ]
@@ -36,4 +41,22 @@ function offsets(topic: string, options: GlobalOptions): Promise<void> {
     )
     if (failed[0] !== undefined) throw failed[0].error
   })
+}
+
+/** The columns that describe the oldest open transaction of each partition that has one. */
+async function blockersOf(admin: Admin, topic: string, output: OutputFormat): Promise<Map<number, Row>> {
+  const { transactions } = await admin.transactions.list({ topic })
+  const newestFirst = transactions
+    .flatMap((transaction) => transaction.openPartitions.map((open) => ({ ...open, transaction })))
+    .sort((a, b) => Number(b.firstOffset - a.firstOffset))
+  return new Map(
+    newestFirst.map(({ partition, ageMs, transaction }) => {
+      const { id, producerId, owner } = transaction
+      const row =
+        output === 'table'
+          ? { blockedBy: nameOf(transaction), blockedFor: ageText(ageMs) }
+          : { blockedBy: { id, producerId, owner }, blockedMs: ageMs }
+      return [partition, row]
+    }),
+  )
 }

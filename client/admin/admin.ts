@@ -26,6 +26,7 @@ import { ScheduleAdmin } from './schedule-admin.ts'
 import { changeTopic, type CreatedTopic, type CreateTopicOptions, createTopic, deleteTopic, growTopic } from './topic-changes.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 import { metadataRequest } from '../topic-metadata.ts'
+import { TransactionAdmin } from './transaction-admin.ts'
 import { UserAdmin } from './user-admin.ts'
 
 export type { CreateTopicOptions } from './topic-changes.ts'
@@ -78,8 +79,10 @@ export interface PartitionOffsets {
   readonly partition: number
   /** The log start offset. */
   readonly earliest: bigint
-  /** The offset after the last readable record. */
+  /** The offset after the last record that all in-sync replicas have. */
   readonly highWatermark: bigint
+  /** Read-committed consumers read up to this offset, exclusive. If absent, it equals the high watermark. */
+  readonly lastStableOffset?: bigint
   /** The log end offset. Records at or above the high watermark are not committed yet. */
   readonly logEnd: bigint
   /** The total size of all segments, excluding indexes. */
@@ -164,6 +167,8 @@ export class Admin {
   readonly schedules: ScheduleAdmin
   /** Manages webhooks. */
   readonly push: PushAdmin
+  /** Lists and aborts transactions. */
+  readonly transactions: TransactionAdmin
 
   constructor(client: ClusterClient) {
     this.#client = client
@@ -176,6 +181,7 @@ export class Admin {
     this.delayed = new DelayedAdmin(client)
     this.schedules = new ScheduleAdmin(client)
     this.push = new PushAdmin(client)
+    this.transactions = new TransactionAdmin(client)
   }
 
   /** Creates a topic. Resolves once the topic accepts writes. Throws `TOPIC_ALREADY_EXISTS` if the name is in use. */
@@ -305,7 +311,8 @@ export class Admin {
   async deleteRecords(topic: TopicName, partition: number, before: bigint | 'all', options: AdminCall = {}): Promise<bigint> {
     const topicPartition = { topic: nameOf(topic), partition }
     // Resolve `all` to an offset first, so that a delayed request cannot delete records written after this call.
-    const end = async (): Promise<number> => (await listOffsets(this.#client, [topicPartition], LATEST, options.signal))[0] ?? 0
+    const uncommitted = { ...topicPartition, uncommitted: true }
+    const end = async (): Promise<number> => (await listOffsets(this.#client, [uncommitted], LATEST, options.signal))[0] ?? 0
     const beforeOffset = before === 'all' ? await end() : toOffset(before)
     return BigInt(await deleteRecords(this.#client, { ...topicPartition, beforeOffset }, options))
   }
@@ -348,6 +355,7 @@ function offsetsOf(log: PartitionLogDescription): PartitionOffsets {
     partition: log.partition,
     earliest: BigInt(log.logStartOffset),
     highWatermark: BigInt(log.highWatermark),
+    ...(log.lastStableOffset !== undefined && { lastStableOffset: BigInt(log.lastStableOffset) }),
     logEnd: BigInt(log.logEndOffset),
     sizeBytes: log.sizeBytes,
     segmentCount: log.segmentCount,

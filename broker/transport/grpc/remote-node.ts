@@ -149,9 +149,9 @@ export class GrpcRemoteNode implements RemoteBroker {
     await this.#call(QueueCoordinatorService.reset, { ...place, topic, offset })
   }
 
-  async refreshQueue(topic: string, place: QueueId): Promise<number> {
+  async refreshQueue(topic: string, place: QueueId, keepsPosition?: boolean): Promise<number> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
-    return (await this.#call(QueueCoordinatorService.refresh, { ...place, topic })).waitingCount
+    return (await this.#call(QueueCoordinatorService.refresh, { ...place, topic, keepsPosition })).waitingCount
   }
 
   async reportRetention(place: QueueId, report: RetentionReport): Promise<void> {

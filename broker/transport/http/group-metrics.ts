@@ -18,6 +18,11 @@ const FAMILIES: readonly Family<GroupMetric>[] = [
     read: ({ lagMs }) => lagMs / 1000,
   },
   {
+    name: 'tidemark_group_blocked_records',
+    help: 'Unread offsets of a partition that a group cannot read yet because of an open transaction',
+    read: ({ blockedRecords }) => blockedRecords,
+  },
+  {
     name: 'tidemark_group_last_progress_seconds',
     help: 'Time for which a group has had lag in a partition without advancing its committed offset; 0 without lag',
     read: ({ noProgressMs }) => noProgressMs / 1000,

@@ -143,7 +143,11 @@ async function healthFor(broker: Broker, exchange: Exchange, health: NodeHealth)
     const isHidden = topics.some((topic) => broker.view.image.topics.has(topic) && !access.allows('describe', 'topic', topic))
     return { code, message: isHidden ? `the details name a topic that ${access.principal} may not describe` : message }
   })
-  return healthBody({ ...health, reasons, warnings: [...health.warnings, ...queueWarnings(access, broker)] })
+  const blocked =
+    broker.lazyTransactions.present === undefined
+      ? []
+      : (await import('../../monitoring/transaction-warnings.ts')).transactionWarnings(access, broker)
+  return healthBody({ ...health, reasons, warnings: [...health.warnings, ...queueWarnings(access, broker), ...blocked] })
 }
 
 function replyTextError(exchange: Exchange, error: TidemarkError): void {

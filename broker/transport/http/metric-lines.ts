@@ -24,6 +24,10 @@ export function gauge(name: string, help: string, value: number): string[] {
   return [`# HELP ${name} ${help}`, `# TYPE ${name} gauge`, `${name} ${value}`]
 }
 
+export function counter(name: string, help: string, value: number): string[] {
+  return [`# HELP ${name} ${help}`, `# TYPE ${name} counter`, `${name} ${value}`]
+}
+
 export function familyLines<Metric>(
   families: readonly Family<Metric>[],
   metrics: readonly Metric[],

@@ -2,8 +2,8 @@
  * Renders `/metrics` in the Prometheus text format. The counters are plain fields of the components that update them. This file maps those
  * fields to metric names at scrape time, and loads prom-client on the first scrape.
  *
- * Client-supplied values are used as labels only for groups, queues and webhooks, whose cardinality `limits.group_metrics` bounds. For
- * other per-partition numbers, use `tidemark offsets`.
+ * Client-supplied values are used as labels only for groups, queues, webhooks and partitions with transactions, whose cardinality
+ * `limits.group_metrics` bounds. For other per-partition numbers, use `tidemark offsets`.
  */
 import { hostOf } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -296,8 +296,12 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
     broker.lazyQueues.present === undefined ? '' : await (await import('./queue-metrics.ts')).renderQueueMetrics(broker, isShown)
   const webhooks =
     broker.lazyWebhooks.present === undefined ? '' : (await import('./webhook-metrics.ts')).renderWebhookMetrics(broker, isShown)
+  const transactions =
+    broker.lazyTransactions.present === undefined
+      ? ''
+      : (await import('./transaction-metrics.ts')).renderTransactionMetrics(broker, isShown)
   const process = await processRegistry.metrics()
-  return `${nodeMetrics}${latency}${renderProtocolMetrics(broker)}${groups}${queues}${webhooks}${process}`
+  return `${nodeMetrics}${latency}${renderProtocolMetrics(broker)}${groups}${queues}${webhooks}${transactions}${process}`
 }
 
 /**
