@@ -2,13 +2,15 @@
  * The transaction calls of Kafka producers. A client needs `write` on its transactional id. It sends these calls to the coordinator itself,
  * so they are not forwarded.
  */
+import type { NodeMetadata } from '../../../controller/metadata/image.ts'
 import { hasClientProducerId, isTransactionalBatch, readProducerEpoch, readProducerId } from '../../../protocol/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import { invalidRequest } from '../../limits/request-checks.ts'
+import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import type { ProducePartition } from '../../records/operations/produce.ts'
+import { addressedFor } from '../../topics/operations/topics.ts'
 import { checkParticipantCount, type EndRequest, type InitRequest, type Registration } from '../decisions.ts'
 import type { ProducerEpoch } from '../markers.ts'
 import type { Participant, PartitionParticipant } from '../participants.ts'
@@ -18,6 +20,40 @@ import { checkedTimeout, checkParticipants, type LibraryTransactionsDeps } from 
 export type KafkaTransactionsDeps = LibraryTransactionsDeps & Pick<PartitionServices, 'partitions'>
 
 type Context = Pick<RequestContext, 'access'>
+
+/** Maximum number of transactional ids in one coordinator lookup. */
+const IDS_PER_LOOKUP_MAX = 10_000
+
+/**
+ * Returns the coordinator of each transactional id, or the reason why there is none. Enables transactions in the cluster if the caller may
+ * describe one of the ids.
+ */
+export async function findTransactionCoordinators(
+  context: RequestContext,
+  broker: KafkaTransactionsDeps,
+  ids: readonly string[],
+): Promise<(NodeMetadata | TidemarkError)[]> {
+  broker.checkServing()
+  checkCount('transactional ids', ids.length, IDS_PER_LOOKUP_MAX)
+  const refusals = ids.map((id) => context.access.refusal('describe', 'transactional-id', id))
+  if (refusals.includes(undefined)) await broker.transactions.enable()
+  const addressed = addressedFor(broker, context)
+  return ids.map((id, at) => {
+    if (refusals[at] !== undefined) return refusals[at]
+    const node = coordinatorOf(broker, id)
+    return node === undefined ? new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'no node coordinates the transactional id at the moment') : addressed(node)
+  })
+}
+
+/** Whether this node's metadata names it as the coordinator of the transactional id. */
+export function isCoordinatorOf(broker: KafkaTransactionsDeps, id: string): boolean {
+  return coordinatorOf(broker, id)?.nodeId === broker.config.nodeId
+}
+
+function coordinatorOf({ transactions, view }: KafkaTransactionsDeps, id: string): NodeMetadata | undefined {
+  const partition = transactions.topic.metadata?.partitions[transactions.coordinatorOfId(id).partition]
+  return partition && view.image.nodes.get(partition.leader)
+}
 
 /** Throws unless the caller may run transactions with this id. */
 export function authorizeTransactionalId({ access }: Context, broker: Pick<KafkaTransactionsDeps, 'checkServing'>, id: string): void {

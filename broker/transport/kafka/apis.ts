@@ -24,6 +24,7 @@ import {
   handleShareGroupDescribe,
   handleShareGroupHeartbeat,
 } from './handlers/lazy-share.ts'
+import { handleAddOffsetsToTxn, handleAddPartitionsToTxn, handleDescribeProducers, handleDescribeTransactions, handleEndTxn, handleListTransactions } from './handlers/lazy-transactions.ts'
 import { handleDeleteRecords, handleDescribeLogDirs } from './handlers/logs.ts'
 import { handleDescribeCluster, handleMetadata } from './handlers/metadata.ts'
 import { handleListOffsets, handleOffsetForLeaderEpoch } from './handlers/offsets.ts'
@@ -84,6 +85,7 @@ import {
   SHARE_GROUP_DESCRIBE,
   SHARE_GROUP_HEARTBEAT,
 } from './schemas/share.ts'
+import { ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, DESCRIBE_PRODUCERS, DESCRIBE_TRANSACTIONS, END_TXN, LIST_TRANSACTIONS } from './schemas/transactions.ts'
 
 export interface Api {
   readonly name: string
@@ -126,7 +128,7 @@ function api<const S extends Schema>(
 }
 
 export const APIS: readonly Api[] = [
-  api('Produce', PRODUCE, [3, 11], handleProduce, { listedFrom: 0, isPipelined: true }),
+  api('Produce', PRODUCE, [3, 12], handleProduce, { listedFrom: 0, isPipelined: true }),
   api('Fetch', FETCH, [4, 17], handleFetch),
   api('ListOffsets', LIST_OFFSETS, [1, 10], handleListOffsets),
   api('Metadata', METADATA, [0, 12], handleMetadata),
@@ -144,8 +146,11 @@ export const APIS: readonly Api[] = [
   api('CreateTopics', CREATE_TOPICS, [2, 7], handleCreateTopics),
   api('DeleteTopics', DELETE_TOPICS, [1, 6], handleDeleteTopics),
   api('DeleteRecords', DELETE_RECORDS, [0, 2], handleDeleteRecords),
-  api('InitProducerId', INIT_PRODUCER_ID, [0, 4], handleInitProducerId),
+  api('InitProducerId', INIT_PRODUCER_ID, [0, 5], handleInitProducerId),
   api('OffsetForLeaderEpoch', OFFSET_FOR_LEADER_EPOCH, [2, 4], handleOffsetForLeaderEpoch),
+  api('AddPartitionsToTxn', ADD_PARTITIONS_TO_TXN, [0, 3], handleAddPartitionsToTxn),
+  api('AddOffsetsToTxn', ADD_OFFSETS_TO_TXN, [0, 4], handleAddOffsetsToTxn),
+  api('EndTxn', END_TXN, [0, 5], handleEndTxn),
   api('DescribeAcls', DESCRIBE_ACLS, [1, 3], handleDescribeAcls),
   api('CreateAcls', CREATE_ACLS, [1, 3], handleCreateAcls),
   api('DeleteAcls', DELETE_ACLS, [1, 3], handleDeleteAcls),
@@ -166,6 +171,9 @@ export const APIS: readonly Api[] = [
   api('AlterUserScramCredentials', ALTER_USER_SCRAM_CREDENTIALS, [0, 0], handleAlterUserScramCredentials),
   api('DescribeQuorum', DESCRIBE_QUORUM, [0, 2], handleDescribeQuorum),
   api('DescribeCluster', DESCRIBE_CLUSTER, [0, 1], handleDescribeCluster),
+  api('DescribeProducers', DESCRIBE_PRODUCERS, [0, 0], handleDescribeProducers),
+  api('DescribeTransactions', DESCRIBE_TRANSACTIONS, [0, 0], handleDescribeTransactions),
+  api('ListTransactions', LIST_TRANSACTIONS, [0, 2], handleListTransactions),
   api('ConsumerGroupHeartbeat', CONSUMER_GROUP_HEARTBEAT, [0, 1], handleConsumerGroupHeartbeat),
   api('ConsumerGroupDescribe', CONSUMER_GROUP_DESCRIBE, [0, 1], handleConsumerGroupDescribe),
   api('ShareGroupHeartbeat', SHARE_GROUP_HEARTBEAT, [1, 1], handleShareGroupHeartbeat),

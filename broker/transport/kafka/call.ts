@@ -1,4 +1,5 @@
 /** The interface between a Kafka connection and the API handlers. */
+import type { Log } from '../../../runtime/runtime.ts'
 import type { QuotaKey } from '../../access/quotas.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
@@ -11,6 +12,10 @@ export interface KafkaCall {
   readonly context: RequestContext
   readonly version: number
   readonly login: ConnectionLogin
+  /** The number of the connection, which is higher for a connection that was accepted later. */
+  readonly connection: number
+  /** The rate-limited log for events that clients cause. */
+  readonly log: Log
   /** The connection's memory budget for responses that carry records. */
   readonly memory: ResponseShare
   /** Applies a quota. Returns the throttle time for the response in milliseconds, and stops reading the connection for that long. */

@@ -39,6 +39,8 @@ export interface ConnectionOptions {
   readonly socket: net.Socket
   /** The index of the listener that accepted the socket. */
   readonly arrivedAt: number
+  /** See `KafkaCall.connection`. */
+  readonly number: number
   readonly apis: ReadonlyMap<number, Api>
   /** The memory for large requests that are being received, shared by all Kafka connections. */
   readonly readBudget: ReceiveBudget
@@ -54,6 +56,7 @@ export class KafkaConnection {
   readonly #broker: Broker
   readonly #log: Log
   readonly #socket: net.Socket
+  readonly #number: number
   readonly #apis: ReadonlyMap<number, Api>
   readonly #reservations: FrameReservations
   readonly #frames: FrameReader
@@ -75,12 +78,13 @@ export class KafkaConnection {
   #isDraining = false
   #isClosed = false
 
-  constructor({ broker, log, socket, arrivedAt, apis, readBudget }: ConnectionOptions) {
+  constructor({ broker, log, socket, arrivedAt, number, apis, readBudget }: ConnectionOptions) {
     const { limits } = broker.config
     const fail = (error: TidemarkError): void => this.#fail(error)
     this.#broker = broker
     this.#log = log
     this.#socket = socket
+    this.#number = number
     this.#apis = apis
     this.#reservations = new FrameReservations(readBudget, { admitted: () => this.#processRequests(), evicted: fail })
     this.#frames = new FrameReader(
@@ -201,6 +205,8 @@ export class KafkaConnection {
       context: this.#context,
       version: request.header.version,
       login: this.#login,
+      connection: this.#number,
+      log: this.#log,
       memory: this.#memory,
       throttle: this.#throttle,
     })

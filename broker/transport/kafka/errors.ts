@@ -23,6 +23,7 @@ export const KAFKA_CODE = {
   notController: 41,
   invalidRequest: 42,
   transactionalIdAuthorizationFailed: 53,
+  operationNotAttempted: 55,
   storageError: 56,
   saslAuthenticationFailed: 58,
   fetchSessionIdNotFound: 70,
@@ -31,6 +32,7 @@ export const KAFKA_CODE = {
   unknownTopicId: 100,
   mismatchedEndpointType: 114,
   unsupportedEndpointType: 115,
+  transactionAbortable: 120,
   shareSessionNotFound: 122,
   invalidShareSessionEpoch: 123,
 } as const

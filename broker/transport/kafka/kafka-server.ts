@@ -12,6 +12,7 @@ export class KafkaServer {
   readonly #log: Log
   readonly #readBudget: ReceiveBudget
   readonly #connections: OpenConnections
+  #acceptedCount = 0
 
   constructor(broker: Broker, log: Log) {
     const { config, runtime } = broker
@@ -29,6 +30,7 @@ export class KafkaServer {
       log: this.#log,
       socket,
       arrivedAt: listenerIndex,
+      number: ++this.#acceptedCount,
       apis: APIS_BY_KEY,
       readBudget: this.#readBudget,
     })

@@ -1,22 +1,21 @@
-/** FindCoordinator: returns the node that coordinates a group. */
+/** FindCoordinator: returns the node that coordinates a group or a transactional id. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { findCoordinators, type GroupCoordinator } from '../../../groups/operations/groups.ts'
 import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { FIND_COORDINATOR } from '../schemas/metadata.ts'
+import { loadTransactionHandlers } from './lazy-transactions.ts'
 
 type Response = Draft<typeof FIND_COORDINATOR.response>
 
 const GROUP_KEY = 0
+const TRANSACTION_KEY = 1
 
-/** The errors for unsupported coordinator key types (1 is a transaction). The error code must be fatal, or clients retry indefinitely. */
-const UNSUPPORTED_KEY_TYPES: ReadonlyMap<number, Pick<Coordinator, 'errorCode' | 'errorMessage'>> = new Map([
-  [1, { errorCode: KAFKA_CODE.transactionalIdAuthorizationFailed, errorMessage: 'tidemark does not support transactions yet' }],
-])
+/** The error code must be fatal, or clients retry indefinitely. */
 const UNKNOWN_KEY_TYPE = {
   errorCode: KAFKA_CODE.invalidRequest,
-  errorMessage: 'unsupported coordinator key type: only groups have coordinators',
+  errorMessage: 'unsupported coordinator key type: only groups and transactions have coordinators',
 } as const
 
 /** The first version in which a request carries several keys. */
@@ -27,10 +26,7 @@ export async function handleFindCoordinator(
   { key, keyType, coordinatorKeys }: Message<typeof FIND_COORDINATOR.request>,
 ): Promise<Response> {
   const keys = call.version >= BATCHED_KEYS_SINCE ? coordinatorKeys : [key]
-  const coordinators =
-    keyType === GROUP_KEY
-      ? await find(call, keys)
-      : keys.map((one) => ({ ...noCoordinator(one), ...(UNSUPPORTED_KEY_TYPES.get(keyType) ?? UNKNOWN_KEY_TYPE) }))
+  const coordinators = await findByType(call, keyType, keys)
   const { key: _, ...first } = coordinators[0] ?? noCoordinator(key)
   return { ...first, coordinators }
 }
@@ -41,7 +37,13 @@ function noCoordinator(key: string): Coordinator {
   return { key, nodeId: -1, host: '', port: -1, errorCode: KAFKA_CODE.none, errorMessage: null }
 }
 
-async function find({ broker, context }: KafkaCall, groups: readonly string[]): Promise<Coordinator[]> {
+async function findByType(call: KafkaCall, keyType: number, keys: readonly string[]): Promise<Coordinator[]> {
+  if (keyType === GROUP_KEY) return findForGroups(call, keys)
+  if (keyType === TRANSACTION_KEY) return (await loadTransactionHandlers(call.broker)).findCoordinators(call, keys)
+  return keys.map((key) => ({ ...noCoordinator(key), ...UNKNOWN_KEY_TYPE }))
+}
+
+async function findForGroups({ broker, context }: KafkaCall, groups: readonly string[]): Promise<Coordinator[]> {
   try {
     await broker.lazyGroups.load()
     return (await findCoordinators(context, broker, groups)).map(coordinatorOf)

@@ -2,9 +2,10 @@
  * Handles Produce requests. Batches are passed to the produce operation as slices of the request frame.
  *
  * The Kafka protocol has no backpressure error. A request that exceeds a memory budget therefore waits, and blocks its connection, until
- * memory is available or the request times out.
+ * memory is available or the request times out. So does a batch that opens a transaction in its partition, until the transaction coordinator
+ * has confirmed it.
  */
-import { BATCH_HEADER_BYTES, codecOf, isChecksumValid, readAttributes, readBatchSize } from '../../../../protocol/batch-header.ts'
+import { BATCH_HEADER_BYTES, codecOf, isChecksumValid, isTransactionalBatch, readAttributes, readBatchSize } from '../../../../protocol/batch-header.ts'
 import { codecNumber } from '../../../../protocol/compression.ts'
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../../protocol/internal-topics.ts'
@@ -25,6 +26,7 @@ import type { KafkaCall, PendingResponse } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { PRODUCE } from '../schemas/data.ts'
+import { loadTransactionHandlers } from './lazy-transactions.ts'
 import { endpointsOf, leaderOf } from './nodes.ts'
 
 type Request = Message<typeof PRODUCE.request>
@@ -72,12 +74,13 @@ export function handleProduce(call: KafkaCall, request: Request): PendingRespons
         (invalidRecords) => response.resolve({ throttleTimeMs, ...responseOf(call, request, partitions, results, invalidRecords) }),
       )
   }
-  const reject = (error: unknown): void => {
-    const known = TidemarkError.from(error)
+  const reject = (error: unknown, errorCode?: number): void => {
+    const refusal = { ...NOT_APPENDED, error: TidemarkError.from(error), errorCode }
     for (const entry of partitions) firstBatches.refused(entry)
-    respond(partitions.map((entry) => ({ ...NOT_APPENDED, topic: entry.topic, partition: entry.partition, error: known })))
+    respond(partitions.map((entry) => ({ ...refusal, topic: entry.topic, partition: entry.partition })))
+    started.resolve()
   }
-  const start = (): void => {
+  const start = (entries: readonly ProducePartition[]): void => {
     try {
       const { acks, timeoutMs } = checked(request)
       if (call.version < ZSTD_SINCE && partitions.some(isZstd))
@@ -85,7 +88,7 @@ export function handleProduce(call: KafkaCall, request: Request): PendingRespons
       produce(
         call.context,
         call.broker,
-        { acks, timeoutMs, partitions, hasWaited: true, allowsAnyTimeUnit: true, firstBatches, needsRegistration: true },
+        { acks, timeoutMs, partitions: entries, hasWaited: true, allowsAnyTimeUnit: true, firstBatches, needsRegistration: true },
         respond,
       )
     } catch (error) {
@@ -93,12 +96,38 @@ export function handleProduce(call: KafkaCall, request: Request): PendingRespons
     }
     started.resolve()
   }
-  const onTimeout = (error: TidemarkError): void => {
-    reject(error)
-    started.resolve()
-  }
-  const cancel = whenMemoryAvailable(call, partitions, timeoutOf(request), start, onTimeout)
+  const admit = (entries: readonly ProducePartition[]): (() => void) =>
+    whenMemoryAvailable(call, entries, timeoutOf(request), () => start(entries), reject)
+  const cancel = partitions.some(isInTransaction) ? whenRegistered(call, request, partitions, admit, reject) : admit(partitions)
   return { response: response.promise, started: started.promise, cancel }
+}
+
+/** `errorCode` overrides the Kafka code of the error. */
+type Result = ProduceResult & { readonly errorCode?: number | undefined }
+
+function isInTransaction({ batch }: ProducePartition): boolean {
+  return isTransactionalBatch(batch)
+}
+
+/** Calls `admit` once the batches may join their transaction, or else `reject`. Like `admit`, returns a function that cancels the wait. */
+function whenRegistered(
+  call: KafkaCall,
+  { transactionalId }: Request,
+  partitions: readonly ProducePartition[],
+  admit: (entries: readonly ProducePartition[]) => () => void,
+  reject: (error: unknown, errorCode?: number) => void,
+): () => void {
+  let cancel = (): void => {}
+  const register = async (): Promise<void> => {
+    if (transactionalId === null)
+      throw new TidemarkError('TRANSACTIONAL_ID_AUTHORIZATION_FAILED', 'a transactional batch needs a transactional id in its request')
+    const registered = await (await loadTransactionHandlers(call.broker)).registerProduce(call, transactionalId, partitions)
+    if ('error' in registered) reject(registered.error, registered.errorCode)
+    else if (call.context.signal.aborted) reject(new TidemarkError('CANCELLED', 'the connection has closed'))
+    else cancel = admit(registered)
+  }
+  register().catch(reject)
+  return () => cancel()
 }
 
 const NOT_APPENDED = { baseOffset: -1, logStartOffset: -1, logAppendTimeMs: -1, partitionCount: 0, notWritten: true } as const
@@ -112,10 +141,9 @@ function timeoutOf({ timeoutMs }: Request): number {
 }
 
 function checked(request: Request): { readonly acks: Acks; readonly timeoutMs: number } {
-  const { acks, transactionalId } = request
+  const { acks } = request
   const name = ACKS.get(acks)
   if (name === undefined) throw new TidemarkError('INVALID_ACKS', `acks is ${acks}, expected -1, 0 or 1`, { outcome: 'failed' })
-  if (transactionalId !== null) throw new TidemarkError('INVALID_REQUEST', 'transactions are not supported yet', { outcome: 'failed' })
   return { acks: name, timeoutMs: timeoutOf(request) }
 }
 
@@ -220,13 +248,13 @@ function responseOf(
 
 function partitionResponse(
   { topic, partition: index, batch }: ProducePartition,
-  { error, baseOffset, logStartOffset, logAppendTimeMs }: ProduceResult,
+  { error, errorCode, baseOffset, logStartOffset, logAppendTimeMs }: Result,
 ): PartitionResponse {
   if (error === undefined)
     return { index, errorCode: KAFKA_CODE.none, baseOffset, logStartOffset, logAppendTimeMs: logAppendTimeMs === 0 ? -1 : logAppendTimeMs }
   return {
     index,
-    errorCode: codeFor(error, topic, batch),
+    errorCode: errorCode ?? codeFor(error, topic, batch),
     baseOffset: -1,
     errorMessage: error.message,
     currentLeader: leaderOf(error),
@@ -272,6 +300,8 @@ async function keylessRecords(
  */
 function codeFor(error: TidemarkError, topic: string, batch: Buffer): number {
   if (error.code === 'INVALID_REQUEST' && isInternalTopic(topic)) return KAFKA_CODE.invalidTopic
+  // Producers that use the classic transaction protocol do not retry CONCURRENT_TRANSACTIONS here.
+  if (error.code === 'CONCURRENT_TRANSACTIONS') return ERRORS.NOT_ENOUGH_REPLICAS.number
   return error.code === 'CORRUPT_BATCH' && !isDamaged(batch) ? ERRORS.INVALID_RECORD.number : kafkaCodeOf(error)
 }
 

@@ -1,19 +1,24 @@
-/** InitProducerId: allocates the producer id by which retried batches are deduplicated. Any node can handle it. */
+/**
+ * InitProducerId: allocates the producer id by which retried batches are deduplicated. Any node can handle it, unless it has a transactional
+ * id.
+ */
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { initProducer } from '../../../records/operations/produce.ts'
 import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { INIT_PRODUCER_ID } from '../schemas/data.ts'
+import { loadTransactionHandlers } from './lazy-transactions.ts'
 
 export async function handleInitProducerId(
-  { broker, context }: KafkaCall,
-  { transactionalId, producerId, producerEpoch }: Message<typeof INIT_PRODUCER_ID.request>,
+  call: KafkaCall,
+  request: Message<typeof INIT_PRODUCER_ID.request>,
 ): Promise<Draft<typeof INIT_PRODUCER_ID.response>> {
-  // Transactions are not supported yet.
-  if (transactionalId !== null) return { errorCode: KAFKA_CODE.invalidRequest }
-  // A producer that already had an id must send both its id and its epoch. It gets a new id regardless.
+  const { broker, context } = call
+  const { transactionalId, producerId, producerEpoch } = request
+  // A producer that already had an id must send both its id and its epoch. Without a transactional id, it gets a new id regardless.
   if (producerId < 0 !== producerEpoch < 0) return { errorCode: KAFKA_CODE.invalidRequest }
+  if (transactionalId !== null) return (await loadTransactionHandlers(broker)).initTransactionalProducer(call, transactionalId, request)
   try {
     return { errorCode: KAFKA_CODE.none, ...(await initProducer(context, broker)) }
   } catch (error) {

@@ -94,7 +94,7 @@ beforeEach(async () => {
   const apis = new Map([api(PIPELINED, true), api(PARKED), api(PLAIN)].map((one) => [one.schema.key, one]))
   server = net.createServer((socket) => {
     socket.on('error', () => {})
-    new KafkaConnection({ broker, log, socket, arrivedAt: 0, apis, readBudget })
+    new KafkaConnection({ broker, log, socket, arrivedAt: 0, number: 1, apis, readBudget })
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   client = await RawClient.connect((server.address() as net.AddressInfo).port)
