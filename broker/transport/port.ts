@@ -30,7 +30,8 @@ export interface PortOptions {
 export interface PortHandlers {
   http2(socket: net.Socket, listenerIndex: number): void
   http1(socket: net.Socket, listenerIndex: number): void
-  kafka(socket: net.Socket, listenerIndex: number): void
+  /** `number` increases in the order in which connections were accepted, which can differ from the order of their first bytes. */
+  kafka(socket: net.Socket, listenerIndex: number, number: number): void
   direct(socket: net.Socket, listenerIndex: number): void
   /** The TLS handshake with `peer` has completed. */
   secured(peer: string, tlsSocket: TLSSocket): void
@@ -62,6 +63,12 @@ const TLS_FIRST_BYTE = 0x16
 
 const HTTP1_STARTS = new Set(['GET ', 'HEAD', 'POST', 'PUT ', 'DELE', 'OPTI', 'PATC', 'TRAC', 'CONN'])
 
+interface Accepted {
+  readonly peer: string
+  readonly listenerIndex: number
+  readonly number: number
+}
+
 export class Ports {
   readonly #servers: readonly net.Server[]
   readonly #options: PortOptions
@@ -72,6 +79,7 @@ export class Ports {
   readonly #tls: PortTls | undefined
   readonly #sockets = new Set<net.Socket>()
   readonly #protocols: Record<Protocol, number> = { grpc: 0, http: 0, kafka: 0 }
+  #acceptedCount = 0
   #refusedCount = 0
   #refusedByAddressCount = 0
   #unknownCount = 0
@@ -180,7 +188,8 @@ export class Ports {
       this.#sockets.delete(socket)
       this.#handlers.closed(peer)
     })
-    this.#sniff(socket, peer, (start) => this.#routeOuter(socket, peer, listenerIndex, start))
+    const accepted = { peer, listenerIndex, number: ++this.#acceptedCount }
+    this.#sniff(socket, peer, (start) => this.#routeOuter(socket, accepted, start))
   }
 
   /** Peeks at the first bytes of the connection, and calls `route` with them. */
@@ -201,10 +210,11 @@ export class Ports {
     socket.once('close', () => deadline.cancel())
   }
 
-  #routeOuter(socket: net.Socket, peer: string, listenerIndex: number, start: string): void {
+  #routeOuter(socket: net.Socket, accepted: Accepted, start: string): void {
+    const { peer } = accepted
     const tls = this.#tls
     if (tls === undefined || start.charCodeAt(0) !== TLS_FIRST_BYTE) {
-      this.#route(socket, peer, listenerIndex, start, tls?.isRequired ? new TidemarkError('TLS_REQUIRED') : undefined)
+      this.#route(socket, accepted, start, tls?.isRequired ? new TidemarkError('TLS_REQUIRED') : undefined)
       return
     }
     tls.accept(socket, (tlsSocket, refusal) => {
@@ -212,11 +222,11 @@ export class Ports {
       socket.once('close', () => this.#tlsCount--)
       tlsSocket.on('error', (error) => this.#log.debug('connection.failed', { peer, error }))
       this.#handlers.secured(peer, tlsSocket)
-      this.#sniff(tlsSocket, peer, (first) => this.#route(tlsSocket, peer, listenerIndex, first, refusal))
+      this.#sniff(tlsSocket, peer, (first) => this.#route(tlsSocket, accepted, first, refusal))
     })
   }
 
-  #route(socket: net.Socket, peer: string, listenerIndex: number, start: string, refusal: TidemarkError | undefined): void {
+  #route(socket: net.Socket, { peer, listenerIndex, number }: Accepted, start: string, refusal: TidemarkError | undefined): void {
     const protocol = protocolOf(start)
     if (protocol === undefined) {
       this.#unknownCount++
@@ -233,7 +243,7 @@ export class Ports {
     if (protocol !== 'direct') this.#count(socket, protocol)
     if (protocol === 'grpc') this.#handlers.http2(socket, listenerIndex)
     else if (protocol === 'http') this.#handlers.http1(socket, listenerIndex)
-    else this.#handlers[protocol](socket, listenerIndex)
+    else this.#handlers[protocol](socket, listenerIndex, number)
   }
 
   #count(socket: net.Socket, protocol: Protocol): void {

@@ -22,7 +22,7 @@ const GRPC_AFTER_MS = 1000
 /** Serves the connections of one protocol. */
 interface ProtocolServer {
   /** Serves a new connection. `listenerIndex` identifies the listener that accepted the socket. */
-  inject(socket: net.Socket, listenerIndex: number): void
+  inject(socket: net.Socket, listenerIndex: number, number?: number): void
   /** Gives requests in flight `graceMs` to finish. */
   drain(graceMs: number): Promise<void>
 }
@@ -48,10 +48,10 @@ class LazyServer {
    * Loads the protocol's server and passes the connection to it. The socket buffers its input meanwhile. If loading fails, for example
    * because the node is still starting, the connection is closed and the client reconnects.
    */
-  async inject(socket: net.Socket, listenerIndex: number): Promise<void> {
+  async inject(socket: net.Socket, listenerIndex: number, number?: number): Promise<void> {
     try {
       const server = await this.#server.load()
-      server.inject(socket, listenerIndex)
+      server.inject(socket, listenerIndex, number)
     } catch (error) {
       this.#log.info('connection.not-served', { protocol: this.#protocol, error })
       socket.destroy()
@@ -124,7 +124,7 @@ export const tcpNetwork: NodeNetwork = {
       {
         http1: (socket, listenerIndex) => void http.inject(socket, listenerIndex),
         http2: (socket, listenerIndex) => void grpc.inject(socket, listenerIndex),
-        kafka: (socket, listenerIndex) => void kafka.inject(socket, listenerIndex),
+        kafka: (socket, listenerIndex, number) => void kafka.inject(socket, listenerIndex, number),
         direct: (socket, listenerIndex) => direct.inject(socket, listenerIndex),
         refuse: (socket, protocol, error) => {
           import('./tls/refuse.ts')

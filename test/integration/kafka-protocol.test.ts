@@ -117,7 +117,6 @@ describe('Produce', () => {
     ['a topic that does not exist', { topic: 'missing' }, 3],
     ['an internal topic', { topic: '__consumer_offsets' }, 17],
     ['an invalid acks value', { acks: 2 }, 21],
-    ['a transaction', { transactionalId: 'x' }, 42],
   ])('refuses %s', async (_, more, errorCode) => {
     expect(await produce(batchOf('a'), more)).toMatchObject({ errorCode, baseOffset: -1 })
   })
@@ -269,11 +268,11 @@ describe('lookups', () => {
     ])
   })
 
-  it('of a group coordinator return its node, and transactions are rejected', async () => {
+  it('of a group coordinator return its node, and unknown key types are rejected', async () => {
     const ask = (keyType: number) => client.ask(FIND_COORDINATOR, 5, { keyType, coordinatorKeys: ['g'] })
     expect((await ask(0)).coordinators).toMatchObject([{ key: 'g', errorCode: 0, nodeId: 1, port: node.port }])
-    expect((await ask(1)).coordinators).toMatchObject([{ errorCode: 53, errorMessage: 'tidemark does not support transactions yet' }])
-    for (const more of [{ transactionalId: 'x' }, { producerId: 5 }])
+    expect((await ask(2)).coordinators).toMatchObject([{ errorCode: 42, errorMessage: expect.stringContaining('key type') }])
+    for (const more of [{ transactionalId: '' }, { producerId: 5 }])
       expect(await client.ask(INIT_PRODUCER_ID, 4, { transactionTimeoutMs: 0, ...more })).toMatchObject({ errorCode: 42 })
   })
 

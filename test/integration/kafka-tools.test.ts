@@ -100,12 +100,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     }
   })
 
-  it('ApiVersions reports the group protocols and the feature level, and no transaction version', async () => {
+  it('ApiVersions reports the group protocols, the feature level and the transaction protocol', async () => {
     const versions = await (await kafkaClient()).ask(API_VERSIONS, 4, { clientSoftwareName: 'test', clientSoftwareVersion: '1' })
     expect(versions.supportedFeatures).toEqual([
       { name: 'group.version', minVersion: 1, maxVersion: 1 },
       { name: 'share.version', minVersion: 1, maxVersion: 1 },
       { name: 'tidemark.version', minVersion: 1, maxVersion: FEATURE_LEVEL },
+      { name: 'transaction.version', minVersion: 2, maxVersion: 2 },
     ])
     expect(versions.finalizedFeatures.map(({ name }) => name)).toEqual(versions.supportedFeatures.map(({ name }) => name))
     expect(versions.finalizedFeaturesEpoch).toBeGreaterThan(0)

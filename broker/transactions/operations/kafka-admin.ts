@@ -1,14 +1,16 @@
-/** The read-only views of transactions that Kafka's admin clients request from each coordinator and each partition. */
+/** The transaction calls of Kafka's admin clients, which send them to each coordinator and each partition themselves. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { TopicPartition } from '../../../protocol/ids.ts'
 import { TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
-import type { PartitionServices } from '../../partitions/services.ts'
+import { checkCount, checkRange, invalidRequest } from '../../limits/request-checks.ts'
+import type { ProducerEpoch } from '../markers.ts'
 import type { TransactionalProducer } from '../producer-records.ts'
 import type { Transactions } from '../transactions.ts'
+import { abortTransaction } from './admin.ts'
 
-export type KafkaAdminDeps = Pick<PartitionServices, 'checkServing' | 'config' | 'partitions'> & { readonly transactions: Transactions }
+export type KafkaAdminDeps = Parameters<typeof abortTransaction>[1] & { readonly transactions: Transactions }
 
 type Context = Pick<RequestContext, 'access'>
 
@@ -79,4 +81,30 @@ export function describeProducers(
       return TidemarkError.from(error)
     }
   })
+}
+
+/**
+ * Aborts the transaction that a producer has open in the given partitions, which this node must lead. The coordinator aborts it in all its
+ * participants, because a marker in only some of them could tear a transaction that commits.
+ */
+export async function abortInPartitions(
+  context: RequestContext,
+  broker: KafkaAdminDeps,
+  { producerId, epoch, commit }: ProducerEpoch & { readonly commit: boolean },
+  partitions: readonly TopicPartition[],
+): Promise<void> {
+  broker.checkServing()
+  context.access.check('alter', 'cluster', CLUSTER_NAME)
+  if (commit) throw invalidRequest('only its producer can commit a transaction')
+  checkRange('the number of partitions', partitions.length, 1, ITEMS_PER_REQUEST_MAX)
+  for (const { topic, partition } of partitions) {
+    const led = broker.partitions.find(topic, partition, undefined)
+    led.checkLeadership(undefined)
+    const open = led.log.transactions?.open.get(producerId)
+    if (open === undefined) throw invalidRequest(`producer ${producerId} has no open transaction in ${led.name}`, 'INVALID_TXN_STATE')
+    if (open.epoch !== epoch)
+      throw invalidRequest(`the transaction of producer ${producerId} in ${led.name} has epoch ${open.epoch}`, 'INVALID_PRODUCER_EPOCH')
+  }
+  const { aborted } = await abortTransaction(context, broker, { producerId, epoch })
+  if (!aborted) throw invalidRequest(`the coordinator has already ended the transaction of producer ${producerId}`, 'INVALID_TXN_STATE')
 }

@@ -12,7 +12,7 @@ export class KafkaServer {
   readonly #log: Log
   readonly #readBudget: ReceiveBudget
   readonly #connections: OpenConnections
-  #acceptedCount = 0
+  #injectedCount = 0
 
   constructor(broker: Broker, log: Log) {
     const { config, runtime } = broker
@@ -22,15 +22,15 @@ export class KafkaServer {
     this.#readBudget = new ReceiveBudget('bytes of Kafka requests being read', config.limits.produceInflightBytesMax, runtime)
   }
 
-  /** Serves a new Kafka connection. `listenerIndex` identifies the listener that accepted the socket. */
-  inject(socket: net.Socket, listenerIndex: number): void {
+  /** Serves a new Kafka connection. See `PortHandlers.kafka` for `listenerIndex` and `number`. */
+  inject(socket: net.Socket, listenerIndex: number, number: number = ++this.#injectedCount): void {
     this.#connections.add(socket)
     new KafkaConnection({
       broker: this.#broker,
       log: this.#log,
       socket,
       arrivedAt: listenerIndex,
-      number: ++this.#acceptedCount,
+      number,
       apis: APIS_BY_KEY,
       readBudget: this.#readBudget,
     })

@@ -14,8 +14,10 @@ import {
   DESCRIBE_USER_SCRAM_CREDENTIALS,
 } from '../../../broker/transport/kafka/schemas/access.ts'
 import { CREATE_TOPICS } from '../../../broker/transport/kafka/schemas/admin.ts'
+import { INIT_PRODUCER_ID } from '../../../broker/transport/kafka/schemas/data.ts'
 import { CONSUMER_GROUP_DESCRIBE, DESCRIBE_GROUPS, OFFSET_COMMIT } from '../../../broker/transport/kafka/schemas/groups.ts'
 import { DESCRIBE_CLUSTER, METADATA } from '../../../broker/transport/kafka/schemas/metadata.ts'
+import { LIST_TRANSACTIONS } from '../../../broker/transport/kafka/schemas/transactions.ts'
 import { NO_ID } from '../../../broker/transport/kafka/schema.ts'
 import { saltPassword } from '../../../protocol/scram.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
@@ -64,6 +66,12 @@ async function makeTopic(name: string): Promise<string> {
   return topics[0]?.topicId ?? NO_ID
 }
 
+async function initTransactionalId(transactionalId: string): Promise<void> {
+  const init = async () => (await admin.ask(INIT_PRODUCER_ID, 4, { transactionalId, transactionTimeoutMs: 1000 })).errorCode
+  await expect.poll(init).toBe(0)
+  await expect.poll(async () => (await admin.ask(LIST_TRANSACTIONS, 0, { stateFilters: [], producerIdFilters: [] })).errorCode).toBe(0)
+}
+
 const COMMITTED = { partitionIndex: 0, committedOffset: 0, committedMetadata: '' }
 const POSITION = {
   partition: 0,
@@ -76,11 +84,12 @@ const POSITION = {
   acknowledgementBatches: [],
 }
 
+const LISTS_NUMBERS = ['DescribeLogDirs', 'ElectLeaders', 'AddPartitionsToTxn']
 const NAMES_IDS = ['Fetch', 'ShareFetch', 'ShareAcknowledge']
 
 /** Builds a request for any API by setting the topic and the group under every field name that the APIs use. */
 function requestOf(api: string, topic: string, topicId: string, group: string): object {
-  const partitions = api === 'DescribeLogDirs' || api === 'ElectLeaders' ? [0] : [api === 'OffsetCommit' ? COMMITTED : POSITION]
+  const partitions = LISTS_NUMBERS.includes(api) ? [0] : [api.endsWith('OffsetCommit') ? COMMITTED : POSITION]
   const names = { name: topic, topic, topicId: NAMES_IDS.includes(api) ? topicId : NO_ID }
   const of = {
     ...names,
@@ -107,6 +116,8 @@ function requestOf(api: string, topic: string, topicId: string, group: string): 
   return {
     ...member,
     ...changes,
+    ...(api.includes('Txn') && { transactionalId: group, markers: [{ topics: [of] }] }),
+    transactionalIds: [group],
     acks: 1,
     endpointType: 1,
     protocols: [{ name: 'range', metadata: Buffer.alloc(0) }],
@@ -151,6 +162,7 @@ describe('S06 a Kafka client', () => {
       const topicId = name === 'CreateTopics' ? NO_ID : await makeTopic(topic)
       const commit = { groupId: group, memberId: '', topics: [{ name: topic, partitions: [COMMITTED] }] }
       if (name.includes('Group')) await admin.ask(OFFSET_COMMIT, 9, commit)
+      if (name === 'ListTransactions') await initTransactionalId(group)
       const client = await userClient(user)
       const ask = async (): Promise<unknown> => client.ask(schema, versions[1], requestOf(name, topic, topicId, group) as never)
       const rights = KAFKA_PERMISSIONS[name] ?? []
@@ -158,17 +170,19 @@ describe('S06 a Kafka client', () => {
       const before = await ask()
       const refusals = codesIn(before)
       if (name === 'ListGroups') expect(before).toMatchObject({ groups: [] })
+      else if (name === 'ListTransactions') expect(before).toMatchObject({ transactionStates: [] })
       else {
         expect(refusals).not.toEqual([])
         expect(possible).toEqual(expect.arrayContaining(refusals))
       }
-      const named = { topic, group, cluster: CLUSTER_NAME, 'transactional-id': '' }
+      const named = { topic, group, cluster: CLUSTER_NAME, 'transactional-id': group }
       await access.alterAccess(
         rights.map(({ operation, type }) => rule(user, { operation, resourceType: type, resourceName: named[type] })),
       )
       const after = await ask()
       expect(codesIn(after).filter((code) => [29, 30, 31, 53, 58].includes(code))).toEqual([])
       if (name === 'ListGroups') expect(after).toMatchObject({ groups: [{ groupId: group }] })
+      if (name === 'ListTransactions') expect(after).toMatchObject({ transactionStates: [{ transactionalId: group }] })
     },
   )
 

@@ -34,3 +34,6 @@ export const handleDescribeTransactions: AdminHandlers['handleDescribeTransactio
 
 export const handleListTransactions: AdminHandlers['handleListTransactions'] = async (call, request) =>
   (await loadAdminHandlers(call.broker)).handleListTransactions(call, request)
+
+export const handleWriteTxnMarkers: AdminHandlers['handleWriteTxnMarkers'] = async (call, request) =>
+  (await loadAdminHandlers(call.broker)).handleWriteTxnMarkers(call, request)

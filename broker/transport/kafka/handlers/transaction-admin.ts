@@ -3,6 +3,7 @@ import { TidemarkError } from '../../../../protocol/errors.ts'
 import { TopicPatterns } from '../../../groups/topic-patterns.ts'
 import { checkCount } from '../../../limits/request-checks.ts'
 import {
+  abortInPartitions,
   describeCoordinated,
   describeProducers,
   ITEMS_PER_REQUEST_MAX,
@@ -12,10 +13,10 @@ import {
 import { toParticipantSets } from '../../../transactions/participants.ts'
 import type { TransactionalProducer } from '../../../transactions/producer-records.ts'
 import type { KafkaCall } from '../call.ts'
-import { errorFieldsOf, KAFKA_CODE } from '../errors.ts'
+import { errorFieldsOf, KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
-import type { DESCRIBE_PRODUCERS, DESCRIBE_TRANSACTIONS, LIST_TRANSACTIONS } from '../schemas/transactions.ts'
-import { coordinatorCodeOf } from '../transaction-errors.ts'
+import type { DESCRIBE_PRODUCERS, DESCRIBE_TRANSACTIONS, LIST_TRANSACTIONS, WRITE_TXN_MARKERS } from '../schemas/transactions.ts'
+import { coordinatorCodeOf, isTemporary, logRefusal } from '../transaction-errors.ts'
 
 /** Kafka's transaction states. The last two are valid filters, but never occur here. */
 const STATES = ['Empty', 'Ongoing', 'PrepareCommit', 'PrepareAbort', 'CompleteCommit', 'CompleteAbort', 'Dead', 'PrepareEpochFence'] as const
@@ -127,4 +128,31 @@ export async function handleDescribeProducers(
       return requested.map(() => TidemarkError.from(error))
     }
   }
+}
+
+/** An operator's abort. Nodes write the markers of their own coordinators through gRPC. */
+export async function handleWriteTxnMarkers(
+  call: KafkaCall,
+  request: Message<typeof WRITE_TXN_MARKERS.request>,
+): Promise<Draft<typeof WRITE_TXN_MARKERS.response>> {
+  const markers = []
+  for (const { producerId, producerEpoch: epoch, transactionResult: commit, topics } of request.markers) {
+    const partitions = topics.flatMap(({ name: topic, partitionIndexes }) => partitionIndexes.map((partition) => ({ topic, partition })))
+    const errorCode = await abortInPartitions(call.context, call.broker, { producerId, epoch, commit }, partitions).then(
+      () => KAFKA_CODE.none,
+      (caught: unknown) => {
+        const error = logRefusal(call, `producer ${producerId}`, caught)
+        // The admin client retries only the errors that make it look up the leader again.
+        return isTemporary(error) ? KAFKA_CODE.notLeaderOrFollower : kafkaCodeOf(error)
+      },
+    )
+    markers.push({
+      producerId,
+      topics: topics.map(({ name, partitionIndexes }) => ({
+        name,
+        partitions: partitionIndexes.map((partitionIndex) => ({ partitionIndex, errorCode })),
+      })),
+    })
+  }
+  return { markers }
 }

@@ -4,6 +4,7 @@ import * as admin from '../../../../broker/transport/kafka/schemas/admin.ts'
 import * as data from '../../../../broker/transport/kafka/schemas/data.ts'
 import * as groups from '../../../../broker/transport/kafka/schemas/groups.ts'
 import * as metadata from '../../../../broker/transport/kafka/schemas/metadata.ts'
+import * as transactions from '../../../../broker/transport/kafka/schemas/transactions.ts'
 import { WireReader, WireWriter } from '../../../../broker/transport/kafka/wire.ts'
 import { fc } from '../../../support/properties.ts'
 import { anyMessage } from './any-message.ts'
@@ -11,7 +12,7 @@ import { anyMessage } from './any-message.ts'
 /** An API version that is newer than any that the node supports. */
 const VERSION_MAX = 20
 
-const SCHEMAS = Object.entries<unknown>({ ...admin, ...data, ...groups, ...metadata }).filter(
+const SCHEMAS = Object.entries<unknown>({ ...admin, ...data, ...groups, ...metadata, ...transactions }).filter(
   (entry): entry is [string, Schema] => typeof entry[1] === 'object',
 )
 
