@@ -40,19 +40,10 @@ export async function findTransactionCoordinators(
   const addressed = addressedFor(broker, context)
   return ids.map((id, at) => {
     if (refusals[at] !== undefined) return refusals[at]
-    const node = coordinatorOf(broker, id)
-    return node === undefined ? new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'no node coordinates the transactional id at the moment') : addressed(node)
+    const { topic, partition } = broker.transactions.coordinatorOfId(id)
+    const node = broker.view.image.nodes.get(broker.transactions.topic.metadata?.partitions[partition]?.leader ?? -1)
+    return node === undefined ? new TidemarkError('COORDINATOR_NOT_AVAILABLE', `${topic}-${partition} has no leader`) : addressed(node)
   })
-}
-
-/** Whether this node's metadata names it as the coordinator of the transactional id. */
-export function isCoordinatorOf(broker: KafkaTransactionsDeps, id: string): boolean {
-  return coordinatorOf(broker, id)?.nodeId === broker.config.nodeId
-}
-
-function coordinatorOf({ transactions, view }: KafkaTransactionsDeps, id: string): NodeMetadata | undefined {
-  const partition = transactions.topic.metadata?.partitions[transactions.coordinatorOfId(id).partition]
-  return partition && view.image.nodes.get(partition.leader)
 }
 
 /** Throws unless the caller may run transactions with this id. */

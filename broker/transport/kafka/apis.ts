@@ -24,7 +24,7 @@ import {
   handleShareGroupDescribe,
   handleShareGroupHeartbeat,
 } from './handlers/lazy-share.ts'
-import { handleAddOffsetsToTxn, handleAddPartitionsToTxn, handleDescribeProducers, handleDescribeTransactions, handleEndTxn, handleListTransactions, handleWriteTxnMarkers } from './handlers/lazy-transactions.ts'
+import { handleAddOffsetsToTxn, handleAddPartitionsToTxn, handleDescribeProducers, handleDescribeTransactions, handleEndTxn, handleListTransactions, handleTxnOffsetCommit, handleWriteTxnMarkers } from './handlers/lazy-transactions.ts'
 import { handleDeleteRecords, handleDescribeLogDirs } from './handlers/logs.ts'
 import { handleDescribeCluster, handleMetadata } from './handlers/metadata.ts'
 import { handleListOffsets, handleOffsetForLeaderEpoch } from './handlers/offsets.ts'
@@ -85,7 +85,7 @@ import {
   SHARE_GROUP_DESCRIBE,
   SHARE_GROUP_HEARTBEAT,
 } from './schemas/share.ts'
-import { ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, DESCRIBE_PRODUCERS, DESCRIBE_TRANSACTIONS, END_TXN, LIST_TRANSACTIONS, WRITE_TXN_MARKERS } from './schemas/transactions.ts'
+import { ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, DESCRIBE_PRODUCERS, DESCRIBE_TRANSACTIONS, END_TXN, LIST_TRANSACTIONS, TXN_OFFSET_COMMIT, WRITE_TXN_MARKERS } from './schemas/transactions.ts'
 
 export interface Api {
   readonly name: string
@@ -152,6 +152,7 @@ export const APIS: readonly Api[] = [
   api('AddOffsetsToTxn', ADD_OFFSETS_TO_TXN, [0, 4], handleAddOffsetsToTxn),
   api('EndTxn', END_TXN, [0, 5], handleEndTxn),
   api('WriteTxnMarkers', WRITE_TXN_MARKERS, [1, 1], handleWriteTxnMarkers),
+  api('TxnOffsetCommit', TXN_OFFSET_COMMIT, [0, 5], handleTxnOffsetCommit),
   api('DescribeAcls', DESCRIBE_ACLS, [1, 3], handleDescribeAcls),
   api('CreateAcls', CREATE_ACLS, [1, 3], handleCreateAcls),
   api('DeleteAcls', DELETE_ACLS, [1, 3], handleDeleteAcls),

@@ -1,6 +1,6 @@
 /** Committed offsets of groups: OffsetCommit, OffsetFetch and OffsetDelete. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { commitOffsets, deleteOffsets, type FetchOffsetsResult, fetchOffsets } from '../../../groups/operations/groups.ts'
+import { commitOffsets, deleteOffsets, type FetchOffsetsResult, fetchOffsets, type UnresolvedCommit } from '../../../groups/operations/groups.ts'
 import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
@@ -13,46 +13,57 @@ const SENTINEL_OFFSETS: ReadonlyMap<number, 'earliest' | 'latest'> = new Map([
   [-1, 'latest'],
 ])
 
+type CommittedTopics = Message<typeof OFFSET_COMMIT.request>['topics']
+type CommitResponse = Draft<typeof OFFSET_COMMIT.response>
+
 export async function handleOffsetCommit(
   { broker, context }: KafkaCall,
   { groupId, generationIdOrMemberEpoch, memberId, groupInstanceId, topics }: Message<typeof OFFSET_COMMIT.request>,
-): Promise<Draft<typeof OFFSET_COMMIT.response>> {
-  const requested = topics.flatMap(({ name, partitions }) =>
-    partitions.map(({ partitionIndex, committedOffset, committedLeaderEpoch, committedMetadata }) => ({
-      topic: name,
-      topicId: undefined,
-      partition: partitionIndex,
-      assignedEpoch: 0,
-      offset: SENTINEL_OFFSETS.get(committedOffset) ?? committedOffset,
-      leaderEpoch: Math.max(-1, committedLeaderEpoch),
-      metadata: committedMetadata ?? '',
-    })),
+): Promise<CommitResponse> {
+  try {
+    const partitions = commitsOf(topics)
+    await broker.lazyGroups.load()
+    const results = await commitOffsets(context, broker, {
+      group: groupId,
+      memberId: memberId || undefined,
+      instanceId: groupInstanceId ?? undefined,
+      generation: generationIdOrMemberEpoch,
+      partitions,
+      mayGoBack: true,
+    })
+    return commitResponseOf(topics, (at) => (results[at]?.error === undefined ? KAFKA_CODE.none : groupCodeOf(results[at].error)))
+  } catch (error) {
+    return commitResponseOf(topics, () => groupCodeOf(error))
+  }
+}
+
+/** Converts the offsets of an OffsetCommit or TxnOffsetCommit request. Throws if one is negative. */
+export function commitsOf(topics: CommittedTopics): UnresolvedCommit[] {
+  return topics.flatMap(({ name, partitions }) =>
+    partitions.map(({ partitionIndex, committedOffset, committedLeaderEpoch, committedMetadata }) => {
+      const offset = SENTINEL_OFFSETS.get(committedOffset) ?? committedOffset
+      if (typeof offset === 'number' && offset < 0) throw new TidemarkError('INVALID_REQUEST', 'a committed offset must not be negative')
+      return {
+        topic: name,
+        topicId: undefined,
+        partition: partitionIndex,
+        assignedEpoch: 0,
+        offset,
+        leaderEpoch: Math.max(-1, committedLeaderEpoch),
+        metadata: committedMetadata ?? '',
+      }
+    }),
   )
-  const codes = (await commit()).values()
+}
+
+/** Builds the response to either request. `codeAt` receives the position of a partition in the request. */
+export function commitResponseOf(topics: CommittedTopics, codeAt: (at: number) => number): CommitResponse {
+  let at = 0
   return {
     topics: topics.map(({ name, partitions }) => ({
       name,
-      partitions: partitions.map(({ partitionIndex }) => ({ partitionIndex, errorCode: codes.next().value as number })),
+      partitions: partitions.map(({ partitionIndex }) => ({ partitionIndex, errorCode: codeAt(at++) })),
     })),
-  }
-
-  async function commit(): Promise<number[]> {
-    try {
-      if (requested.some(({ offset }) => typeof offset === 'number' && offset < 0))
-        throw new TidemarkError('INVALID_REQUEST', 'a committed offset must not be negative')
-      await broker.lazyGroups.load()
-      const results = await commitOffsets(context, broker, {
-        group: groupId,
-        memberId: memberId || undefined,
-        instanceId: groupInstanceId ?? undefined,
-        generation: generationIdOrMemberEpoch,
-        partitions: requested,
-        mayGoBack: true,
-      })
-      return results.map(({ error }) => (error === undefined ? KAFKA_CODE.none : groupCodeOf(error)))
-    } catch (error) {
-      return requested.map(() => groupCodeOf(error))
-    }
   }
 }
 
@@ -67,10 +78,10 @@ type Fetched = NonNullable<Draft<typeof OFFSET_FETCH.response>['groups']>[number
 
 export async function handleOffsetFetch(
   call: KafkaCall,
-  { groupId, topics, groups }: Message<typeof OFFSET_FETCH.request>,
+  { groupId, topics, groups, requireStable }: Message<typeof OFFSET_FETCH.request>,
 ): Promise<Draft<typeof OFFSET_FETCH.response>> {
-  if (call.version >= BATCHED_GROUPS_SINCE) return { groups: await Promise.all(groups.map((group) => fetchGroup(call, group))) }
-  const fetched = await fetchGroup(call, { groupId, topics, memberId: null, memberEpoch: -1 })
+  if (call.version >= BATCHED_GROUPS_SINCE) return { groups: await Promise.all(groups.map((group) => fetchGroup(call, group, requireStable))) }
+  const fetched = await fetchGroup(call, { groupId, topics, memberId: null, memberEpoch: -1 }, requireStable)
   if (fetched.errorCode === KAFKA_CODE.none || call.version >= TOP_LEVEL_ERROR_SINCE) return fetched
   const { errorCode } = fetched
   return {
@@ -83,7 +94,7 @@ export async function handleOffsetFetch(
 
 const NO_OFFSET = { committedOffset: -1, committedLeaderEpoch: -1, metadata: '', errorCode: KAFKA_CODE.none } as const
 
-async function fetchGroup({ broker, context }: KafkaCall, { groupId, topics, memberId, memberEpoch }: RequestedGroup): Promise<Fetched> {
+async function fetchGroup({ broker, context }: KafkaCall, { groupId, topics, memberId, memberEpoch }: RequestedGroup, requireStable: boolean): Promise<Fetched> {
   try {
     await broker.lazyGroups.load()
     const requested = (topics ?? []).flatMap(({ name, partitionIndexes }) =>
@@ -93,6 +104,7 @@ async function fetchGroup({ broker, context }: KafkaCall, { groupId, topics, mem
       group: groupId,
       ...(memberEpoch >= 0 ? { memberId: memberId ?? '', memberEpoch } : { memberId: undefined }),
       partitions: requested,
+      requireStable,
     })
     // An empty topic list must return no offsets: in Kafka only null means all topics, but `fetchOffsets` returns all partitions for an
     // empty list.

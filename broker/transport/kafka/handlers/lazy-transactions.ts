@@ -23,6 +23,9 @@ export const handleAddPartitionsToTxn: Handlers['handleAddPartitionsToTxn'] = as
 export const handleAddOffsetsToTxn: Handlers['handleAddOffsetsToTxn'] = async (call, request) =>
   (await loadTransactionHandlers(call.broker)).handleAddOffsetsToTxn(call, request)
 
+export const handleTxnOffsetCommit: Handlers['handleTxnOffsetCommit'] = async (call, request) =>
+  (await loadTransactionHandlers(call.broker)).handleTxnOffsetCommit(call, request)
+
 export const handleEndTxn: Handlers['handleEndTxn'] = async (call, request) =>
   (await loadTransactionHandlers(call.broker)).handleEndTxn(call, request)
 

@@ -6,30 +6,32 @@
  * them.
  */
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
+import { stageKafkaOffsets } from '../../../groups/operations/kafka-stage-offsets.ts'
 import type { ProducePartition } from '../../../records/operations/produce.ts'
 import {
   addParticipants,
   endKafkaTransaction,
   findTransactionCoordinators,
   initKafkaProducer,
-  isCoordinatorOf,
   registerBatches,
 } from '../../../transactions/operations/kafka-transactions.ts'
+import { StaleConnectionError } from '../../../transactions/stale-connection.ts'
 import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { INIT_PRODUCER_ID } from '../schemas/data.ts'
-import type { ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, END_TXN } from '../schemas/transactions.ts'
+import type { ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, END_TXN, TXN_OFFSET_COMMIT } from '../schemas/transactions.ts'
 import { coordinatorCodeOf, logRefusal, registrationCodeOf } from '../transaction-errors.ts'
+import { commitResponseOf, commitsOf } from './group-offsets.ts'
 
 /** The first version of each API that belongs to protocol V2. */
-const V2_SINCE = { produce: 12, endTxn: 5 } as const
+const V2_SINCE = { produce: 12, txnOffsetCommit: 5, endTxn: 5 } as const
 
 /** The first version of each API whose clients know PRODUCER_FENCED. */
 const FENCED_SINCE = { initProducerId: 4, addPartitions: 2, addOffsets: 2, endTxn: 2 } as const
 
 /** The first version of each API whose clients know TRANSACTION_ABORTABLE. */
-const ABORTABLE_SINCE = { produce: 11, addOffsets: 4 } as const
+const ABORTABLE_SINCE = { produce: 11, addOffsets: 4, txnOffsetCommit: 4 } as const
 
 /** The first FindCoordinator version that librdkafka does not send. */
 const UNSUPPORTED_VERSION_IS_FATAL_SINCE = 3
@@ -119,6 +121,41 @@ export async function handleAddOffsetsToTxn(
   }
 }
 
+export async function handleTxnOffsetCommit(
+  call: KafkaCall,
+  request: Message<typeof TXN_OFFSET_COMMIT.request>,
+): Promise<Draft<typeof TXN_OFFSET_COMMIT.response>> {
+  const { broker, context, version, connection } = call
+  const { transactionalId, producerId, producerEpoch, groupId, generationId, memberId, groupInstanceId, topics } = request
+  const codeOf = (error: TidemarkError | undefined): number => {
+    if (error === undefined) return KAFKA_CODE.none
+    // The error may come from either coordinator. Clients retry the codes of the group's coordinator, but not CONCURRENT_TRANSACTIONS.
+    const isConcurrent = error.code === 'CONCURRENT_TRANSACTIONS'
+    const retryCode = isConcurrent ? ERRORS.COORDINATOR_LOAD_IN_PROGRESS.number : coordinatorCodeOf(error, version, 0)
+    return registrationCodeOf(error, version, ABORTABLE_SINCE.txnOffsetCommit, retryCode)
+  }
+  try {
+    await broker.lazyGroups.load()
+    const results = await stageKafkaOffsets(context, broker, {
+      transactionalId,
+      producerId,
+      epoch: producerEpoch,
+      add: version >= V2_SINCE.txnOffsetCommit,
+      connection,
+      group: groupId,
+      memberId: memberId || undefined,
+      instanceId: groupInstanceId ?? undefined,
+      generation: generationId,
+      partitions: commitsOf(topics),
+    })
+    return commitResponseOf(topics, (at) => codeOf(results[at]?.error))
+  } catch (error) {
+    if (error instanceof StaleConnectionError) throw error
+    const errorCode = codeOf(logRefusal(call, transactionalId, error))
+    return commitResponseOf(topics, () => errorCode)
+  }
+}
+
 export async function handleEndTxn(
   call: KafkaCall,
   { transactionalId: id, producerId, producerEpoch: epoch, committed: commit }: Message<typeof END_TXN.request>,
@@ -127,12 +164,9 @@ export async function handleEndTxn(
   try {
     const next = await endKafkaTransaction(context, broker, { id, producerId, epoch, commit, bumpsEpoch: version >= V2_SINCE.endTxn }, connection)
     return { errorCode: KAFKA_CODE.none, producerId: next.producerId, producerEpoch: next.epoch }
-  } catch (caught) {
-    const error = logRefusal(call, id, caught)
-    // The coordinator has refused this connection because a newer one has ended a transaction. A client that still uses it would find this
-    // node again and retry forever, so close the connection.
-    if (error.code === 'NOT_COORDINATOR' && isCoordinatorOf(broker, id)) throw error
-    return { errorCode: coordinatorCodeOf(error, version, FENCED_SINCE.endTxn) }
+  } catch (error) {
+    if (error instanceof StaleConnectionError) throw error
+    return { errorCode: coordinatorCodeOf(logRefusal(call, id, error), version, FENCED_SINCE.endTxn) }
   }
 }
 
