@@ -24,7 +24,16 @@ import {
   handleShareGroupDescribe,
   handleShareGroupHeartbeat,
 } from './handlers/lazy-share.ts'
-import { handleAddOffsetsToTxn, handleAddPartitionsToTxn, handleDescribeProducers, handleDescribeTransactions, handleEndTxn, handleListTransactions, handleTxnOffsetCommit, handleWriteTxnMarkers } from './handlers/lazy-transactions.ts'
+import {
+  handleAddOffsetsToTxn,
+  handleAddPartitionsToTxn,
+  handleDescribeProducers,
+  handleDescribeTransactions,
+  handleEndTxn,
+  handleListTransactions,
+  handleTxnOffsetCommit,
+  handleWriteTxnMarkers,
+} from './handlers/lazy-transactions.ts'
 import { handleDeleteRecords, handleDescribeLogDirs } from './handlers/logs.ts'
 import { handleDescribeCluster, handleMetadata } from './handlers/metadata.ts'
 import { handleListOffsets, handleOffsetForLeaderEpoch } from './handlers/offsets.ts'
@@ -85,7 +94,16 @@ import {
   SHARE_GROUP_DESCRIBE,
   SHARE_GROUP_HEARTBEAT,
 } from './schemas/share.ts'
-import { ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, DESCRIBE_PRODUCERS, DESCRIBE_TRANSACTIONS, END_TXN, LIST_TRANSACTIONS, TXN_OFFSET_COMMIT, WRITE_TXN_MARKERS } from './schemas/transactions.ts'
+import {
+  ADD_OFFSETS_TO_TXN,
+  ADD_PARTITIONS_TO_TXN,
+  DESCRIBE_PRODUCERS,
+  DESCRIBE_TRANSACTIONS,
+  END_TXN,
+  LIST_TRANSACTIONS,
+  TXN_OFFSET_COMMIT,
+  WRITE_TXN_MARKERS,
+} from './schemas/transactions.ts'
 
 export interface Api {
   readonly name: string

@@ -37,6 +37,8 @@ export function featuresOf(image: Pick<MetadataImage, 'featureLevel' | 'nodes' |
   return {
     supportedFeatures,
     finalizedFeaturesEpoch: version,
-    finalizedFeatures: features.filter(({ level }) => level > 0).map(({ name, level }) => ({ name, minVersionLevel: level, maxVersionLevel: level })),
+    finalizedFeatures: features
+      .filter(({ level }) => level > 0)
+      .map(({ name, level }) => ({ name, minVersionLevel: level, maxVersionLevel: level })),
   }
 }

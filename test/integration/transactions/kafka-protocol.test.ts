@@ -176,7 +176,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await producer.write(name, 'a')
     const leader = await producer.connection(await cluster.leaderOf(name))
     const produce = async (change: object) =>
-      (await leader.ask(PRODUCE, 12, { ...producer.produceRequest(name, 'x', 1), ...change })).responses[0]?.partitionResponses[0]?.errorCode
+      (await leader.ask(PRODUCE, 12, { ...producer.produceRequest(name, 'x', 1), ...change })).responses[0]?.partitionResponses[0]
+        ?.errorCode
     expect([await produce({ transactionalId: null }), await produce({ acks: 1 })]).toEqual([CODE.idDenied, CODE.invalidAcks])
     expect(await producer.commitOffset(name, name, -3)).toBe(CODE.invalidRequest)
     expect(await producer.commitOffset(name, 'missing', 1)).toBe(CODE.unknownTopic)
@@ -196,9 +197,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   it.runIf(isSecured)('checks the permission on the transactional id in every request, also after it is revoked', async () => {
     const name = await newName()
-    const grant = { operation: 'write', transactionalId: name } as const
     const user = await cluster.createUser('revoked', [
-      grant,
+      { operation: 'write', transactionalId: name },
       { operation: 'describe', transactionalId: name },
       { operation: 'all', topic: name },
       { operation: 'read', group: name },
@@ -207,7 +207,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const producer = await RawProducer.start(cluster, name, { user })
     await producer.write(name, 'a')
     expect([await producer.addPartition('t1'), await producer.addGroup('other')]).toEqual([CODE.topicDenied, CODE.groupDenied])
-    await cluster.admin.admin.rules.remove([{ ...grant, user: user.name }])
+    await cluster.admin.admin.rules.remove([{ user: user.name, operation: 'write', resource: { transactionalId: name } }])
     await cluster.untilInSync()
     const requests = [producer.produce(name, 'b'), producer.commitOffset(name, name, 1), producer.end('commit'), producer.init()]
     expect(await Promise.all(requests)).toEqual(Array(4).fill(CODE.idDenied))
@@ -235,7 +235,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     ])
     for (const filters of [{}, { stateFilters: ['Ongoing'] }, { durationFilter: 0 }, { transactionalIdPattern: 't\\d+' }])
       await expect.poll(() => listed(filters)).toEqual([name])
-    for (const filters of [{ stateFilters: ['Empty'] }, { durationFilter: 600_000 }, { transactionalIdPattern: 't' }, { producerIdFilters: [-5] }])
+    for (const filters of [
+      { stateFilters: ['Empty'] },
+      { durationFilter: 600_000 },
+      { transactionalIdPattern: 't' },
+      { producerIdFilters: [-5] },
+    ])
       expect(await listed(filters)).toEqual([])
     expect(await list({ stateFilters: ['Open'] })).toMatchObject({ unknownStateFilters: ['Open'], transactionStates: [] })
     expect(await list({ transactionalIdPattern: '(' })).toMatchObject({ errorCode: CODE.invalidPattern })
@@ -255,7 +260,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const write = async (change: object, node?: TestNode) => {
       const marker = { ...producer.fields, transactionResult: false, coordinatorEpoch: 0, topics: [{ name, partitionIndexes: [0] }] }
       const client = await producer.connection(node ?? (await cluster.leaderOf(name)))
-      return (await client.ask(WRITE_TXN_MARKERS, 1, { markers: [{ ...marker, ...change }] })).markers[0]?.topics[0]?.partitions[0]?.errorCode
+      return (await client.ask(WRITE_TXN_MARKERS, 1, { markers: [{ ...marker, ...change }] })).markers[0]?.topics[0]?.partitions[0]
+        ?.errorCode
     }
     expect(await write({ transactionResult: true })).toBe(CODE.invalidRequest)
     expect(await write({ producerEpoch: 7 })).toBe(CODE.invalidEpoch)

@@ -4,7 +4,12 @@ import type { Draft, Message, Schema } from '../../../broker/transport/kafka/sch
 import { INIT_PRODUCER_ID, PRODUCE } from '../../../broker/transport/kafka/schemas/data.ts'
 import { OFFSET_FETCH } from '../../../broker/transport/kafka/schemas/groups.ts'
 import { FIND_COORDINATOR } from '../../../broker/transport/kafka/schemas/metadata.ts'
-import { ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, END_TXN, TXN_OFFSET_COMMIT } from '../../../broker/transport/kafka/schemas/transactions.ts'
+import {
+  ADD_OFFSETS_TO_TXN,
+  ADD_PARTITIONS_TO_TXN,
+  END_TXN,
+  TXN_OFFSET_COMMIT,
+} from '../../../broker/transport/kafka/schemas/transactions.ts'
 import { BatchBuilder } from '../../../protocol/batch-builder.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
 import { kafkaClient } from '../auth/raw-clients.ts'

@@ -1,6 +1,12 @@
 /** Committed offsets of groups: OffsetCommit, OffsetFetch and OffsetDelete. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { commitOffsets, deleteOffsets, type FetchOffsetsResult, fetchOffsets, type UnresolvedCommit } from '../../../groups/operations/groups.ts'
+import {
+  commitOffsets,
+  deleteOffsets,
+  type FetchOffsetsResult,
+  fetchOffsets,
+  type UnresolvedCommit,
+} from '../../../groups/operations/groups.ts'
 import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
@@ -80,7 +86,8 @@ export async function handleOffsetFetch(
   call: KafkaCall,
   { groupId, topics, groups, requireStable }: Message<typeof OFFSET_FETCH.request>,
 ): Promise<Draft<typeof OFFSET_FETCH.response>> {
-  if (call.version >= BATCHED_GROUPS_SINCE) return { groups: await Promise.all(groups.map((group) => fetchGroup(call, group, requireStable))) }
+  if (call.version >= BATCHED_GROUPS_SINCE)
+    return { groups: await Promise.all(groups.map((group) => fetchGroup(call, group, requireStable))) }
   const fetched = await fetchGroup(call, { groupId, topics, memberId: null, memberEpoch: -1 }, requireStable)
   if (fetched.errorCode === KAFKA_CODE.none || call.version >= TOP_LEVEL_ERROR_SINCE) return fetched
   const { errorCode } = fetched
@@ -94,7 +101,11 @@ export async function handleOffsetFetch(
 
 const NO_OFFSET = { committedOffset: -1, committedLeaderEpoch: -1, metadata: '', errorCode: KAFKA_CODE.none } as const
 
-async function fetchGroup({ broker, context }: KafkaCall, { groupId, topics, memberId, memberEpoch }: RequestedGroup, requireStable: boolean): Promise<Fetched> {
+async function fetchGroup(
+  { broker, context }: KafkaCall,
+  { groupId, topics, memberId, memberEpoch }: RequestedGroup,
+  requireStable: boolean,
+): Promise<Fetched> {
   try {
     await broker.lazyGroups.load()
     const requested = (topics ?? []).flatMap(({ name, partitionIndexes }) =>

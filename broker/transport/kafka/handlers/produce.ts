@@ -5,7 +5,14 @@
  * memory is available or the request times out. So does a batch that opens a transaction in its partition, until the transaction coordinator
  * has confirmed it.
  */
-import { BATCH_HEADER_BYTES, codecOf, isChecksumValid, isTransactionalBatch, readAttributes, readBatchSize } from '../../../../protocol/batch-header.ts'
+import {
+  BATCH_HEADER_BYTES,
+  codecOf,
+  isChecksumValid,
+  isTransactionalBatch,
+  readAttributes,
+  readBatchSize,
+} from '../../../../protocol/batch-header.ts'
 import { codecNumber } from '../../../../protocol/compression.ts'
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../../protocol/internal-topics.ts'

@@ -19,7 +19,16 @@ import type { DESCRIBE_PRODUCERS, DESCRIBE_TRANSACTIONS, LIST_TRANSACTIONS, WRIT
 import { coordinatorCodeOf, isTemporary, logRefusal } from '../transaction-errors.ts'
 
 /** Kafka's transaction states. The last two are valid filters, but never occur here. */
-const STATES = ['Empty', 'Ongoing', 'PrepareCommit', 'PrepareAbort', 'CompleteCommit', 'CompleteAbort', 'Dead', 'PrepareEpochFence'] as const
+const STATES = [
+  'Empty',
+  'Ongoing',
+  'PrepareCommit',
+  'PrepareAbort',
+  'CompleteCommit',
+  'CompleteAbort',
+  'Dead',
+  'PrepareEpochFence',
+] as const
 
 /** How many ids are matched against a pattern before other requests get a turn. */
 const MATCHES_PER_TURN = 50
@@ -59,7 +68,11 @@ export async function handleListTransactions(
   }
 }
 
-async function matching({ broker }: KafkaCall, pattern: string, producers: readonly TransactionalProducer[]): Promise<TransactionalProducer[]> {
+async function matching(
+  { broker }: KafkaCall,
+  pattern: string,
+  producers: readonly TransactionalProducer[],
+): Promise<TransactionalProducer[]> {
   const patterns = new TopicPatterns()
   await patterns.load()
   patterns.check(pattern)

@@ -162,7 +162,12 @@ export async function handleEndTxn(
 ): Promise<Draft<typeof END_TXN.response>> {
   const { broker, context, version, connection } = call
   try {
-    const next = await endKafkaTransaction(context, broker, { id, producerId, epoch, commit, bumpsEpoch: version >= V2_SINCE.endTxn }, connection)
+    const next = await endKafkaTransaction(
+      context,
+      broker,
+      { id, producerId, epoch, commit, bumpsEpoch: version >= V2_SINCE.endTxn },
+      connection,
+    )
     return { errorCode: KAFKA_CODE.none, producerId: next.producerId, producerEpoch: next.epoch }
   } catch (error) {
     if (error instanceof StaleConnectionError) throw error
