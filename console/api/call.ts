@@ -9,6 +9,7 @@ import type { PushServer } from '../../protocol/gen/tidemark/v1/push.ts'
 import type { QueuesServer } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { QuotasServer } from '../../protocol/gen/tidemark/v1/quotas.ts'
 import type { SchedulesServer } from '../../protocol/gen/tidemark/v1/schedules.ts'
+import type { TransactionAdminServer } from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
 
 interface Services {
   readonly Access: AccessServer
@@ -20,6 +21,7 @@ interface Services {
   readonly Queues: QueuesServer
   readonly Quotas: QuotasServer
   readonly Schedules: SchedulesServer
+  readonly TransactionAdmin: TransactionAdminServer
 }
 
 /** Removes the index signature of a generated service type, leaving only its declared methods. */

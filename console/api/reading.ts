@@ -2,6 +2,7 @@
  * Merges several partitions into one list ordered by timestamp: backwards from the end, or forwards from a start offset. Each partition is
  * read in chunks, and only as far as the list requires.
  */
+import { call, checked } from './call.ts'
 import { isOutOfRange, type Retries, withRetries } from './failures.ts'
 import { type Message, offsetsAt, readRecords } from './records.ts'
 
@@ -79,7 +80,21 @@ export class Reading {
       if (this.#isBackwards) source.to = from
       else source.from = to
       source.buffered = this.#isBackwards ? messages.toReversed() : messages
+      if (messages.length === 0) await this.#skipEmpty(source)
     }
+  }
+
+  /** Moves `source` past a range without records, such as an aborted transaction, which could otherwise take thousands of requests. */
+  async #skipEmpty(source: Source): Promise<void> {
+    if (source.from >= source.to) return
+    const target = this.#isBackwards ? { lastRecords: { count: 1, beforeOffset: source.to } } : { atOffset: source.from }
+    const request = { partitions: [{ topic: this.#topic, partition: source.partition, ...target }] }
+    const { found, offset, highWatermark } = await withRetries(this.#retries, async (signal) =>
+      checked((await call('Log', 'listOffsets', request, { signal })).partitions[0]),
+    )
+    if (!this.#isBackwards) source.from = found ? Number(offset) : source.to
+    // Only the result for a partition with transactions has a high watermark. An older leader does not know `lastRecords`.
+    else if (highWatermark !== undefined) source.to = Math.min(source.to, Number(offset) + 1)
   }
 
   /**

@@ -149,7 +149,11 @@ function rangesIn(partitions: readonly Partition[]): readonly Range[] {
     .flatMap(({ about, log }) =>
       log === undefined
         ? []
-        : { partition: numberOf(about.partition), from: numberOf(log.logStartOffset), to: numberOf(log.highWatermark) },
+        : {
+            partition: numberOf(about.partition),
+            from: numberOf(log.logStartOffset),
+            to: numberOf(log.lastStableOffset ?? log.highWatermark),
+          },
     )
     .sort((a, b) => b.to - b.from - (a.to - a.from))
     .slice(0, PARTITIONS_MAX)

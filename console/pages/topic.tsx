@@ -1,10 +1,11 @@
-/** The page of one topic: messages, delayed records, partitions, settings and consumer groups. */
+/** The page of one topic: messages, delayed records, partitions, open transactions, settings and consumer groups. */
 import { useState } from 'preact/hooks'
 import type { ConfigEntry } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { call, checked, type Json } from '../api/call.ts'
 import { describedGroups, type Group } from '../api/nodes.ts'
 import { usePermissions } from '../api/session.ts'
 import { type Partition, recordsOf, type Topic, topicNamed } from '../api/topics.ts'
+import { type OpenTransaction, openTransactions } from '../api/transactions.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { bytes, count, numberOf, plural, span } from '../parts/format.ts'
@@ -15,24 +16,34 @@ import { SETTING_COLUMNS } from './cluster.tsx'
 import { Delayed } from './delayed.tsx'
 import { GroupState } from './groups.tsx'
 import { Messages } from './messages.tsx'
+import { BlockedNotice, longBlocking, Transactions } from './transactions.tsx'
 
-const TABS = { messages: 'Messages', delayed: 'Delayed', partitions: 'Partitions', settings: 'Settings', readers: 'Consumers' } as const
+const TABS = {
+  messages: 'Messages',
+  delayed: 'Delayed',
+  partitions: 'Partitions',
+  transactions: 'Transactions',
+  settings: 'Settings',
+  readers: 'Consumers',
+} as const
 
 type Change = 'grow' | 'delete'
 
 export function TopicPage({ topic, route }: { readonly topic: string; readonly route: Route }) {
   const { value, error, reload } = useLoaded((signal) => topicNamed(topic, signal), [topic])
+  const open = useLoaded((signal) => openTransactions(topic, signal), [topic])
   const { canChange } = usePermissions({ topic })
   const [change, setChange] = useState<Change>()
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const tab = route.query.get('tab') ?? 'messages'
   const tabs = Object.entries(TABS)
-    .filter(([name]) => name !== 'delayed' || !value.about.internal)
+    .filter(([name]) => (name !== 'delayed' && name !== 'transactions') || !value.about.internal)
     .map(([name, title]) => ({
       name,
       title,
       href: hrefOf(['topics', topic], name === 'messages' ? {} : { tab: name }),
     }))
+  const blocking = longBlocking(open.value ?? [])
   const close = (): void => setChange(undefined)
   return (
     <>
@@ -52,10 +63,12 @@ export function TopicPage({ topic, route }: { readonly topic: string; readonly r
         )}
       </Head>
       <Problem error={error} />
+      <BlockedNotice blocking={blocking} />
       <Tabs tabs={tabs} current={tab} />
       {tab === 'messages' && <Messages topic={value} route={route} onDenied={reload} />}
       {tab === 'delayed' && <Delayed topic={topic} route={route} />}
-      {tab === 'partitions' && <Partitions partitions={value.partitions} />}
+      {tab === 'partitions' && <Partitions partitions={value.partitions} blocking={blocking} />}
+      {tab === 'transactions' && <Transactions loaded={open} canAbort={canChange('alter', 'cluster')} />}
       {tab === 'settings' && <Settings topic={topic} canChange={canChange('alter-configs', 'topic')} />}
       {tab === 'readers' && <Readers topic={topic} />}
       {change === 'grow' && <GrowDialog topic={value} onClose={close} onDone={reload} />}
@@ -160,8 +173,24 @@ const PARTITIONS: readonly Column<Partition>[] = [
   { title: 'Size', isNumber: true, value: ({ log }) => numberOf(log?.sizeBytes), cell: ({ log }) => (log ? bytes(log.sizeBytes) : '–') },
 ]
 
-function Partitions({ partitions }: { readonly partitions: readonly Partition[] }) {
-  return <Table label="Partitions" columns={PARTITIONS} rows={partitions} keyOf={({ about }) => about.partition} empty="No partitions." />
+function Partitions({
+  partitions,
+  blocking,
+}: {
+  readonly partitions: readonly Partition[]
+  readonly blocking: readonly OpenTransaction[]
+}) {
+  const blocked = new Map(blocking.map(({ open }) => [open.partition, open]))
+  const consumers: Column<Partition> = {
+    title: 'Transaction',
+    value: ({ about }) => numberOf(blocked.get(about.partition)?.ageMs),
+    cell: ({ about }) => {
+      const open = blocked.get(about.partition)
+      return open === undefined ? '–' : <State tone="warn">{`blocked at ${count(open.lastStableOffset)} for ${span(open.ageMs)}`}</State>
+    },
+  }
+  const columns = blocked.size === 0 ? PARTITIONS : [...PARTITIONS, consumers]
+  return <Table label="Partitions" columns={columns} rows={partitions} keyOf={({ about }) => about.partition} empty="No partitions." />
 }
 
 function Settings({ topic, canChange }: { readonly topic: string; readonly canChange: boolean }) {
