@@ -9,6 +9,8 @@ import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
 import * as queues from '../../../protocol/gen/tidemark/v1/queues.ts'
 import * as quotas from '../../../protocol/gen/tidemark/v1/quotas.ts'
 import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
+import * as transactionAdmin from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
+import * as transactions from '../../../protocol/gen/tidemark/v1/transactions.ts'
 import type { Method } from './auth-support.ts'
 
 export interface Target {
@@ -32,6 +34,8 @@ const CONTRACT: Readonly<Record<string, unknown>> = {
   ...queues,
   ...quotas,
   ...schedules,
+  ...transactionAdmin,
+  ...transactions,
 }
 
 /** Returns the definition of a gRPC method and a request for `target`. `call` has the form `Log/Fetch`. */

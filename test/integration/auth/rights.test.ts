@@ -19,12 +19,15 @@ import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
 import * as quotas from '../../../protocol/gen/tidemark/v1/quotas.ts'
 import * as queues from '../../../protocol/gen/tidemark/v1/queues.ts'
 import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
+import * as transactionAdmin from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
+import * as transactions from '../../../protocol/gen/tidemark/v1/transactions.ts'
 import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
 import { nodes, type TestNode } from '../cluster-support.ts'
+import { retried } from '../transactions/support.ts'
 import { AS_ADMIN, guardedNodes, type Method, PlainClient, rule, showing, tokenOf } from './auth-support.ts'
 
 const PREFIX = 'tidemark.v1.'
-const FOR_NODES = ['Controller', 'Quorum', 'QueueCoordinator', 'Redrive', 'Replica']
+const FOR_NODES = ['Controller', 'Quorum', 'QueueCoordinator', 'Redrive', 'Replica', 'TransactionCoordinator']
 
 it('S06 every gRPC call, Kafka API and HTTP route declares its required permissions', () => {
   const calls = new ApiDescriptors().services
@@ -46,6 +49,8 @@ const SERVICES: Readonly<Record<string, object>> = {
   Queues: queues.QueuesService,
   Quotas: quotas.QuotasService,
   Access: access.AccessService,
+  Transactions: transactions.TransactionsService,
+  TransactionAdmin: transactionAdmin.TransactionAdminService,
 }
 
 function callsOf(service: string): string[] {
@@ -58,7 +63,8 @@ function callsOf(service: string): string[] {
  * included.
  */
 interface CallCase {
-  readonly request: (topic: string, group: string) => object
+  /** `producerId` is a transactional producer that the caller has allocated, if the call needs one. */
+  readonly request: (topic: string, group: string, producerId?: number) => object
   readonly sees?: (response: never, topic: string, group: string) => boolean
 }
 
@@ -131,6 +137,17 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Schedules/CancelDelayedRecords': { request: (topic) => ({ topic, all: true }) },
   'Schedules/ChangeSchedule': { request: (topic) => ({ name: topic, action: 1 }) },
   'Schedules/PreviewSchedule': { request: (topic) => ({ topic, cron: '@yearly' }) },
+  'Transactions/InitTransactions': { request: () => ({}) },
+  'Transactions/EndTransaction': {
+    request: (topic, _, producerId) => ({ producerId, commit: true, participants: [{ topic, partitions: [0] }] }),
+  },
+  'TransactionAdmin/ListTransactions': {
+    request: () => ({}),
+    sees: ({ transactions: seen }: { transactions: { transactionalId: string }[] }, _, id) =>
+      seen.some((one) => one.transactionalId === id),
+  },
+  'TransactionAdmin/ListOpenTransactions': { request: (topic) => ({ topics: [{ topic }] }) },
+  'TransactionAdmin/AbortTransaction': { request: () => ({ transactionalId: 'absent' }) },
   'Quotas/DescribeQuotas': { request: () => ({}) },
   'Quotas/AlterQuotas': { request: () => ({ quotas: [{ clientId: 'app', set: { producer_byte_rate: 1 } }] }) },
   'Access/DescribeUsers': { request: () => ({}) },
@@ -169,11 +186,21 @@ describe('S06 a call', () => {
 
   const asAdmin = (call: string, request: object): Promise<never> => ask(call, request, AS_ADMIN)
 
+  /** Allocates a transactional producer for a user, who has the permission for that only meanwhile. */
+  async function producerOf(user: string): Promise<number> {
+    const acl = rule(user, { operation: 'idempotent-write', resourceType: 'cluster', resourceName: CLUSTER_NAME })
+    await client.alterAccess([acl])
+    const { producerId } = await retried<{ producerId: number }>(() => ask('Transactions/InitTransactions', {}, showing(`tmk_${user}`)))
+    await client.alterAccess([{ ...acl, removed: true }])
+    return producerId
+  }
+
   /** Whether the call passes authorization. It may still fail for another reason. */
   async function isAuthorized(call: string, user: string, topic: string, group: string): Promise<boolean> {
     const play = CALL_CASES[call] as CallCase
+    const producerId = call === 'Transactions/EndTransaction' ? await producerOf(user) : undefined
     try {
-      const response = await ask(call, play.request(topic, group), showing(`tmk_${user}`))
+      const response = await ask(call, play.request(topic, group, producerId), showing(`tmk_${user}`))
       return !isRefused(response) && (play.sees?.(response, topic, group) ?? true)
     } catch (error) {
       if (!TidemarkError.is(error)) throw error
@@ -185,7 +212,9 @@ describe('S06 a call', () => {
     '%s is denied without a permission or with a wrong one, and allowed with the required ones',
     async (call, rights) => {
       const id = call.replace('/', '-')
-      const [topic, group] = [`topic-${id}`, `group-${id}`]
+      const topic = `topic-${id}`
+      // The name of the group, or of the transactional id.
+      const group = call === 'TransactionAdmin/ListTransactions' ? `__tidemark-${await producerOf('part')}` : `group-${id}`
       if (call !== 'Cluster/CreateTopics') await asAdmin('Cluster/CreateTopics', { topics: [{ name: topic, partitions: 1 }] })
       if (call.startsWith('Schedules/')) await asAdmin('Schedules/CreateSchedule', { schedule: yearly(topic) })
       if (call.startsWith('Push/')) await asAdmin('Push/CreateSubscription', { subscription: subscription(topic, group) })
@@ -202,7 +231,7 @@ describe('S06 a call', () => {
       const needed = rights.filter(({ or }, at) => or === undefined || rights.findIndex((other) => other.or === or) === at)
       expect(await isAuthorized(call, 'none', topic, group)).toBe(false)
       // Write permission on any topic is enough to obtain a producer id.
-      if (call !== 'Cluster/InitProducer') expect(await isAuthorized(call, 'wrong', topic, group)).toBe(false)
+      if (!call.includes('/Init')) expect(await isAuthorized(call, 'wrong', topic, group)).toBe(false)
       if (needed.length > 1)
         for (const [at, right] of needed.entries()) {
           const added = rule('part', named(right))
@@ -230,7 +259,8 @@ describe('S06 a call', () => {
     const received = await post('/queues/{topic}/receive', { group, wait: '50s', lease: '10m' }, AS_ADMIN)
     const { jobs } = (await received.json()) as { jobs: { receipt: string }[] }
     const settlement = { receipt: jobs[0]?.receipt, ...(path.endsWith('extend') && { lease: '1m' }) }
-    const body = path.endsWith('records') ? { value: 1 } : path.endsWith('receive') ? { group } : settlement
+    const bodies: Record<string, object> = { records: { value: 1 }, receive: { group }, transactions: { records: [{ topic, value: 1 }] } }
+    const body = bodies[path.split('/').at(-1) ?? ''] ?? settlement
     const statusWith = async (granted: readonly RequiredPermission[]): Promise<number> => {
       const acls = granted.map(({ operation, type }) =>
         rule('part', { operation, resourceType: type, resourceName: type === 'topic' ? topic : group }),
@@ -248,7 +278,8 @@ describe('S06 a call', () => {
 /** Fills in the default values of a partial request. */
 function completed(call: string, partial: object): object {
   const name = `${call.split('/')[1]?.replace('Stream', '')}Request`
-  const type = { ...access, ...cluster, ...groups, ...letters, ...log, ...push, ...queues, ...quotas, ...schedules }[name as 'FetchRequest']
+  const modules = [access, cluster, groups, letters, log, push, queues, quotas, schedules, transactionAdmin, transactions]
+  const type: { fromPartial(partial: object): object } = Object.assign({}, ...modules)[name]
   return type.fromPartial(partial)
 }
 
