@@ -8,9 +8,9 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { GroupRecord, GroupState, PendingOffset, PendingOffsets } from './group-state.ts'
 import type { PartitionKey } from './partition-keys.ts'
 
-/** Whether an open transaction includes an offset for the partition. */
-export function hasPendingOffset({ pending }: GroupState, key: PartitionKey): boolean {
-  for (const { offsets } of pending.values()) if (offsets.has(key)) return true
+/** Whether an open transaction, other than that of `exceptProducerId`, includes an offset for the partition. */
+export function hasPendingOffset({ pending }: GroupState, key: PartitionKey, exceptProducerId?: number): boolean {
+  for (const [producerId, { offsets }] of pending) if (producerId !== exceptProducerId && offsets.has(key)) return true
   return false
 }
 

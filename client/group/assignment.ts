@@ -58,6 +58,13 @@ export interface AssignmentParts<K, V> {
   readonly isPaused: () => boolean
   /** Commits the finished work of a partition that is about to be released. Never rejects. */
   readonly lastCommit: (assigned: PartitionState) => Promise<void>
+  /**
+   * Waits until the partition's committed offset may skip the records from `offset` on, which are out of range. Returns false if it must
+   * not.
+   */
+  readonly beforeJump: (assigned: PartitionState, offset: number) => Promise<boolean>
+  /** Called when a partition has been released or lost. */
+  readonly removed: (assigned: PartitionState) => void
   readonly released: (assigned: PartitionState) => void
   readonly failed: (error: unknown) => void
 }
@@ -145,13 +152,14 @@ export class Assignment<K, V> {
    * Commits `offset` before an out-of-range position is reset to it. Without this commit, the partition's next owner would reset again and
    * skip the records written in the meantime.
    *
-   * The commit does not wait for in-flight work, whose records have already been deleted from the log. Nothing is committed if the
-   * out-of-range position came from a seek past the log end or below the committed offset.
+   * Unless offsets are committed in transactions, the commit does not wait for in-flight work, whose records have already been deleted from
+   * the log. Nothing is committed if the out-of-range position came from a seek past the log end or below the committed offset.
    */
   async jump(fetch: PartitionFetch, offset: number): Promise<void> {
     const assigned = this.of(fetch)
     assigned?.jump(offset)
     if (assigned === undefined || fetch.fetchOffset > offset || fetch.fetchOffset < assigned.committed) return
+    if (!(await this.#parts.beforeJump(assigned, fetch.fetchOffset))) return
     await this.#parts.commits.requestUntilCommitted(assigned, { offset, leaderEpoch: -1, metadata: '', mayGoBack: false })
   }
 
@@ -291,6 +299,7 @@ export class Assignment<K, V> {
       this.#parts.reader.remove(fetch)
       this.#byFetch.delete(fetch)
     }
+    this.#parts.removed(assigned)
     if (!assigned.hasWorkInFlight) return
     this.#draining.set(key, assigned)
     void assigned.drained().then(() => {

@@ -2,12 +2,13 @@
  * Sends offset commits to the coordinator. One request is in flight at a time, and commits made in the meantime are coalesced into the next
  * one, so an application can afford to commit after every record. Commits are idempotent, so requests can be retried.
  */
+import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import type { CommitOffsetsRequest } from '../../protocol/gen/tidemark/v1/groups.ts'
+import type { CommitOffsetsRequest, OffsetTransaction } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import { Attempts } from '../admin/changes.ts'
 import type { GroupCalls } from '../group-calls.ts'
-import { PARTITIONS_PER_REQUEST_MAX } from '../transport/transport.ts'
+import { inRequests, PARTITIONS_PER_REQUEST_MAX } from '../transport/transport.ts'
 import { backoffMs, sleep, type RetryRuntime } from '../../protocol/retry.ts'
 import type { PartitionState } from './partition-state.ts'
 
@@ -27,6 +28,14 @@ export interface OffsetCommit {
   readonly metadata: string
   /** Whether the offset may be lower than the committed one. */
   readonly mayGoBack: boolean
+}
+
+/** The result of staging one partition's offset in a transaction. */
+export interface StagedOffset {
+  readonly assigned: PartitionState
+  readonly error: TidemarkError | undefined
+  /** The committed offset at the coordinator. */
+  readonly committed: number
 }
 
 interface PendingCommit extends OffsetCommit {
@@ -95,6 +104,31 @@ export class Commits {
     return false
   }
 
+  /** Stages offsets in a transaction, independently of the queued commits. Fencing errors appear in the results, and others may be thrown. */
+  async stage(
+    offsets: ReadonlyMap<PartitionState, OffsetCommit>,
+    transaction: OffsetTransaction,
+    signal: AbortSignal,
+  ): Promise<StagedOffset[]> {
+    const { calls, fenced } = this.#parts
+    const stagePart = async (part: readonly (OffsetCommit & { readonly assigned: PartitionState })[]): Promise<StagedOffset[]> => {
+      try {
+        const { partitions } = await calls.call('commitOffsets', { ...this.#requestOf(part, false), transaction }, { signal })
+        return part.map(({ assigned }, index) => {
+          const error = fromErrorDetail(partitions[index]?.error, 'failed')
+          return { assigned, error: error && this.#reported(error), committed: partitions[index]?.offset ?? 0 }
+        })
+      } catch (error) {
+        if (!TidemarkError.is(error) || !isFencing(error)) throw error
+        return part.map(({ assigned }) => ({ assigned, error, committed: 0 }))
+      }
+    }
+    const all = Array.from(offsets, ([assigned, commit]) => ({ ...commit, assigned }))
+    const results = (await Promise.all(inRequests(all).map(stagePart))).flat()
+    if (results.some(({ error }) => error !== undefined && isFencing(error))) fenced()
+    return results
+  }
+
   /**
    * Clears `failingSinceMs` if there is nothing left to commit. Call this after requesting all due commits. It prevents a false stall when
    * the failed commit belonged to a partition that has since been released.
@@ -149,7 +183,7 @@ export class Commits {
     }
   }
 
-  #requestOf(pending: readonly PendingCommit[], rewind: boolean): CommitOffsetsRequest {
+  #requestOf(pending: readonly (OffsetCommit & { readonly assigned: PartitionState })[], rewind: boolean): CommitOffsetsRequest {
     const { calls, memberId, instanceId } = this.#parts
     return {
       group: calls.group,
@@ -175,11 +209,14 @@ export class Commits {
       return
     }
     this.#rollBack(assigned)
-    const reported = this.#parts.isRevocation(error)
-      ? new TidemarkError('STALE_MEMBER_EPOCH', error.message, { outcome: 'failed', cause: error })
-      : error
+    const reported = this.#reported(error)
     if (FENCING_CODES.has(reported.code)) this.#parts.fenced()
     done.reject(reported)
+  }
+
+  #reported(error: TidemarkError): TidemarkError {
+    if (!this.#parts.isRevocation(error)) return error
+    return new TidemarkError('STALE_MEMBER_EPOCH', error.message, { outcome: 'failed', cause: error })
   }
 
   /** Resets the partition's commit state after a failed commit, unless a newer commit of the partition is queued. */
@@ -193,6 +230,6 @@ export function isFencing(error: TidemarkError): boolean {
   return FENCING_CODES.has(error.code)
 }
 
-function notAssignedError({ topic, partition }: PartitionState): TidemarkError {
+export function notAssignedError({ topic, partition }: PartitionState): TidemarkError {
   return new TidemarkError('STALE_MEMBER_EPOCH', `${topic}-${partition} is no longer assigned to this member`, { outcome: 'failed' })
 }

@@ -1,7 +1,7 @@
 /**
  * Dead-letters records that a member of a consumer group cannot handle, so that the group can continue after them. A record counts as
  * handled only when its copy in the dead-letter topic is durable. If the member crashes between that write and the offset commit, the
- * record can be dead-lettered twice.
+ * record can be dead-lettered twice, unless both are part of one transaction.
  */
 import {
   claimedHistory,
@@ -18,7 +18,7 @@ import { Producer } from '../producer/producer.ts'
 import { reasonOf } from '../reason.ts'
 import { createTopic } from '../admin/topic-changes.ts'
 import { metadataRequest } from '../topic-metadata.ts'
-import type { Message } from '../types.ts'
+import type { Message, OutgoingRecord } from '../types.ts'
 import type { GroupHandler } from './types.ts'
 
 interface Destination {
@@ -51,8 +51,14 @@ export class DeadLetters {
     }
   }
 
-  /** Copies the message to its dead-letter topic, with headers that describe the failure. Resolves when the copy is durable. */
+  /** Copies the message to its dead-letter topic. Resolves when the copy is durable. */
   async write(error: unknown, message: Message<unknown, unknown>): Promise<void> {
+    const { topic, record } = await this.copyOf(error, message)
+    await this.#producer.send(topic, record)
+  }
+
+  /** Returns the message's dead-letter topic, which is created if necessary, and a copy with headers that describe the failure. */
+  async copyOf(error: unknown, message: Message<unknown, unknown>): Promise<{ topic: string; record: OutgoingRecord<Buffer, Buffer> }> {
     const { topic, partition, offset, timestamp, rawKey, raw } = message
     const death = {
       topic,
@@ -68,7 +74,7 @@ export class DeadLetters {
     // record instead.
     const headers = deadHeaders(originalHeaders, death, claimedHistory(originalHeaders))
     const { name, partitionCount } = await this.#destinationOf(topic)
-    await this.#producer.send(name, { key: rawKey, value: raw, headers, partition: partition % partitionCount })
+    return { topic: name, record: { key: rawKey, value: raw, headers, partition: partition % partitionCount } }
   }
 
   close(): Promise<void> {

@@ -18,11 +18,32 @@ import type { PartitionPosition } from '../types.ts'
 import type { PartitionState, Work } from './partition-state.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { GroupEmitter, type GroupEvents, type GroupListener } from './events.ts'
-import { runHandler } from './run.ts'
+import { plainProcessor, runHandler } from './run.ts'
 import { GroupSession } from './session.ts'
-import { type CommitSetting, type GroupSettings, groupSettings } from './settings.ts'
+import { type CommitSetting, type GroupSettings, groupSettings, transactionalUsageError } from './settings.ts'
 import { subscriptionTo } from './subscription.ts'
-import type { GroupBatch, GroupConsumerOptions, GroupHandler, GroupMessage, GroupPartitionLag, RunOptions } from './types.ts'
+import type {
+  GroupBatch,
+  GroupConsumerOptions,
+  GroupHandler,
+  GroupMessage,
+  GroupPartitionLag,
+  RunOptions,
+  TransactionalConsumerOptions,
+  TransactionalHandler,
+} from './types.ts'
+
+/** A member of a consumer group with effectively-once delivery to topics. Its offsets are committed only by the transactions of `run`. */
+export interface TransactionalConsumer<K, V>
+  extends AsyncDisposable,
+    Pick<GroupConsumer<K, V>, 'group' | 'memberId' | 'ended' | 'on' | 'pause' | 'resume' | 'positions' | 'lag' | 'close'> {
+  /**
+   * Calls `handler` for each message, and commits the records that it sends with `tx` together with the message's offset. When stopped by
+   * `signal` or `close`, resolves after handlers have finished and their output is committed. Rejects if a handler throws, or if the output
+   * cannot be written for a reason that retries do not fix.
+   */
+  run(handler: TransactionalHandler<K, V>, options?: RunOptions): Promise<void>
+}
 
 /** A member of a consumer group. Read from it with the async iterator, `batches`, `run` or `readable`. */
 export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, AsyncDisposable {
@@ -33,7 +54,11 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
   /** The message or batch that the iterator yielded last. */
   #inFlight: Work | undefined
 
-  constructor(client: ClusterClient, topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[] | RegExp, options: GroupConsumerOptions) {
+  constructor(
+    client: ClusterClient,
+    topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[] | RegExp,
+    options: GroupConsumerOptions | TransactionalConsumerOptions,
+  ) {
     this.#client = client
     this.#settings = groupSettings(options)
     this.#session = new GroupSession(client, subscriptionTo(topics), this.#settings, this.#emitter)
@@ -108,10 +133,10 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     const stop = (): void => void this.close()
     if (signal?.aborted) stop()
     signal?.addEventListener('abort', stop, { once: true })
-    const deadLetters = options.onFailure === 'dead-letter' ? this.#deadLetters() : undefined
+    const deadLetters = options.onFailure === 'dead-letter' ? new DeadLetters(this.#client, this.group) : undefined
     try {
-      await this.#start('handled')
-      await runHandler(this.#session, deadLetters?.handlerOf(handler) ?? handler, options, this.#settings.delivery)
+      if (this.#settings.isTransactional) await this.#runTransactional(handler as unknown as TransactionalHandler<K, V>, options, deadLetters)
+      else await this.#runPlain(handler, options, deadLetters)
     } catch (error) {
       if (!(TidemarkError.is(error) && error.code === 'CANCELLED' && error === this.#session.reader.failure)) throw error
     } finally {
@@ -129,6 +154,7 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
    * messages finish.
    */
   async commit(offsets?: readonly (PartitionPosition & { readonly metadata?: string })[]): Promise<void> {
+    if (this.#settings.isTransactional) throw transactionalUsageError('`commit`')
     if (offsets !== undefined) {
       await Promise.all(offsets.map((one) => this.#session.commitExplicit(one, one.metadata ?? '')))
       return
@@ -142,6 +168,7 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
    * the partition is not assigned to this member, or `USAGE` for an invalid offset.
    */
   seek(position: PartitionPosition): void {
+    if (this.#settings.isTransactional) throw transactionalUsageError('`seek`')
     this.#session.seek(position)
   }
 
@@ -178,6 +205,7 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
   }
 
   async *#fetchedBatches(): AsyncGenerator<{ readonly taken: TakenBatch<K, V>; readonly assigned: PartitionState }, void, undefined> {
+    if (this.#settings.isTransactional) throw transactionalUsageError('iteration')
     try {
       await this.#start('manual')
       for (let next = await this.#session.next(); next !== undefined; next = await this.#session.next()) yield next
@@ -199,14 +227,20 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     return undefined
   }
 
-  /**
-   * Creates the dead-letter writer for `run`. Undecodable records are dead-lettered too, unless the application handles them with
-   * `onDecodeError`.
-   */
-  #deadLetters(): DeadLetters {
-    const deadLetters = new DeadLetters(this.#client, this.group)
-    if (this.#settings.onDecodeError === 'fail') this.#settings.onDecodeError = (error, message) => deadLetters.write(error, message)
-    return deadLetters
+  /** With `deadLetters`, undecodable records are dead-lettered too, unless the application handles them with `onDecodeError`. */
+  async #runPlain(handler: GroupHandler<K, V>, options: RunOptions, deadLetters: DeadLetters | undefined): Promise<void> {
+    const settings = this.#settings
+    if (deadLetters !== undefined && settings.onDecodeError === 'fail')
+      settings.onDecodeError = (error, message) => deadLetters.write(error, message)
+    await this.#start('handled')
+    await runHandler(this.#session, plainProcessor(this.#session, deadLetters?.handlerOf(handler) ?? handler), options, settings.delivery)
+  }
+
+  async #runTransactional(handler: TransactionalHandler<K, V>, options: RunOptions, deadLetters: DeadLetters | undefined): Promise<void> {
+    const deadLettersUndecodable = deadLetters !== undefined && this.#settings.onDecodeError === 'fail'
+    if (deadLettersUndecodable) this.#settings.onDecodeError = (error) => Promise.reject(error)
+    const { runTransactional } = await import('./transactional-run.ts')
+    await runTransactional({ client: this.#client, session: this.#session, handler, options, deadLetters, deadLettersUndecodable })
   }
 
   #start(defaultStyle: CommitSetting): Promise<void> {

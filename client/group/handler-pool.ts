@@ -6,7 +6,11 @@
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 
 /** A unit of work for the pool. Its promise must never reject. */
-export type Task = () => Promise<void>
+export interface Task {
+  (): Promise<void>
+  /** While this returns false, the task keeps waiting without using a slot. Call `dispatch` when the result may have changed. */
+  mayStart?: () => boolean
+}
 
 export class HandlerPool {
   readonly #concurrency: number
@@ -45,13 +49,13 @@ export class HandlerPool {
       this.#ready.push(key)
     }
     this.#waitingCount++
-    this.#dispatch()
+    this.dispatch()
   }
 
   /** While the pool is paused, no waiting task starts. */
   setPaused(isPaused: boolean): void {
     this.#isPaused = isPaused
-    this.#dispatch()
+    this.dispatch()
   }
 
   /** Drops all waiting tasks. */
@@ -72,9 +76,10 @@ export class HandlerPool {
     return this.#activeCount === 0 && this.#waitingCount === 0
   }
 
-  #dispatch(): void {
+  /** Starts waiting tasks in the free slots. */
+  dispatch(): void {
     while (!this.#isPaused && this.#activeCount < this.#concurrency) {
-      const key = this.#ready.shift()
+      const key = this.#takeReady()
       if (key === undefined) return
       const task = this.#tasksByKey.get(key)?.shift()
       if (task === undefined) continue
@@ -84,12 +89,20 @@ export class HandlerPool {
     }
   }
 
+  #takeReady(): string | undefined {
+    for (let at = 0; at < this.#ready.length; at++) {
+      if (this.#tasksByKey.get(this.#ready[at] as string)?.[0]?.mayStart?.() === false) continue
+      return at === 0 ? this.#ready.shift() : this.#ready.splice(at, 1)[0]
+    }
+    return undefined
+  }
+
   #done(key: string): void {
     this.#activeCount--
     const waiting = this.#tasksByKey.get(key)
     if (waiting !== undefined && waiting.length > 0) this.#ready.push(key)
     else this.#tasksByKey.delete(key)
-    this.#dispatch()
+    this.dispatch()
     if (this.#isIdle) {
       this.#idle?.resolve()
       this.#idle = undefined

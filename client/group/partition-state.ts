@@ -138,6 +138,12 @@ export class PartitionState implements MemberPartition {
     this.#committedRewoundFrom = rewoundFrom
   }
 
+  /** Records an offset that a transaction has committed. */
+  onTransactionCommit(offset: number): void {
+    this.requested = Math.max(this.requested, offset)
+    this.onCommitSuccess(offset, false, this.rewoundFrom)
+  }
+
   /** Rolls back to the last confirmed commit. */
   onCommitFailure(): void {
     this.requested = this.committed

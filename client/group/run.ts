@@ -1,11 +1,12 @@
 /** Implements `GroupConsumer.run`: calls a handler for each message, concurrently where the ordering allows. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { UndecodableHandler } from '../consumer/messages.ts'
 import type { PartitionFetch } from '../consumer/partition-fetch.ts'
 import { nextOffsetsOf, type TakenBatch } from '../consumer/reader.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Message } from '../types.ts'
 import type { PartitionState, Work } from './partition-state.ts'
-import { HandlerPool } from './handler-pool.ts'
+import { HandlerPool, type Task } from './handler-pool.ts'
 import type { GroupSession } from './session.ts'
 import type { Delivery, GroupHandler, RunOptions } from './types.ts'
 
@@ -17,12 +18,31 @@ const KNOWN_OPTIONS: KnownOptions<RunOptions> = { concurrency: true, ordering: t
  */
 const WAITING_PER_HANDLER = 16
 
-export async function runHandler<K, V>(
-  session: GroupSession<K, V>,
-  handler: GroupHandler<K, V>,
-  options: RunOptions,
-  delivery: Delivery,
-): Promise<void> {
+/** What `run` does with each record. */
+export interface Processor<K, V> {
+  /** Resolves when the work is finished. `handleUndecodable` is set if the record could not be decoded. */
+  readonly process: (work: Work, message: Message<K, V>, handleUndecodable: UndecodableHandler | undefined) => void | Promise<void>
+  readonly backpressure?: Backpressure
+}
+
+/** Holds back fetched records and waiting handlers while the results of earlier ones use too much memory. */
+export interface Backpressure {
+  readonly isFull: boolean
+  mayStart(work: Work): boolean
+  onCapacity: () => void
+}
+
+/** Calls the handler, whose results are the application's own concern. */
+export function plainProcessor<K, V>(session: GroupSession<K, V>, handler: GroupHandler<K, V>): Processor<K, V> {
+  return {
+    process: (work, message, handleUndecodable) =>
+      handleUndecodable === undefined
+        ? handler(session.messageOf(work, message), { signal: work.assigned.signal })
+        : session.skipUndecodable(work, handleUndecodable),
+  }
+}
+
+function checkedOptions(options: RunOptions, delivery: Delivery): Required<Pick<RunOptions, 'concurrency' | 'ordering'>> {
   const { concurrency = 1, ordering = 'partition' } = options
   checkKnown(options, KNOWN_OPTIONS, 'run')
   checkChoice(options.onFailure ?? 'stop', ['stop', 'dead-letter'], 'onFailure')
@@ -32,7 +52,23 @@ export async function runHandler<K, V>(
   // still queued.
   if (delivery === 'at-most-once' && ordering === 'key')
     throw new TidemarkError('USAGE', "at-most-once delivery requires ordering 'partition', not 'key'")
+  return { concurrency, ordering }
+}
+
+export async function runHandler<K, V>(
+  session: GroupSession<K, V>,
+  { process, backpressure }: Processor<K, V>,
+  options: RunOptions,
+  delivery: Delivery,
+): Promise<void> {
+  const { concurrency, ordering } = checkedOptions(options, delivery)
+  session.isOrderedByKey = ordering === 'key'
   const pool = new HandlerPool(concurrency, () => session.reader.wake())
+  if (backpressure !== undefined)
+    backpressure.onCapacity = () => {
+      pool.dispatch()
+      session.reader.wake()
+    }
   const unsubscribe = session.onPauseChange((isPaused) => pool.setPaused(isPaused))
   let failure: { readonly error: unknown } | undefined
   const fail = (error: unknown): void => {
@@ -41,9 +77,10 @@ export async function runHandler<K, V>(
     session.reader.close()
   }
   const hasCapacityFor = (fetch: PartitionFetch): boolean =>
-    ordering === 'key'
+    backpressure?.isFull !== true &&
+    (ordering === 'key'
       ? pool.waitingCount < concurrency * WAITING_PER_HANDLER
-      : pool.keyCount < concurrency && !pool.hasKey(partitionOrderingKey(fetch))
+      : pool.keyCount < concurrency && !pool.hasKey(partitionOrderingKey(fetch)))
   let unkeyedCount = 0
   const orderingKeyOf = (assigned: PartitionState, { rawKey }: Message<K, V>): string => {
     if (ordering === 'partition') return partitionOrderingKey(assigned)
@@ -60,7 +97,11 @@ export async function runHandler<K, V>(
         work: assigned.plan(nextOffset, taken.leaderEpoch),
         message,
       }))
-      for (const one of planned) pool.add(orderingKeyOf(assigned, one.message), () => handle(session, handler, one, delivery).catch(fail))
+      for (const one of planned) {
+        const task: Task = () => handle(session, process, one, delivery).catch(fail)
+        if (backpressure !== undefined) task.mayStart = () => backpressure.mayStart(one.work)
+        pool.add(orderingKeyOf(assigned, one.message), task)
+      }
     }
   } catch (error) {
     // If a record cannot be decoded, let the handlers finish the records before it, so that a restart begins at that record.
@@ -80,7 +121,7 @@ function partitionOrderingKey({ topic, partition }: { readonly topic: string; re
 
 async function handle<K, V>(
   session: GroupSession<K, V>,
-  handler: GroupHandler<K, V>,
+  process: Processor<K, V>['process'],
   { taken, work, message }: { readonly taken: TakenBatch<K, V>; readonly work: Work; readonly message: Message<K, V> },
   delivery: Delivery,
 ): Promise<void> {
@@ -91,9 +132,7 @@ async function handle<K, V>(
   session.begin(work)
   try {
     if (delivery === 'at-most-once' && !(await session.commitAhead(work))) return
-    const handleUndecodable = taken.undecodable.get(message)
-    if (handleUndecodable === undefined) await handler(session.messageOf(work, message), { signal: work.assigned.signal })
-    else await session.skipUndecodable(work, handleUndecodable)
+    await process(work, message, taken.undecodable.get(message))
     session.finish(work)
   } catch (error) {
     // A handler may throw because its signal aborted. That is not a failure.

@@ -15,24 +15,32 @@ import { Reader, type TakenBatch } from '../consumer/reader.ts'
 import { GroupCalls } from '../group-calls.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 import { waitAtMost, untilAborted } from '../../protocol/retry.ts'
+import { ENLIST, type Enlistable, type Enlistments } from '../transactions/enlistment.ts'
 import type { Message, PartitionPosition } from '../types.ts'
 import { Assignment } from './assignment.ts'
 import type { PartitionState, Work } from './partition-state.ts'
-import { Commits, isFencing } from './commits.ts'
+import { Commits, isFencing, notAssignedError } from './commits.ts'
 import type { GroupEmitter } from './events.ts'
 import { Heartbeats } from './heartbeats.ts'
-import type { CommitSetting, GroupSettings } from './settings.ts'
+import { OffsetEnlistment } from './offset-enlistment.ts'
+import { type CommitSetting, type GroupSettings, transactionalUsageError } from './settings.ts'
 import { isAclChange, type Subscription } from './subscription.ts'
+import type { TransactionalCommits, TransactionalCommitsParts } from './transactional-commits.ts'
 import type { GroupBatch, GroupMessage } from './types.ts'
 import { findStuck, findUncommitted } from './watchdog.ts'
 
 /** The minimum time that `close` allows for the final commits. */
 const LAST_COMMIT_MS = 2000
 
+/** The properties that a group adds to a message or batch. */
+type Deliverable = Enlistable & Pick<GroupMessage<unknown, unknown>, 'epoch' | 'commit'>
+
 export class GroupSession<K, V> {
   readonly reader: Reader<K, V>
   readonly calls: GroupCalls
   readonly memberId: string
+  /** True if `run` may handle a partition's messages out of order. */
+  isOrderedByKey = false
   readonly #client: ClusterClient
   readonly #subscription: Subscription<K, V>
   readonly #settings: GroupSettings
@@ -52,6 +60,8 @@ export class GroupSession<K, V> {
   readonly #leaving = new AbortController()
   readonly #ended = Promise.withResolvers<void>()
   #style: CommitSetting = 'manual'
+  /** Replaces all automatic commits of an effectively-once consumer. */
+  #transactional: TransactionalCommits | undefined
   #isPaused = false
   #started: Promise<void> | undefined
   #closing: Promise<void> | undefined
@@ -108,6 +118,9 @@ export class GroupSession<K, V> {
       isTransient: (error) => isAclChange(subscription, error),
       isPaused: () => this.#isPaused,
       lastCommit: (assigned) => this.#lastCommit(assigned),
+      // The output for the earlier records must be committed first, because an offset above it means that it was.
+      beforeJump: async (assigned, offset) => this.#transactional?.whenCommitted(assigned, offset) ?? true,
+      removed: (assigned) => this.#transactional?.drop(assigned),
       released: (assigned) => this.#heartbeats.release(assigned),
       failed: (error) => this.fail(error),
     })
@@ -128,6 +141,14 @@ export class GroupSession<K, V> {
     return this.#started
   }
 
+  /** Makes the session commit finished work in transactions. Call it before `start`. */
+  commitInTransactions(create: (parts: Omit<TransactionalCommitsParts, 'runner'>) => TransactionalCommits): TransactionalCommits {
+    if (this.#transactional !== undefined) throw new TidemarkError('USAGE', '`run` was already called on this consumer')
+    const parts = { group: this.calls.group, runtime: this.#client.runtime, commits: this.#commits, leaving: this.#leaving.signal }
+    this.#transactional = create({ ...parts, failed: (error) => this.fail(error) })
+    return this.#transactional
+  }
+
   /** Returns the next batch of an assigned partition, or undefined after `close`. Throws the error that stopped the reader. */
   async next(
     isWanted?: (partition: PartitionFetch) => boolean,
@@ -146,13 +167,13 @@ export class GroupSession<K, V> {
     }
   }
 
-  /** Adds `epoch` and `commit` to a message. */
+  /** Adds `epoch` and `commit` to a message, and makes it valid for `Transaction.ack`. */
   messageOf(work: Work, message: Message<K, V>): GroupMessage<K, V> {
-    return Object.assign(message, this.#commitOf(work))
+    return this.#deliverable(message, work)
   }
 
   batchOf(work: Work, batch: MessageBatch<K, V>): GroupBatch<K, V> {
-    return { ...batch, ...this.#commitOf(work) }
+    return this.#deliverable({ ...batch }, work)
   }
 
   /** Passes an undecodable record to `onDecodeError` instead of delivering it. */
@@ -197,13 +218,8 @@ export class GroupSession<K, V> {
   async commit(work: Work, metadata = ''): Promise<void> {
     const { assigned } = work
     const { watermark } = assigned
-    if (assigned.isSuperseded(work)) {
-      const name = `${assigned.topic}-${assigned.partition}`
-      throw new TidemarkError(
-        'STALE_MEMBER_EPOCH',
-        `cannot commit offset ${work.nextOffset - 1} of ${name}: a seek moved the position back, so the record will be redelivered`,
-      )
-    }
+    if (this.#settings.isTransactional) throw transactionalUsageError('`commit`')
+    checkNotSuperseded(work)
     assigned.manualOffset = Math.max(assigned.manualOffset, work.nextOffset)
     if (!work.isFinished) assigned.finish(work)
     const offset = Math.min(assigned.manualOffset, watermark.low)
@@ -290,8 +306,26 @@ export class GroupSession<K, V> {
     return this.#closing
   }
 
-  #commitOf(work: Work): Pick<GroupMessage<unknown, unknown>, 'epoch' | 'commit'> {
-    return { epoch: work.assigned.epoch, commit: (options = {}) => this.commit(work, options.metadata) }
+  #deliverable<Item extends object>(item: Item, work: Work): Item & Deliverable {
+    const delivered = item as Item & { -readonly [Key in keyof Deliverable]: Deliverable[Key] }
+    delivered.epoch = work.assigned.epoch
+    delivered.commit = (options = {}) => this.commit(work, options.metadata)
+    delivered[ENLIST] = (enlistments) => this.#enlist(work, enlistments)
+    return delivered
+  }
+
+  /** Implements `tx.ack`: commits this work and all earlier work of its partition in the transaction. */
+  #enlist(work: Work, enlistments: Enlistments): void {
+    const { assigned, nextOffset, leaderEpoch } = work
+    const usage = (why: string): TidemarkError => new TidemarkError('USAGE', `tx.ack of a message ${why}`)
+    if (this.#settings.isTransactional) throw transactionalUsageError('`tx.ack` of its messages')
+    if (enlistments.client !== this.#client) throw usage('requires a transaction of the client that has consumed it')
+    if (this.#settings.delivery === 'at-most-once') throw usage('is not allowed with at-most-once delivery, which commits before handling')
+    if (this.#style !== 'manual') throw usage("requires commit: 'manual', because an automatic commit would not wait for the transaction")
+    if (this.isOrderedByKey) throw usage("requires ordering: 'partition', because its offset also covers the earlier messages")
+    if (assigned.state === 'over') throw notAssignedError(assigned)
+    checkNotSuperseded(work)
+    enlistments.of(this, () => new OffsetEnlistment(this.calls.group, this.#commits)).add(assigned, nextOffset, leaderEpoch)
   }
 
   /** Filters out partitions that are being released. A handler may still pause or resume them, but they are no longer fetched. */
@@ -329,6 +363,7 @@ export class GroupSession<K, V> {
    * errors are retried by `#watch`, and other errors fail the session.
    */
   async #commitFinished(assigned: PartitionState): Promise<void> {
+    if (this.#transactional !== undefined) return this.#transactional.request(assigned)
     const offset = assigned.offsetToCommit(this.#style === 'manual')
     if (offset <= assigned.requested || assigned.state === 'over') return
     try {
@@ -345,7 +380,8 @@ export class GroupSession<K, V> {
   }
 
   async #lastCommit(assigned: PartitionState): Promise<void> {
-    if (this.#settings.delivery !== 'at-most-once') await this.#commitFinished(assigned)
+    if (this.#transactional !== undefined) await this.#transactional.whenCommitted(assigned, assigned.watermark.low)
+    else if (this.#settings.delivery !== 'at-most-once') await this.#commitFinished(assigned)
     await this.#commits.settled(assigned)
   }
 
@@ -390,4 +426,14 @@ export class GroupSession<K, V> {
     await this.#heartbeats.leave()
     this.#ended.resolve()
   }
+}
+
+function checkNotSuperseded(work: Work): void {
+  const { assigned } = work
+  if (!assigned.isSuperseded(work)) return
+  const name = `${assigned.topic}-${assigned.partition}`
+  throw new TidemarkError(
+    'STALE_MEMBER_EPOCH',
+    `cannot commit offset ${work.nextOffset - 1} of ${name}: a seek moved the position back, so the record will be redelivered`,
+  )
 }

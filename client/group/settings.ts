@@ -4,7 +4,7 @@ import { validateGroupId } from '../../protocol/names.ts'
 import { parseDuration, UINT32_MAX } from '../../protocol/units.ts'
 import { checkStart, type ConsumerSettings, KNOWN_READING, readingSettings } from '../consumer/settings.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
-import type { Delivery, GroupConsumerOptions, OffsetStore } from './types.ts'
+import type { Delivery, GroupConsumerOptions, OffsetStore, TransactionalConsumerOptions } from './types.ts'
 
 /** The default `stallTimeout`. It is longer than most handlers run, but short enough that a stuck consumer is reported promptly. */
 const STALL_TIMEOUT_DEFAULT = '15m'
@@ -16,6 +16,8 @@ export interface GroupSettings extends ConsumerSettings {
   readonly assignor: string
   readonly delivery: Delivery
   readonly offsets: OffsetStore | undefined
+  /** True for effectively-once delivery without `offsets`: offsets are committed in transactions, with the output of the handlers. */
+  readonly isTransactional: boolean
   /** When to commit offsets. If undefined, the default depends on whether the application uses `run` or the iterator. */
   readonly commit: CommitSetting | undefined
   /** The session timeout requested from the coordinator. 0 selects the node's default. */
@@ -44,7 +46,7 @@ const KNOWN_OPTIONS: KnownOptions<GroupConsumerOptions> = {
 }
 
 /** Validates the options of a group consumer and applies defaults. Throws `USAGE` or `INVALID_GROUP_ID` for an invalid option. */
-export function groupSettings(options: GroupConsumerOptions): GroupSettings {
+export function groupSettings(options: GroupConsumerOptions | TransactionalConsumerOptions): GroupSettings {
   validateGroupId(options.group)
   checkKnown(options, KNOWN_OPTIONS, 'a group consumer')
   if (options.start === undefined)
@@ -52,8 +54,10 @@ export function groupSettings(options: GroupConsumerOptions): GroupSettings {
   checkStart(options.start, ['committed'])
   const delivery = options.delivery ?? 'at-least-once'
   checkChoice(delivery, DELIVERIES, 'delivery')
-  if ((delivery === 'effectively-once') !== (options.offsets !== undefined))
-    throw new TidemarkError('USAGE', '`offsets` is required for effectively-once delivery, and not allowed with other delivery modes')
+  if (delivery !== 'effectively-once' && options.offsets !== undefined)
+    throw new TidemarkError('USAGE', "`offsets` requires delivery: 'effectively-once'")
+  const isTransactional = delivery === 'effectively-once' && options.offsets === undefined
+  if (isTransactional && options.commit !== undefined) throw transactionalUsageError('`commit`')
   if (delivery === 'at-most-once' && options.commit !== undefined)
     throw new TidemarkError('USAGE', '`commit` is not allowed with at-most-once delivery, which always commits before handling')
   return {
@@ -64,11 +68,18 @@ export function groupSettings(options: GroupConsumerOptions): GroupSettings {
     assignor: options.assignor ?? '',
     delivery,
     offsets: options.offsets,
+    isTransactional,
     commit: commitSetting(options.commit),
     sessionTimeoutMs: Math.min(parseDuration(options.sessionTimeout ?? 0, 'sessionTimeout'), UINT32_MAX),
     rebalanceTimeoutMs: Math.min(parseDuration(options.rebalanceTimeout ?? '5m', 'rebalanceTimeout'), UINT32_MAX),
     closeTimeoutMs: parseDuration(options.closeTimeout ?? '10s', 'closeTimeout'),
   }
+}
+
+/** The error for a feature that would commit or move offsets outside the transactions of an effectively-once consumer. */
+export function transactionalUsageError(feature: string): TidemarkError {
+  const why = "its `run` commits each offset together with the handler's `tx`"
+  return new TidemarkError('USAGE', `an effectively-once consumer without \`offsets\` does not support ${feature}: ${why}`)
 }
 
 function commitSetting(style: GroupConsumerOptions['commit']): CommitSetting | undefined {

@@ -2,6 +2,7 @@
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { Duration } from '../../protocol/units.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
+import type { Transaction } from '../transactions/types.ts'
 import type { Message, ReadingOptions, StartPosition } from '../types.ts'
 
 /** A record read by a group consumer. */
@@ -84,14 +85,21 @@ interface GroupOptions extends ReadingOptions {
 }
 
 /**
- * The options of a group consumer. `delivery` selects the delivery guarantee, by default `at-least-once`. `effectively-once` requires
- * `offsets`, which loads the offsets that the application stores with its results.
+ * The options of a group consumer. `delivery` selects the delivery guarantee, by default `at-least-once`. With `effectively-once`, `offsets`
+ * loads the offsets that the application stores with its results. If the results go to topics, see `TransactionalConsumerOptions`.
  */
 export type GroupConsumerOptions = GroupOptions &
   (
     | { readonly delivery?: 'at-most-once' | 'at-least-once'; readonly offsets?: never }
     | { readonly delivery: 'effectively-once'; readonly offsets: OffsetStore }
   )
+
+/** The options of a `TransactionalConsumer`, which commits the records that its handler sends together with the offsets. */
+export interface TransactionalConsumerOptions extends GroupOptions {
+  readonly delivery: 'effectively-once'
+  readonly offsets?: never
+  readonly commit?: never
+}
 
 /** The options of `GroupConsumer.run`. */
 export interface RunOptions {
@@ -116,6 +124,15 @@ export interface RunOptions {
  * out. An error thrown after the abort is ignored.
  */
 export type GroupHandler<K, V> = (message: GroupMessage<K, V>, context: { readonly signal: AbortSignal }) => void | Promise<void>
+
+/**
+ * Handles one message of a `TransactionalConsumer`. The records that it sends with `tx` are committed together with the message's offset,
+ * after it has returned. If it throws, they are discarded. `signal` is the same as for a `GroupHandler`.
+ */
+export type TransactionalHandler<K, V> = (
+  message: Omit<GroupMessage<K, V>, 'commit'>,
+  context: { readonly signal: AbortSignal; readonly tx: Transaction },
+) => void | Promise<void>
 
 /** The lag of the group in one of this member's partitions, as reported by the coordinator. */
 export interface GroupPartitionLag extends TopicPartition {

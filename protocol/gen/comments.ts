@@ -730,6 +730,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.OffsetTransaction": "The transaction that offsets are staged in. The request fails with INVALID_PRODUCER_EPOCH if the transaction has ended, and with the retriable CONCURRENT_TRANSACTIONS while the producer's previous transaction still has pending offsets in the group.",
  "tidemark.v1.OffsetTransaction.producer_id": "The id from InitTransactions.",
  "tidemark.v1.OffsetTransaction.epoch": "The epoch of the transaction.",
+ "tidemark.v1.OffsetTransaction.require_stable": "Also fails with CONCURRENT_TRANSACTIONS while another producer has a pending offset for one of the partitions. The committed offsets in the response then show whether an earlier transaction, whose outcome the client does not know, has committed.",
  "tidemark.v1.CommitPartition": "An offset to commit.",
  "tidemark.v1.CommitPartition.topic_id": "The topic id, 16 bytes. If empty, the topic is looked up by name. A re-created topic does not inherit offsets.",
  "tidemark.v1.CommitPartition.assigned_epoch": "The assigned_epoch from the member's assignment, or 0 for a non-member. The commit fails with STALE_MEMBER_EPOCH if the partition has since been taken from the member, reassigned or reset.",

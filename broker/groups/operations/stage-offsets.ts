@@ -7,8 +7,11 @@ import type { ProducerEpoch } from '../../transactions/markers.ts'
 import type { Transactions } from '../../transactions/transactions.ts'
 import type { GroupShard } from '../coordinator.ts'
 import type { GroupTransactions } from '../group-transactions.ts'
-import type { Committed, CommitResult } from '../offsets.ts'
 import type { LiveGroup } from '../live-group.ts'
+import type { CommitResult, Committed, NamedPartition } from '../offsets.ts'
+import { type PartitionKey, partitionKey } from '../partition-keys.ts'
+import { hasPendingOffset } from '../pending-offsets.ts'
+import type { TopicView } from '../topic-view.ts'
 import { type Staging, stageOffsets } from '../transactional-offsets.ts'
 import { checkGroupLimit } from './group-limit.ts'
 import {
@@ -29,10 +32,10 @@ export type StageOffsetsDeps = GroupsDeps & { readonly lazyTransactions: { load(
 export async function stageLibraryOffsets(
   context: RequestContext,
   broker: StageOffsetsDeps,
-  request: CommitOffsetsRequest & { readonly transaction: ProducerEpoch },
+  request: CommitOffsetsRequest & { readonly transaction: ProducerEpoch & { readonly requireStable: boolean } },
 ): Promise<readonly CommitResult[]> {
   const { group, memberId = '', instanceId = '', transaction } = request
-  const { producerId, epoch } = transaction
+  const { producerId, epoch, requireStable } = transaction
   const refusals = request.partitions.map(await authorizeCommit(context, broker, request))
   if (request.mayGoBack) throw invalidRequest('an offset in a transaction cannot move backwards (rewind)')
   if (epoch < 0 || epoch > TRANSACTION_EPOCH_MAX)
@@ -43,13 +46,15 @@ export async function stageLibraryOffsets(
   const partitions = await resolveOffsets(broker, request.partitions)
   const transactions = await broker.groups.transactions.load()
   const shard = await broker.groups.shardOf(group)
-  // The previous transaction may have committed, so its offsets must not be replaced before its marker arrives.
-  const isPreviousPending = ({ state }: LiveGroup): boolean => (state.pending.get(producerId)?.epoch ?? epoch) < epoch
-  await waitForPendingOffsets(broker, shard.entities.get(group), isPreviousPending)
+  const mustBeStable = requireStable ? keysOf(partitions, broker.groups.topics) : []
+  // The producer's previous transaction may have committed, so its offsets must not be replaced before its marker arrives.
+  const isBlocked = ({ state }: LiveGroup): boolean =>
+    (state.pending.get(producerId)?.epoch ?? epoch) < epoch || mustBeStable.some((key) => hasPendingOffset(state, key, producerId))
+  await waitForPendingOffsets(broker, shard.entities.get(group), isBlocked)
   return shard.change(group, (live) => {
     transactions.fences.of(group, producerId).checkOpen(transaction, live.state.pending.get(producerId))
-    if (isPreviousPending(live)) {
-      const message = `the last transaction of producer ${producerId} is still being completed in group ${group}`
+    if (isBlocked(live)) {
+      const message = `an earlier transaction still has pending offsets in group ${group}`
       throw new TidemarkError('CONCURRENT_TRANSACTIONS', message, { outcome: 'failed' })
     }
     if (memberId === '') live.classic.checkCommit(undefined, broker.runtime.clock.monotonic())
@@ -57,6 +62,10 @@ export async function stageLibraryOffsets(
     const { records, results } = decideStaging(broker, { transactions, shard, live }, staging)
     return { records, respond: () => results, isProgress: true }
   })
+}
+
+function keysOf(partitions: readonly NamedPartition[], topics: TopicView): PartitionKey[] {
+  return partitions.map(({ topic, topicId, partition }) => partitionKey(topicId ?? topics.byName(topic)?.topicId ?? '', partition))
 }
 
 /** Computes the staging of offsets within this node's limits. */

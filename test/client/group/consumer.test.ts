@@ -458,7 +458,7 @@ it('a group consumer requires `start` and rejects incompatible options', async (
   const { tm } = await start()
   expect(() => tm.consumer('orders', { group: 'g' } as never)).toThrow('requires `start`')
   expect(() => tm.consumer('orders', { group: '', start: 'earliest' })).toThrow('group id')
-  expect(() => tm.consumer('orders', { group: 'g', start: 'earliest', delivery: 'effectively-once' } as never)).toThrow('`offsets`')
+  expect(() => tm.consumer('orders', { group: 'g', start: 'earliest', offsets: { load: () => 0n } } as never)).toThrow('`offsets`')
   expect(() => tm.consumer('orders', { group: 'g', start: 'earliest', delivery: 'at-most-once', commit: 'handled' })).toThrow(
     'at-most-once',
   )

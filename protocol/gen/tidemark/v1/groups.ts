@@ -235,6 +235,11 @@ export interface OffsetTransaction {
   producerId: number;
   /** The epoch of the transaction. */
   epoch: number;
+  /**
+   * Also fails with CONCURRENT_TRANSACTIONS while another producer has a pending offset for one of the partitions. The committed offsets
+   * in the response then show whether an earlier transaction, whose outcome the client does not know, has committed.
+   */
+  requireStable: boolean;
 }
 
 /** An offset to commit. */
@@ -1517,7 +1522,7 @@ export const CommitOffsetsRequest: MessageFns<CommitOffsetsRequest> = {
 };
 
 function createBaseOffsetTransaction(): OffsetTransaction {
-  return { producerId: 0, epoch: 0 };
+  return { producerId: 0, epoch: 0, requireStable: false };
 }
 
 export const OffsetTransaction: MessageFns<OffsetTransaction> = {
@@ -1527,6 +1532,9 @@ export const OffsetTransaction: MessageFns<OffsetTransaction> = {
     }
     if (message.epoch !== 0) {
       writer.uint32(16).int32(message.epoch);
+    }
+    if (message.requireStable !== false) {
+      writer.uint32(24).bool(message.requireStable);
     }
     return writer;
   },
@@ -1560,6 +1568,14 @@ export const OffsetTransaction: MessageFns<OffsetTransaction> = {
             message.epoch = reader.int32();
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.requireStable = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1579,6 +1595,7 @@ export const OffsetTransaction: MessageFns<OffsetTransaction> = {
     const message = createBaseOffsetTransaction();
     message.producerId = object.producerId ?? 0;
     message.epoch = object.epoch ?? 0;
+    message.requireStable = object.requireStable ?? false;
     return message;
   },
 };

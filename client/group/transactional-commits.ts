@@ -1,0 +1,203 @@
+/**
+ * Commits the output of finished handlers together with their offsets, for effectively-once delivery.
+ *
+ * One transaction is in progress at a time. Handlers that finish in the meantime join the next one. A handler's output stays in memory until
+ * a committed offset covers its record, so a failed transaction is sent again without calling any handler.
+ */
+import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import { backoffMs, type RetryRuntime, sleep } from '../../protocol/retry.ts'
+import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
+import type { TransactionBuffer } from '../transactions/buffer.ts'
+import type { TransactionRunner } from '../transactions/runner.ts'
+import { type Commits, isFencing } from './commits.ts'
+import { OffsetEnlistment } from './offset-enlistment.ts'
+import type { PartitionState, Work } from './partition-state.ts'
+
+/** The memory for uncommitted output. Each running handler can exceed it by its own output. */
+export const UNCOMMITTED_BYTES_MAX: number = 32 * 1024 * 1024
+
+/** The approximate memory use of a handler's output without its records. */
+const OUTPUT_OVERHEAD_BYTES = 512
+
+/** Errors that end one transaction but not the next, although the failed request must not be retried. */
+const TRANSIENT_CODES: ReadonlySet<ErrorCode> = new Set([
+  'TRANSACTION_ABORTED',
+  'DELIVERY_TIMED_OUT',
+  'PRODUCER_FENCED',
+  'INVALID_PRODUCER_EPOCH',
+  'INVALID_PRODUCER_ID_MAPPING',
+])
+
+interface Output {
+  readonly work: Work
+  readonly buffer: TransactionBuffer
+}
+
+export interface TransactionalCommitsParts {
+  readonly group: string
+  readonly runner: TransactionRunner
+  readonly runtime: RetryRuntime
+  readonly commits: Commits
+  /** Aborted when the member leaves. */
+  readonly leaving: AbortSignal
+  /** Called after an error that no further transaction can overcome. */
+  readonly failed: (error: TidemarkError) => void
+}
+
+export class TransactionalCommits {
+  /** The error that has stopped all commits. */
+  failure: TidemarkError | undefined
+  /** Called when `isFull` or `mayStart` may have changed. */
+  onCapacity: () => void = () => {}
+  readonly #parts: TransactionalCommitsParts
+  /** The uncommitted output of each partition, in the order in which its handlers finished. */
+  readonly #outputs = new Map<PartitionState, Output[]>()
+  /** The partitions whose finished work goes beyond their committed offset. */
+  readonly #due = new Set<PartitionState>()
+  /** The partitions whose output was dropped. Their offsets must not be committed any more. */
+  readonly #dropped = new WeakSet<PartitionState>()
+  #sizeBytes = 0
+  #isSending = false
+  /** True from a transaction with an unknown outcome until the next one commits. */
+  #isOutcomeUnknown = false
+  #progress: Deferred<void> | undefined
+
+  constructor(parts: TransactionalCommitsParts) {
+    this.#parts = parts
+  }
+
+  get isFull(): boolean {
+    return this.#sizeBytes >= UNCOMMITTED_BYTES_MAX
+  }
+
+  /**
+   * Whether a handler may start. If the memory is full and no transaction is freeing any, the output is waiting for earlier records. Only
+   * the first unfinished record of a partition may start then.
+   */
+  mayStart(work: Work): boolean {
+    return !this.isFull || (!this.#isSending && work.assigned.watermark.first === work)
+  }
+
+  /** Keeps a handler's output. Call it before the work is marked as finished. */
+  add(work: Work, buffer: TransactionBuffer): void {
+    const { assigned } = work
+    if (buffer.isEmpty || this.#dropped.has(assigned)) return
+    const outputs = this.#outputs.get(assigned)
+    if (outputs === undefined) this.#outputs.set(assigned, [{ work, buffer }])
+    else outputs.push({ work, buffer })
+    this.#sizeBytes += sizeOf(buffer)
+  }
+
+  /** Includes the partition's finished work in the next transaction. */
+  request(assigned: PartitionState): void {
+    if (assigned.watermark.low <= assigned.committed || this.#dropped.has(assigned) || this.failure !== undefined) return
+    this.#due.add(assigned)
+    if (!this.#isSending) void this.#send()
+  }
+
+  /** Resolves when the partition's committed offset has reached `offset`, or never will. Returns whether it has. */
+  async whenCommitted(assigned: PartitionState, offset: number): Promise<boolean> {
+    this.request(assigned)
+    while (assigned.committed < offset && !this.#dropped.has(assigned) && this.failure === undefined)
+      await (this.#progress ??= createDeferred()).promise
+    return assigned.committed >= offset
+  }
+
+  /** Discards the output of a partition that the member can no longer commit. Its next owner processes those records again. */
+  drop(assigned: PartitionState): void {
+    this.#dropped.add(assigned)
+    this.#due.delete(assigned)
+    this.#release(assigned, Number.POSITIVE_INFINITY)
+    this.#notify()
+  }
+
+  async #send(): Promise<void> {
+    const { runtime, leaving, failed } = this.#parts
+    this.#isSending = true
+    // Lets the handlers that finish in this event loop turn share the transaction.
+    await new Promise<void>((resolve) => runtime.timers.nextTurn(resolve))
+    for (let failureCount = 0; this.#due.size > 0 && this.failure === undefined && !leaving.aborted; ) {
+      const error = await this.#commitDue()
+      failureCount = error === undefined ? 0 : failureCount + 1
+      if (this.failure !== undefined) failed(this.failure)
+      this.#notify()
+      if (error !== undefined)
+        await sleep(backoffMs(failureCount, runtime.random, error.retryAfterMs), runtime.timers, leaving).catch(() => {})
+    }
+    this.#isSending = false
+    this.#notify()
+  }
+
+  /** Runs one transaction, and returns its error. */
+  async #commitDue(): Promise<TidemarkError | undefined> {
+    const { group, runner, commits, leaving } = this.#parts
+    const partitions = [...this.#due]
+    const enlistment = new OffsetEnlistment(group, commits, this.#isOutcomeUnknown)
+    const covered = partitions.flatMap((assigned) => {
+      const { low, leaderEpoch } = assigned.watermark
+      enlistment.add(assigned, low, leaderEpoch)
+      return this.#outputs.get(assigned)?.filter(({ work }) => work.nextOffset <= low) ?? []
+    })
+    const buffers = covered.map(({ buffer }) => buffer)
+    const afterStaging = this.#isOutcomeUnknown ? uncommittedFilter(covered, enlistment) : undefined
+    try {
+      await runner.commit(buffers, [enlistment], { signal: leaving, afterStaging })
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      this.#onFailure(error, enlistment)
+      return error
+    }
+    this.#isOutcomeUnknown = false
+    for (const assigned of partitions) {
+      this.#release(assigned, assigned.committed)
+      if (assigned.watermark.low <= assigned.committed) this.#due.delete(assigned)
+    }
+    return undefined
+  }
+
+  #onFailure(error: TidemarkError, { results }: OffsetEnlistment): void {
+    const fenced = results.filter((result) => result.error !== undefined && isFencing(result.error))
+    // The heartbeats are about to remove a fenced partition. One that is being released waits for this commit instead, so give it up.
+    for (const { assigned } of fenced) if (assigned.state === 'releasing') this.drop(assigned)
+    if (error.outcome === 'indeterminate') this.#isOutcomeUnknown = true
+    else if (fenced.length === 0 && !error.retriable && !TRANSIENT_CODES.has(error.code) && !this.#parts.leaving.aborted)
+      this.failure = error
+  }
+
+  /** Frees the partition's output below `offset`. */
+  #release(assigned: PartitionState, offset: number): void {
+    const kept: Output[] = []
+    for (const output of this.#outputs.get(assigned) ?? []) {
+      if (output.work.nextOffset > offset) kept.push(output)
+      else this.#sizeBytes -= sizeOf(output.buffer)
+    }
+    if (kept.length === 0) this.#outputs.delete(assigned)
+    else this.#outputs.set(assigned, kept)
+  }
+
+  #notify(): void {
+    this.#progress?.resolve()
+    this.#progress = undefined
+    this.onCapacity()
+  }
+}
+
+/**
+ * Resolves an unknown outcome. Staging returns the committed offsets once the earlier transaction has ended. The output below them was
+ * committed by that transaction, and must not be written again.
+ */
+function uncommittedFilter(outputs: readonly Output[], enlistment: OffsetEnlistment): (buffer: TransactionBuffer) => boolean {
+  const works = new Map(outputs.map(({ buffer, work }) => [buffer, work]))
+  let results: OffsetEnlistment['results'] | undefined
+  let committed = new Map<PartitionState, number>()
+  return (buffer) => {
+    if (results !== enlistment.results) committed = new Map(enlistment.results.map((result) => [result.assigned, result.committed]))
+    results = enlistment.results
+    const { assigned, nextOffset } = works.get(buffer) as Work
+    return nextOffset > (committed.get(assigned) as number)
+  }
+}
+
+function sizeOf({ sizeBytes }: TransactionBuffer): number {
+  return sizeBytes + OUTPUT_OVERHEAD_BYTES
+}

@@ -1,0 +1,44 @@
+/** Implements `run` for effectively-once delivery without an offset store: each handler gets a `tx`, which commits with its offset. */
+import type { ClusterClient } from '../cluster-client.ts'
+import { transactionRunner } from '../transactions/lazy-runner.ts'
+import type { DeadLetters } from './dead-letters.ts'
+import { type Processor, runHandler } from './run.ts'
+import type { GroupSession } from './session.ts'
+import { TransactionalCommits } from './transactional-commits.ts'
+import type { RunOptions, TransactionalHandler } from './types.ts'
+
+export interface TransactionalRun<K, V> {
+  readonly client: ClusterClient
+  readonly session: GroupSession<K, V>
+  readonly handler: TransactionalHandler<K, V>
+  readonly options: RunOptions
+  /** Set if the records of failed handlers are dead-lettered. */
+  readonly deadLetters: DeadLetters | undefined
+  /** True if `onDecodeError` throws the decoding error, so that the record is dead-lettered too. */
+  readonly deadLettersUndecodable: boolean
+}
+
+/** Joins the group and runs the handler until the session closes. */
+export async function runTransactional<K, V>(run: TransactionalRun<K, V>): Promise<void> {
+  const { client, session, handler, options, deadLetters, deadLettersUndecodable } = run
+  const runner = await transactionRunner(client)
+  const commits = session.commitInTransactions((parts) => new TransactionalCommits({ ...parts, runner }))
+  const process: Processor<K, V>['process'] = async (work, message, handleUndecodable) => {
+    const { signal } = work.assigned
+    let buffer = runner.createBuffer()
+    try {
+      if (handleUndecodable === undefined) await buffer.fill((tx) => handler(session.messageOf(work, message), { signal, tx }))
+      else await handleUndecodable()
+    } catch (error) {
+      if (deadLetters === undefined || signal.aborted || (handleUndecodable !== undefined && !deadLettersUndecodable)) throw error
+      const { topic, record } = await deadLetters.copyOf(error, message)
+      buffer = runner.createBuffer()
+      await buffer.fill((tx) => tx.send(topic, record))
+    }
+    commits.add(work, buffer)
+  }
+  await session.start('handled')
+  await runHandler(session, { process, backpressure: commits }, options, 'effectively-once')
+  // A transaction can also fail while the session is closing.
+  if (commits.failure !== undefined) throw commits.failure
+}
