@@ -6,6 +6,7 @@
 import { isLaterTransaction } from '../../protocol/control-batch.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type Marker, markerEffect } from '../transactions/markers.ts'
+import { StaleConnectionError } from '../transactions/stale-connection.ts'
 import type { TransactionId } from './transactional-offsets.ts'
 
 /** The number of fences in one generation. A node keeps two generations, and so forgets the least recently used fences. */
@@ -43,7 +44,7 @@ export class ProducerFence {
    */
   checkConnection({ producerId, epoch }: TransactionId, connection: number): void {
     if (epoch === this.#newest.epoch && connection < this.#newest.connection)
-      throw new TidemarkError('NOT_COORDINATOR', `a newer connection has sent offsets for producer ${producerId}`, { outcome: 'failed' })
+      throw new StaleConnectionError(`a newer connection has sent offsets for producer ${producerId}`)
     if (epoch >= this.#newest.epoch) this.#newest = { epoch, connection }
   }
 }

@@ -305,7 +305,7 @@ export async function resolveOffsets(broker: GroupsDeps, commits: readonly Unres
       knownTopic(commit, broker.groups.topics)
       throw position
     }
-    return { ...commit, offset: offset === 'earliest' ? position.logStartOffset : position.highWatermark }
+    return { ...commit, offset: offset === 'earliest' ? position.logStartOffset : position.stableOffset }
   })
 }
 

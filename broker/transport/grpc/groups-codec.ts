@@ -246,6 +246,7 @@ function encodeGroupPartition({ topic = '', topicId, partition, memberId = '', c
     logStartOffset: known?.logStartOffset,
     highWatermark: known?.highWatermark,
     lagRecords: known?.lagRecords,
+    blockedRecords: known?.blockedRecords || undefined,
     lagMs: known?.lagMs,
     noProgressMs: known?.noProgressMs,
     lastProgressMs: committed?.progressTimeMs ?? 0,

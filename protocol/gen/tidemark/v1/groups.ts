@@ -443,11 +443,14 @@ export interface GroupPartition {
   commitTimeMs: number;
   /** Set if the request to the partition leader failed. The fields below are then absent. */
   error: ErrorDetail | undefined;
-  logStartOffset?: number | undefined;
+  logStartOffset?:
+    | number
+    | undefined;
+  /** The end of the readable records, which is the last stable offset. */
   highWatermark?:
     | number
     | undefined;
-  /** The number of records from the committed offset (or the log start offset, if higher) to the high watermark. */
+  /** The number of readable records from the committed offset (or the log start offset, if higher) to high_watermark. */
   lagRecords?:
     | number
     | undefined;
@@ -461,6 +464,11 @@ export interface GroupPartition {
     | undefined;
   /** When the committed offset last changed, in milliseconds since the Unix epoch. 0 if unknown. */
   lastProgressMs: number;
+  /**
+   * The number of unread offsets from the first open transaction to the partition's high watermark. They cannot be read yet, and are not
+   * part of the lag. Absent if there are none.
+   */
+  blockedRecords?: number | undefined;
 }
 
 /** The partitions to reset, and their new offsets. */
@@ -3127,6 +3135,7 @@ function createBaseGroupPartition(): GroupPartition {
     lagMs: undefined,
     noProgressMs: undefined,
     lastProgressMs: 0,
+    blockedRecords: undefined,
   };
 }
 
@@ -3176,6 +3185,9 @@ export const GroupPartition: MessageFns<GroupPartition> = {
     }
     if (message.lastProgressMs !== 0) {
       writer.uint32(120).uint64(message.lastProgressMs);
+    }
+    if (message.blockedRecords !== undefined) {
+      writer.uint32(128).uint64(message.blockedRecords);
     }
     return writer;
   },
@@ -3313,6 +3325,14 @@ export const GroupPartition: MessageFns<GroupPartition> = {
             message.lastProgressMs = longToNumber(reader.uint64());
             continue;
           }
+          case 16: {
+            if (tag !== 128) {
+              break;
+            }
+
+            message.blockedRecords = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3347,6 +3367,7 @@ export const GroupPartition: MessageFns<GroupPartition> = {
     message.lagMs = object.lagMs ?? undefined;
     message.noProgressMs = object.noProgressMs ?? undefined;
     message.lastProgressMs = object.lastProgressMs ?? 0;
+    message.blockedRecords = object.blockedRecords ?? undefined;
     return message;
   },
 };
