@@ -32,6 +32,8 @@ export class LiveProducer implements Entity<ProducerRecord> {
   /** After a failed write, background work on this producer pauses until this monotonic time. */
   retryAtMs = 0
   #current: TransactionalProducer | undefined
+  /** Whether the last record only repeated the state. Such a record says nothing about the client, because any caller can cause one. */
+  #isRewrite = false
   #isCompletionUnrecorded = false
   #library: LibraryTransaction | undefined
   /** When the producer last changed or its client was last known to be alive (monotonic). */
@@ -62,12 +64,13 @@ export class LiveProducer implements Entity<ProducerRecord> {
       this.#library = undefined
       this.#newestConnection = 0
     }
+    this.#isRewrite = value === this.#current
     this.#current = value ?? undefined
     this.#isCompletionUnrecorded = false
   }
 
   changed(nowMs: number): void {
-    this.#heardAtMs = nowMs
+    if (!this.#isRewrite) this.#heardAtMs = nowMs
   }
 
   abortRequests(): void {}

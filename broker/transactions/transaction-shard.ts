@@ -189,7 +189,8 @@ function stepOrRefusal<Result>(producer: LiveProducer, decide: (producer: LivePr
     const step = decide(producer)
     return { ...step, result: () => step.result }
   } catch (error) {
-    if (!TidemarkError.is(error) || error.retriable) throw error
+    // A producer's owner never changes, so even a deposed coordinator may reject another principal.
+    if (!TidemarkError.is(error) || error.retriable || error.code === 'TRANSACTIONAL_ID_AUTHORIZATION_FAILED') throw error
     return {
       result: () => {
         throw error

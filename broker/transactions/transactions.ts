@@ -85,7 +85,7 @@ export class Transactions {
   /** Asks the coordinator about an open transaction, in one attempt. */
   inquire(inquiry: Inquiry): Promise<Resolution> {
     const resolution = createDeferred<Resolution>()
-    if (this.#waiting.push({ inquiry, resolution }) === 1) this.#broker.runtime.timers.nextTurn(() => void this.#sendInquiries())
+    if (this.#waiting.push({ inquiry, resolution }) === 1) this.#broker.runtime.timers.nextTurn(() => this.#sendInquiries())
     return resolution.promise
   }
 
@@ -99,12 +99,10 @@ export class Transactions {
     this.coordinator.close(reason)
   }
 
-  async #sendInquiries(): Promise<void> {
+  #sendInquiries(): void {
     const waiting = this.#waiting
     this.#waiting = []
     try {
-      // If the topic was deleted, a new, empty one makes the coordinator report every transaction as unknown.
-      await this.enable()
       for (const [partition, ofShard] of Map.groupBy(waiting, ({ inquiry }) => this.coordinatorOfProducer(inquiry.producerId).partition))
         for (let at = 0; at < ofShard.length; at += INQUIRIES_MAX) void this.#sendTo(partition, ofShard.slice(at, at + INQUIRIES_MAX))
     } catch (error) {

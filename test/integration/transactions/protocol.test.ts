@@ -1,7 +1,6 @@
 /** The transaction coordinator, through its gRPC API. */
 import { beforeAll, describe, expect, it } from 'vitest'
 import { TransactionsService } from '../../../protocol/gen/tidemark/v1/transactions.ts'
-import { TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { PARTICIPANTS_MAX } from '../../../protocol/transactions.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { type Deployment, OPEN_NODE, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
@@ -87,20 +86,19 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       const tx = await RawTransaction.begin(cluster, { user: writer })
       await Promise.all([tx.send('d1', ['partial']), tx.send('d2', ['partial'])])
       await expect(end(tx, 0, true)).rejects.toMatchObject({ code: 'TRANSACTIONAL_ID_AUTHORIZATION_FAILED' })
-      await cluster.admin.admin.rules.remove([{ user: 'writer', operation: 'write', topic: 'd2' }])
+      await cluster.admin.admin.rules.remove([{ user: 'writer', resource: { topic: 'd2' } }])
       await cluster.untilInSync()
       await expect(tx.commit()).rejects.toMatchObject({ code: 'TOPIC_AUTHORIZATION_FAILED' })
       for (const topic of ['d1', 'd2']) await cluster.tm.producer().send(topic, { value: 'plain' })
       await expect.poll(async () => [await values('d1'), await values('d2')]).toEqual([['plain'], ['plain']])
-      await expect(RawTransaction.begin(cluster, { user: await cluster.createUser('nobody') })).rejects.toThrow('not')
+      await expect(RawTransaction.begin(cluster, { user: await cluster.createUser('nobody') })).rejects.toMatchObject({ code: 'CLUSTER_AUTHORIZATION_FAILED' })
     })
   }
 
   it('ends the transactions of a dead client, an expired one and an unlisted partition, but not a live one', async () => {
     await topics('dead', 'expired', 'unlisted', 'live')
-    const [dead, expired, unlisted, live] = await Promise.all(
-      [0, 1500, 0, 0].map((timeoutMs) => RawTransaction.begin(cluster, { timeoutMs })),
-    )
+    const begin = (timeoutMs = 0): Promise<RawTransaction> => RawTransaction.begin(cluster, { timeoutMs })
+    const [dead, expired, unlisted, live] = await Promise.all([begin(), begin(1500), begin(), begin()])
     await live.send('live', ['kept'])
     await Promise.all([dead.send('dead', ['lost']), expired.send('expired', ['lost']), unlisted.write('unlisted', ['lost'])])
     dead.crash()
@@ -130,7 +128,7 @@ it('commits a transaction whose coordinator and partition leader both stop while
   await expect.poll(async () => (await committedValues(cluster.tm, 'orders')).sort().join()).toBe('after,after,after,before,before,before')
 })
 
-it('keeps outcomes across a restart, aborts when the coordinator state is deleted, and enforces limits.transactions', async () => {
+it('keeps outcomes across a restart, and enforces limits.transactions', async () => {
   const cluster = await OPEN_NODE.deploy({ settings, limits: { transactionsMax: 2 } })
   await cluster.createTopic('orders', { partitions: 1 })
   const [first, second] = [await RawTransaction.begin(cluster), await RawTransaction.begin(cluster)]
@@ -141,8 +139,4 @@ it('keeps outcomes across a restart, aborts when the coordinator state is delete
   await cluster.restart()
   await second.commit()
   expect(await committedValues(cluster.tm, 'orders')).toEqual(['committed'])
-  await first.send('orders', ['orphaned'])
-  await cluster.admin.admin.deleteTopic(TRANSACTION_STATE_TOPIC)
-  await cluster.tm.producer().send('orders', { value: 'plain' })
-  await expect.poll(() => committedValues(cluster.tm, 'orders'), { interval: 250 }).toEqual(['committed', 'plain'])
 })
