@@ -1,11 +1,11 @@
 /** A loaded transactional producer: its stored state, plus the progress and heartbeats that are kept only in memory. No I/O. */
-import { TidemarkError } from '../../protocol/errors.ts'
 import { LIBRARY_PRODUCER_EXPIRY_MS, PARTICIPANTS_MAX, TRANSACTION_SILENCE_MS } from '../../protocol/transactions.ts'
 import type { Entity, EntityKind } from '../coordinator/shard.ts'
 import { begin } from './decisions.ts'
 import type { Inquiry } from './markers.ts'
 import { type Participant, participantKey } from './participants.ts'
 import { decodeRecord, encodeRecord, type ProducerRecord, type TransactionalProducer } from './producer-records.ts'
+import { StaleConnectionError } from './stale-connection.ts'
 
 /** A Kafka producer expires after this long without a transaction, as in Kafka. */
 const KAFKA_PRODUCER_EXPIRY_MS = 7 * 24 * 3_600_000
@@ -125,8 +125,7 @@ export class LiveProducer implements Entity<ProducerRecord> {
    * request would end a later transaction, because Kafka's classic protocol does not identify transactions (KAFKA-17754).
    */
   checkConnection(connection: number): void {
-    if (connection < this.#newestConnection)
-      throw new TidemarkError('NOT_COORDINATOR', `a newer connection has ended a transaction of ${this.id}`, { outcome: 'failed' })
+    if (connection < this.#newestConnection) throw new StaleConnectionError(`a newer connection has ended a transaction of ${this.id}`)
     this.#newestConnection = connection
   }
 }

@@ -1208,7 +1208,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.EndTransactionRequest.participants": "Everything that the transaction has written to, at most 10,000 participants. Writes to an unlisted participant are aborted.",
  "tidemark.v1.EndTransactionResponse": "The requested outcome is durable.",
  "tidemark.v1.EndTransactionResponse.next_epoch": "The epoch of the producer's next transaction. At 32767 the producer is exhausted, and the client must allocate a new one.",
- "tidemark.v1.EndTransactionResponse.complete": "True if every participant has applied the outcome. The node waits for that for at most a second. If false, the producer's next transaction is delayed until they have.",
+ "tidemark.v1.EndTransactionResponse.complete": "True if every participant has applied the outcome. The node waits for that for at most a second. If false, use another producer for the next transaction: this one can neither commit nor abort until they have.",
  "tidemark.v1.EndTransactionResponse.coordinator_id": "The node that coordinates this producer at the moment.",
  "tidemark.v1.EndTransactionResponse.abort_cause": "Why the transaction was aborted: client, timeout, silence, operator, abandoned or refused. Empty if it was committed.",
  "tidemark.v1.TransactionAdmin": "Finds and aborts transactions. Any node serves these calls for the whole cluster. A listing is not a snapshot: each node reports its own part, and a transaction may end at any time.",

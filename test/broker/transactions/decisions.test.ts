@@ -67,7 +67,12 @@ describe('initialization', () => {
     expect(() => coordinator.init()).toThrow(failsWith('CONCURRENT_TRANSACTIONS'))
     coordinator.complete()
     expect(coordinator.init()).toEqual({ producerId: client.producerId, epoch: 2 })
-    for (const late of [() => coordinator.end(client, true), () => coordinator.end(client, false, true), () => coordinator.add(client), () => coordinator.init(client)])
+    for (const late of [
+      () => coordinator.end(client, true),
+      () => coordinator.end(client, false, true),
+      () => coordinator.add(client),
+      () => coordinator.init(client),
+    ])
       expect(late).toThrow(failsWith('PRODUCER_FENCED'))
   })
 
@@ -120,7 +125,10 @@ describe('ending a transaction', () => {
 
   it('limits the number of participants', () => {
     const { coordinator, client } = started()
-    coordinator.add(client, Array.from({ length: PARTICIPANTS_MAX }, (_, at) => partition(at)))
+    coordinator.add(
+      client,
+      Array.from({ length: PARTICIPANTS_MAX }, (_, at) => partition(at)),
+    )
     expect(() => coordinator.add(client, [{ kind: 'group', group: 'g' }])).toThrow(failsWith('LIMIT_EXCEEDED'))
   })
 })

@@ -58,8 +58,12 @@ it('gives a final answer only after a write has proved that it is still the coor
   const answers: unknown[] = []
   const inquiry = { producerId: 77, epoch: 0, participant: { kind: 'group', group: 'g' }, ageMs: 0, abandoned: false } as const
   const stale = { ...client, epoch: 1, commit: true, bumpsEpoch: true }
-  void shard.change(shard.idOf(77), ({ current }) => ({ result: decisions.resolveInquiry(current, inquiry) })).then((one) => answers.push(one))
-  shard.change('app', ({ current }) => decisions.endTransaction(current, stale, { nowMs: 1 })).catch((error: unknown) => answers.push(error))
+  void shard
+    .change(shard.idOf(77), ({ current }) => ({ result: decisions.resolveInquiry(current, inquiry) }))
+    .then((one) => answers.push(one))
+  shard
+    .change('app', ({ current }) => decisions.endTransaction(current, stale, { nowMs: 1 }))
+    .catch((error: unknown) => answers.push(error))
   await turn()
   expect(answers).toEqual([])
   await commit()

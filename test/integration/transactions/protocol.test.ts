@@ -76,24 +76,24 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     })
   })
 
-  if (isSecured) {
-    it('obeys only the principal that allocated the producer, and aborts when its permission is revoked', async () => {
-      await topics('d1', 'd2')
-      const writer = await cluster.createUser('writer', [
-        { operation: 'write', topic: 'd1' },
-        { operation: 'write', topic: 'd2' },
-      ])
-      const tx = await RawTransaction.begin(cluster, { user: writer })
-      await Promise.all([tx.send('d1', ['partial']), tx.send('d2', ['partial'])])
-      await expect(end(tx, 0, true)).rejects.toMatchObject({ code: 'TRANSACTIONAL_ID_AUTHORIZATION_FAILED' })
-      await cluster.admin.admin.rules.remove([{ user: 'writer', resource: { topic: 'd2' } }])
-      await cluster.untilInSync()
-      await expect(tx.commit()).rejects.toMatchObject({ code: 'TOPIC_AUTHORIZATION_FAILED' })
-      for (const topic of ['d1', 'd2']) await cluster.tm.producer().send(topic, { value: 'plain' })
-      await expect.poll(async () => [await values('d1'), await values('d2')]).toEqual([['plain'], ['plain']])
-      await expect(RawTransaction.begin(cluster, { user: await cluster.createUser('nobody') })).rejects.toMatchObject({ code: 'CLUSTER_AUTHORIZATION_FAILED' })
+  it.runIf(isSecured)('obeys only the principal that allocated the producer, and aborts when its permission is revoked', async () => {
+    await topics('d1', 'd2')
+    const writer = await cluster.createUser('writer', [
+      { operation: 'write', topic: 'd1' },
+      { operation: 'write', topic: 'd2' },
+    ])
+    const tx = await RawTransaction.begin(cluster, { user: writer })
+    await Promise.all([tx.send('d1', ['partial']), tx.send('d2', ['partial'])])
+    await expect(end(tx, 0, true)).rejects.toMatchObject({ code: 'TRANSACTIONAL_ID_AUTHORIZATION_FAILED' })
+    await cluster.admin.admin.rules.remove([{ user: 'writer', resource: { topic: 'd2' } }])
+    await cluster.untilInSync()
+    await expect(tx.commit()).rejects.toMatchObject({ code: 'TOPIC_AUTHORIZATION_FAILED' })
+    for (const topic of ['d1', 'd2']) await cluster.tm.producer().send(topic, { value: 'plain' })
+    await expect.poll(async () => [await values('d1'), await values('d2')]).toEqual([['plain'], ['plain']])
+    await expect(RawTransaction.begin(cluster, { user: await cluster.createUser('nobody') })).rejects.toMatchObject({
+      code: 'CLUSTER_AUTHORIZATION_FAILED',
     })
-  }
+  })
 
   it('ends the transactions of a dead client, an expired one and an unlisted partition, but not a live one', async () => {
     await topics('dead', 'expired', 'unlisted', 'live')

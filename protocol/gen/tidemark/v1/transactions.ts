@@ -66,8 +66,8 @@ export interface EndTransactionResponse {
   /** The epoch of the producer's next transaction. At 32767 the producer is exhausted, and the client must allocate a new one. */
   nextEpoch: number;
   /**
-   * True if every participant has applied the outcome. The node waits for that for at most a second. If false, the producer's next
-   * transaction is delayed until they have.
+   * True if every participant has applied the outcome. The node waits for that for at most a second. If false, use another producer
+   * for the next transaction: this one can neither commit nor abort until they have.
    */
   complete: boolean;
   /** The node that coordinates this producer at the moment. */
