@@ -8,6 +8,7 @@ import { parseTime } from '../../protocol/times.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
 import { isBlank, withoutBlankJsonLines } from './json-lines.ts'
 import { hasReturn, RECORD_BYTES_MAX, splitLines } from './lines.ts'
+import { produceAtomically } from './produce-atomic.ts'
 import { note } from '../terminal/output.ts'
 import { BYTES, decodeLines, decoderOf } from './text-input.ts'
 
@@ -25,6 +26,7 @@ interface ProduceFlags {
   readonly acks: Acks
   readonly deliveryTimeout: string
   readonly compression: CompressionName
+  readonly atomic?: boolean
   readonly quiet?: boolean
 }
 
@@ -44,6 +46,7 @@ export function addProduce(program: Command): void {
       `input encoding, such as utf-16le or windows-1252; \`${BYTES}\` sends the input unchanged (default: from the byte order mark, or UTF-8)`,
     )
     .option('-p, --partition <number>', 'send every record to this partition, regardless of its key')
+    .option('--atomic', 'write all records in one transaction, so that consumers get all of them or none')
     .option('--delay <duration>', 'deliver the records after this delay, such as 15m')
     .option('--deliver-at <time>', 'deliver the records at this time, such as 2027-01-31T08:00:00+01:00')
     .option('--delivery-timeout <duration>', 'fail if a record is not acknowledged within this time', '2m')
@@ -58,34 +61,37 @@ export function addProduce(program: Command): void {
 
 function produce(topic: string, files: readonly string[], flags: ProduceFlags, options: GlobalOptions): Promise<void> {
   checkInput(files, flags)
+  if (flags.atomic) checkAtomic(flags)
   const toRecord = recordMaker(flags)
   const pace = createRateLimiter(flags.rate)
   const { acks, compression } = flags
   const deliveryTimeout = durationOf(flags.deliveryTimeout, '--delivery-timeout')
+  const read = (signal: AbortSignal): AsyncIterable<Buffer[]> => (files.length > 0 ? wholeFiles(files, signal) : linesOf(flags, signal))
+  let number = 0
+  async function* readRecords(signal: AbortSignal): AsyncGenerator<OutgoingRecord<Buffer, Buffer>[], void, undefined> {
+    for await (const texts of read(signal)) yield texts.flatMap((text) => toRecord(text, ++number) ?? [])
+  }
   return withClient(options, async (tm) => {
     const signal = interruptSignal()
-    const producer = tm.producer({
-      acks,
-      idempotent: acks === 'all',
-      compression,
-      deliveryTimeout,
-      onFailure: throwUnlessInterrupted(signal),
-    })
     const startedMs = performance.now()
-    let number = 0
     let count = 0
-    await producer.ready({ topic, signal })
-    for await (const texts of files.length > 0 ? wholeFiles(files, signal) : linesOf(flags, signal)) {
-      for (const text of texts) {
-        const record = toRecord(text, ++number)
-        if (record === undefined) continue
-        await enqueueWhenReady(producer, topic, record, signal)
-        await pace(++count)
+    if (flags.atomic) count = await produceAtomically(tm, topic, readRecords, { compression, deliveryTimeout, signal })
+    else {
+      const onFailure = throwUnlessInterrupted(signal)
+      const producer = tm.producer({ acks, idempotent: acks === 'all', compression, deliveryTimeout, onFailure })
+      await producer.ready({ topic, signal })
+      for await (const texts of read(signal)) {
+        for (const text of texts) {
+          const record = toRecord(text, ++number)
+          if (record === undefined) continue
+          await enqueueWhenReady(producer, topic, record, signal)
+          await pace(++count)
+        }
       }
+      await producer.flush({ signal })
     }
-    await producer.flush({ signal })
     const seconds = (performance.now() - startedMs) / 1000
-    if (!flags.quiet) note(`${plural(count, 'record')} sent to ${topic} in ${seconds.toFixed(2)} s`)
+    if (!flags.quiet) note(`${plural(count, 'record')} ${flags.atomic ? 'committed' : 'sent'} to ${topic} in ${seconds.toFixed(2)} s`)
   })
 }
 
@@ -116,6 +122,12 @@ function checkInput(files: readonly string[], { file, keySeparator, encoding }: 
       'USAGE',
       `${files.join(' ')}: each file argument is sent unchanged as one record; --file, --key-separator and --encoding apply only to line input`,
     )
+}
+
+function checkAtomic({ acks, delay, deliverAt, rate }: ProduceFlags): void {
+  const others = { '--delay': delay, '--deliver-at': deliverAt, '--rate': rate, [`--acks ${acks}`]: acks === 'all' ? undefined : acks }
+  const [flag] = Object.entries(others).find(([, value]) => value !== undefined) ?? []
+  if (flag !== undefined) throw new TidemarkError('USAGE', `--atomic and ${flag} cannot be combined`)
 }
 
 /** Yields the input lines, and warns on standard error about ambiguous input. */

@@ -4,7 +4,6 @@
  * A function fills a buffer (`buffer.ts`). `running-transaction.ts` then writes it either as one ordinary batch (`single-batch.ts`), or in
  * an attempt (`attempt.ts`) with a producer from the pool (`producer-pool.ts`).
  */
-import { codecNumber } from '../../protocol/compression.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import { parseDuration, parseSize } from '../../protocol/units.ts'
@@ -19,7 +18,7 @@ import { type BufferFilter, RunningTransaction, type TransactionControl, type Tr
 import { SingleBatchWriter } from './single-batch.ts'
 import type { Transaction, TransactionOptions } from './types.ts'
 
-const KNOWN_OPTIONS: KnownOptions<TransactionOptions> = { timeout: true, signal: true, bufferBytes: true, compression: true }
+const KNOWN_OPTIONS: KnownOptions<TransactionOptions> = { timeout: true, signal: true, bufferBytes: true, compression: true, deliveryTimeout: true }
 
 const SETTINGS = producerSettings({})
 
@@ -109,11 +108,10 @@ function parseArguments(
   try {
     if (typeof work !== 'function') throw new TidemarkError('USAGE', 'transaction requires a function: transaction(async (tx) => { ... })')
     checkKnown(options, KNOWN_OPTIONS, 'a transaction')
-    const { compression = 'none', bufferBytes = SETTINGS.bufferBytes, signal, timeout } = options
-    codecNumber(compression)
+    const { bufferBytes = SETTINGS.bufferBytes, signal, timeout, ...producerOptions } = options
     const timeoutMs = timeout === undefined ? undefined : parseDuration(timeout, 'timeout')
     if (timeoutMs === 0) throw new TidemarkError('USAGE', 'timeout is 0; omit it for a transaction without a timeout')
-    const settings = compression === 'none' ? SETTINGS : { ...SETTINGS, compression }
+    const settings = Object.keys(producerOptions).length === 0 ? SETTINGS : producerSettings(producerOptions)
     return { settings, bufferBytes: parseSize(bufferBytes, 'bufferBytes'), control: { signal, timeoutMs } }
   } catch (error) {
     throw withOutcome(TidemarkError.from(error), 'failed')

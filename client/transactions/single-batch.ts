@@ -1,6 +1,5 @@
 /** Writes a transaction that fits into one batch of one partition as an ordinary idempotent send. A batch is atomic without a coordinator. */
 import { BATCH_HEADER_BYTES } from '../../protocol/batch-header.ts'
-import type { CompressionName } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { partitionForKey } from '../../protocol/partitioner.ts'
 import { untilAborted } from '../../protocol/retry.ts'
@@ -11,11 +10,14 @@ import type { EncodedRecord } from '../producer/record-encoding.ts'
 import { SendGroup } from '../producer/send-group.ts'
 import type { ProducerSettings } from '../producer/settings.ts'
 
+/** The maximum number of distinct settings with a pipeline. Transactions with further settings use the coordinator. */
+const PIPELINES_MAX = 16
+
 export class SingleBatchWriter {
   readonly #client: ClusterClient
   readonly #streams: ProduceStreams
-  /** Concurrent transactions with the same codec share batches, as the sends of a producer do. */
-  readonly #pipelines = new Map<CompressionName, Pipeline>()
+  /** Concurrent transactions with the same settings share batches, as the sends of a producer do. */
+  readonly #pipelines = new Map<string, Pipeline>()
 
   constructor(client: ClusterClient, streams: ProduceStreams) {
     this.#client = client
@@ -25,6 +27,7 @@ export class SingleBatchWriter {
   /** Resolves with true when the records are acknowledged. Resolves with false if nothing was written, and they need a coordinator. */
   async write(topic: string, records: readonly EncodedRecord[], settings: ProducerSettings, signal: AbortSignal): Promise<boolean> {
     const pipeline = this.#pipelineFor(settings)
+    if (pipeline === undefined) return false
     const group = new SendGroup(records.length, false)
     if (records.length === 1) pipeline.submit(topic, records, group, signal)
     else {
@@ -47,12 +50,13 @@ export class SingleBatchWriter {
     for (const pipeline of this.#pipelines.values()) pipeline.close(error)
   }
 
-  #pipelineFor(settings: ProducerSettings): Pipeline {
-    let pipeline = this.#pipelines.get(settings.compression)
-    if (pipeline === undefined) {
+  #pipelineFor(settings: ProducerSettings): Pipeline | undefined {
+    const key = `${settings.compression} ${settings.deliveryTimeoutMs}`
+    let pipeline = this.#pipelines.get(key)
+    if (pipeline === undefined && this.#pipelines.size < PIPELINES_MAX) {
       // Every record has a send that reports its failure, so none is reported as lost.
       pipeline = new Pipeline(this.#client, settings, () => {}, { streams: this.#streams })
-      this.#pipelines.set(settings.compression, pipeline)
+      this.#pipelines.set(key, pipeline)
     }
     return pipeline
   }

@@ -43,4 +43,6 @@ export interface TransactionOptions {
   readonly bufferBytes?: Size
   /** The compression codec for batches. Default `none`. */
   readonly compression?: CompressionName
+  /** The time allowed for each batch to be acknowledged, including retries. After that, the transaction fails. Default 2 min. */
+  readonly deliveryTimeout?: Duration
 }
