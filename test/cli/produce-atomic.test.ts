@@ -1,0 +1,51 @@
+import { describe, expect, it } from 'vitest'
+import { useNode } from './node.ts'
+import { finished, startCli } from './support.ts'
+
+const { cli, env, node } = useNode()
+
+/** More than the 32 MiB that stay in memory. */
+const LARGE_INPUT = Array.from({ length: 400 }, (_, at) => `${at}:${'x'.repeat(100_000)}\n`).join('')
+
+async function newTopic(name: string): Promise<{ name: string; keys(uncommitted?: boolean): Promise<string[]> }> {
+  const tm = await node().connect()
+  await tm.admin.createTopic(name, { partitions: 3 })
+  const keys = async (uncommitted = false): Promise<string[]> =>
+    (await Array.fromAsync(tm.consumer(name, { start: 'earliest', end: 'now', uncommitted }), ({ key }) => String(key))).sort()
+  return { name, keys }
+}
+
+describe('produce --atomic', () => {
+  it('commits all lines of a UTF-16 file with CRLF, or none if a line is invalid', async () => {
+    const { name, keys } = await newTopic('small')
+    const produce = (text: string) => cli(['produce', name, '--atomic', '--key-separator', ':'], Buffer.from(`\ufeff${text}`, 'utf16le'))
+    expect(await produce('a:1\r\nbad\r\n')).toMatchObject({
+      code: 2,
+      stderr: expect.stringContaining('line 2 has no key separator ":": "bad"; no records were committed'),
+    })
+    expect(await produce('a:1\r\nb:2\r\n\r\nü:3\r\n')).toMatchObject({ code: 0, stderr: expect.stringMatching(/^3 records committed to small/) })
+    expect(await keys(true)).toEqual(['a', 'b', 'ü'])
+  })
+
+  it('aborts a large input on Ctrl-C, and commits it otherwise', async () => {
+    const { name, keys } = await newTopic('large')
+    const args = ['produce', name, '--atomic', '--key-separator', ':', '-q']
+    const child = startCli(args, { env: env() })
+    const ended = finished(child)
+    await new Promise((resolve) => child.stdin?.write(LARGE_INPUT, resolve))
+    await expect.poll(() => keys(true)).not.toEqual([])
+    child.kill('SIGINT')
+    child.stdin?.end()
+    expect(await ended).toMatchObject({ code: 130, stderr: 'interrupted; no records were committed\n' })
+    expect(await keys()).toEqual([])
+    expect(await cli(args, LARGE_INPUT)).toMatchObject({ code: 0, stderr: '' })
+    expect(await keys()).toHaveLength(400)
+  })
+
+  it('rejects options that a transaction cannot honour', async () => {
+    expect(await cli(['produce', 'any', '--atomic', '--acks', 'leader'])).toMatchObject({
+      code: 2,
+      stderr: expect.stringContaining('--atomic and --acks leader cannot be combined'),
+    })
+  })
+})
