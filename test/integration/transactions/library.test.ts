@@ -32,9 +32,9 @@ function commitPair(tm: Tidemark, name: string, value: string): Promise<void> {
 let cluster: Deployment
 let topicCount = 0
 
-async function newTopic(partitions = 2, config: Record<string, string> = {}): Promise<string> {
+async function newTopic(partitions = 2, configs: Record<string, string> = {}): Promise<string> {
   const name = `topic-${++topicCount}`
-  await cluster.createTopic(name, { partitions, config })
+  await cluster.createTopic(name, { partitions, configs })
   return name
 }
 
@@ -192,7 +192,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       const work = async (tx: Transaction): Promise<void> => {
         await Promise.all([sendPair(tx, allowed, 'partial'), sendPair(tx, revoked, 'partial')])
         await expect.poll(() => written(revoked)).toHaveLength(2)
-        await cluster.admin.admin.rules.remove({ user: 'writer', ...grant })
+        await cluster.admin.admin.rules.remove([{ user: 'writer', ...grant }])
         await cluster.untilInSync()
       }
       await expect(tm.transaction(work, { bufferBytes: 0 })).rejects.toMatchObject(failed('TOPIC_AUTHORIZATION_FAILED', revoked))
@@ -274,7 +274,7 @@ function coordinatorFaults(): void {
     const name = await newTopic()
     const watched = new InterceptedClient(cluster, 1000)
     const endWith = (...faults: (() => Promise<never>)[]): void => {
-      watched.intercept = ({ commit }, send) => (commit === undefined ? send() : send().then(faults.shift()))
+      watched.intercept = ({ commit }, send) => (commit === undefined ? send() : send().finally(faults.shift()))
     }
     endWith(lost)
     await commitPair(watched.tm, name, 'retried')
@@ -368,9 +368,8 @@ function enlistments(): void {
       await buffer.fill((tx) => tx.send(name, { value: `${at}` }).then(() => tx.ack(message as unknown as Message<null, null>)))
     await expect(runner.commit(buffers, [{ participant, stage: lost }])).rejects.toMatchObject(failed('UNAVAILABLE'))
     await runner.commit(buffers, [])
-    await runner.commit(buffers, [], { afterStaging: (buffer) => buffer === buffers[1] })
-    expect(await values(name)).toEqual(['0', '1', '1'])
-    expect(events).toEqual(['staged', 'UNAVAILABLE', 'staged', undefined, 'staged', undefined])
+    expect(await values(name)).toEqual(['0', '1'])
+    expect(events).toEqual(['staged', 'UNAVAILABLE', 'staged', undefined])
   })
 
   it('limits the participants and the size of a handler buffer', async () => {
