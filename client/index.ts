@@ -72,7 +72,17 @@ export type {
 export type { Queue } from './queue/queue.ts'
 export type { PeekedJob, QueueAdmin, QueueDescription, QueueResetOptions, QueueResetTarget } from './queue/queue-admin.ts'
 export { Reject } from './queue/reject.ts'
-export type { Job, JobHandler, QueueName, QueueOptions, ReceivedJob, ReceiveOptions, RetryOptions, TransactionalJobHandler, WorkOptions } from './queue/types.ts'
+export type {
+  Job,
+  JobHandler,
+  QueueName,
+  QueueOptions,
+  ReceivedJob,
+  ReceiveOptions,
+  RetryOptions,
+  TransactionalJobHandler,
+  WorkOptions,
+} from './queue/types.ts'
 export {
   bytesCodec,
   type Codec,
@@ -86,7 +96,18 @@ export {
   topic,
   type WrittenTopic,
 } from './topic.ts'
-export type { AbortedTransaction, AbortTransactionOptions, ListTransactionsOptions, OpenPartition, TransactionAdmin, TransactionDescription, TransactionList, TransactionParticipant, TransactionRef, UnavailablePartition } from './admin/transaction-admin.ts'
+export type {
+  AbortedTransaction,
+  AbortTransactionOptions,
+  ListTransactionsOptions,
+  OpenPartition,
+  TransactionAdmin,
+  TransactionDescription,
+  TransactionList,
+  TransactionParticipant,
+  TransactionRef,
+  UnavailablePartition,
+} from './admin/transaction-admin.ts'
 export type { TransactionState } from '../protocol/transaction-states.ts'
 export type { Transaction, TransactionOptions, TransactionRecord } from './transactions/types.ts'
 export type {

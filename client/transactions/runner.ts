@@ -18,7 +18,13 @@ import { RunningTransaction, type TransactionControl, type TransactionParts } fr
 import { SingleBatchWriter } from './single-batch.ts'
 import type { Transaction, TransactionOptions } from './types.ts'
 
-const KNOWN_OPTIONS: KnownOptions<TransactionOptions> = { timeout: true, signal: true, bufferBytes: true, compression: true, deliveryTimeout: true }
+const KNOWN_OPTIONS: KnownOptions<TransactionOptions> = {
+  timeout: true,
+  signal: true,
+  bufferBytes: true,
+  compression: true,
+  deliveryTimeout: true,
+}
 
 const SETTINGS = producerSettings({})
 

@@ -23,7 +23,10 @@ describe('produce --atomic', () => {
       code: 2,
       stderr: expect.stringContaining('line 2 has no key separator ":": "bad"; no records were committed'),
     })
-    expect(await produce('a:1\r\nb:2\r\n\r\nü:3\r\n')).toMatchObject({ code: 0, stderr: expect.stringMatching(/^3 records committed to small/) })
+    expect(await produce('a:1\r\nb:2\r\n\r\nü:3\r\n')).toMatchObject({
+      code: 0,
+      stderr: expect.stringMatching(/^3 records committed to small/),
+    })
     expect(await keys(true)).toEqual(['a', 'b', 'ü'])
   })
 

@@ -8,7 +8,7 @@ import { TransactionAdminService } from '../../../protocol/gen/tidemark/v1/trans
 import { TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { LIBRARY_PRODUCER_EXPIRY_MS, PARTICIPANTS_MAX, TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
 import { numbers, type TestNode } from '../cluster-support.ts'
-import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
+import { type Deployment, OPEN_NODE, SECURED_CLUSTER, TOPOLOGIES, type Topology } from '../topologies.ts'
 import { InterceptedClient } from './intercepted-client.ts'
 import { committedValues, rawCall } from './support.ts'
 
@@ -52,12 +52,17 @@ async function expectAborted(name: string): Promise<void> {
   expect(await values(name)).toEqual(['plain'])
 }
 
-describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
+/** Shares one deployment among the tests of the enclosing `describe`. */
+function useDeployment({ deploy }: Topology): void {
   beforeAll(async () => {
     cluster = await deploy({ shared: true, settings: { ...settings, autoCreateTopics: true } })
     await commitPair(cluster.tm, await newTopic(), 'creates the state topic')
     return () => cluster.close()
   })
+}
+
+describe.each(TOPOLOGIES)('$name', (topology) => {
+  useDeployment(topology)
 
   it('writes nothing until the function returns, then commits with one request to the coordinator', async () => {
     const Orders = topic(await newTopic(), { key: 'string', value: json<{ total: number }>() })
@@ -183,43 +188,39 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect([watched.steps, await values(name)]).toEqual([['init', 'commit', 'abort'], []])
   })
 
-  if (isSecured) {
-    it('aborts if a permission is missing or is revoked', async () => {
-      const [allowed, revoked] = [await newTopic(), await newTopic()]
-      const grant = { operation: 'write', topic: revoked } as const
-      const { token } = await cluster.createUser('writer', [{ operation: 'write', topic: allowed }, grant])
-      const tm = await cluster.connect({ auth: { token } })
-      const work = async (tx: Transaction): Promise<void> => {
-        await Promise.all([sendPair(tx, allowed, 'partial'), sendPair(tx, revoked, 'partial')])
-        await expect.poll(() => written(revoked)).toHaveLength(2)
-        await cluster.admin.admin.rules.remove([{ user: 'writer', ...grant }])
-        await cluster.untilInSync()
-      }
-      await expect(tm.transaction(work, { bufferBytes: 0 })).rejects.toMatchObject(failed('TOPIC_AUTHORIZATION_FAILED', revoked))
-      const both = tm.transaction((tx) => Promise.all([sendPair(tx, allowed, 'partial'), sendPair(tx, revoked, 'partial')]))
-      await expect(both).rejects.toMatchObject(failed('TOPIC_AUTHORIZATION_FAILED', revoked))
-      await expectAborted(allowed)
-    })
-  } else {
-    describe('misuse and cancellation', misuseAndCancellation)
-    describe('coordinator faults', coordinatorFaults)
-    describe('enlistments', enlistments)
-  }
+  it.runIf(topology.isSecured)('aborts if a permission is missing or is revoked', async () => {
+    const [allowed, revoked] = [await newTopic(), await newTopic()]
+    const grant = { operation: 'write', topic: revoked } as const
+    const { token } = await cluster.createUser('writer', [{ operation: 'write', topic: allowed }, grant])
+    const tm = await cluster.connect({ auth: { token } })
+    const work = async (tx: Transaction): Promise<void> => {
+      await Promise.all([sendPair(tx, allowed, 'partial'), sendPair(tx, revoked, 'partial')])
+      await expect.poll(() => written(revoked)).toHaveLength(2)
+      await cluster.admin.admin.rules.remove([{ user: 'writer', ...grant }])
+      await cluster.untilInSync()
+    }
+    await expect(tm.transaction(work, { bufferBytes: 0 })).rejects.toMatchObject(failed('TOPIC_AUTHORIZATION_FAILED', revoked))
+    const both = tm.transaction((tx) => Promise.all([sendPair(tx, allowed, 'partial'), sendPair(tx, revoked, 'partial')]))
+    await expect(both).rejects.toMatchObject(failed('TOPIC_AUTHORIZATION_FAILED', revoked))
+    await expectAborted(allowed)
+  })
 })
 
-function misuseAndCancellation(): void {
+describe('misuse and cancellation', () => {
+  useDeployment(OPEN_NODE)
+
   it('fails for an invalid call, even if it is not awaited or its error is caught', async () => {
     const name = await newTopic()
-    const rejecting = topic(name, { value: { encode: (_: string) => Promise.reject(new Error('bad value')), decode: String } })
+    const rejecting = topic(name, { value: { encode: (text: string) => Promise.reject(new Error(`bad ${text}`)), decode: String } })
     const delayed = { value: 'later', delay: '1m' }
     for (const [misuse, expected] of [
-      [(tx) => void tx.send(rejecting, { value: 'v' }), failed('SERIALIZATION_FAILED', 'bad value')],
+      [(tx) => void tx.send(rejecting, { value: 'value' }), failed('SERIALIZATION_FAILED', 'bad value')],
       [(tx) => tx.send(name, delayed).catch(() => {}), failed('USAGE', 'delay')],
       [(tx) => tx.ack({} as Message<null, null>), failed('USAGE', 'ack requires')],
     ] satisfies [(tx: Transaction) => unknown, object][]) {
       const running = cluster.tm.transaction(async (tx) => {
         await sendPair(tx, name, 'partial')
-        await misuse(tx)
+        await Promise.resolve(misuse(tx))
       })
       await expect(running).rejects.toMatchObject(expected)
     }
@@ -265,16 +266,21 @@ function misuseAndCancellation(): void {
     await running
     await expect(commitPair(tm, name, 'late')).rejects.toMatchObject(failed('CLOSED'))
   })
-}
+})
 
-function coordinatorFaults(): void {
+describe('coordinator faults', () => {
+  useDeployment(OPEN_NODE)
+
   const unknownProducer = (): Promise<never> => Promise.reject(new TidemarkError('INVALID_PRODUCER_ID_MAPPING'))
 
   it('repeats a commit whose response is lost, and reports an outcome that stays unknown', async () => {
     const name = await newTopic()
     const watched = new InterceptedClient(cluster, 1000)
     const endWith = (...faults: (() => Promise<never>)[]): void => {
-      watched.intercept = ({ commit }, send) => (commit === undefined ? send() : send().finally(faults.shift()))
+      watched.intercept = ({ commit }, send) => {
+        const fault = commit === undefined ? undefined : faults.shift()
+        return send().then(fault, fault)
+      }
     }
     endWith(lost)
     await commitPair(watched.tm, name, 'retried')
@@ -352,16 +358,22 @@ function coordinatorFaults(): void {
   function sendPlain(name: string): Promise<unknown> {
     return Promise.all([0, 1].map((partition) => cluster.tm.producer().send(name, { value: 'plain', partition })))
   }
-}
+})
 
-function enlistments(): void {
+describe('enlistments', () => {
+  useDeployment(OPEN_NODE)
+
   const participant = { group: 'group', topic: '', topicId: '', partitions: [] }
 
   it('commits several buffers in order, merges their acknowledgements, and aborts if staging fails', async () => {
     const name = await newTopic(1)
     const runner = await transactionRunner(new InterceptedClient(cluster).client)
     const events: unknown[] = []
-    const enlistment: Enlistment = { participant, stage: async () => void events.push('staged'), ended: (error) => events.push(error?.code) }
+    const enlistment: Enlistment = {
+      participant,
+      stage: async () => void events.push('staged'),
+      ended: (error) => events.push(error?.code),
+    }
     const message: Enlistable = { [ENLIST]: (all) => void all.of(participant, () => enlistment) }
     const buffers = [runner.createBuffer(), runner.createBuffer()]
     for (const [at, buffer] of buffers.entries())
@@ -383,14 +395,19 @@ function enlistments(): void {
     const oversized = runner.createBuffer().fill((tx) => tx.send(name, { value: Buffer.alloc(33 * 1024 * 1024) }))
     await expect(oversized).rejects.toMatchObject(failed('LIMIT_EXCEEDED', 'at most 33554432 bytes'))
   })
-}
+})
 
 it('commits every transaction once while their coordinator and partition leaders stop', async () => {
   cluster = await SECURED_CLUSTER.deploy({ failover: true, settings })
   await cluster.admin.admin.createTopic('transfers', { partitions: 3 })
   const watched = new InterceptedClient(cluster)
   const send = (value: string): Promise<void> =>
-    watched.tm.transaction((tx) => tx.send('transfers', [0, 1, 2].map((partition) => ({ value, partition }))))
+    watched.tm.transaction((tx) =>
+      tx.send(
+        'transfers',
+        [0, 1, 2].map((partition) => ({ value, partition })),
+      ),
+    )
   await send('0')
   let stopping: Promise<void> | undefined
   watched.intercept = ({ commit, address }, request) => {
