@@ -45,12 +45,12 @@ function python(name: string, version: string, program: string, can: KafkaClient
 }
 
 /** A client that is a dev dependency of the project, so `npm ci` installs it. */
-function node(name: string, program: string): KafkaClient {
+function node(name: string, program: string, can: KafkaClient['can'] = ['group', 'admin']): KafkaClient {
   const { version } = JSON.parse(readFileSync(join(here, '../../node_modules', name, 'package.json'), 'utf8')) as { version: string }
   return {
     name,
     version,
-    can: ['group', 'admin'],
+    can,
     isIdempotent: true,
     install: async () => {},
     program: () => [process.execPath, join(here, 'node', program)],
@@ -59,10 +59,10 @@ function node(name: string, program: string): KafkaClient {
 
 export const CLIENTS: readonly KafkaClient[] = [
   kcat,
-  python('confluent-kafka', '2.16.2', 'run_confluent.py', ['group', 'share', 'admin']),
+  python('confluent-kafka', '2.16.2', 'run_confluent.py', ['group', 'share', 'admin', 'transactions']),
   python('kafka-python', '3.0.13', 'run_kafka_python.py'),
   python('aiokafka', '0.14.0', 'run_aiokafka.py'),
-  node('kafkajs', 'run-kafkajs.ts'),
+  node('kafkajs', 'run-kafkajs.ts', ['group', 'admin', 'transactions']),
   node('@platformatic/kafka', 'run-platformatic.ts'),
   ...COMPILED_CLIENTS,
 ]

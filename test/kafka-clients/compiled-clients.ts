@@ -27,13 +27,13 @@ function goClient(name: string, version: string, module: string, isIdempotent: b
 const java: KafkaClient = {
   name: 'java',
   version: '4.4.0',
-  can: ['group', 'share', 'admin'],
+  can: ['group', 'share', 'admin', 'transactions'],
   isIdempotent: true,
   sources: ['java'],
   async install(directory) {
     cpSync(join(here, 'java'), directory, { recursive: true })
     await run(directory, 'mvn', '-q', '-B', `-Dkafka=${this.version}`, 'dependency:copy-dependencies', '-DoutputDirectory=libraries')
-    await run(directory, 'javac', '-cp', 'libraries/*', 'Client.java')
+    await run(directory, 'javac', '-cp', 'libraries/*', 'Client.java', 'Transactions.java')
   },
   program: (directory) => [
     'java',
@@ -43,6 +43,20 @@ const java: KafkaClient = {
     `${directory}:${join(directory, 'libraries/*')}`,
     'Client',
   ],
+}
+
+/** The last Java client that uses the classic transaction protocol. It has only the program `Transactions`. */
+export const JAVA_3: KafkaClient = {
+  ...java,
+  name: 'java-3',
+  version: '3.9.1',
+  can: ['transactions'],
+  async install(directory) {
+    cpSync(join(here, 'java/Transactions.java'), join(directory, 'Transactions.java'))
+    for (const artifact of [`org.apache.kafka:kafka-clients:${this.version}`, 'org.slf4j:slf4j-api:1.7.36', 'org.slf4j:slf4j-simple:1.7.36'])
+      await run(directory, 'mvn', '-q', '-B', 'dependency:copy', `-Dartifact=${artifact}`, '-DoutputDirectory=libraries')
+    await run(directory, 'javac', '-cp', 'libraries/*', 'Transactions.java')
+  },
 }
 
 const rskafka: KafkaClient = {
@@ -63,7 +77,7 @@ const rskafka: KafkaClient = {
 }
 
 export const COMPILED_CLIENTS: readonly KafkaClient[] = [
-  goClient('franz-go', '1.22.4', 'github.com/twmb/franz-go', true),
+  { ...goClient('franz-go', '1.22.4', 'github.com/twmb/franz-go', true), can: ['group', 'admin', 'transactions'] },
   goClient('sarama', '1.62.0', 'github.com/IBM/sarama', true),
   goClient('kafka-go', '0.4.51', 'github.com/segmentio/kafka-go', false),
   java,

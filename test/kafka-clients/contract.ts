@@ -10,6 +10,9 @@
  * - `fetch TOPIC COUNT` reads all partitions from the beginning without a group, and prints `partition offset key value` for COUNT records.
  * - `group TOPIC GROUP COUNT` joins the group, prints COUNT records from its committed offsets, commits exactly those records, and leaves.
  * - `share TOPIC GROUP` joins the share group, prints and accepts each record until its input ends, and leaves.
+ * - `copy ID INPUT OUTPUT` initializes the transactional id, prints `ready`, and joins the group with the same id. For each few records of
+ *   INPUT, it commits a transaction with their copies and offsets, and aborts another one with one record. It prints `written` before each
+ *   commit, and runs until it is killed or an error occurs.
  * - `create TOPIC PARTITIONS` and `delete TOPIC` exit when the operation is complete.
  * - `topics` prints `name partitions` for each topic.
  *
@@ -24,7 +27,7 @@ export interface KafkaClient {
   /** The version that `install` installs. This is the only place that pins it. */
   readonly version: string
   /** The features that the client supports in addition to `produce` and `fetch`. */
-  readonly can: readonly ('group' | 'share' | 'admin')[]
+  readonly can: readonly ('group' | 'share' | 'admin' | 'transactions')[]
   /** True if the client's producer writes each record once and in order across a failover. Other producers may write duplicates. */
   readonly isIdempotent: boolean
   /** The files and folders, relative to this file, that `install` builds from. A change triggers a reinstall. */

@@ -1,29 +1,32 @@
 /**
  * Tests unmodified Kafka clients against real nodes.
  *
- *   node scripts/run.mjs test/kafka-clients/main.ts [client…] [--one] [--secure] [--three] [--tools] [--quick]
+ *   node scripts/run.mjs test/kafka-clients/main.ts [client…] [--one] [--secure] [--three] [--tools] [--transactions] [--quick]
  *
  * Installs the clients and tests each against one node (`--one`), one node with TLS and authentication (`--secure`), and three nodes during
- * a failover (`--three`). With the Java client, it also runs Kafka's cluster tools against three nodes (`--tools`). By default all parts
- * run; `--quick` is the subset for `.ci/run`. Prints a table, and exits with status 1 on a failure. A client whose toolchain is not
- * installed is reported and skipped.
+ * a failover (`--three`). With the Java client, it also runs Kafka's cluster tools against three nodes (`--tools`). `--transactions` tests
+ * transactions on three nodes. By default all parts run; `--quick` is the subset for `.ci/run`. Prints a table, and exits with status 1 on a
+ * failure. A client whose toolchain is not installed is reported and skipped.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import Table from 'cli-table3'
-import type { ConnectOptions } from '../../client/index.ts'
+import { connect, type ConnectOptions } from '../../client/index.ts'
 import { ClusterProcess } from '../support/cluster-process.ts'
 import { flagsOf, knownOf } from '../../scripts/flags.ts'
 import { NodeProcess } from '../support/node-process.ts'
 import { driveClusterTools } from './cluster-tools.ts'
 import { CLIENTS } from './clients.ts'
+import { JAVA_3 } from './compiled-clients.ts'
 import type { KafkaClient } from './contract.ts'
 import { Drive, type Outcomes, type Stage, STAGES } from './drive.ts'
 import { installed, MissingTool } from './install.ts'
 import { driveJavaTools } from './java-tools.ts'
+import { commitFromSecondProcess, driveTransactionsTool } from './java-transactions.ts'
 import { SASL_SETTINGS } from './sasl-settings.ts'
 import { startSecureNode } from './secure-node.ts'
+import { TransactionDrive } from './transactions.ts'
 
 const { values: flags, positionals } = flagsOf({
   allowPositionals: true,
@@ -32,6 +35,7 @@ const { values: flags, positionals } = flagsOf({
     secure: { type: 'boolean' },
     three: { type: 'boolean' },
     tools: { type: 'boolean' },
+    transactions: { type: 'boolean' },
     quick: { type: 'boolean' },
   },
 })
@@ -67,12 +71,13 @@ process.on('exit', () => {
 const table = new Table({ head: ['client', 'version', 'nodes', ...STAGES], style: { head: [], border: [] } })
 const differences: string[] = []
 const clients = await Promise.all(chosen().map(prepare))
-const isAll = !flags.one && !flags.secure && !flags.three && !flags.tools
+const isAll = !flags.one && !flags.secure && !flags.three && !flags.tools && !flags.transactions
 if (isAll || flags.one) await driveAll(ONE, [await NodeProcess.start(join(directory, 'one'))], clients)
 if (isAll || flags.secure) await driveSecure(clients.filter(logsIn))
 if (isAll || flags.three) await driveAll(THREE, (await ClusterProcess.start(join(directory, 'three'))).nodes, clients.filter(isKilled))
 if (isAll || flags.tools) await driveTools()
-console.log(table.toString())
+if ((isAll && !flags.quick) || flags.transactions) await driveTransactions()
+if (table.length > 0) console.log(table.toString())
 for (const difference of differences) console.log(difference)
 if (differences.length > 0) process.exitCode = 1
 
@@ -109,6 +114,41 @@ async function driveTools(): Promise<void> {
   const difference = await driveClusterTools(java, join(directory, 'tools'), (started) => nodes.push(...started))
   if (difference === undefined) console.error("Kafka's cluster tools, three nodes: ok")
   else reportDifference(`Kafka's cluster tools, three nodes: ${difference}`)
+}
+
+async function driveTransactions(): Promise<void> {
+  const chosenOnes = clients.filter(({ client }) => client.can.includes('transactions'))
+  if (chosenOnes.length === 0) return
+  // Java goes first, so that its first transaction is also the cluster's.
+  const [java, others] = [chosenOnes.filter(isJava), chosenOnes.filter((one) => !isJava(one))]
+  const driven = [...java, ...(java.length > 0 ? [await prepare(JAVA_3)] : []), ...others]
+  const cluster = await ClusterProcess.start(join(directory, 'transactions'))
+  nodes.push(...cluster.nodes)
+  const tm = await connect(cluster.addresses)
+  for (const { client, program } of driven) {
+    const check = async (what: string, run: () => Promise<void>): Promise<void> => {
+      const title = `${client.name} ${client.version}, ${what}`
+      await run().then(
+        () => console.log(`${title}: ok`),
+        (error: unknown) => reportDifference(`${title}: ${String(error)}`),
+      )
+    }
+    if (program instanceof Error) {
+      note(client, 'transactions', program)
+      continue
+    }
+    const setting = isJava({ client }) ? { tm, java: program.slice(0, -1), bootstrap: cluster.addresses.join() } : undefined
+    if (setting) await check('commit from a second process', () => commitFromSecondProcess(setting, `${client.name}-sink`, client !== JAVA_3))
+    if (setting && client !== JAVA_3) await check('kafka-transactions.sh', () => driveTransactionsTool(setting))
+    const words = setting ? [...setting.java, 'Transactions'] : program
+    await check('exactly-once copy', () => TransactionDrive.run(tm, cluster.nodes, words, client.name))
+  }
+  await tm.close()
+  await cluster.stop()
+}
+
+function isJava({ client }: Pick<Client, 'client'>): boolean {
+  return client.name.startsWith('java')
 }
 
 async function driveSecure(driven: readonly Client[]): Promise<void> {

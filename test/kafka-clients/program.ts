@@ -56,6 +56,10 @@ export class Program {
     this.#changed = Promise.withResolvers()
   }
 
+  get hasEnded(): boolean {
+    return this.#isEnded
+  }
+
   /** The program's standard error. Kafka's tools can exit with status 0 after a failure. */
   get errors(): string {
     return this.#errors

@@ -42,11 +42,6 @@ export const EXPLAINED: readonly Explained[] = [
     reason: 'Only fully implemented APIs and features are listed, because clients use whatever is advertised.',
   },
   {
-    api: ['FindCoordinator', 'Produce', 'InitProducerId'],
-    what: /transaction/,
-    reason: 'Transactions are not supported.',
-  },
-  {
     api: 'DescribeLogDirs',
     field: /topics\.__(transaction|share_group)_state$/,
     reason: "Kafka's internal topics for transaction and share group state do not exist.",

@@ -29,6 +29,36 @@ await obey((brokers) => {
     await consumer.disconnect()
   }
 
+  async function copy(id: string, input: string, output: string): Promise<void> {
+    const producer = kafka.producer({ transactionalId: id, maxInFlightRequests: 1, createPartitioner: Partitioners.DefaultPartitioner })
+    await producer.connect()
+    // The first transaction initializes the producer.
+    await (await producer.transaction()).abort()
+    show('ready')
+    const copyRecords = async (partition: number, messages: readonly kafkajs.KafkaMessage[]): Promise<void> => {
+      const aborted = await producer.transaction()
+      await aborted.send({ topic: output, messages: [{ key: 'aborted', value: 'aborted' }] })
+      await aborted.abort()
+      const transaction = await producer.transaction()
+      await transaction.send({ topic: output, messages: messages.map(({ key, value }) => ({ key, value, partition })) })
+      const partitions = [{ partition, offset: String(Number(messages.at(-1)?.offset) + 1) }]
+      await transaction.sendOffsets({ consumerGroupId: id, topics: [{ topic: input, partitions }] })
+      show('written')
+      await transaction.commit()
+    }
+    const consumer = kafka.consumer({ groupId: id, sessionTimeout: 6000, heartbeatInterval: 500, maxWaitTimeInMs: 200 })
+    await consumer.subscribe({ topic: input, fromBeginning: true })
+    await consumer.run({
+      autoCommit: false,
+      // Exit on an error, because the consumer would otherwise retry the batch with a producer in an unknown state.
+      eachBatch: ({ batch }) =>
+        copyRecords(batch.partition, batch.messages).catch((error: unknown) => {
+          console.error(String(error))
+          process.exit(1)
+        }),
+    })
+  }
+
   async function administer(work: (admin: kafkajs.Admin) => Promise<unknown>): Promise<void> {
     const admin = kafka.admin()
     await admin.connect()
@@ -47,6 +77,7 @@ await obey((brokers) => {
     },
     fetch: (topic, count) => read(topic, randomUUID(), Number(count)),
     group: (topic, group, count) => read(topic, group, Number(count)),
+    copy,
     create: (topic, partitions) => administer((admin) => admin.createTopics({ topics: [{ topic, numPartitions: Number(partitions) }] })),
     delete: (topic) => administer((admin) => admin.deleteTopics({ topics: [topic] })),
     topics: () =>

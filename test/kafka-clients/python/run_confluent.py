@@ -62,6 +62,30 @@ class Program:
                     if error:
                         raise error
 
+    def copy(self, name, source, target):
+        producer = Producer({**self.settings, "transactional.id": name})
+        producer.init_transactions()
+        print("ready", flush=True)
+        timing = {"session.timeout.ms": 6000, "heartbeat.interval.ms": 500}
+        consumer = Consumer({**self.settings, **timing, "group.id": name, "auto.offset.reset": "earliest", "enable.auto.commit": False})
+        consumer.subscribe([source])
+        while True:
+            messages = [message for message in consumer.consume(10, 0.1) if not message.error()]
+            if not messages:
+                continue
+            producer.begin_transaction()
+            producer.produce(target, key="aborted", value="aborted")
+            producer.flush()
+            producer.abort_transaction()
+            producer.begin_transaction()
+            for message in messages:
+                producer.produce(target, key=message.key(), value=message.value())
+            ends = {message.partition(): message.offset() + 1 for message in messages}
+            offsets = [TopicPartition(source, partition, offset) for partition, offset in ends.items()]
+            producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata())
+            print("written", flush=True)
+            producer.commit_transaction()
+
     def create(self, topic, partitions):
         admin = AdminClient(self.settings)
         admin.create_topics([NewTopic(topic, int(partitions), 1)])[topic].result()

@@ -19,6 +19,8 @@ type Program struct {
 	Group  func(brokers []string, topic, group string, reader *Reader) error
 	Create func(brokers []string, topic string, partitions int) error
 	Delete func(brokers []string, topic string) error
+	// Copy returns only after an error. It is nil for a client whose transactions are not tested.
+	Copy func(brokers []string, id, input, output string) error
 	// Topics returns the partition count of each topic.
 	Topics func(brokers []string) (map[string]int, error)
 }
@@ -39,6 +41,8 @@ func (p Program) run(brokers []string, command string, words []string) error {
 		return p.Fetch(brokers, words[0], &Reader{number(words[1])})
 	case "group":
 		return p.Group(brokers, words[0], words[1], &Reader{number(words[2])})
+	case "copy":
+		return p.Copy(brokers, words[0], words[1], words[2])
 	case "create":
 		return p.Create(brokers, words[0], number(words[1]))
 	case "delete":

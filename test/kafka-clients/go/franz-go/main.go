@@ -18,7 +18,7 @@ import (
 var background = context.Background()
 
 func main() {
-	contract.Run(contract.Program{Produce: produce, Fetch: fetch, Group: group, Create: create, Delete: remove, Topics: topics})
+	contract.Run(contract.Program{Produce: produce, Fetch: fetch, Group: group, Copy: copyRecords, Create: create, Delete: remove, Topics: topics})
 }
 
 func produce(brokers []string, topic string, records iter.Seq2[string, string]) error {
@@ -64,6 +64,47 @@ func read(brokers []string, topic string, reader *contract.Reader, commit func(*
 		commit(client, fetches.Records())
 	}
 	return nil
+}
+
+func copyRecords(brokers []string, id, input, output string) error {
+	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(brokers...), kgo.TransactionalID(id), kgo.DefaultProduceTopic(output),
+		kgo.ConsumerGroup(id), kgo.ConsumeTopics(input), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(500*time.Millisecond))
+	if err != nil {
+		return err
+	}
+	if _, _, err := session.Client().ProducerID(background); err != nil {
+		return err
+	}
+	fmt.Println("ready")
+	transact := func(outcome kgo.TransactionEndTry, records ...*kgo.Record) error {
+		if err := session.Begin(); err != nil {
+			return err
+		}
+		if err := session.ProduceSync(background, records...).FirstErr(); err != nil {
+			return err
+		}
+		if outcome == kgo.TryCommit {
+			fmt.Println("written")
+		}
+		// After a rebalance, the session aborts instead of committing, and rewinds to the committed offsets.
+		_, err := session.End(background, outcome)
+		return err
+	}
+	for {
+		var copies []*kgo.Record
+		session.PollRecords(background, 10).EachRecord(func(r *kgo.Record) { copies = append(copies, kgo.KeySliceRecord(r.Key, r.Value)) })
+		if len(copies) == 0 {
+			continue
+		}
+		// An abort rewinds the consumer, so the aborted transaction has to follow the committed one.
+		if err := transact(kgo.TryCommit, copies...); err != nil {
+			return err
+		}
+		if err := transact(kgo.TryAbort, kgo.KeyStringRecord("aborted", "aborted")); err != nil {
+			return err
+		}
+	}
 }
 
 func create(brokers []string, topic string, partitions int) error {
