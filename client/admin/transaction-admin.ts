@@ -241,7 +241,7 @@ function descriptionOf(
     participants: (isNew ? [] : (producer?.participants ?? [])).map(({ topic, group, partitions }) => ({
       topic: topic || undefined,
       group: group || undefined,
-      partitions,
+      partitions: [...partitions].sort((a, b) => a - b),
     })),
     openPartitions: open.map(({ topic, partition, firstOffset, ageMs, lastStableOffset, highWatermark }) => ({
       topic,

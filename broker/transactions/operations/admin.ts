@@ -149,8 +149,8 @@ export const abortTransaction = audited<RequestContext, TransactionAdminDeps, Ab
     type: 'transaction',
     name: transactionalId ?? `producer ${producerId}`,
   }),
-  applied: (change, { aborted, transaction: { transactionalId, producerId, epoch } }) =>
-    aborted ? { ...change, name: transactionalId, details: `producer ${producerId}, epoch ${epoch - 1}` } : undefined,
+  applied: (change, { aborted, transaction: { transactionalId, producerId } }) =>
+    aborted ? { ...change, name: transactionalId, details: `producer ${producerId}` } : undefined,
 })
 
 async function routeAbort(caller: Caller, broker: TransactionAdminDeps, request: AbortRequest): Promise<AbortResult> {
@@ -198,11 +198,20 @@ async function abortAtCoordinator(
   }
   const open = current()
   const ended = isCurrent(open) && open.state === 'open' ? await coordinator.abort(id, epoch) : undefined
-  const after = current()
+  const after = ended === undefined ? current() : describeAborted(coordinator, ended)
   const { marker, cause } = after.outcome ?? {}
   return {
     aborted: ended !== undefined || (cause === 'operator' && marker?.producerId === producerId && marker.epoch === epoch),
     transaction: describeProducer(access, after, broker.config.nodeId, broker.time.atMost()),
+  }
+}
+
+/** The producer's state after an abort. The abort is durable, so losing the coordinator role since then must not fail the call. */
+function describeAborted(coordinator: TransactionCoordinator, aborted: TransactionalProducer): TransactionalProducer {
+  try {
+    return coordinator.describe(aborted.id) ?? aborted
+  } catch {
+    return aborted
   }
 }
 
