@@ -26,8 +26,10 @@ const call = async (method: string, request: object): Promise<unknown> =>
 describe('a tool that uses server reflection', () => {
   it.each(['grpc-v1', 'grpc-v1alpha'])('lists the client services and no inter-node services (%s)', async (version) => {
     const services = (await curl('', '--list-services', '--reflect-protocol', version)).trim().split('\n')
-    expect(services).toEqual(expect.arrayContaining(['grpc.health.v1.Health', 'tidemark.v1.Cluster', 'tidemark.v1.Log']))
-    expect(services.filter((name) => /Controller|Quorum|Replica|reflection/.test(name))).toEqual([])
+    expect(services).toEqual(
+      expect.arrayContaining(['grpc.health.v1.Health', 'tidemark.v1.Cluster', 'tidemark.v1.Log', 'tidemark.v1.TransactionAdmin']),
+    )
+    expect(services.filter((name) => /Controller|Coordinator|Quorum|Replica|reflection/.test(name))).toEqual([])
   })
 
   it('can call the services with maps, oneofs and nested messages in its requests', async () => {

@@ -14,6 +14,7 @@ import { forgedLetter } from '../dead-letters/support.ts'
 import { Receiver } from '../webhooks/push-support.ts'
 import { authority } from '../tls-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
+import { allowTransactions, RawProducer } from '../transactions/kafka-support.ts'
 import { sayAll } from './kafka-support.ts'
 
 const words = (text: string): string[] => text.trim().split(/\s*,\s*/)
@@ -23,11 +24,12 @@ const READ_ONLY = words(`
   Cluster/DescribeCluster, Cluster/DescribeConfigs, Cluster/ListReassignments, Cluster/DescribeQuorum, Log/Fetch, Log/FetchStream,
   Log/ListOffsets, Log/DescribeLogs, Groups/FindCoordinators, Groups/FetchOffsets, Groups/ListGroups, Groups/DescribeGroups,
   Quotas/DescribeQuotas, Access/DescribeUsers, Access/ListRules, Access/CheckAccess, Queues/DescribeQueues, Queues/PeekJobs,
-  Schedules/CountDelayedRecords, Schedules/ListDelayedRecords,
+  Schedules/CountDelayedRecords, Schedules/ListDelayedRecords, TransactionAdmin/ListTransactions, TransactionAdmin/ListOpenTransactions,
   DeadLetters/ListDeadLetters, Push/ListSubscriptions, Schedules/ListSchedules, Schedules/PreviewSchedule, GET /topics/{topic}/records,
   Fetch, ListOffsets, OffsetFetch, FindCoordinator, DescribeGroups, ListGroups, SaslHandshake, SaslAuthenticate, ApiVersions,
   OffsetForLeaderEpoch, DescribeAcls, DescribeConfigs, DescribeLogDirs, ListPartitionReassignments, DescribeClientQuotas,
-  DescribeUserScramCredentials, DescribeQuorum, DescribeCluster, ConsumerGroupDescribe, ShareGroupDescribe, DescribeShareGroupOffsets`)
+  DescribeUserScramCredentials, DescribeQuorum, DescribeCluster, ConsumerGroupDescribe, ShareGroupDescribe, DescribeShareGroupOffsets,
+  DescribeProducers, DescribeTransactions, ListTransactions`)
 
 /** Producing, consuming and working on queues are not administration. */
 const DATA_PLANE = words(`
@@ -35,7 +37,8 @@ const DATA_PLANE = words(`
   Schedules/DelayRecords, POST /topics/{topic}/records, POST /queues/{topic}/receive, POST /queues/{topic}/ack,
   POST /queues/{topic}/retry, POST /queues/{topic}/reject, POST /queues/{topic}/extend,
   Produce, InitProducerId, OffsetCommit, JoinGroup, Heartbeat, LeaveGroup, SyncGroup, ConsumerGroupHeartbeat, ShareGroupHeartbeat,
-  ShareFetch, ShareAcknowledge`)
+  ShareFetch, ShareAcknowledge, AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, EndTxn,
+  Transactions/InitTransactions, Transactions/HeartbeatTransaction, Transactions/EndTransaction, POST /transactions`)
 
 /** These calls need replicas on several nodes, so they have their own test below. */
 const CLUSTER_CALLS = ['Cluster/Reassign', 'Cluster/ElectLeaders', 'ElectLeaders', 'Cluster/AlterQuorum']
@@ -145,10 +148,20 @@ function kafkaSteps(replicas: readonly number[]): Step[] {
   ]
 }
 
+/** `producerId` belongs to the transactional id `second`. Both producers have an open transaction in the topic `pending`. */
+function transactionSteps(producerId: number): Step[] {
+  const topics = [{ name: 'pending', partitionIndexes: [0] }]
+  const markers = [{ producerId, producerEpoch: 0, transactionResult: false, topics, coordinatorEpoch: 0 }]
+  return [
+    ['TransactionAdmin/AbortTransaction', { transactionalId: 'first' }, 'abort transaction first'],
+    ['WriteTxnMarkers', { markers }, 'abort transaction second', { topic: 'pending' }],
+  ]
+}
+
 const UNDRAIN: Step = ['Cluster/AlterNodes', { nodes: [{ nodeId: 1, action: 'NODE_ACTION_UNDRAIN' }] }, 'undrain node 1']
 
 it('every gRPC call, HTTP route and Kafka request is read-only, part of the data plane, or tested for its audit record', () => {
-  const tested = new Set([...grpcSteps(''), ...kafkaSteps([]), UNDRAIN].map(([call]) => call))
+  const tested = new Set([...grpcSteps(''), ...kafkaSteps([]), ...transactionSteps(0), UNDRAIN].map(([call]) => call))
   const calls = [
     ...Object.keys(GRPC_PERMISSIONS),
     ...ROUTES.map(({ method, path }) => `${method} ${path}`),
@@ -235,12 +248,17 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await cluster.admin.producer().send('orders.failing.dead', [letter, letter])
     await admin.schedules.create('setup', { cron: '@yearly', to: 'orders', value: 'x' })
     await Promise.all([admin.schedules.list(), admin.queues.describe()])
+    await cluster.createTopic('pending', { partitions: 1 })
+    await allowTransactions(cluster)
+    const [first, second] = await Promise.all([RawProducer.start(cluster, 'first'), RawProducer.start(cluster, 'second')])
+    await Promise.all([first.write('pending', SECRET), second.write('pending', SECRET)])
     await admin.createTopic('begin', { partitions: 1 })
     const { address } = await Receiver.start()
     const replicas = (await admin.describeTopic('orders')).partitions[0]?.replicas ?? []
 
     const run = new AuditRun(cluster)
-    for (const step of [...grpcSteps(address), ...kafkaSteps(replicas), UNDRAIN]) await run.play(step)
+    for (const step of [...grpcSteps(address), ...kafkaSteps(replicas), ...transactionSteps(second.producerId), UNDRAIN])
+      await run.play(step)
 
     const details = run.records.filter(({ name }) => name === 'hook' || name === 'nightly').flatMap((record) => record.details ?? [])
     expect(details).toEqual([

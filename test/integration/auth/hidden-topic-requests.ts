@@ -18,7 +18,7 @@ export interface Target {
   readonly topic?: string
   /** The id of the topic, in URL-safe base64. */
   readonly topicId?: string
-  /** The group that the request names. It is also used as the name of a webhook and of a schedule. */
+  /** The group that the request names. It is also used as the name of a webhook and of a schedule, and as a transactional id. */
   readonly group: string
   /** The URL for a new webhook. */
   readonly url: string
@@ -89,7 +89,7 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
 /** Builds a request for any Kafka API. Extra fields are harmless, because the codec ignores those that a request does not have. */
 export function kafkaRequest(api: string, { topic, topicId = NO_ID, group }: Target): object {
   const position = { partition: 0, partitionIndex: 0, fetchOffset: 0, partitionMaxBytes: 1e6, timestamp: -1, acknowledgementBatches: [] }
-  const partitions = /^(DescribeLogDirs|ElectLeaders|DescribeShareGroupOffsets)$/.test(api) ? [0] : [position]
+  const partitions = /^(DescribeLogDirs|ElectLeaders|DescribeShareGroupOffsets|AddPartitionsToTxn)$/.test(api) ? [0] : [position]
   const entry = { name: topic ?? '', topic: topic ?? '', topicName: topic ?? '', topicId, partitions, partitionIndexes: [0], count: 2 }
   const selectsAll = /^(Metadata|OffsetFetch|DescribeLogDirs|ListPartitionReassignments|DescribeShareGroupOffsets)$/.test(api)
   const topics = selectsAll && topic === undefined && topicId === NO_ID ? null : [entry]
@@ -112,9 +112,12 @@ export function kafkaRequest(api: string, { topic, topicId = NO_ID, group }: Tar
     timeoutMs: 10_000,
     maxBytes: 1e6,
     maxRecords: 1,
+    transactionalIds: [group],
+    ...(api.includes('Txn') && { transactionalId: 'sweep' }),
   }
   const special: Readonly<Record<string, object>> = {
     DeleteTopics: { topics: [{ name: topic ?? null, topicId }] },
+    WriteTxnMarkers: { markers: [{ topics }] },
     DescribeAcls: { resourceTypeFilter: 1, patternTypeFilter: 1, operation: 1, permissionType: 1 },
   }
   return { ...common, ...special[api] }
@@ -124,6 +127,7 @@ export function kafkaRequest(api: string, { topic, topicId = NO_ID, group }: Tar
 export function httpRequest(method: string, path: string, { topic = 'orders', group }: Target): [string, RequestInit] {
   const url = path.replace('{topic}', topic)
   if (method === 'GET') return [url.startsWith('/console/') ? `${url}?${new URLSearchParams({ topic, group }).toString()}` : url, {}]
+  if (path === '/transactions') return [url, { method, body: JSON.stringify({ records: [{ topic, value: 'sweep' }] }) }]
   const body = path.endsWith('/records') ? { value: 'sweep' } : path.endsWith('/receive') ? { group } : { receipts: [] }
   return [url, { method, body: JSON.stringify(body) }]
 }

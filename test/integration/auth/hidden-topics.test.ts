@@ -15,6 +15,7 @@ import { INTERNAL_TOPICS } from '../../../protocol/internal-topics.ts'
 import type { RawClient } from '../../support/raw-kafka-client.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { type Deployment, SECURED_CLUSTER, type User } from '../topologies.ts'
+import { allowTransactions, RawProducer } from '../transactions/kafka-support.ts'
 import { grpcRequest, httpRequest, kafkaRequest, type Target } from './hidden-topic-requests.ts'
 import { grpcClient, kafkaClient } from './raw-clients.ts'
 
@@ -37,11 +38,11 @@ function isRead(name: string, rights: readonly RequiredPermission[] = []): boole
 }
 
 /**
- * Whether an operation depends on the group name: it needs a permission on a group, or it acts on a schedule, for which the test uses the
- * same name.
+ * Whether an operation depends on the group name: it needs a permission on a group, or it acts on a schedule or a transaction, for which the
+ * test uses the same name.
  */
 function isGroupOperation(name: string, rights: readonly RequiredPermission[] = []): boolean {
-  return rights.some(({ type }) => type === 'group') || name.startsWith('Schedules/')
+  return rights.some(({ type }) => type === 'group') || name.startsWith('Schedules/') || /(List|Describe)\w*Transactions$/.test(name)
 }
 
 /** Returns a function that sends every operation, or those that `isSent` accepts, to every node. */
@@ -107,6 +108,8 @@ async function useHiddenTopic(cluster: Deployment, url: string): Promise<string>
     break
   }
   await expect.poll(async () => textOf(await tm.admin.listTopics())).toContain(`${HIDDEN}.workers.dead`)
+  await allowTransactions(cluster)
+  await (await RawProducer.start(cluster, 'named')).write(HIDDEN, VALUE)
   const clients = await Promise.all(cluster.nodes.map((node) => kafkaClient(node, cluster.user as User)))
   await expect.poll(() => Promise.all(clients.map(joinClassicGroup))).toContain(0)
   const share = { groupId: 'shared', memberId: 'owner', memberEpoch: 0, subscribedTopicNames: [HIDDEN] }
@@ -146,6 +149,7 @@ it('no gRPC call, Kafka API or HTTP route reveals a topic that the user may not 
     inAnyGroup,
     { operation: 'read', topic: 'orders' },
     { operation: 'create', topic: 'merger_*' },
+    { operation: 'write', transactionalId: '*' },
   ])
   const analyst = await cluster.createUser('analyst', [
     inAnyGroup,
@@ -159,6 +163,7 @@ it('no gRPC call, Kafka API or HTTP route reveals a topic that the user may not 
   const observer = await cluster.createUser('observer', [
     { operation: 'describe', group: '*' },
     { operation: 'describe', topic: '*' },
+    { operation: 'describe', transactionalId: '*' },
     { operation: 'describe', cluster: true },
   ])
   const observe = await sweeper(cluster, observer)
@@ -167,8 +172,16 @@ it('no gRPC call, Kafka API or HTTP route reveals a topic that the user may not 
     found.push(...containing(await observe({ group, url }, isGroupOperation), HIDDEN).map((one) => one.replace(/ at .*/, '')))
   expect(containing(await observe({ group: 'named', url }, (name) => name === '/metrics'), HIDDEN)).not.toEqual([])
   const listings = ['Groups/ListGroups', 'Groups/DescribeGroups', 'Queues/DescribeQueues', 'Push/ListSubscriptions']
+  const ofTransactions = ['TransactionAdmin/ListTransactions', 'TransactionAdmin/ListOpenTransactions', 'DescribeTransactions']
   expect(found).toEqual(
-    expect.arrayContaining([...listings, 'DescribeGroups', 'ConsumerGroupDescribe', 'ShareGroupDescribe', 'OffsetFetch']),
+    expect.arrayContaining([
+      ...listings,
+      ...ofTransactions,
+      'DescribeGroups',
+      'ConsumerGroupDescribe',
+      'ShareGroupDescribe',
+      'OffsetFetch',
+    ]),
   )
 
   for (const user of [tenant, analyst]) {

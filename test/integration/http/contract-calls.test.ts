@@ -50,6 +50,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       'Quorum/Send',
       'Replica/Fetch',
       'QueueCoordinator/List',
+      'TransactionCoordinator/WriteMarkers',
       'Cluster/Nothing',
       'constructor',
     ])

@@ -9,6 +9,7 @@ import { NO_CONTEXTS, runCli } from '../../cli/support.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { authority } from '../tls-support.ts'
 import { type Deployment, OPEN_NODE, SECURED_CLUSTER, TOPOLOGIES, type User } from '../topologies.ts'
+import { allowTransactions, CODE, RawProducer } from './kafka-support.ts'
 import { committedValues, RawTransaction } from './support.ts'
 
 interface Response {
@@ -97,6 +98,26 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await admin.describe(id)).toMatchObject({ epoch: 1 })
     expect((await admin.list()).transactions.map((one) => one.id)).not.toContain(id)
     expect((await admin.list({ all: true })).transactions.map((one) => one.id)).toContain(id)
+  })
+
+  it("aborts a Kafka producer's transaction by its transactional id, and fences the producer", async () => {
+    const { transactions: admin } = cluster.tm.admin
+    await cluster.createTopic('invoices', { partitions: 1 })
+    await allowTransactions(cluster)
+    const producer = await RawProducer.start(cluster, 'billing-1')
+    expect(await admin.abort('billing-1')).toEqual({ aborted: false, state: 'empty' })
+    await producer.write('invoices', 'pending')
+    await producer.stage('billing', 'invoices', 0)
+    expect(await admin.describe('billing-1')).toMatchObject({
+      owner: undefined,
+      state: 'open',
+      timeoutMs: 600_000,
+      participants: [{ topic: 'invoices', partitions: [0] }, { group: 'billing' }],
+      openPartitions: [{ topic: 'invoices', firstOffset: 0n }],
+    })
+    expect(await admin.abort('billing-1')).toMatchObject({ aborted: true })
+    expect(await producer.end('commit')).toBe(CODE.fenced)
+    await expect.poll(() => admin.list({ topic: 'invoices' })).toEqual({ transactions: [], unavailable: [] })
   })
 
   it('pages through both listings without skipping or repeating a row', async () => {
@@ -250,4 +271,15 @@ it('reports the partitions and coordinators of a node that is down', async () =>
   await cluster.start(down)
   await expect.poll(() => admin.transactions.list()).toEqual({ transactions: [], unavailable: [] })
   expect(await committedValues(cluster.tm, 'orders')).toEqual([])
+})
+
+it('aborts a transaction while its coordinator fails over', async () => {
+  const cluster = await SECURED_CLUSTER.deploy({ failover: true })
+  await cluster.createTopic('orders', { partitions: 3 })
+  const { producerId, coordinatorId } = await openIn(cluster, 'orders', [0, 1, 2])
+  const { transactions: admin } = cluster.tm.admin
+  const coordinator = cluster.nodes.find(({ nodeId }) => nodeId === coordinatorId) as TestNode
+  const [result] = await Promise.all([admin.abort({ producerId }), coordinator.stop()])
+  expect(result).toMatchObject({ aborted: true })
+  await expect.poll(() => admin.describe({ producerId })).toMatchObject({ state: 'aborted', lastCause: 'operator', openPartitions: [] })
 })
