@@ -10,6 +10,7 @@ import type { Files } from '../runtime/runtime.ts'
 import { replaceFile } from '../runtime/atomic-file.ts'
 import {
   batchChunks,
+  beyondSegment,
   extractBatches,
   type Damage,
   type ReadResult,
@@ -254,13 +255,14 @@ export class Segment {
     const scratch = new Segment(this.#parts, this.directory, this.baseOffset, 0)
     const indexes = { offsets: new OffsetIndex(), times: new TimeIndex() }
     scratch.activate(indexes)
-    const { damage } = await this.scan(
-      { from: 0, to: this.sizeBytes, firstOffset: this.baseOffset, checkCrc: false },
-      (batch, position) => {
-        scratch.noteBatch(batch, position, intervalBytes, 0)
-        return true
-      },
-    )
+    const endOffset = this.baseOffset + RELATIVE_OFFSET_MAX + 1
+    let offsetError: Damage | undefined
+    const end = await this.scan({ from: 0, to: this.sizeBytes, firstOffset: this.baseOffset, checkCrc: false }, (batch, position) => {
+      if (readLastOffset(batch) < endOffset) scratch.noteBatch(batch, position, intervalBytes, 0)
+      else offsetError = { position, what: beyondSegment(batch, endOffset) }
+      return offsetError === undefined
+    })
+    const damage = offsetError ?? end.damage
     if (damage !== undefined) {
       this.#damage = this.#corruptLogError(damage)
       throw this.#damage
