@@ -18,6 +18,8 @@ export type Step =
   | { readonly kind: 'truncate'; readonly offset: number }
   /** The leader no longer has the batches that the follower needs next, so the follower restarts at the leader's log start offset. */
   | { readonly kind: 'reset'; readonly offset: number }
+  /** The leader's log starts inside this batch. The follower restarts its empty log at the batch's base offset, and appends the batch. */
+  | { readonly kind: 'start-with'; readonly batch: Buffer }
   | { readonly kind: 'nothing' }
   /** Retry later: one of the two nodes has stale metadata, or the leader has failed to serve the partition. */
   | { readonly kind: 'wait'; readonly error: TidemarkError }
@@ -42,24 +44,31 @@ export function nextFetch(
 
 /**
  * Decides what the follower must do with the leader's response for one partition. `fetchOffset` is the follower's log end offset when the
- * request was sent. If the log has changed since, the response's batches and divergence are ignored.
+ * request was sent. If the log has changed since, the response's batches, divergence and offset error are ignored.
  */
 export function stepFor(
   log: FollowerLog,
   fetchOffset: number,
   { error, diverging, batches, logStartOffset, sparseBelow }: ReplicaFetchResultMessage,
 ): Step {
-  if (error !== undefined) {
-    if (error.code !== 'OFFSET_OUT_OF_RANGE') return { kind: 'wait', error: fromErrorDetail(error) }
-    // The leader has deleted the requested records, or never had them. In both cases no in-sync replica has them, so restart at the
-    // leader's log start offset.
-    return { kind: 'reset', offset: logStartOffset }
-  }
+  if (error !== undefined && error.code !== 'OFFSET_OUT_OF_RANGE') return { kind: 'wait', error: fromErrorDetail(error) }
   if (fetchOffset !== log.logEndOffset) return { kind: 'nothing' }
+  // The leader has deleted the requested records, or never had them. In both cases no in-sync replica has them, so restart at the leader's
+  // log start offset.
+  if (error !== undefined) return { kind: 'reset', offset: logStartOffset }
   if (diverging !== undefined) return truncationFor(log, diverging, logStartOffset)
   if (batches.length === 0) return { kind: 'nothing' }
+  if (fetchOffset === logStartOffset && fetchOffset === log.logStartOffset) {
+    const [batch] = splitBatches(batches[0] as Buffer)
+    if (batch !== undefined && startsBefore(batch, fetchOffset)) return { kind: 'start-with', batch }
+  }
   const mayMissMarker = sparseBelow > fetchOffset && log.transactions?.oldestOpen !== undefined
   return mayMissMarker ? stepWithOpenTransaction(log, batches, logStartOffset) : { kind: 'append', batches }
+}
+
+/** Whether the batch contains `offset`, but not as its first offset. */
+function startsBefore(batch: Buffer, offset: number): boolean {
+  return readBaseOffset(batch) >= 0 && readBaseOffset(batch) < offset && readLastOffset(batch) >= offset
 }
 
 /**

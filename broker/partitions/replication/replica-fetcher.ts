@@ -10,6 +10,7 @@
  */
 
 import { AdaptiveFetchSize } from '../../../protocol/adaptive-fetch-size.ts'
+import { readBaseOffset } from '../../../protocol/batch-header.ts'
 import { splitBatches } from '../../../protocol/batch-reader.ts'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -385,6 +386,9 @@ export class ReplicaFetcher {
         this.#node.runtime.log.warn('replica.begun-anew', { topic: partition.topic, partition: partition.partition, at: step.offset })
         this.#change(followed, this.#node.reset(partition, step.offset))
         return
+      case 'start-with':
+        this.#change(followed, this.#startWith(followed, step.batch, result.lateAppendMs))
+        return
       case 'wait':
         this.#postpone(followed, step.error)
         return
@@ -394,6 +398,13 @@ export class ReplicaFetcher {
     partition.applyLeaderOffsets(result.highWatermark, result.replicatedBelow)
     if (result.logStartOffset > log.logStartOffset && result.logStartOffset <= log.flushedOffset)
       log.deleteRecordsBefore(result.logStartOffset).catch((error: unknown) => this.#postpone(followed, TidemarkError.from(error)))
+  }
+
+  /** Restarts an empty log with the batch that contains the leader's log start offset, which cannot be fetched from its base offset. */
+  async #startWith({ partition, leaderEpoch }: FetchState, batch: Buffer, lateAppendMs: number | undefined): Promise<void> {
+    await this.#node.reset(partition, readBaseOffset(batch))
+    const isUnchanged = partition.leaderEpoch === leaderEpoch && !partition.isChanging && !partition.isRetired
+    if (isUnchanged) partition.log.appendAsFollower(batch, leaderEpoch, 0, lateAppendMs)
   }
 
   #change(followed: FetchState, change: Promise<void>): void {
