@@ -15,10 +15,10 @@ import { encodeTable, TableReader } from './number-tables.ts'
 export const OPEN_TRANSACTIONS_MAX = 10_000
 
 /** Maximum number of producers whose last marker is kept. Beyond it, the oldest marker is forgotten. */
-const MARKERS_MAX = 100_000
+export const MARKERS_MAX = 100_000
 
 /** Maximum length of `#ended`. Only recovery reaches it, because it replays the log without knowing the high watermark. */
-const ENDED_MAX = 100_000
+export const ENDED_MAX = 100_000
 
 export interface OpenTransaction {
   readonly producerId: number

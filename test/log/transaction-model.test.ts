@@ -8,6 +8,7 @@ import { stepFor } from '../../broker/partitions/replication/follower-rules.ts'
 import type { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { verifyPartition } from '../../log/verify.ts'
+import { readBaseOffset } from '../../protocol/batch-header.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isCompacted, type TopicConfig } from '../../protocol/topic-config.ts'
@@ -179,8 +180,7 @@ class Rig {
   }
 
   async deleteRecords(): Promise<void> {
-    const deletable = this.#history.filter(({ endOffset }) => endOffset <= this.#highWatermark)
-    await this.leader.log.deleteRecordsBefore(deletable[this.below(this.chance() * deletable.length)]?.endOffset ?? 0)
+    await this.leader.log.deleteRecordsBefore(this.below(this.chance() * this.#highWatermark))
   }
 
   async applyRetention(): Promise<void> {
@@ -215,6 +215,10 @@ class Rig {
     if (step.kind === 'reset') {
       this.reached.add('gap with an open transaction')
       return this.follower.reset(step.offset)
+    }
+    if (step.kind === 'start-with') {
+      await this.follower.reset(readBaseOffset(step.batch))
+      return this.follower.log.appendAsFollower(Buffer.from(step.batch), this.#leaderEpoch)
     }
     if (step.kind === 'append')
       for (const batch of step.batches.flatMap(splitBatches)) log.appendAsFollower(Buffer.from(batch), this.#leaderEpoch, sparseBelow)
