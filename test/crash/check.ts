@@ -11,6 +11,8 @@ import { isCompacted } from '../../protocol/topic-config.ts'
 import type { MemoryFiles } from '../../testing/memory-files.ts'
 import { batchesOf, textOf } from '../log/compaction-support.ts'
 import { createWorld, ManualTime, openDir, openOrders, PARTITION } from '../log/support.ts'
+import { firstUnstable, visibleRecords } from '../log/transaction-history.ts'
+import { committedRecords, kafkaCommittedRecords, stableOffsetOf } from '../log/transaction-support.ts'
 import { must } from '../sim/oracles.ts'
 import { encode } from './batches.ts'
 import type { Expected, WrittenRecord } from './expected.ts'
@@ -40,6 +42,7 @@ export async function checkImage(files: MemoryFiles, expected: Expected): Promis
   checkRecords(found, recovered, expected)
   checkEpochs(log, found)
   await checkLookUps(log, found)
+  await checkTransactions(log, found, expected)
   await checkProducers(log, expected)
   await dir.close()
   const damage = (await verifyPartition(files, PARTITION)).findings.filter(({ severity }) => severity === 'damage')
@@ -48,8 +51,8 @@ export async function checkImage(files: MemoryFiles, expected: Expected): Promis
   return recovered
 }
 
-function checkEnds({ startOffset, endOffset }: Recovered, { records, durable, startMin, startMax }: Expected): void {
-  const last = (records.at(-1)?.offset ?? -1) + 1
+function checkEnds({ startOffset, endOffset }: Recovered, { history, durable, startMin, startMax }: Expected): void {
+  const last = history.at(-1)?.endOffset ?? 0
   must(endOffset >= durable, `${durable} records were acknowledged, the log ends at ${endOffset}`)
   must(endOffset <= last || endOffset === startOffset, `${last} records were written, the log ends at ${endOffset}`)
   must(startOffset >= startMin && startOffset <= startMax, `the log starts at ${startOffset}, not from ${startMin} to ${startMax}`)
@@ -71,12 +74,15 @@ async function readAll(log: PartitionLog): Promise<WrittenRecord[]> {
 }
 
 /** Every recovered record must have been written at its offset. A record may be missing only if compaction could have removed it. */
-function checkRecords(found: readonly WrittenRecord[], { startOffset, endOffset }: Recovered, { records, config }: Expected): void {
+function checkRecords(found: readonly WrittenRecord[], { startOffset, endOffset }: Recovered, { records, history, config }: Expected): void {
   const byOffset = new Map(found.map((record) => [record.offset, record]))
   must(byOffset.size === found.length, 'an offset is there twice')
   const newest = new Map<string | null, WrittenRecord>()
   const written = records.filter(({ offset }) => offset >= startOffset && offset < endOffset)
-  for (const record of written) newest.set(record.key, record)
+  const surviving = history.filter(({ baseOffset }) => baseOffset < endOffset)
+  const visible = new Set(visibleRecords(surviving).map(({ offset }) => offset))
+  const stableOffset = firstUnstable(surviving, endOffset)
+  for (const record of written) if (visible.has(record.offset)) newest.set(record.key, record)
   for (const record of written) {
     const present = byOffset.get(record.offset)
     byOffset.delete(record.offset)
@@ -84,9 +90,9 @@ function checkRecords(found: readonly WrittenRecord[], { startOffset, endOffset 
       must(isSame(present, record), `offset ${record.offset}: ${JSON.stringify(present)} instead of ${JSON.stringify(record)}`)
       continue
     }
-    const successor = newest.get(record.key)
-    const isReplaced = isCompacted(config) && successor !== undefined && (successor !== record || record.value === null)
-    must(isReplaced, `offset ${record.offset} is missing (${startOffset} to ${endOffset})`)
+    // An aborted record is never the newest of its key.
+    const isObsolete = newest.get(record.key) !== record || record.value === null
+    must(isCompacted(config) && isObsolete && record.offset < stableOffset, `offset ${record.offset} is missing (${startOffset} to ${endOffset})`)
   }
   must(byOffset.size === 0, `offsets ${[...byOffset.keys()].join()} were never written`)
   if (isCompacted(config)) checkDeletions(found, newest)
@@ -97,7 +103,7 @@ function checkDeletions(found: readonly WrittenRecord[], newest: ReadonlyMap<str
   const offsets = new Set(found.map(({ offset }) => offset))
   for (const record of found) {
     const last = newest.get(record.key)
-    must(last === undefined || last.value !== null || offsets.has(last.offset), `${record.key} was deleted and is there again`)
+    must(last === undefined || last.value !== null || offsets.has(last.offset) || record.offset > last.offset, `${record.key} was deleted and is there again`)
   }
 }
 
@@ -126,6 +132,24 @@ async function checkLookUps(log: PartitionLog, found: readonly WrittenRecord[]):
     const wanted = found.find((record) => record.timestampMs >= timestampMs)
     const answer = await log.offsetForTimestamp(timestampMs, log.logEndOffset)
     must(answer?.offset === wanted?.offset, `time ${timestampMs} is found at ${answer?.offset} instead of ${wanted?.offset}`)
+  }
+}
+
+/** The stable offset and the records of read-committed consumers must be those that the surviving markers imply. */
+async function checkTransactions(log: PartitionLog, found: readonly WrittenRecord[], { history }: Expected): Promise<void> {
+  if (history.every(({ kind }) => kind === 'plain')) return
+  const { logStartOffset, logEndOffset } = log
+  const surviving = history.filter(({ baseOffset }) => baseOffset < logEndOffset)
+  const stableOffset = stableOffsetOf(log)
+  // A rebuilt state may not know the deleted part of an open transaction.
+  const lowest = Math.max(logStartOffset, firstUnstable(surviving, logEndOffset))
+  const highest = Math.max(logStartOffset, firstUnstable(surviving, logEndOffset, logStartOffset))
+  must(stableOffset >= lowest && stableOffset <= highest, `the stable offset is ${stableOffset}, not from ${lowest} to ${highest}`)
+  const present = new Set(found.map(({ offset }) => offset))
+  const wanted = visibleRecords(surviving).flatMap(({ offset }) => (offset < stableOffset && present.has(offset) ? [offset] : []))
+  for (const read of [committedRecords, kafkaCommittedRecords]) {
+    const offsets = (await read(log)).map(({ offset }) => offset)
+    must(offsets.join() === wanted.join(), `${read.name} returns offsets ${offsets.join()} instead of ${wanted.join()}`)
   }
 }
 

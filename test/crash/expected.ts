@@ -1,5 +1,6 @@
 /** The expected state of a log that is opened after a crash. */
 import type { TopicConfig } from '../../protocol/topic-config.ts'
+import type { HistoryBatch } from '../log/transaction-history.ts'
 
 export interface WrittenRecord {
   readonly offset: number
@@ -24,6 +25,8 @@ export interface Expected {
   /** All appended records, oldest first. */
   readonly records: readonly WrittenRecord[]
   readonly sent: readonly SentBatch[]
+  /** All appended batches and transaction markers, oldest first. */
+  readonly history: readonly HistoryBatch[]
   /** Offsets below this one were acknowledged as durable. */
   readonly durable: number
   /** Inclusive bounds of the log start offset. */

@@ -1,5 +1,5 @@
 /**
- * A seeded workload on a log: appends, flushes, checkpoints, segment rolls, retention or compaction, truncation, restarts and crashes. At
+ * A seeded workload on a log: appends, transactions, flushes, checkpoints, segment rolls, retention or compaction, truncation, restarts and crashes. At
  * every file system call, the `onCall` callback receives the state that must be recovered after a power loss at that point.
  */
 import type { DataDir } from '../../log/data-dir.ts'
@@ -8,6 +8,7 @@ import { isCompacted, type TopicConfig } from '../../protocol/topic-config.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { compact, compactedConfig, roll } from '../log/compaction-support.ts'
 import { configOf, createWorld, ManualTime, openDir, openOrders, type TestWorld } from '../log/support.ts'
+import { type HistoryBatch, nextStamp } from '../log/transaction-history.ts'
 import { between, type Chance, pick, pickWeighted, streamOf } from '../support/random.ts'
 import { encode } from './batches.ts'
 import type { Expected, SentBatch, WrittenRecord } from './expected.ts'
@@ -15,6 +16,7 @@ import { chooseImage } from './images.ts'
 
 const KEYS = ['a', 'b', 'c', 'd', 'e', 'f'] as const
 const PRODUCERS = [1, 2] as const
+const TRANSACTIONAL_PRODUCERS = [3, 4] as const
 
 interface Step {
   readonly weight: number
@@ -26,6 +28,12 @@ const WRITING: readonly Step[] = [
   { weight: 6, take: (log) => log.turn() },
   { weight: 4, take: (log) => log.flush() },
   { weight: 2, take: (log) => log.passTime() },
+]
+
+/** The additional operations of every third workload. */
+const TRANSACTIONS: readonly Step[] = [
+  { weight: 8, take: (log) => log.appendInTransaction() },
+  { weight: 8, take: (log) => log.endTransaction() },
 ]
 
 const ENDING: readonly Step[] = [
@@ -53,14 +61,14 @@ const COMPACTING: readonly Step[] = [
 export class LogAtWork {
   readonly #chance: Chance
   readonly #config: TopicConfig
+  readonly #hasTransactions: boolean
   readonly #onCall: (files: MemoryFiles, expected: Expected) => void
   #world: TestWorld
   #dir!: DataDir
   #log!: PartitionLog
   #records: readonly WrittenRecord[] = []
   #sent: readonly SentBatch[] = []
-  /** Base offsets of the batches. */
-  #starts: readonly number[] = []
+  #history: readonly HistoryBatch[] = []
   #durable = 0
   /** Offset of the truncation in progress, or infinity if there is none. It removes the records from there on, even acknowledged ones. */
   #cutAt = Number.POSITIVE_INFINITY
@@ -86,6 +94,7 @@ export class LogAtWork {
             retentionBytes: 6000,
             fileDeleteDelayMs: 0,
           })
+    this.#hasTransactions = seed % 3 === 2
     this.#onCall = onCall
     this.#world = createWorld(new MemoryFiles({ pause: this.#called }), new ManualTime())
   }
@@ -93,28 +102,53 @@ export class LogAtWork {
   /** Creates the log, runs `steps` random steps and closes it. */
   async work(steps: number): Promise<void> {
     await this.#open()
-    const kinds = isCompacted(this.#config) ? COMPACTING : DELETING
+    const kinds = [...(isCompacted(this.#config) ? COMPACTING : DELETING), ...(this.#hasTransactions ? TRANSACTIONS : [])]
     for (let n = 0; n < steps; n++) await pickWeighted(this.#chance, kinds).take(this)
     await this.#close()
   }
 
-  append(): void {
+  #nextRecords(): WrittenRecord[] {
     const count = 1 + Math.floor(this.#chance() * 4)
     const end = this.#log.logEndOffset
-    const records: WrittenRecord[] = Array.from({ length: count }, (_, at) => ({
+    return Array.from({ length: count }, (_, at) => ({
       offset: end + at,
       key: pick(this.#chance, KEYS),
       value: this.#chance() < 0.1 ? null : `${this.#count++}:${'x'.repeat(Math.floor(this.#chance() * 400))}`,
       timestampMs: this.#world.time.nowMs + at,
       epoch: this.#epoch,
     }))
+  }
+
+  append(): void {
+    const end = this.#log.logEndOffset
+    const records = this.#nextRecords()
     const producerId = this.#chance() < 0.5 ? pick(this.#chance, PRODUCERS) : undefined
     const last = this.#sent.findLast((batch) => batch.producerId === producerId)
     const batch = producerId && { producerId, baseSequence: last === undefined ? 0 : last.baseSequence + last.records.length }
     this.#log.append(encode(records, batch), { leaderEpoch: this.#epoch })
-    this.#records = [...this.#records, ...records]
-    this.#starts = [...this.#starts, end]
+    this.#noteAppended('plain', -1, records)
     if (batch !== undefined) this.#sent = [...this.#sent, { ...batch, baseOffset: end, records }]
+  }
+
+  appendInTransaction(): void {
+    const records = this.#nextRecords()
+    const { id: producerId, baseSequence } = nextStamp(this.#history, pick(this.#chance, TRANSACTIONAL_PRODUCERS))
+    this.#log.append(encode(records, { producerId, baseSequence }, true), { leaderEpoch: this.#epoch })
+    this.#noteAppended('records', producerId, records)
+  }
+
+  endTransaction(): void {
+    const [producerId, committed] = [pick(this.#chance, TRANSACTIONAL_PRODUCERS), this.#chance() < 0.5]
+    this.#log.appendMarker({ producerId, epoch: 0, number: 0, committed }, this.#epoch)
+    this.#noteAppended(committed ? 'commit' : 'abort', producerId, [])
+  }
+
+  #noteAppended(kind: HistoryBatch['kind'], producerId: number, written: readonly WrittenRecord[]): void {
+    const endOffset = this.#log.logEndOffset
+    const records = written.map(({ offset, key, value }) => ({ offset, key, value }))
+    const baseOffset = records[0]?.offset ?? endOffset - 1
+    this.#records = [...this.#records, ...written]
+    this.#history = [...this.#history, { kind, producerId, epoch: 0, baseOffset, endOffset, records }]
   }
 
   /** Lets pending operations run for a few event loop turns. */
@@ -155,10 +189,11 @@ export class LogAtWork {
   /** Truncates the log, like a follower that has diverged from its leader. */
   async cut(): Promise<void> {
     const least = Math.max(this.#startMin, this.#compactedBelow, this.#log.logEndOffset - 12)
-    const from = this.#starts.find((start) => start >= least) ?? this.#log.logEndOffset
+    const starts = this.#history.map(({ baseOffset }) => baseOffset)
+    const from = starts.find((start) => start >= least) ?? this.#log.logEndOffset
     const offset = Math.floor(between(this.#chance, from, this.#log.logEndOffset + 1))
     // Truncation removes whole batches.
-    const kept = offset === this.#log.logEndOffset ? offset : (this.#starts.findLast((start) => start <= offset) ?? offset)
+    const kept = offset === this.#log.logEndOffset ? offset : (starts.findLast((start) => start <= offset) ?? offset)
     this.#cutAt = kept
     this.#durable = Math.min(this.#durable, kept)
     const { log, failure } = await this.#dir.truncateLog(this.#log, offset)
@@ -190,6 +225,7 @@ export class LogAtWork {
       nowMs: this.#world.time.nowMs,
       records: this.#records,
       sent: this.#sent,
+      history: this.#history,
       durable: this.#durable,
       startMin: this.#startMin,
       startMax: this.#startMax,
@@ -215,7 +251,7 @@ export class LogAtWork {
     const end = log.logEndOffset
     this.#records = this.#records.filter(({ offset }) => offset < end)
     this.#sent = this.#sent.filter(({ baseOffset }) => baseOffset < end)
-    this.#starts = this.#starts.filter((start) => start < end)
+    this.#history = this.#history.filter(({ baseOffset }) => baseOffset < end)
     this.#durable = log.flushedOffset
     this.#noteStart()
     log.setListener({

@@ -12,6 +12,8 @@ import { QueuesService } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { QuorumService } from '../../protocol/gen/tidemark/v1/quorum.ts'
 import { PushService } from '../../protocol/gen/tidemark/v1/push.ts'
 import { SchedulesService } from '../../protocol/gen/tidemark/v1/schedules.ts'
+import { TransactionCoordinatorService } from '../../protocol/gen/tidemark/v1/transaction_coordinator.ts'
+import { TransactionsService } from '../../protocol/gen/tidemark/v1/transactions.ts'
 import { logService } from '../../protocol/log-codec.ts'
 import { replicaService } from '../../protocol/replica-codec.ts'
 import type { Chance } from '../support/random.ts'
@@ -57,6 +59,8 @@ const CODECS = new Map(
     ControllerService,
     QuorumService,
     QueueCoordinatorService,
+    TransactionsService,
+    TransactionCoordinatorService,
   ]
     .flatMap((service): Codec[] => Object.values(service))
     .map((codec) => [codec.path, codec]),

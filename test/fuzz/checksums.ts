@@ -21,11 +21,11 @@ export function repairEpochs(input: Buffer): Buffer {
   return Buffer.concat([lines, Buffer.from(`crc ${crc32c(lines)}\n`)])
 }
 
-/** Resets the format version of a producer snapshot and recomputes its checksum. */
+/** Resets an unknown format version of a producer snapshot, and recomputes its checksum. */
 export function repairSnapshot(input: Buffer): Buffer {
   if (input.length < 10) return input
   const out = Buffer.from(input)
-  out.writeInt16BE(2, 0)
+  if (out.readInt16BE(0) !== 3) out.writeInt16BE(2, 0)
   out.writeUInt32BE(crc32c(out, 6), 2)
   return out
 }

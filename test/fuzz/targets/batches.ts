@@ -1,5 +1,6 @@
 /** Fuzz targets for record batches, as they are produced, consumed and rewritten by compaction. */
 import fc from 'fast-check'
+import { abortedForKafka, withoutAborted } from '../../../log/committed-reads.ts'
 import { BatchBuilder } from '../../../protocol/batch-builder.ts'
 import {
   BATCH_HEADER_BYTES,
@@ -7,6 +8,7 @@ import {
   codecOf,
   isChecksumValid,
   readAttributes,
+  readProducerId,
   readRecordCount,
   updateChecksum,
   validateProducedBatch,
@@ -14,8 +16,10 @@ import {
 import { readRecords, splitBatches } from '../../../protocol/batch-reader.ts'
 import { withoutRecords, withRecords } from '../../../protocol/batch-rewrite.ts'
 import { COMPRESSIONS, loadCodec } from '../../../protocol/compression.ts'
+import { readMarker } from '../../../protocol/control-batch.ts'
 import { RecordCursor } from '../../../protocol/record-cursor.ts'
 import { readVarint, varintSize, writeVarint } from '../../../protocol/varint.ts'
+import { markerOf } from '../../log/transaction-support.ts'
 import { must, type Target } from '../target.ts'
 
 /** Decompression limit for these targets. */
@@ -35,7 +39,7 @@ const batches: fc.Arbitrary<Buffer> = fc
       { minLength: 1, maxLength: 12 },
     ),
     compression: fc.constantFrom(...COMPRESSIONS),
-    producer: fc.option(fc.record({ id: fc.nat(), epoch: fc.nat(100), baseSequence: fc.nat() }), { nil: undefined }),
+    producer: fc.option(fc.record({ id: fc.nat(), epoch: fc.nat(100), baseSequence: fc.nat(), isTransactional: fc.boolean() }), { nil: undefined }),
   })
   .map(({ records, compression, producer }) => {
     const builder = new BatchBuilder()
@@ -100,6 +104,24 @@ export const batchTargets: readonly Target[] = [
       const remainder = { records: Buffer.concat(kept), recordCount: kept.length, maxTimestamp: 1, deleteHorizonMs: undefined }
       const rewritten = kept.length === 0 ? withoutRecords(batch) : withRecords(batch, remainder)
       must(isChecksumValid(rewritten), 'a rewritten batch has the right checksum')
+    },
+  },
+  {
+    name: 'batch-transactions',
+    what: 'markers and transactional batches as read-committed reads filter them (readMarker, withoutAborted, abortedForKafka)',
+    seeds: async (seed) => [...(await seeds(seed)).slice(0, 10), ...[0, 1, 2 ** 40].flatMap((id) => [markerOf(id, true), markerOf(id, false)])],
+    repair: repairBatch,
+    weight: 0.3,
+    run(input) {
+      const stored = splitBatches(input)
+      const aborted = stored.slice(0, 1).map((batch) => ({ producerId: readProducerId(batch), firstOffset: 0, markerOffset: 100 }))
+      must(abortedForKafka({ batches: stored, aborted }).length <= stored.length, 'at most one aborted transaction per batch is listed')
+      const visible = withoutAborted({ batches: stored, aborted }).flatMap(splitBatches)
+      must(visible.length === stored.length, 'every batch keeps its header')
+      for (const [at, batch] of visible.entries()) {
+        must(isChecksumValid(batch) === isChecksumValid(stored[at] as Buffer), 'a wrong checksum is not repaired')
+        must(readMarker(batch) === undefined || !isChecksumValid(batch), 'no intact marker is passed on')
+      }
     },
   },
   {

@@ -7,9 +7,11 @@ import { OffsetIndex } from '../../../log/offset-index.ts'
 import { readPartitionFile } from '../../../log/partition-directory.ts'
 import { ProducerState } from '../../../log/producer-state.ts'
 import { TimeIndex } from '../../../log/time-index.ts'
+import { patchBatch } from '../../../protocol/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
 import { DATA, overwrite } from '../../log/support.ts'
+import { batchFrom, markerOf } from '../../log/transaction-support.ts'
 import { repairEpochs, repairJson, repairSnapshot } from '../checksums.ts'
 import { must, type Target } from '../target.ts'
 import { lieAbout } from './recovery.ts'
@@ -21,6 +23,18 @@ function producerSnapshot(): Buffer {
   for (let id = 0; id < 3; id++)
     for (let batch = 0; batch < 3; batch++)
       state.update({ producerId: id, epoch: 0, baseSequence: batch * 2, recordCount: 2 }, batch * 6 + id * 2, 1000, 100)
+  return state.serialize(100)
+}
+
+/** A snapshot in version 3, with a committed, an aborted and an open transaction. */
+function snapshotWithTransactions(): Buffer {
+  const state = new ProducerState()
+  const records = (id: number): Buffer => batchFrom({ id, epoch: 0, baseSequence: 0, isTransactional: true }, [['k', 'v']])
+  state.update({ producerId: 1, epoch: 0, baseSequence: 0, recordCount: 1 }, 0, 1000, 100)
+  for (const [offset, batch] of [records(1), records(2), markerOf(1, true), records(3), markerOf(2, false)].entries()) {
+    patchBatch(batch, 0, offset, 0)
+    state.updateTransactions(batch, 1000, 100)
+  }
   return state.serialize(100)
 }
 
@@ -92,12 +106,13 @@ export const fileTargets: readonly Target[] = [
   {
     name: 'producer-snapshot',
     what: 'a producer snapshot (ProducerState.parse); an accepted snapshot can be serialized again',
-    seeds: () => [producerSnapshot(), new ProducerState().serialize(0)],
+    seeds: () => [producerSnapshot(), snapshotWithTransactions(), new ProducerState().serialize(0)],
     repair: repairSnapshot,
     run(input) {
       const state = accepted(ProducerState.parse(input))
       const again = ProducerState.parse(state.serialize(Number.MAX_SAFE_INTEGER))
       must(again !== undefined, 'what was taken can be written and taken again')
+      must((state.transactions?.stableOffset(100) ?? 0) <= 100, 'the stable offset is not above the high watermark')
     },
   },
   {

@@ -1,7 +1,8 @@
-/** Fuzz targets for the stored state and messages of controllers, and for the records of consumer groups. */
+/** Fuzz targets for the stored state and messages of controllers, and for the records of consumer groups and transactions. */
 import { isDeepStrictEqual } from 'node:util'
 import { decodeRecord, encodeRecord } from '../../../broker/groups/group-records.ts'
 import { TopicPatterns } from '../../../broker/groups/topic-patterns.ts'
+import * as producerRecords from '../../../broker/transactions/producer-records.ts'
 import { subscriptionTo } from '../../../client/group/subscription.ts'
 import { applyBatch } from '../../../controller/metadata/apply.ts'
 import { EMPTY_IMAGE, type MetadataImage } from '../../../controller/metadata/image.ts'
@@ -194,6 +195,26 @@ const groupTargets: readonly Target[] = [
   },
 ]
 
+const PRODUCER_VALUE = 'tidemark.v1.TransactionalProducerValue'
+
+/** States and causes are stored as text, which random strings would never match. */
+const TRANSACTION_WORDS = { texts: ['empty', 'open', 'ending', 'ended', 'client', 'timeout', 'fenced'], bytes: [Buffer.alloc(16, 1)] }
+
+const transactionTargets: readonly Target[] = [
+  {
+    name: 'transaction-record',
+    what: 'records of __transaction_state (decodeRecord), with a round trip',
+    seeds: (seed) => sampleMessages(PRODUCER_VALUE, seed, 100, TRANSACTION_WORDS),
+    fresh: (chance) => sampleMessage(messageOf(PRODUCER_VALUE), chance, TRANSACTION_WORDS),
+    weight: 0.5,
+    run(input) {
+      const record = producerRecords.decodeRecord(Buffer.from('id'), input)
+      const again = producerRecords.encodeRecord(record)
+      must(isDeepStrictEqual(producerRecords.decodeRecord(again.key, again.value), record), 'the same record')
+    },
+  },
+]
+
 function regularExpression(source: string): RegExp | undefined {
   try {
     return new RegExp(source)
@@ -202,4 +223,4 @@ function regularExpression(source: string): RegExp | undefined {
   }
 }
 
-export const stateTargets: readonly Target[] = [...raftTargets, ...metadataTargets, ...groupTargets]
+export const stateTargets: readonly Target[] = [...raftTargets, ...metadataTargets, ...groupTargets, ...transactionTargets]

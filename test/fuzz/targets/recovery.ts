@@ -10,12 +10,15 @@ import { type Chance, pick } from '../../support/random.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
 import { recordsOf } from '../../log/compaction-support.ts'
 import { batchOf, configOf, contentOf, createWorld, openDir, openOrders, overwrite, PARTITION, put, readWhole } from '../../log/support.ts'
+import { committedRecords, TransactionWriter } from '../../log/transaction-support.ts'
 import { repairEpochs, repairJson, repairSegment, repairSnapshot } from '../checksums.ts'
 import { must, type Target } from '../target.ts'
 
 const CONFIG = configOf({ segmentBytes: 640, indexIntervalBytes: 200 })
 
-const LOG_END = 9
+const PLAIN_COUNT = 6
+/** Two transactions of one record and a marker each, and a last record in another leader epoch. */
+const LOG_END = PLAIN_COUNT + 5
 
 /**
  * Builds the data directory of a killed node, with a partition of three segments. It has few records, because each execution reads them
@@ -24,8 +27,11 @@ const LOG_END = 9
 async function killedNode(): Promise<MemoryFiles> {
   const world = createWorld()
   const log = await openOrders(await openDir(world), CONFIG)
-  for (let i = 0; i < LOG_END - 1; i++) await put(log, `${i} ${'x'.repeat(120)}`, { producer: { id: 1, epoch: 0, baseSequence: i } })
-  log.append(batchOf(['last'], { producer: { id: 1, epoch: 0, baseSequence: LOG_END - 1 } }), { leaderEpoch: 3 })
+  const writer = new TransactionWriter(log)
+  writer.transaction(2, 'aborted', false)
+  for (let i = 0; i < PLAIN_COUNT; i++) await put(log, `${i} ${'x'.repeat(120)}`, { producer: { id: 1, epoch: 0, baseSequence: i } })
+  writer.transaction(2, 'committed', true)
+  log.append(batchOf(['last'], { producer: { id: 1, epoch: 0, baseSequence: PLAIN_COUNT } }), { leaderEpoch: 3 })
   await log.flush()
   return world.files.crash(() => true)
 }
@@ -114,6 +120,7 @@ class KilledPartition {
     must(changed.endsWith(LOG_SUFFIX) || log.logEndOffset === LOG_END, `whole records are not cut off, whatever ${changed} says`)
     // Read the whole log. Offsets must be consecutive unless the checkpoint's `sparseBelow` says that compaction may have left gaps.
     await (log.compactor.sparseBelow > log.logStartOffset ? recordsOf(log) : contentOf(log))
+    await committedRecords(log)
     must((await put(log, 'more')) >= 0, 'what was opened takes records')
   }
 }
