@@ -10,5 +10,7 @@ export function encode(
 ): Buffer {
   const builder = new BatchBuilder()
   for (const { key, value, timestampMs } of records) builder.append(bytesOf(key), bytesOf(value), timestampMs)
-  return Buffer.from(builder.buildSync('none', producer && { id: producer.producerId, epoch: 0, baseSequence: producer.baseSequence, isTransactional }))
+  return Buffer.from(
+    builder.buildSync('none', producer && { id: producer.producerId, epoch: 0, baseSequence: producer.baseSequence, isTransactional }),
+  )
 }

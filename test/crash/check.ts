@@ -74,7 +74,11 @@ async function readAll(log: PartitionLog): Promise<WrittenRecord[]> {
 }
 
 /** Every recovered record must have been written at its offset. A record may be missing only if compaction could have removed it. */
-function checkRecords(found: readonly WrittenRecord[], { startOffset, endOffset }: Recovered, { records, history, config }: Expected): void {
+function checkRecords(
+  found: readonly WrittenRecord[],
+  { startOffset, endOffset }: Recovered,
+  { records, history, config }: Expected,
+): void {
   const byOffset = new Map(found.map((record) => [record.offset, record]))
   must(byOffset.size === found.length, 'an offset is there twice')
   const newest = new Map<string | null, WrittenRecord>()
@@ -92,7 +96,10 @@ function checkRecords(found: readonly WrittenRecord[], { startOffset, endOffset 
     }
     // An aborted record is never the newest of its key.
     const isObsolete = newest.get(record.key) !== record || record.value === null
-    must(isCompacted(config) && isObsolete && record.offset < stableOffset, `offset ${record.offset} is missing (${startOffset} to ${endOffset})`)
+    must(
+      isCompacted(config) && isObsolete && record.offset < stableOffset,
+      `offset ${record.offset} is missing (${startOffset} to ${endOffset})`,
+    )
   }
   must(byOffset.size === 0, `offsets ${[...byOffset.keys()].join()} were never written`)
   if (isCompacted(config)) checkDeletions(found, newest)
@@ -103,7 +110,10 @@ function checkDeletions(found: readonly WrittenRecord[], newest: ReadonlyMap<str
   const offsets = new Set(found.map(({ offset }) => offset))
   for (const record of found) {
     const last = newest.get(record.key)
-    must(last === undefined || last.value !== null || offsets.has(last.offset) || record.offset > last.offset, `${record.key} was deleted and is there again`)
+    must(
+      last === undefined || last.value !== null || offsets.has(last.offset) || record.offset > last.offset,
+      `${record.key} was deleted and is there again`,
+    )
   }
 }
 

@@ -11,7 +11,20 @@ import { buildMarker, readMarker } from '../../protocol/control-batch.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { compact, compactedConfig, roll } from './compaction-support.ts'
-import { configOf, crashed, createWorld, flipBit, NOW, openDir, openOrders, overwrite, PARTITION, put, readWhole, type TestWorld } from './support.ts'
+import {
+  configOf,
+  crashed,
+  createWorld,
+  flipBit,
+  NOW,
+  openDir,
+  openOrders,
+  overwrite,
+  PARTITION,
+  put,
+  readWhole,
+  type TestWorld,
+} from './support.ts'
 import { batchFrom, committedRecords, kafkaCommittedRecords, markerOf, stableOffsetOf, TransactionWriter } from './transaction-support.ts'
 
 const LARGE_SEGMENTS = { segmentBytes: 1 << 20 }

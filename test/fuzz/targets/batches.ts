@@ -39,7 +39,9 @@ const batches: fc.Arbitrary<Buffer> = fc
       { minLength: 1, maxLength: 12 },
     ),
     compression: fc.constantFrom(...COMPRESSIONS),
-    producer: fc.option(fc.record({ id: fc.nat(), epoch: fc.nat(100), baseSequence: fc.nat(), isTransactional: fc.boolean() }), { nil: undefined }),
+    producer: fc.option(fc.record({ id: fc.nat(), epoch: fc.nat(100), baseSequence: fc.nat(), isTransactional: fc.boolean() }), {
+      nil: undefined,
+    }),
   })
   .map(({ records, compression, producer }) => {
     const builder = new BatchBuilder()
@@ -109,7 +111,10 @@ export const batchTargets: readonly Target[] = [
   {
     name: 'batch-transactions',
     what: 'markers and transactional batches as read-committed reads filter them (readMarker, withoutAborted, abortedForKafka)',
-    seeds: async (seed) => [...(await seeds(seed)).slice(0, 10), ...[0, 1, 2 ** 40].flatMap((id) => [markerOf(id, true), markerOf(id, false)])],
+    seeds: async (seed) => [
+      ...(await seeds(seed)).slice(0, 10),
+      ...[0, 1, 2 ** 40].flatMap((id) => [markerOf(id, true), markerOf(id, false)]),
+    ],
     repair: repairBatch,
     weight: 0.3,
     run(input) {
