@@ -6,8 +6,8 @@ import { parseBootstrap } from './addresses.ts'
 import { Admin } from './admin/admin.ts'
 import { ClusterClient } from './cluster-client.ts'
 import { Consumer } from './consumer/consumer.ts'
-import { GroupConsumer } from './group/group-consumer.ts'
-import type { GroupConsumerOptions } from './group/types.ts'
+import { GroupConsumer, type TransactionalConsumer } from './group/group-consumer.ts'
+import type { GroupConsumerOptions, TransactionalConsumerOptions } from './group/types.ts'
 import { checkKnown, type KnownOptions } from './known-options.ts'
 import { Producer } from './producer/producer.ts'
 import { Queue } from './queue/queue.ts'
@@ -71,12 +71,17 @@ export class Tidemark implements AsyncDisposable {
     topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[] | RegExp,
     options: GroupConsumerOptions,
   ): GroupConsumer<K, V>
+  /** Creates a member of a consumer group whose `run` commits the records that its handler sends together with the offsets. */
+  consumer<K = Buffer, V = Buffer>(
+    topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[] | RegExp,
+    options: TransactionalConsumerOptions,
+  ): TransactionalConsumer<K, V>
   /** Creates a consumer without a group. It starts at `options.start` and does not commit offsets. */
   consumer<K = Buffer, V = Buffer>(topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[], options: ConsumerOptions): Consumer<K, V>
   consumer<K, V>(
     topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[] | RegExp,
-    options: ConsumerOptions | GroupConsumerOptions,
-  ): Consumer<K, V> | GroupConsumer<K, V> {
+    options: ConsumerOptions | GroupConsumerOptions | TransactionalConsumerOptions,
+  ): Consumer<K, V> | GroupConsumer<K, V> | TransactionalConsumer<K, V> {
     if (options?.group !== undefined) {
       const member = new GroupConsumer<K, V>(this.#client, topics, options)
       this.#members.add(member)

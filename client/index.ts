@@ -21,7 +21,7 @@ export type {
 export { connect, Tidemark } from './connect.ts'
 export type { Consumer, Handler, MessageBatch } from './consumer/consumer.ts'
 export type { GroupEvents, GroupListener } from './group/events.ts'
-export type { GroupConsumer } from './group/group-consumer.ts'
+export type { GroupConsumer, TransactionalConsumer } from './group/group-consumer.ts'
 export type {
   AssignedPartition,
   CommitStyle,
@@ -33,6 +33,8 @@ export type {
   GroupPartitionLag,
   OffsetStore,
   RunOptions,
+  TransactionalConsumerOptions,
+  TransactionalHandler,
 } from './group/types.ts'
 export type { GroupAdmin } from './admin/group-admin.ts'
 export type {

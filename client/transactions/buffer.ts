@@ -1,6 +1,7 @@
 /** Implements `Transaction`: keeps encoded records and acknowledgements in memory until they are committed. */
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/runtime.ts'
+import type { MessageBatch } from '../consumer/messages.ts'
 import { type EncodedRecord, encodeRecord, isEncoded, isMany, withOwnBytes } from '../producer/record-encoding.ts'
 import { refOf, type WrittenTopic } from '../topic.ts'
 import type { Message, OutgoingRecord } from '../types.ts'
@@ -99,11 +100,13 @@ export class TransactionBuffer implements Transaction {
     }
   }
 
-  ack(message: Message<unknown, unknown>): void {
+  ack(message: Message<unknown, unknown> | MessageBatch<unknown, unknown>): void {
     if (this.#isClosed) throw closedError()
     if (this.#failure !== undefined) throw this.#failure
     if (!isEnlistable(message))
-      throw this.#fail(new TidemarkError('USAGE', 'ack requires a message from a consumer group or a job from a queue, not a copy of one'))
+      throw this.#fail(
+        new TidemarkError('USAGE', 'ack requires a message or batch from a consumer group or a job from a queue, not a copy of one'),
+      )
     this.#acknowledged.push(message)
   }
 

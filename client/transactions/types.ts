@@ -1,6 +1,7 @@
 /** The public types of transactions. */
 import type { CompressionName } from '../../protocol/compression.ts'
 import type { Duration, Size } from '../../protocol/units.ts'
+import type { MessageBatch } from '../consumer/messages.ts'
 import type { WrittenTopic } from '../topic.ts'
 import type { Message, OutgoingRecord } from '../types.ts'
 
@@ -21,10 +22,10 @@ export interface Transaction {
     records: TransactionRecord<NoInfer<K>, NoInfer<V>> | readonly TransactionRecord<NoInfer<K>, NoInfer<V>>[],
   ): Promise<void>
   /**
-   * Acknowledges a job from a queue, or commits the offset of a message from a consumer group, as part of the transaction. The offset also
-   * covers all earlier messages of the partition.
+   * Acknowledges a job from a queue, or commits the offset of a message or batch from a consumer group, as part of the transaction. The
+   * offset also covers all earlier messages of the partition. The consumer needs `commit: 'manual'`, which is the default of the iterator.
    */
-  ack(message: Message<unknown, unknown>): void
+  ack(message: Message<unknown, unknown> | MessageBatch<unknown, unknown>): void
 }
 
 /** Options for `transaction`. Durations are milliseconds or strings such as `'30s'`. Sizes are bytes or strings such as `'1MiB'`. */
