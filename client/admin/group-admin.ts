@@ -337,6 +337,7 @@ function partitionOf(partition: WirePartition): GroupPartition {
     logStart: bigOrNone(partition.logStartOffset),
     highWatermark: bigOrNone(partition.highWatermark),
     lag: bigOrNone(partition.lagRecords),
+    blocked: bigOrNone(partition.blockedRecords),
     error: fromErrorDetail(error),
   }
 }

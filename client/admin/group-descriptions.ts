@@ -78,6 +78,8 @@ export interface GroupPartition extends TopicPartition {
   readonly highWatermark: bigint | undefined
   /** The number of records left to read. */
   readonly lag: bigint | undefined
+  /** The number of unread offsets behind an open transaction, which are not part of `lag`. Undefined if there are none. */
+  readonly blocked: bigint | undefined
   /** The age of the oldest unread record in milliseconds, or 0 if there is none. */
   readonly lagMs: number | undefined
   /** How long the committed offset has not advanced while there were records to read, in milliseconds. */
