@@ -81,15 +81,19 @@ export class Attempt {
     if (this.failed.aborted) throw await this.#cause()
   }
 
-  /** Writes the remaining records, stages the enlistments and commits. Returns undefined if the transaction has committed. */
-  async commit(records: TopicRecords, enlistments: readonly Enlistment[]): Promise<AttemptFailure | undefined> {
+  /**
+   * Writes the remaining records, stages the enlistments and commits. If `records` is a function, it is called when the stagings have
+   * succeeded. Returns undefined if the transaction has committed.
+   */
+  async commit(records: TopicRecords | (() => TopicRecords), enlistments: readonly Enlistment[]): Promise<AttemptFailure | undefined> {
     try {
       for (const { participant } of enlistments) this.#participants.enlist(participant)
       const pipeline = await this.#open()
       this.failed.throwIfAborted()
       const coordinator = this.#coordinator as CoordinatorCalls
       for (const enlistment of enlistments) this.#track(enlistment.stage(coordinator.identity, this.failed))
-      this.#write(pipeline, records)
+      if (typeof records === 'function') await untilAborted(Promise.all(this.#pending), this.failed)
+      this.#write(pipeline, typeof records === 'function' ? records() : records)
       await untilAborted(Promise.all(this.#pending), this.failed)
       this.failed.throwIfAborted()
     } catch (error) {

@@ -14,7 +14,7 @@ import { type ProducerSettings, producerSettings } from '../producer/settings.ts
 import { TransactionBuffer } from './buffer.ts'
 import type { Enlistment } from './enlistment.ts'
 import { ProducerPool } from './producer-pool.ts'
-import { RunningTransaction, type TransactionControl, type TransactionParts } from './running-transaction.ts'
+import { type BufferFilter, RunningTransaction, type TransactionControl, type TransactionParts } from './running-transaction.ts'
 import { SingleBatchWriter } from './single-batch.ts'
 import type { Transaction, TransactionOptions } from './types.ts'
 
@@ -31,6 +31,14 @@ const SETTINGS = producerSettings({})
 /** How long `close` waits for running transactions to end, and then for the aborts of the remaining ones. */
 const CLOSE_TIMEOUT_MS = 10_000
 const CLOSE_ABORT_TIMEOUT_MS = 1000
+
+export interface CommitControl extends TransactionControl {
+  /**
+   * If set, each attempt first stages the enlistments, and then writes the records of only those buffers for which this returns true. This
+   * costs one more round trip.
+   */
+  readonly afterStaging?: BufferFilter | undefined
+}
 
 export class TransactionRunner {
   readonly #parts: TransactionParts
@@ -53,8 +61,8 @@ export class TransactionRunner {
    * Commits filled buffers and the enlistments in one transaction. Rejects with a `TidemarkError` that has an `outcome`. The buffers are
    * not modified, so they can be committed again after a failure.
    */
-  commit(buffers: readonly TransactionBuffer[], enlistments: readonly Enlistment[], control: TransactionControl = {}): Promise<void> {
-    return this.#start(SETTINGS, control, (transaction) => transaction.commit(buffers, enlistments))
+  commit(buffers: readonly TransactionBuffer[], enlistments: readonly Enlistment[], control: CommitControl = {}): Promise<void> {
+    return this.#start(SETTINGS, control, (transaction) => transaction.commit(buffers, enlistments, control.afterStaging))
   }
 
   /** See `Tidemark.transaction`. */

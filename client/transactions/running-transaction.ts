@@ -24,6 +24,9 @@ export interface TransactionControl {
   readonly timeoutMs?: number | undefined
 }
 
+/** Decides whether the records of a buffer are written. */
+export type BufferFilter = (buffer: TransactionBuffer) => boolean
+
 export class RunningTransaction {
   readonly #parts: TransactionParts
   readonly #settings: ProducerSettings
@@ -80,7 +83,7 @@ export class RunningTransaction {
     return result
   }
 
-  async commit(buffers: readonly TransactionBuffer[], given: readonly Enlistment[]): Promise<void> {
+  async commit(buffers: readonly TransactionBuffer[], given: readonly Enlistment[], isIncluded?: BufferFilter): Promise<void> {
     const enlistments = [...given]
     let error: TidemarkError | undefined
     try {
@@ -89,7 +92,7 @@ export class RunningTransaction {
       this.#attempt.fail(caught)
     }
     try {
-      await this.#write(mergedRecords(buffers), enlistments)
+      await this.#write(isIncluded ? () => mergedRecords(buffers.filter(isIncluded)) : mergedRecords(buffers), enlistments)
     } catch (caught) {
       error = TidemarkError.from(caught)
       error = withOutcome(error, error.outcome ?? 'failed')
@@ -115,9 +118,9 @@ export class RunningTransaction {
     for (const { acknowledged } of buffers) for (const message of acknowledged) message[ENLIST](enlistments)
   }
 
-  async #write(records: TopicRecords, enlistments: readonly Enlistment[]): Promise<void> {
+  async #write(records: TopicRecords | (() => TopicRecords), enlistments: readonly Enlistment[]): Promise<void> {
     const isSimple = !this.#isSentAhead && !this.#attempt.failed.aborted && enlistments.length === 0
-    if (isSimple && records.size <= 1 && (await this.#writeSingleBatch(records))) return
+    if (isSimple && typeof records !== 'function' && records.size <= 1 && (await this.#writeSingleBatch(records))) return
     for (let count = 1; ; count++) {
       const failure = await this.#attempt.commit(records, enlistments)
       if (failure === undefined) return

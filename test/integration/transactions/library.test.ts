@@ -380,8 +380,9 @@ describe('enlistments', () => {
       await buffer.fill((tx) => tx.send(name, { value: `${at}` }).then(() => tx.ack(message as unknown as Message<null, null>)))
     await expect(runner.commit(buffers, [{ participant, stage: lost }])).rejects.toMatchObject(failed('UNAVAILABLE'))
     await runner.commit(buffers, [])
-    expect(await values(name)).toEqual(['0', '1'])
-    expect(events).toEqual(['staged', 'UNAVAILABLE', 'staged', undefined])
+    await runner.commit(buffers, [], { afterStaging: (buffer) => buffer === buffers[1] })
+    expect(await values(name)).toEqual(['0', '1', '1'])
+    expect(events).toEqual(['staged', 'UNAVAILABLE', 'staged', undefined, 'staged', undefined])
   })
 
   it('limits the participants and the size of a handler buffer', async () => {
