@@ -46,6 +46,20 @@ const PARTITIONS: readonly Column<Json<GroupPartition>>[] = [
   { title: 'Member', value: ({ memberId }) => memberId, cell: ({ memberId }) => <code class="cut">{memberId || '–'}</code> },
 ]
 
+/** Explains why the group has less lag than unread records, if a transaction is open in one of its partitions. */
+function Blocked({ partitions }: { readonly partitions: readonly Json<GroupPartition>[] }) {
+  const blocked = partitions.filter(({ blockedRecords }) => numberOf(blockedRecords) > 0)
+  const [first] = blocked
+  if (first === undefined) return null
+  const total = blocked.reduce((sum, { blockedRecords }) => sum + numberOf(blockedRecords), 0)
+  return (
+    <p class="notice" role="status">
+      Open transactions block {plural(total, 'more record')} in {plural(blocked.length, 'partition')}, which the lag does not include.{' '}
+      <a href={hrefOf(['topics', first.topic], { tab: 'transactions' })}>Show the transactions of {first.topic}</a>
+    </p>
+  )
+}
+
 const MEMBERS: readonly Column<Json<MemberDescription>>[] = [
   {
     title: 'Member',
@@ -100,6 +114,7 @@ export function GroupPage({ group }: { readonly group: string }) {
         )}
       </Head>
       <Problem error={error} />
+      <Blocked partitions={value.partitions} />
       {before.length > 0 && <Undo group={group} before={before} onDone={() => resetDone([])} />}
       <dl class="figures">
         <Figure label="State">

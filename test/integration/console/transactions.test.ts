@@ -15,7 +15,11 @@ it('shows the transaction that blocks a partition, and aborts it', async (contex
   await transaction.send('orders', numbers(1000), 1)
   await cluster.tm.producer().send('orders', { partition: 1, value: 'behind' })
   cluster.entry.aheadMs = 10_000
-  const page = await open(context, cluster, '#/topics/orders?tab=partitions')
+  await cluster.tm.admin.groups.resetOffsets('billing', 'earliest', { topics: [{ topic: 'orders' }] })
+  const page = await open(context, cluster, '#/groups/billing')
+  await page.getByText('Open transactions block 1,001 more records in 1 partition').waitFor()
+  await page.getByRole('link', { name: 'Show the transactions of orders' }).click()
+  await page.getByRole('link', { name: 'Partitions' }).click()
   const notice = page.getByRole('status').filter({ hasText: 'An open transaction is blocking consumers.' })
   expect(await notice.textContent()).toMatch(
     new RegExp(
