@@ -124,6 +124,11 @@ describe('tidemark acl', () => {
     expect((await as(ADMIN, 'acl revoke app --deny --topic orders.secret')).stderr).toContain('removed: app may not write')
   })
 
+  it('grants write on a transactional id if no operation is given', async () => {
+    const granted = await as(ADMIN, 'acl grant streams --transactional-id billing-*')
+    expect(granted.stderr).toContain('streams may write transactional id billing-*\n')
+  })
+
   it('warns about a principal without credentials, and accepts the Kafka `User:` prefix', async () => {
     const granted = (user: string) => as(ADMIN, `acl grant ${user} --read --topic misspelt`)
     expect((await granted('User:ap')).stderr).toContain('ap has no password or token')
