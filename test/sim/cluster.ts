@@ -39,6 +39,7 @@ export const SIM_CONFIG = {
   shutdownTimeoutMs: 3000,
   groups: { ...defaultNodeConfig().groups, sessionTimeoutMinMs: 100, offsetsPartitions: 2 },
   queues: { ...defaultNodeConfig().queues, statePartitions: 2 },
+  transactions: { ...defaultNodeConfig().transactions, statePartitions: 2 },
   scrubPeriodMs: 2000,
 } as const
 
@@ -249,13 +250,13 @@ export class SimCluster {
   }
 
   /** Creates a client in a simulated process of its own. `first` is the id of the node that it tries first when it connects. */
-  openClient(name = `c${++this.#clientCount}`, first = 1): SimClient {
+  openClient(name = `c${++this.#clientCount}`, first = 1, requestTimeoutMs = 30_000): SimClient {
     const process = this.openProcess(name)
     const client = new ClusterClient({
       runtime: process,
       transport: createGrpcTransport(process.clock, { dial: simDial(this.network, process) }),
       bootstrap: [first, ...this.nodes.flatMap(({ nodeId }) => (nodeId === first ? [] : [nodeId]))].map(addressOf),
-      requestTimeoutMs: 30_000,
+      requestTimeoutMs,
     })
     return { process, client, tm: new Tidemark(client) }
   }

@@ -12,11 +12,11 @@
 import type { NodeConfig } from '../../broker/config/node-config.ts'
 import type { Partition } from '../../broker/partitions/partition.ts'
 import type { Job } from '../../client/queue/types.ts'
-import { readLastOffset } from '../../protocol/batch-header.ts'
-import { type RecordView, readRecords, splitBatches } from '../../protocol/batch-reader.ts'
+import { type RecordView, readRecords } from '../../protocol/batch-reader.ts'
 import { DEAD_HEADERS, deadLetterTopic } from '../../protocol/dead-letters.ts'
 import { between, type Chance, streamOf } from '../support/random.ts'
 import { SIM_CONFIG, type SimClient, type SimCluster } from './cluster.ts'
+import { batchesOf } from './peace.ts'
 
 const QUEUE = { topic: 'jobs', group: 'accountants' }
 const POISON_MAX = 2
@@ -199,7 +199,7 @@ export class JobAccounting {
   async #read(topic: string, number: number): Promise<RecordView[]> {
     const partition = this.#leading(topic, number)
     if (partition === undefined) throw new Error(`nobody leads ${topic}-${number}`)
-    const batches = await readAll(partition)
+    const batches = await batchesOf(partition.log, partition.highWatermark)
     return (await Promise.all(batches.map((batch) => readRecords(batch)))).flat()
   }
 
@@ -207,14 +207,4 @@ export class JobAccounting {
     const leader = this.#cluster.leaderOf(topic, partition)
     return leader && this.#cluster.partitionOf(leader, topic, partition)
   }
-}
-
-async function readAll({ log, highWatermark }: Partition): Promise<Buffer[]> {
-  const batches: Buffer[] = []
-  for (let next = 0; Math.max(next, log.logStartOffset) < highWatermark; ) {
-    const read = (await log.read(Math.max(next, log.logStartOffset), 1 << 20, highWatermark)).flatMap(splitBatches)
-    batches.push(...read)
-    next = read.length === 0 ? highWatermark : readLastOffset(read.at(-1) as Buffer) + 1
-  }
-  return batches
 }

@@ -29,6 +29,8 @@ const { values } = flagsOf({
     calm: { type: 'string' },
     /** Runs the nodes with the production default settings instead of the simulation's short timeouts. */
     shipped: { type: 'boolean', default: false },
+    /** Adds the transaction workload to every seed, instead of to every ninth. */
+    transactions: { type: 'boolean', default: false },
     /** Stops at the first seed that fails. */
     'first-failure': { type: 'boolean', default: false },
     /** Prints the summary as one line of JSON. */
@@ -59,6 +61,7 @@ const runFlags = [
   ...(faultMs === undefined ? [] : ['--fault-ms', String(faultMs)]),
   ...(calm === undefined ? [] : ['--calm', String(calm)]),
   ...(values.shipped ? ['--shipped'] : []),
+  ...(values.transactions ? ['--transactions'] : []),
 ]
 
 // Faults cause many errors, and capturing their stack traces is slow. `--trace` keeps the stack traces.
@@ -108,6 +111,7 @@ function runOne(seed: number): Promise<RunResult> {
     ...(faultMs !== undefined && { faultMs }),
     ...(calm !== undefined && { calm }),
     isShipped: values.shipped,
+    ...(values.transactions && { hasTransactions: true }),
     ...(values.trace && { print: (line: string) => console.log(line) }),
   })
 }

@@ -3,6 +3,7 @@
  * acknowledged record is lost.
  */
 import type { Partition } from '../../broker/partitions/partition.ts'
+import type { PartitionLog } from '../../log/partition-log.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import type { SimCluster } from './cluster.ts'
@@ -14,7 +15,7 @@ import { reasonOf } from './trace.ts'
 import { SimReader } from './workload.ts'
 
 /** Deadline for recovery. Longer than the session timeouts, elections and retry backoffs combined. */
-const HEAL_MS = 60_000
+export const HEAL_MS = 60_000
 
 export async function checkPeace(cluster: SimCluster, history: History, topics: readonly string[]): Promise<void> {
   const whole = await cluster.until(() => cluster.isWhole, HEAL_MS)
@@ -56,7 +57,7 @@ export async function checkQueuePeace(cluster: SimCluster, queue: Pick<QueueWork
   cluster.oracles.check()
 }
 
-async function untilConverged(cluster: SimCluster, topics: readonly string[]): Promise<void> {
+export async function untilConverged(cluster: SimCluster, topics: readonly string[]): Promise<void> {
   if (!(await cluster.until(() => topics.every((topic) => isConverged(cluster, topic)), HEAL_MS)))
     throw new Broken(`replicas do not become the same: ${topics.map((topic) => describe(cluster, topic)).join('; ')}`)
 }
@@ -89,13 +90,18 @@ async function checkSameBytes(cluster: SimCluster, topic: string): Promise<void>
 }
 
 async function bytesOf({ log }: Partition): Promise<Buffer> {
-  const chunks: Buffer[] = []
-  for (let next = log.logStartOffset; next < log.logEndOffset; ) {
-    const read = await log.read(next, 1 << 20, log.logEndOffset)
-    chunks.push(...read)
-    next = readLastOffset(read.flatMap(splitBatches).at(-1) as Buffer) + 1
+  return Buffer.concat(await batchesOf(log, log.logEndOffset))
+}
+
+/** Reads all batches of a log below `endOffset`. Retention and compaction may run meanwhile. */
+export async function batchesOf(log: Pick<PartitionLog, 'logStartOffset' | 'read'>, endOffset: number): Promise<Buffer[]> {
+  const batches: Buffer[] = []
+  for (let next = 0; Math.max(next, log.logStartOffset) < endOffset; ) {
+    const read = (await log.read(Math.max(next, log.logStartOffset), 1 << 20, endOffset)).flatMap(splitBatches)
+    batches.push(...read)
+    next = read.length === 0 ? endOffset : readLastOffset(read.at(-1) as Buffer) + 1
   }
-  return Buffer.concat(chunks)
+  return batches
 }
 
 function describe(cluster: SimCluster, topic: string): string {

@@ -12,6 +12,7 @@ import { Operator } from './operator.ts'
 import { checkGroupPeace, checkPeace, checkQueuePeace } from './peace.ts'
 import { QueueWorkload } from './queue-workload.ts'
 import { between, streamOf } from '../support/random.ts'
+import { TRANSACTION_CONFIG, TransactionWorkload } from './transaction-workload.ts'
 import { SimProducer, SimReader, watchEnds } from './workload.ts'
 
 export interface RunOptions {
@@ -22,6 +23,8 @@ export interface RunOptions {
   readonly calm?: number
   /** Uses the production defaults for nodes, and scales the other durations to match; see `SimCluster.pace`. */
   readonly isShipped?: boolean
+  /** Adds the transaction workload. By default, the seed decides. */
+  readonly hasTransactions?: boolean
   readonly print?: (line: string) => void
 }
 
@@ -41,14 +44,15 @@ export interface RunResult {
 const TOPICS = ['orders', 'audit'] as const
 const FAULT_MS = 6000
 
-export async function runSeed({ seed, faultMs = FAULT_MS, calm = 1, isShipped = false, print }: RunOptions): Promise<RunResult> {
-  const config = hasAccounting(seed) ? ACCOUNTING_CONFIG : {}
+export async function runSeed(options: RunOptions): Promise<RunResult> {
+  const { seed, faultMs = FAULT_MS, calm = 1, isShipped = false, hasTransactions = seed % 9 === 4 && seed > 10, print } = options
+  const config = { ...(hasAccounting(seed) && ACCOUNTING_CONFIG), ...(hasTransactions && TRANSACTION_CONFIG) }
   const cluster = new SimCluster({ seed, isShipped, config, nodeCount: seed % 5 === 0 ? 4 : 3, ...(print !== undefined && { print }) })
   const history = new History()
   const faults = new Faults(cluster, streamOf(seed, 'faults'))
   let failure: Error | undefined
   try {
-    await play(cluster, history, faults, { faultMs, slower: calm * cluster.pace })
+    await play(cluster, history, faults, { faultMs, slower: calm * cluster.pace, hasTransactions })
   } catch (error) {
     failure = error instanceof Error ? error : new Error(String(error))
   }
@@ -69,7 +73,7 @@ async function play(
   cluster: SimCluster,
   history: History,
   faults: Faults,
-  { faultMs, slower }: { readonly faultMs: number; readonly slower: number },
+  { faultMs, slower, hasTransactions }: { readonly faultMs: number; readonly slower: number; readonly hasTransactions: boolean },
 ): Promise<void> {
   const { seed } = cluster
   const chance = streamOf(seed, 'workload')
@@ -94,6 +98,8 @@ async function play(
   queue?.start()
   const accounting = hasAccounting(seed) ? new JobAccounting(cluster) : undefined
   await accounting?.start()
+  const transactions = hasTransactions ? new TransactionWorkload(cluster) : undefined
+  await transactions?.start(slower)
   const until = cluster.time.nowMs + faultMs
   while (cluster.time.nowMs < until) {
     await cluster.advance(slower * (chance() < 0.2 ? between(chance, 500, 1500) : between(chance, 5, 250)))
@@ -105,10 +111,12 @@ async function play(
   group?.stop()
   queue?.stop()
   accounting?.stop()
+  transactions?.stop()
   await checkPeace(cluster, history, TOPICS)
   if (group !== undefined) await checkGroupPeace(cluster, group)
   if (queue !== undefined) await checkQueuePeace(cluster, queue)
   if (accounting !== undefined) await checkQueuePeace(cluster, accounting)
+  await transactions?.checkFinal()
 }
 
 function hasAccounting(seed: number): boolean {

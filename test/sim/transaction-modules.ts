@@ -1,0 +1,13 @@
+/** Preloads the modules that transactions import lazily, because loading one from the real disk during a run takes real time. */
+import '../../broker/groups/group-transactions.ts'
+import '../../broker/groups/marker-receiver.ts'
+import '../../broker/queues/marker-receiver.ts'
+import '../../broker/records/transactional-lookups.ts'
+import '../../broker/transactions/transactions.ts'
+import '../../broker/transport/grpc/remote-transactions.ts'
+import '../../broker/transport/grpc/transaction-services.ts'
+import '../../broker/transport/kafka/handlers/transactions.ts'
+import '../../client/queue/job-committer.ts'
+import '../../client/transactions/runner.ts'
+import '../../protocol/gen/tidemark/v1/transaction_admin.ts'
+import '../../client/group/transactional-run.ts'
