@@ -100,7 +100,7 @@ async function printGroup(group: GroupDescription, options: GlobalOptions): Prom
   }
   if (partitions.length > 0) {
     await write('\n')
-    await printRows(partitions.map(rowOf), 'table')
+    await printPartitions(partitions)
   }
 }
 
@@ -109,8 +109,12 @@ function lag(name: string | undefined, options: GlobalOptions): Promise<void> {
     if (name !== undefined) {
       const { partitions, paused } = await tm.admin.groups.describe(name)
       if (paused) note(`${name} is paused`)
-      if (options.output !== 'table') await printRows(partitions.map(plainLag), options.output)
-      else await printRows(partitions.map(rowOf), 'table')
+      if (options.output !== 'table')
+        await printRows(
+          partitions.map((one) => ({ ...plainLag(one), ...(one.blocked !== undefined && { blocked: one.blocked }) })),
+          options.output,
+        )
+      else await printPartitions(partitions)
       return
     }
     await printRows(await lagOfAll(tm, options), options.output)
@@ -148,6 +152,15 @@ async function lagOfAll({ admin }: Tidemark, options: GlobalOptions): Promise<Ro
  */
 function stateOf({ state, paused }: Pick<GroupDescription, 'state' | 'paused'>, { output }: GlobalOptions): Row {
   return output === 'table' ? { state: paused ? 'paused' : state } : { state, paused }
+}
+
+/** Prints the partitions as a table. It has a `blocked` column only while records wait behind an open transaction. */
+function printPartitions(partitions: readonly GroupPartition[]): Promise<void> {
+  const isBlocked = partitions.some(({ blocked }) => blocked !== undefined)
+  return printRows(
+    partitions.map((one) => ({ ...rowOf(one), ...(isBlocked && { blocked: one.blocked }) })),
+    'table',
+  )
 }
 
 /** The human-readable table row of a partition. */

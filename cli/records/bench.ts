@@ -125,13 +125,19 @@ async function consume(tm: Tidemark, flags: BenchFlags, signal: AbortSignal, { i
   const offsets = await tm.admin.offsets(flags.topic, { signal })
   const total = offsets.reduce((sum, { earliest, highWatermark }) => sum + Number(highWatermark - earliest), 0)
   const progress = await startProgress('consume', total)
+  // Progress is measured in offsets, because compaction and transactions leave offsets without records.
+  const positions = new Map(offsets.map(({ partition, earliest }) => [partition, earliest]))
+  let passedCount = 0
   let count = 0
   let bytes = 0
   const startedMs = performance.now()
-  for await (const { messages } of tm.consumer(flags.topic, { start: 'earliest', end: 'now', signal }).batches()) {
+  for await (const { partition, messages } of tm.consumer(flags.topic, { start: 'earliest', end: 'now', signal }).batches()) {
     count += messages.length
     for (const message of messages) bytes += message.raw?.length ?? 0
-    progress.update(count)
+    const position = (messages.at(-1)?.offset ?? 0n) + 1n
+    passedCount += Number(position - (positions.get(partition) ?? 0n))
+    positions.set(partition, position)
+    progress.update(passedCount)
   }
   progress.stop()
   return throughput(count, bytes, performance.now() - startedMs)

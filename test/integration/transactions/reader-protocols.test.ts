@@ -11,7 +11,7 @@ import { runCli } from '../../cli/support.ts'
 import { extractVersion } from '../../promises/history.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
 import { type Deployment, OPEN_NODE } from '../topologies.ts'
-import { BLOCKED, COMMITTED, lagOf, mixedTopic, NO_LAG, read, STORED } from './reader-support.ts'
+import { BLOCKED, COMMITTED, commitAt, lagOf, mixedTopic, NO_LAG, read, STORED } from './reader-support.ts'
 
 let cluster: Deployment
 beforeAll(async () => {
@@ -79,6 +79,14 @@ it('consume prints committed records and counts them for a relative offset, unle
   expect(await consume('-e', '--offset', '-3:20')).toMatchObject(printed(COMMITTED.slice(-3)))
   expect(await consume('-e', '--offset', '-4', '--uncommitted')).toMatchObject(printed(STORED.slice(-4)))
   expect((await consume('-g', 'g', '--uncommitted')).stderr).toContain('--group cannot be combined with --uncommitted')
+  await open.abort()
+})
+
+it('group lag shows the records behind an open transaction separately from the lag', async () => {
+  const open = await mixedTopic(cluster, 'blocked')
+  await commitAt(cluster.tm, 'blocked', 'blocked', 6)
+  const { stdout } = await runCli(['group', 'lag', 'blocked', '--bootstrap', cluster.entry.address])
+  expect(stdout).toMatch(/ blocked\nblocked +0 +6 +11 +0 .* 2\n$/i)
   await open.abort()
 })
 

@@ -94,7 +94,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       [3, 2n],
     ] as const) {
       await commitAt(tm, 'lag', 'lag', offset)
-      expect(await lagOf(tm, 'lag')).toMatchObject({ lag, highWatermark: 11n })
+      expect(await lagOf(tm, 'lag')).toMatchObject({ lag, highWatermark: 11n, blocked: 2n })
     }
     // Kafka consumers commit the offset after the last record, which is 6.
     for (const offset of [12, 6]) {
@@ -103,6 +103,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     }
     const metrics = await Promise.all(cluster.nodes.map(async (node) => (await via(cluster, node).fetch('/metrics')).text()))
     expect(metrics.join('')).toMatch(/^tidemark_group_lag_records\{group="lag".*\} 0$/m)
+    expect(metrics.join('')).toMatch(/^tidemark_group_blocked_records\{group="lag".*\} 2$/m)
     expect(await tm.admin.groups.resetOffsets('lag', 'latest', { dryRun: true })).toMatchObject([{ offset: 11n }])
     const future = { at: Date.now() + 60_000 }
     expect(await tm.admin.groups.resetOffsets('lag', future, { dryRun: true })).toMatchObject([{ offset: 11n }])
@@ -115,7 +116,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await expect.poll(() => tm.admin.groups.offsets('lag-latest')).toHaveLength(1)
     await open.commit()
     expect(await first).toBe('open')
-    await expect.poll(() => lagOf(tm, 'lag')).toMatchObject({ lag: 2n })
+    await expect.poll(() => lagOf(tm, 'lag')).toMatchObject({ lag: 2n, blocked: undefined })
   })
 
   it('a queue and a webhook count and deliver only committed records', async () => {
