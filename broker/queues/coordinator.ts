@@ -161,10 +161,12 @@ export class QueueCoordinator {
     const shard = await this.#shards.shardOf(key)
     await this.#checkTopic(topic, queueId)
     const { settings, view } = this.#parts
+    const config = view.image.topics.get(topic)?.config
     const limits = {
       leasesMax: settings.leases,
       unfinishedMax: settings.unfinished,
       allowsBacklogs: allNodesSupport(view.image, 'key-backlogs'),
+      isCompacted: config !== undefined && isCompacted(config),
     }
     const partitionCount = this.#partitionCount(topic)
     const calls = request.calls.map(withLeaseGrace)

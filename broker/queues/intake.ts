@@ -28,6 +28,8 @@ export interface IntakeLimits {
   readonly unfinishedMax: number
   /** Whether key backlogs may be created. False while any node of the cluster runs a version without them. */
   readonly allowsBacklogs: boolean
+  /** Whether the topic is compacted. If not, offsets without a record belong to transaction markers or aborted records, and are not counted. */
+  readonly isCompacted: boolean
 }
 
 /** Turns the records that follow `nextOffset` into jobs, as far as the limit allows. */
@@ -35,16 +37,17 @@ export function admit(draft: Draft, { from, upTo, jobs }: ScannedRange, limits: 
   let next = draft.nextOffset
   if (from > next || upTo <= next) return
   let end = upTo
+  let missingCount = 0
   for (const { offset, key } of jobs) {
     if (offset < next) continue
     if (!admitOne(draft, offset, key, limits)) {
       end = offset
       break
     }
-    draft.totals.compacted += offset - next
+    missingCount += offset - next
     next = offset + 1
   }
-  draft.totals.compacted += end - next
+  if (limits.isCompacted) draft.totals.compacted += missingCount + end - next
   draft.advanceTo(end)
 }
 

@@ -104,7 +104,8 @@ export class WorkSession<K, V> {
     const { closeTimeoutMs } = this.#settings
     this.#worker.stop()
     this.#pool.clear()
-    await waitAtMost(timers, closeTimeoutMs, Promise.all([this.#pool.idle(), this.#isolated]))
+    const handled = Promise.all([this.#pool.idle(), this.#isolated])
+    await waitAtMost(timers, closeTimeoutMs, this.#committer === undefined ? handled : handled.then(() => this.#committer?.idle()))
     this.#worker.abortAll(new TidemarkError('CLOSED', 'the worker was stopped before the handler finished'))
     // Give handlers one event loop turn to react to the abort.
     await new Promise<void>((resolve) => timers.nextTurn(resolve))

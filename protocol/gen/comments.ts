@@ -455,7 +455,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.QueueDescription.failed": "Attempts that failed: retries, rejections and expired leases.",
  "tidemark.v1.QueueDescription.dead_lettered": "Jobs that were copied to the dead-letter topic.",
  "tidemark.v1.QueueDescription.expired": "Unfinished jobs that retention, or a request to delete records, removed from the log.",
- "tidemark.v1.QueueDescription.compacted": "Offsets that had no job: records that compaction removed before they were finished, aborted records, and transaction markers.",
+ "tidemark.v1.QueueDescription.compacted": "Unfinished jobs that compaction removed from the log. In a compacted topic, this includes aborted records and transaction markers.",
  "tidemark.v1.QueueDescription.purged": "Jobs that a purge discarded.",
  "tidemark.v1.QueueDescription.last_completed_ms": "When a job was last acknowledged, in milliseconds since 1970; 0: never.",
  "tidemark.v1.QueueDescription.last_dead_letter_ms": "When a job was last dead-lettered, in milliseconds since 1970; 0: never.",

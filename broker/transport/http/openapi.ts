@@ -159,6 +159,10 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
       partition: described(text, 'One partition, several such as 0,2, or all, which includes partitions that are added later.'),
       limit: { type: 'integer', minimum: 1, maximum: 10_000, default: 100 },
       wait: described(text, 'How long to wait if no records are available, such as 20s.'),
+      uncommitted: described(
+        { type: 'boolean', default: false },
+        'Also returns the records of open and aborted transactions. By default, a read ends at the first open transaction and skips aborted records.',
+      ),
       preview: described(
         nonNegativeInteger,
         'Returns only this many bytes of each value, as text; valueBytes is the full size. By default values are complete, and JSON objects and arrays are embedded.',

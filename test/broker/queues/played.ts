@@ -16,7 +16,7 @@ export class Played {
   /** The number of records that the leader reads ahead. If undefined, the leader reads as many records as the worker requests. */
   scanCount: number | undefined
   readonly compacted = new Set<number>()
-  readonly limits = { leasesMax: 1000, unfinishedMax: 100_000, allowsBacklogs: true, partitionCount: 1 }
+  readonly limits = { leasesMax: 1000, unfinishedMax: 100_000, allowsBacklogs: true, isCompacted: true, partitionCount: 1 }
   readonly wanted = { leaseMs: 30, attemptsMax: 3, reportsStart: false }
   /** The content of the queue state topic after compaction: the latest record of each key. */
   readonly log = new Map<string, QueueRecord>()

@@ -56,6 +56,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     check(records, 'post', await post(cluster, '/topics/orders/records', { value: 1, delay: '1h' }))
     const read = await cluster.fetch('/topics/orders/records')
     check(records, 'get', { status: read.status, body: await read.json() })
+    for (const topic of ['orders', '__queue_state'])
+      check('/transactions', 'post', await post(cluster, '/transactions', { records: [{ topic, value: 1 }] }))
     const received = await post(cluster, '/queues/orders/receive', { group: 'workers' })
     check('/queues/{topic}/receive', 'post', received)
     const { jobs } = received.body as { jobs: { receipt: string }[] }

@@ -217,7 +217,7 @@ export interface QueueDescription {
   deadLettered: number;
   /** Unfinished jobs that retention, or a request to delete records, removed from the log. */
   expired: number;
-  /** Offsets that had no job: records that compaction removed before they were finished, aborted records, and transaction markers. */
+  /** Unfinished jobs that compaction removed from the log. In a compacted topic, this includes aborted records and transaction markers. */
   compacted: number;
   /** Jobs that a purge discarded. */
   purged: number;
