@@ -21,6 +21,7 @@ import { queue } from './queues.ts'
 import { recovery } from './recovery.ts'
 import { replication } from './replication.ts'
 import { beginReport, line, publish, publishPart, table, writeReport } from './report.ts'
+import { transactions } from './transactions.ts'
 
 const CASES: readonly Case[] = [
   startUp,
@@ -36,6 +37,7 @@ const CASES: readonly Case[] = [
   replication,
   recovery,
   queue,
+  transactions,
   deadLetters,
   delays,
   parkedConsumers,
