@@ -2,7 +2,6 @@
 import { asBuffer } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type TransactionOutcomeValue, TransactionalProducerValue } from '../../protocol/gen/tidemark/v1/transaction_records.ts'
-import type { EncodedRecord } from '../coordinator/shard-log.ts'
 import type { Marker, ProducerEpoch } from './markers.ts'
 import { fromParticipantSets, type Participants, participantsOf, toParticipantSets } from './participants.ts'
 
@@ -49,7 +48,7 @@ export interface ProducerRecord {
   readonly value: TransactionalProducer | null
 }
 
-export function encodeRecord({ id, value }: ProducerRecord): EncodedRecord {
+export function encodeRecord({ id, value }: ProducerRecord): { readonly key: Buffer; readonly value: Buffer | null } {
   const message = value && { ...value, participants: toParticipantSets(value.participants.values()) }
   return { key: Buffer.from(id), value: message && asBuffer(TransactionalProducerValue.encode(message).finish()) }
 }
@@ -60,7 +59,7 @@ export function decodeRecord(key: Buffer | null, value: Buffer | null): Producer
   try {
     return { id, value: value && producerOf(id, TransactionalProducerValue.decode(value)) }
   } catch (error) {
-    const message = `cannot decode the state of transactional id ${JSON.stringify(id.slice(0, 80))}: ${String(error)}`
+    const message = `cannot decode the state of transactional id ${JSON.stringify(id.slice(0, 80))}: ${TidemarkError.from(error).message}`
     throw new TidemarkError('CORRUPT_LOG', message, { cause: error })
   }
 }
@@ -69,7 +68,7 @@ function producerOf(
   id: string,
   { owner, state, participants, previous, outcome, ...value }: TransactionalProducerValue,
 ): TransactionalProducer {
-  if (state === 'ending' && outcome === undefined) throw new Error('a transaction is ending without an outcome')
+  if (state === 'ending' && outcome === undefined) throw new TidemarkError('CORRUPT_LOG', 'a transaction is ending without an outcome')
   return {
     ...value,
     id,
@@ -82,12 +81,12 @@ function producerOf(
 }
 
 function outcomeOf({ marker, cause, next }: TransactionOutcomeValue): TransactionOutcome {
-  if (marker === undefined || next === undefined) throw new Error('the outcome is incomplete')
+  if (marker === undefined || next === undefined) throw new TidemarkError('CORRUPT_LOG', 'the outcome is incomplete')
   return { marker, cause: oneOf(CAUSES, cause), next }
 }
 
 function oneOf<Name extends string>(names: readonly Name[], text: string): Name {
   const name = names.find((known) => known === text)
-  if (name === undefined) throw new Error(`${JSON.stringify(text.slice(0, 80))} is none of ${names.join(', ')}`)
+  if (name === undefined) throw new TidemarkError('CORRUPT_LOG', `${JSON.stringify(text.slice(0, 80))} is none of ${names.join(', ')}`)
   return name
 }

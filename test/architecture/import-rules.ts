@@ -68,10 +68,13 @@ export const PURE: readonly string[] = [
   'broker/groups/member-changes.ts',
   'broker/groups/offsets.ts',
   'broker/groups/partition-keys.ts',
+  'broker/groups/pending-offsets.ts',
+  'broker/groups/producer-fences.ts',
   'broker/groups/readers.ts',
   'broker/groups/reconcile.ts',
   'broker/groups/sessions.ts',
   'broker/groups/topic-view.ts',
+  'broker/groups/transactional-offsets.ts',
   'broker/groups/uniform-assignor.ts',
   'broker/transactions/decisions.ts',
   'broker/transactions/markers.ts',
@@ -104,9 +107,9 @@ const RESTRICTIONS: readonly Restriction[] = [
   { from: /^controller\/raft\//, to: /^(?!controller\/raft\/)/, why: 'the Raft core may import only its own files' },
   {
     from: startingWith(PURE),
-    to: /^(node:|@|level|log\/|runtime\/(?!invariant)|broker\/(?!groups\/|partitions\/replication\/|records\/log-position\.ts))/,
+    to: /^(node:|@|level|log\/|runtime\/(?!invariant)|broker\/(?!groups\/|partitions\/replication\/|records\/log-position\.ts|limits\/request-checks\.ts|transactions\/(markers|participants|producer-records|stale-connection)\.ts))/,
     unless: ({ isTypeOnly, specifier }, path) =>
-      isTypeOnly && /\/log\//.test(specifier) && path.startsWith('broker/partitions/replication/'),
+      isTypeOnly && /\/log\//.test(specifier) && /^broker\/(partitions\/replication|transactions)\//.test(path),
     why: 'a sans-I/O file only takes inputs and returns outputs; its caller performs the I/O',
   },
   {

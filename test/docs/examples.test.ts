@@ -22,6 +22,7 @@ const PAGES = [
   'docs/delays.md',
   'docs/dead-letters.md',
   'docs/webhooks.md',
+  'docs/transactions.md',
 ]
 
 it('the examples of the documentation compile', () => {
