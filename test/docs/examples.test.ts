@@ -62,7 +62,7 @@ it('the effectively-once example counts every record once when one of two member
   const directory = mkdtempSync(join(root, '.examples-'))
   const members: Member[] = []
   try {
-    const [code = ''] = codeOf('docs/client.md').filter((example) => example.includes("delivery: 'effectively-once'"))
+    const [code = ''] = codeOf('docs/client.md').filter((example) => example.includes('DatabaseSync'))
     const program = join(directory, 'totals.ts')
     const library = pathToFileURL(join(root, 'client/index.ts')).href
     writeFileSync(program, code.replace("'tidemark'", `'${library}'`).replace('127.0.0.1:9092', node.address))
