@@ -1,0 +1,163 @@
+/** Offsets in transactions, through the gRPC API of groups. */
+import type * as grpc from '@grpc/grpc-js'
+import { beforeAll, describe, expect, it } from 'vitest'
+import { CommitOffsetsRequest, FetchOffsetsRequest, GroupsService, HeartbeatRequest } from '../../../protocol/gen/tidemark/v1/groups.ts'
+import type { TestNode } from '../cluster-support.ts'
+import { type Deployment, SECURED_CLUSTER, TOPOLOGIES, type User } from '../topologies.ts'
+import { rawCall, RawTransaction, retried } from './support.ts'
+
+const settings = { transactions: { timeoutMaxMs: 900_000, statePartitions: 2 } }
+
+interface StageOptions {
+  readonly epoch?: number
+  readonly requireStable?: boolean
+  readonly rewind?: boolean
+  readonly user?: User
+  /** False leaves the group out of the transaction's participants, so that it gets no marker. */
+  readonly isListed?: boolean
+}
+
+/** A group that reads the topic with its own name. */
+class RawGroup {
+  readonly #cluster: Deployment
+  readonly #group: string
+  #member = { memberId: '', assignedEpoch: 0 }
+
+  constructor(cluster: Deployment, group: string) {
+    this.#cluster = cluster
+    this.#group = group
+  }
+
+  static async create(cluster: Deployment, name: string, partitions = 1): Promise<RawGroup> {
+    await cluster.createTopic(name, { partitions })
+    return new RawGroup(cluster, name)
+  }
+
+  async coordinator(): Promise<TestNode> {
+    const { nodes } = this.#cluster
+    const node = nodes.find(({ running }) => running !== undefined) as TestNode
+    const { coordinators } = await rawCall(this.#cluster, GroupsService.findCoordinators, { groups: [this.#group] }, { node })
+    return nodes.find(({ nodeId }) => nodeId === coordinators[0]?.nodeId) ?? node
+  }
+
+  async join(): Promise<void> {
+    const request = HeartbeatRequest.fromPartial({ group: this.#group, memberId: 'member', topics: [this.#group] })
+    const { assignment } = await retried(() => this.#call(GroupsService.heartbeat, request))
+    this.#member = { memberId: 'member', assignedEpoch: assignment[0]?.assignedEpoch as number }
+  }
+
+  /** Stages one offset per partition, starting with partition 0, in one attempt. */
+  async stageOnce(tx: RawTransaction, offsets: readonly number[], options: StageOptions = {}) {
+    const { epoch = tx.epoch, requireStable = false, rewind = false, user, isListed = true } = options
+    const [group, { memberId, assignedEpoch }] = [this.#group, this.#member]
+    const partitions = offsets.map((offset, partition) => ({ topic: group, partition, offset, assignedEpoch }))
+    const transaction = { producerId: tx.producerId, epoch, requireStable }
+    const request = CommitOffsetsRequest.fromPartial({ group, memberId, partitions, rewind, transaction })
+    if (isListed) tx.participants = [{ group, topic: '', topicId: '', partitions: [] }]
+    return (await this.#call(GroupsService.commitOffsets, request, user)).partitions.map(({ error, offset }) => error?.code ?? offset)
+  }
+
+  stage(tx: RawTransaction, offsets: readonly number[], options: StageOptions = {}) {
+    return retried(() => this.stageOnce(tx, offsets, options))
+  }
+
+  /** The member's request for its start offset, in one attempt. */
+  async startOffset(): Promise<number | undefined> {
+    const { memberId, assignedEpoch } = this.#member
+    const request = FetchOffsetsRequest.fromPartial({ group: this.#group, memberId, partitions: [{ topic: this.#group, assignedEpoch }] })
+    return (await this.#call(GroupsService.fetchOffsets, request)).partitions[0]?.offset
+  }
+
+  async committed(): Promise<number[]> {
+    return (await this.#cluster.admin.admin.groups.offsets(this.#group)).map(({ offset }) => Number(offset))
+  }
+
+  async #call<Request, Response>(method: grpc.MethodDefinition<Request, Response>, request: Request, user = this.#cluster.user) {
+    return rawCall(this.#cluster, method, request, { node: await this.coordinator(), user })
+  }
+}
+
+describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
+  let cluster: Deployment
+  beforeAll(async () => {
+    cluster = await deploy({ shared: true, settings, limits: { groupOffsetsMax: 20 } })
+    return () => cluster.close()
+  })
+
+  it('commits pending offsets with the transaction, and refuses a request that arrives after the marker', async () => {
+    const [group, tx] = [await RawGroup.create(cluster, 'a', 2), await RawTransaction.begin(cluster)]
+    await group.stage(tx, [5, 6])
+    expect(await group.committed()).toEqual([])
+    await tx.commit()
+    expect(await group.committed()).toEqual([5, 6])
+    expect(await group.stage(tx, [7, 8])).toEqual([5, 6])
+    await tx.abort()
+    for (const epoch of [0, 1]) await expect(group.stage(tx, [9], { epoch })).rejects.toMatchObject({ code: 'INVALID_PRODUCER_EPOCH' })
+    expect(await group.committed()).toEqual([5, 6])
+  })
+
+  it('makes a member, and a request that requires stable offsets, wait for the outcome', async () => {
+    const group = await RawGroup.create(cluster, 'b')
+    const [tx, other] = await Promise.all([RawTransaction.begin(cluster), RawTransaction.begin(cluster)])
+    await group.join()
+    await group.stage(tx, [5])
+    await Promise.all([
+      expect(group.startOffset()).rejects.toMatchObject({ code: 'UNSTABLE_OFFSET_COMMIT', retriable: true }),
+      expect(group.stageOnce(other, [6], { requireStable: true })).rejects.toMatchObject({ code: 'CONCURRENT_TRANSACTIONS' }),
+    ])
+    expect((await Promise.all([retried(() => group.startOffset()), tx.commit()]))[0]).toBe(5)
+    expect(await group.stage(other, [6], { requireStable: true })).toEqual([5])
+    await other.abort()
+  })
+
+  it.skipIf(isSecured)('aborts the offsets of a transaction that did not list the group, before it stages those of the next one', async () => {
+    const [group, tx] = [await RawGroup.create(cluster, 'c', 2), await RawTransaction.begin(cluster)]
+    await group.stage(tx, [5, 5], { isListed: false })
+    await tx.commit()
+    await group.stage(tx, [3])
+    await tx.commit()
+    expect(await group.committed()).toEqual([3])
+  })
+
+  it('drops pending offsets when the offsets or the group are deleted', async () => {
+    const [group, tx] = [await RawGroup.create(cluster, 'd'), await RawTransaction.begin(cluster)]
+    const { groups } = cluster.admin.admin
+    for (const remove of [() => groups.deleteOffsets('d', [{ topic: 'd' }]), () => groups.delete('d')]) {
+      await group.stage(tx, [5])
+      await remove()
+      await tx.commit()
+      expect(await group.committed()).toEqual([])
+    }
+    expect((await groups.list()).map((one) => one.group)).not.toContain('d')
+  })
+
+  it('stages nothing for an invalid, unauthorized or oversized request', async () => {
+    const [group, tx] = [await RawGroup.create(cluster, 'e'), await RawTransaction.begin(cluster)]
+    expect(await group.stage(tx, [5, 5])).toEqual([0, 'UNKNOWN_PARTITION'])
+    await expect(group.stage(tx, [5], { rewind: true })).rejects.toThrow('cannot move backwards')
+    await expect(group.stage(tx, [5], { epoch: 32_767 })).rejects.toThrow('must be from 0 to 32766')
+    await expect(group.stage(tx, Array<number>(21).fill(1))).rejects.toThrow('more than 20 offsets in open transactions')
+    if (isSecured) {
+      const [stranger, reader] = [await cluster.createUser('stranger'), await cluster.createUser('reader', [{ operation: 'read', group: 'e' }])]
+      await expect(group.stage(tx, [5], { user: stranger })).rejects.toMatchObject({ code: 'GROUP_AUTHORIZATION_FAILED' })
+      expect(await group.stage(tx, [5], { user: reader })).toEqual(['TOPIC_AUTHORIZATION_FAILED'])
+    }
+    await tx.commit()
+    expect(await group.committed()).toEqual([])
+  })
+})
+
+it('a new coordinator commits the pending offsets that it inherits, and aborts those whose transaction has ended', async () => {
+  const cluster = await SECURED_CLUSTER.deploy({ failover: true, settings })
+  const group = await RawGroup.create(cluster, 'g', 2)
+  const [open, ended] = await Promise.all([RawTransaction.begin(cluster), RawTransaction.begin(cluster)])
+  await group.join()
+  await group.stage(ended, [9, 9], { isListed: false })
+  await ended.commit()
+  await open.heartbeat()
+  await group.stage(open, [5])
+  await (await group.coordinator()).stop()
+  await open.commit()
+  expect(await retried(() => group.startOffset())).toBe(5)
+  expect(await group.committed()).toEqual([5])
+})
