@@ -135,7 +135,8 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     signal?.addEventListener('abort', stop, { once: true })
     const deadLetters = options.onFailure === 'dead-letter' ? new DeadLetters(this.#client, this.group) : undefined
     try {
-      if (this.#settings.isTransactional) await this.#runTransactional(handler as unknown as TransactionalHandler<K, V>, options, deadLetters)
+      if (this.#settings.isTransactional)
+        await this.#runTransactional(handler as unknown as TransactionalHandler<K, V>, options, deadLetters)
       else await this.#runPlain(handler, options, deadLetters)
     } catch (error) {
       if (!(TidemarkError.is(error) && error.code === 'CANCELLED' && error === this.#session.reader.failure)) throw error

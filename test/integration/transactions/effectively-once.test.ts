@@ -192,7 +192,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const group = { group: 'misused', start: 'earliest' } as const
     const ack = (message: Message<Buffer, Buffer>) => tm.transaction((tx) => tx.ack(message))
     await expect(tm.consumer('misused', group).run(ack)).rejects.toThrow("requires commit: 'manual'")
-    await expect(tm.consumer('misused', { ...group, commit: 'manual' }).run(ack, { ordering: 'key' })).rejects.toThrow("ordering: 'partition'")
+    await expect(tm.consumer('misused', { ...group, commit: 'manual' }).run(ack, { ordering: 'key' })).rejects.toThrow(
+      "ordering: 'partition'",
+    )
     await expect(tm.consumer('misused', { ...group, ...ONCE }).run(ack)).rejects.toThrow('does not support `tx.ack`')
     expect(() => tm.consumer('misused', { ...group, ...ONCE, commit: 'manual' } as never)).toThrow('does not support `commit`')
     await using member = tm.consumer('misused', { ...group, ...ONCE })
@@ -209,7 +211,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 })
 
 it('calls no handler twice and writes each result once when the group coordinator stops', async () => {
-  const cluster = await SECURED_CLUSTER.deploy({ failover: true, settings: { transactions: { timeoutMaxMs: 900_000, statePartitions: 3 } } })
+  const cluster = await SECURED_CLUSTER.deploy({
+    failover: true,
+    settings: { transactions: { timeoutMaxMs: 900_000, statePartitions: 3 } },
+  })
   const { tm } = cluster
   await Promise.all(['in', 'out'].map((name) => cluster.createTopic(name, { partitions: 3 })))
   const send = (from: number) =>

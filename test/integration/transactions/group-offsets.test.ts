@@ -110,14 +110,17 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await other.abort()
   })
 
-  it.skipIf(isSecured)('aborts the offsets of a transaction that did not list the group, before it stages those of the next one', async () => {
-    const [group, tx] = [await RawGroup.create(cluster, 'c', 2), await RawTransaction.begin(cluster)]
-    await group.stage(tx, [5, 5], { isListed: false })
-    await tx.commit()
-    await group.stage(tx, [3])
-    await tx.commit()
-    expect(await group.committed()).toEqual([3])
-  })
+  it.skipIf(isSecured)(
+    'aborts the offsets of a transaction that did not list the group, before it stages those of the next one',
+    async () => {
+      const [group, tx] = [await RawGroup.create(cluster, 'c', 2), await RawTransaction.begin(cluster)]
+      await group.stage(tx, [5, 5], { isListed: false })
+      await tx.commit()
+      await group.stage(tx, [3])
+      await tx.commit()
+      expect(await group.committed()).toEqual([3])
+    },
+  )
 
   it('drops pending offsets when the offsets or the group are deleted', async () => {
     const [group, tx] = [await RawGroup.create(cluster, 'd'), await RawTransaction.begin(cluster)]
@@ -138,7 +141,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await expect(group.stage(tx, [5], { epoch: 32_767 })).rejects.toThrow('must be from 0 to 32766')
     await expect(group.stage(tx, Array<number>(21).fill(1))).rejects.toThrow('more than 20 offsets in open transactions')
     if (isSecured) {
-      const [stranger, reader] = [await cluster.createUser('stranger'), await cluster.createUser('reader', [{ operation: 'read', group: 'e' }])]
+      const [stranger, reader] = [
+        await cluster.createUser('stranger'),
+        await cluster.createUser('reader', [{ operation: 'read', group: 'e' }]),
+      ]
       await expect(group.stage(tx, [5], { user: stranger })).rejects.toMatchObject({ code: 'GROUP_AUTHORIZATION_FAILED' })
       expect(await group.stage(tx, [5], { user: reader })).toEqual(['TOPIC_AUTHORIZATION_FAILED'])
     }
