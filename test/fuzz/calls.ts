@@ -12,6 +12,7 @@ import { QueuesService } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { QuorumService } from '../../protocol/gen/tidemark/v1/quorum.ts'
 import { PushService } from '../../protocol/gen/tidemark/v1/push.ts'
 import { SchedulesService } from '../../protocol/gen/tidemark/v1/schedules.ts'
+import { TransactionAdminService } from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import { TransactionCoordinatorService } from '../../protocol/gen/tidemark/v1/transaction_coordinator.ts'
 import { TransactionsService } from '../../protocol/gen/tidemark/v1/transactions.ts'
 import { logService } from '../../protocol/log-codec.ts'
@@ -60,6 +61,7 @@ const CODECS = new Map(
     QuorumService,
     QueueCoordinatorService,
     TransactionsService,
+    TransactionAdminService,
     TransactionCoordinatorService,
   ]
     .flatMap((service): Codec[] => Object.values(service))

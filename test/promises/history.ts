@@ -6,10 +6,11 @@ import type { TestContext } from 'vitest'
 
 const ROOT = join(import.meta.dirname, '../..')
 
-/** The commit that each folder was made from. */
+/** The commit that each version's folder was made from, and the last commit at feature level 3. */
 const COMMITS = {
   'version-1': '7fc2becfdcb585e2bd19910ce695fd2912e319a3',
   'version-1-extended': '89e77ffc4fc99507e2b62a29649b498ac4156317',
+  'level-3': '87bf737d6a0f28ee847aa94f588d7c9462a3b80c',
 } as const
 
 const SOURCES = ['broker', 'cli', 'client', 'controller', 'log', 'protocol', 'runtime', 'package.json']

@@ -152,20 +152,22 @@ function joined(a: Buffer, b: Buffer): Buffer {
 
 const patterns = new TopicPatterns()
 
+const GROUP_VALUES = ['GroupRecordValue', 'MemberRecordValue', 'OffsetRecordValue', 'PendingOffsetsValue']
+
 const groupTargets: readonly Target[] = [
   {
     name: 'group-record',
-    what: 'group, member and offset records of __consumer_offsets (decodeRecord), with a round trip',
+    what: 'group, member, offset and pending offset records of __consumer_offsets (decodeRecord), with a round trip',
     seeds(seed) {
       const keys = sampleMessages('tidemark.v1.GroupRecordKey', seed, 60)
-      return ['GroupRecordValue', 'MemberRecordValue', 'OffsetRecordValue'].flatMap((name) =>
+      return GROUP_VALUES.flatMap((name) =>
         sampleMessages(`tidemark.v1.${name}`, seed, 60).map((value, at) => joined(keys[at] as Buffer, value)),
       )
     },
     fresh: (chance) =>
       joined(
         sampleOf('tidemark.v1.GroupRecordKey', chance),
-        sampleOf(`tidemark.v1.${pick(chance, ['GroupRecordValue', 'MemberRecordValue', 'OffsetRecordValue'])}`, chance),
+        sampleOf(`tidemark.v1.${pick(chance, GROUP_VALUES)}`, chance),
       ),
     run(input) {
       const [key, value] = halves(input)
