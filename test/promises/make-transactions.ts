@@ -12,7 +12,17 @@ import kafkajs from 'kafkajs'
 import { connect, type Tidemark } from '../../client/index.ts'
 import { ENTRIES_PER_FILE } from '../../log/aborted-index.ts'
 import { freePort, NodeProcess } from '../support/node-process.ts'
-import { call, describeKafkaProducer, INPUT, KAFKA_ID, type OpenProducer, QUEUE, RawProducer, TOPIC, type TransactionContents } from './transactions.ts'
+import {
+  call,
+  describeKafkaProducer,
+  INPUT,
+  KAFKA_ID,
+  type OpenProducer,
+  QUEUE,
+  RawProducer,
+  TOPIC,
+  type TransactionContents,
+} from './transactions.ts'
 
 const [target] = process.argv.slice(2).map((path) => resolve(path))
 if (target === undefined) throw new Error('give the directory of the fixture')

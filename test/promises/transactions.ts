@@ -61,7 +61,9 @@ export class RawProducer {
     builder.append(null, Buffer.from(value), Date.now())
     const stamp = { id: this.producerId, epoch: this.epoch, baseSequence: 0, isTransactional: true }
     const request = { partitions: [{ topic, batch: builder.buildSync('none', stamp).toString('base64') }] }
-    const responses = await Promise.all(addresses.map((address) => call<{ partitions: [{ error?: object }] }>(address, 'Log/Produce', request)))
+    const responses = await Promise.all(
+      addresses.map((address) => call<{ partitions: [{ error?: object }] }>(address, 'Log/Produce', request)),
+    )
     if (responses.every(({ partitions }) => partitions[0].error !== undefined)) throw new Error(JSON.stringify(responses))
     this.participants.push({ topic, partitions: [0] })
   }

@@ -165,10 +165,7 @@ const groupTargets: readonly Target[] = [
       )
     },
     fresh: (chance) =>
-      joined(
-        sampleOf('tidemark.v1.GroupRecordKey', chance),
-        sampleOf(`tidemark.v1.${pick(chance, GROUP_VALUES)}`, chance),
-      ),
+      joined(sampleOf('tidemark.v1.GroupRecordKey', chance), sampleOf(`tidemark.v1.${pick(chance, GROUP_VALUES)}`, chance)),
     run(input) {
       const [key, value] = halves(input)
       const record = decodeRecord(key, value.length === 0 ? null : value)
