@@ -23,6 +23,7 @@ import { comparable, type Difference, differencesOf } from './compare/difference
 import { EXPLAINED, explanationOf } from './compare/explained.ts'
 import { committing, groupAdmin, joining, leaving, living, offsets, syncing } from './compare/groups.ts'
 import { type Exchange, Side } from './compare/side.ts'
+import { transactions } from './compare/transactions.ts'
 
 const SCENES: Readonly<Record<string, (side: Side) => Promise<void>>> = {
   cluster,
@@ -51,6 +52,7 @@ const SCENES: Readonly<Record<string, (side: Side) => Promise<void>>> = {
   committing,
   offsets,
   groupAdmin,
+  transactions,
 }
 
 const PEERS = join(import.meta.dirname, '../../scripts/bench/peers')
@@ -79,6 +81,7 @@ const KAFKA_SETTINGS = [
 const NODE_SETTINGS = {
   TIDEMARK_GROUPS_JOIN_DELAY: '0ms',
   TIDEMARK_GROUPS_OFFSETS_PARTITIONS: '1',
+  TIDEMARK_TRANSACTIONS_STATE_PARTITIONS: '1',
   TIDEMARK_AUTO_CREATE_TOPICS: 'true',
 }
 

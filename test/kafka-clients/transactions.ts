@@ -17,6 +17,8 @@ const PAUSE_MS = 20
 /** A program may fail during a failover or a rebalance, as applications do. More restarts than these mean that it cannot work. */
 const RESTARTS_MAX = 8
 
+const PHASE_TIMEOUT_MS = 90_000
+
 export class TransactionDrive {
   readonly #tm: Tidemark
   readonly #nodes: readonly NodeProcess[]
@@ -44,16 +46,23 @@ export class TransactionDrive {
     for (const topic of [`${id}-input`, `${id}-output`]) await tm.admin.createTopic(topic, { partitions: nodes.length })
     const drive = new TransactionDrive(tm, nodes, words, id)
     try {
-      await drive.#copy(async () => {})
+      await drive.#phase('without faults', () => drive.#copy(async () => {}))
       if (drive.#restartCount > 0) throw new Error('the program failed although no node was killed')
-      await drive.#copy(() => drive.#killCoordinator())
-      await drive.#copy(async () => drive.#program.stop())
-      await drive.#fence()
+      await drive.#phase('coordinator killed', () => drive.#copy(() => drive.#killCoordinator()))
+      await drive.#phase('program killed', () => drive.#copy(async () => drive.#program.stop()))
+      await drive.#phase('program fenced', () => drive.#fence())
       await drive.#verify()
     } finally {
       drive.#program.stop()
       await Promise.all(nodes.filter(({ isRunning }) => !isRunning).map((node) => node.start()))
     }
+  }
+
+  async #phase(name: string, run: () => Promise<void>): Promise<void> {
+    const timeout = sleep(PHASE_TIMEOUT_MS, 'timeout', { ref: false })
+    if ((await Promise.race([run(), timeout])) !== 'timeout') return
+    this.#restartCount = RESTARTS_MAX
+    throw new Error(`${name}: not done after ${PHASE_TIMEOUT_MS / 1000} s: ${this.#program.errors.slice(-1000)}`)
   }
 
   /** Writes records, calls `disturb` while a transaction has some of them, and waits until the group has committed them all. */

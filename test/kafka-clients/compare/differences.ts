@@ -31,7 +31,7 @@ const LEFT_OUT = new Set([
 /** Server-generated ids. Only their presence and their equality with each other are compared. */
 const MADE_UP = new Set(['memberId', 'leader', 'topicId', 'producerId', 'sessionId'])
 
-const TIMES = new Set(['timestamp', 'logAppendTimeMs'])
+const TIMES = new Set(['timestamp', 'logAppendTimeMs', 'transactionStartTimeMs'])
 
 /** Fields that identify an array element, so that the order of elements is ignored. */
 const NAMES = ['name', 'topic', 'topicId', 'groupId', 'resourceName', 'key', 'apiKey', 'partitionIndex', 'partition', 'partitionId']
