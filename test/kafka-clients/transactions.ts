@@ -61,6 +61,7 @@ export class TransactionDrive {
   async #phase(name: string, run: () => Promise<void>): Promise<void> {
     const timeout = sleep(PHASE_TIMEOUT_MS, 'timeout', { ref: false })
     if ((await Promise.race([run(), timeout])) !== 'timeout') return
+    // End the abandoned phase too: it fails as soon as it needs a restart.
     this.#restartCount = RESTARTS_MAX
     throw new Error(`${name}: not done after ${PHASE_TIMEOUT_MS / 1000} s: ${this.#program.errors.slice(-1000)}`)
   }
