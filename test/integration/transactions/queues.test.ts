@@ -1,7 +1,6 @@
 /** Queues as participants of transactions, through the gRPC API and the client library. */
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import type { ReceivedJob, Tidemark, WorkOptions } from '../../../client/index.ts'
-import type { TransactionalJobHandler } from '../../../client/queue/types.ts'
+import type { ReceivedJob, Tidemark, TransactionalJobHandler, WorkOptions } from '../../../client/index.ts'
 import { JobOrder, JobOutcome, QueuesService, WorkRequest, type WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { postJson, receive } from '../forwarding/support.ts'
