@@ -1,9 +1,11 @@
-/** Offsets in transactions, through the gRPC API of groups. */
+/** Offsets in transactions, through the gRPC API of groups and Kafka's TxnOffsetCommit. */
 import type * as grpc from '@grpc/grpc-js'
 import { beforeAll, describe, expect, it } from 'vitest'
+import { CONSUMER_GROUP_HEARTBEAT } from '../../../broker/transport/kafka/schemas/groups.ts'
 import { CommitOffsetsRequest, FetchOffsetsRequest, GroupsService, HeartbeatRequest } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES, type User } from '../topologies.ts'
+import { allowTransactions, CODE, KEY_TYPE, RawProducer, untilFinal } from './kafka-support.ts'
 import { rawCall, RawTransaction, retried } from './support.ts'
 
 const settings = { transactions: { timeoutMaxMs: 900_000, statePartitions: 2 } }
@@ -132,6 +134,28 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       expect(await group.committed()).toEqual([])
     }
     expect((await groups.list()).map((one) => one.group)).not.toContain('d')
+  })
+
+  it('fences a Kafka producer by the epoch of its KIP-848 member, and merges the requests of one transaction', async () => {
+    const [group] = await Promise.all([RawGroup.create(cluster, 'k'), cluster.createTopic('k2'), allowTransactions(cluster)])
+    const producer = await RawProducer.start(cluster, 'k')
+    const client = await producer.connection(await producer.coordinator('k', KEY_TYPE.group))
+    const member = { memberId: 'member', generationId: 0 }
+    const join = { groupId: 'k', memberId: 'member', memberEpoch: 0, rebalanceTimeoutMs: 60_000, subscribedTopicNames: ['k'] }
+    await untilFinal(async () => {
+      const { errorCode, memberEpoch } = await client.ask(CONSUMER_GROUP_HEARTBEAT, 1, { ...join, topicPartitions: [] })
+      member.generationId = memberEpoch
+      return errorCode
+    })
+    await producer.addGroup('k')
+    expect([
+      await producer.commitOffset('k', 'k', 5, member),
+      await producer.commitOffset('k', 'k2', 6),
+      await producer.commitOffset('k', 'k', 7, { ...member, generationId: member.generationId + 1 }),
+      await producer.commitOffset('k', 'k', 8, { ...member, memberId: 'gone' }),
+      await producer.end('commit'),
+    ]).toEqual([CODE.none, CODE.none, CODE.illegalGeneration, CODE.unknownMember, CODE.none])
+    expect(await group.committed()).toEqual([5, 6])
   })
 
   it('stages nothing for an invalid, unauthorized or oversized request', async () => {
