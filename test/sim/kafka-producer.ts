@@ -66,8 +66,8 @@ export class SimKafkaProducer {
   readonly #chance: Chance
   readonly #clients = new Map<number, RawClient>()
   readonly #lines = new Map<string, PartitionState>()
-  /** Cached leader id by `topic-partition`. */
-  readonly #leaders = new Map<string, number>()
+  /** Cached leader by `topic-partition`. */
+  readonly #leaders = new Map<string, { readonly leaderId: number; readonly leaderEpoch: number }>()
   #producer: { readonly id: number; readonly epoch: number } | undefined
   #count = 0
   #isStopped = false
@@ -130,7 +130,7 @@ export class SimKafkaProducer {
       next !== undefined && line.openCount < (line.isKnown ? IN_FLIGHT_MAX : 1);
       next = line.batches[line.sentCount]
     ) {
-      const leader = this.#leaders.get(placeOf(line))
+      const leader = this.#leaders.get(placeOf(line))?.leaderId
       const client = leader === undefined ? undefined : this.#client(leader)
       if (client === undefined) {
         line.isBroken = true
@@ -202,8 +202,11 @@ export class SimKafkaProducer {
       })
       .catch(() => undefined)
     for (const { name, partitions } of answer?.topics ?? [])
-      for (const { partitionIndex, leaderId } of partitions)
-        this.#leaders.set(placeOf({ topic: name ?? '', partition: partitionIndex }), leaderId)
+      for (const { partitionIndex, leaderId, leaderEpoch } of partitions) {
+        const place = placeOf({ topic: name ?? '', partition: partitionIndex })
+        // Like the Java client, ignore stale metadata. A deposed leader lacks the latest batches, and would report a sequence gap.
+        if (leaderEpoch >= (this.#leaders.get(place)?.leaderEpoch ?? -1)) this.#leaders.set(place, { leaderId, leaderEpoch })
+      }
     line.isBroken = false
     line.sentCount = 0
     this.#pump(line)

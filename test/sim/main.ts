@@ -4,6 +4,7 @@
  * rarely affects just one seed.
  */
 import { spawn } from 'node:child_process'
+import { registerHooks } from 'node:module'
 import { noteFigures } from '../support/figures.ts'
 import { countOf, flagsOf } from '../../scripts/flags.ts'
 import { type RunResult, runSeed } from './run.ts'
@@ -67,6 +68,15 @@ const runFlags = [
 // Faults cause many errors, and capturing their stack traces is slow. `--trace` keeps the stack traces.
 if (!values.trace) Error.stackTraceLimit = 0
 
+/** The modules that were loaded during the current run. Loading takes real time, so such a run differs from its repetition. */
+const loaded: string[] = []
+registerHooks({
+  load(url, context, nextLoad) {
+    if (url.endsWith('.ts')) loaded.push(url)
+    return nextLoad(url, context)
+  },
+})
+
 const startedMs = performance.now()
 const totals = jobCount > 1 ? await runInParallel() : await runAll()
 const seconds = (performance.now() - startedMs) / 1000
@@ -94,7 +104,8 @@ async function runAll(): Promise<Totals> {
     sum.faults += result.faultCount
     sum.acknowledged += result.acknowledgedCount
     sum.read += result.readCount
-    const problem = result.failure ?? (isOnce || seed % again > 0 ? undefined : differenceOf(result, await runOne(seed)))
+    const problem =
+      missingPreloads() ?? result.failure ?? (isOnce || seed % again > 0 ? undefined : differenceOf(result, await runOne(seed)))
     if (problem === undefined) continue
     sum.failedCount++
     console.error(`seed ${seed} failed: ${problem.name === 'Broken' ? problem.message : problem.stack}`)
@@ -114,6 +125,11 @@ function runOne(seed: number): Promise<RunResult> {
     ...(values.transactions && { hasTransactions: true }),
     ...(values.trace && { print: (line: string) => console.log(line) }),
   })
+}
+
+function missingPreloads(): Error | undefined {
+  if (loaded.length === 0) return undefined
+  return new ReferenceError(`the run has loaded modules; preload them in test/sim/node.ts: ${loaded.splice(0).join(', ')}`)
 }
 
 function differenceOf(one: RunResult, other: RunResult): Error | undefined {

@@ -44,8 +44,11 @@ export interface RunResult {
 const TOPICS = ['orders', 'audit'] as const
 const FAULT_MS = 6000
 
+let warmedUp: Promise<void> | undefined
+
 export async function runSeed(options: RunOptions): Promise<RunResult> {
   const { seed, faultMs = FAULT_MS, calm = 1, isShipped = false, hasTransactions = seed % 9 === 4 && seed > 10, print } = options
+  if (hasTransactions) await (warmedUp ??= warmUpTransactions())
   const config = { ...(hasAccounting(seed) && ACCOUNTING_CONFIG), ...(hasTransactions && TRANSACTION_CONFIG) }
   const cluster = new SimCluster({ seed, isShipped, config, nodeCount: seed % 5 === 0 ? 4 : 3, ...(print !== undefined && { print }) })
   const history = new History()
@@ -117,6 +120,16 @@ async function play(
   if (queue !== undefined) await checkQueuePeace(cluster, queue)
   if (accounting !== undefined) await checkQueuePeace(cluster, accounting)
   await transactions?.checkFinal()
+}
+
+/**
+ * Runs a few transactions on a cluster that is then discarded. Some lazy imports are cached per process, so the first run would otherwise
+ * differ from its repetition.
+ */
+async function warmUpTransactions(): Promise<void> {
+  const cluster = new SimCluster({ seed: 0 })
+  await cluster.begin()
+  await new TransactionWorkload(cluster).start(1)
 }
 
 function hasAccounting(seed: number): boolean {

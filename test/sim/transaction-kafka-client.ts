@@ -12,7 +12,7 @@ import { ERRORS } from '../../protocol/errors.ts'
 import { TRANSACTION_STATE_TOPIC } from '../../protocol/internal-topics.ts'
 import { partitionForKey } from '../../protocol/partitioner.ts'
 import { sleep } from '../../protocol/retry.ts'
-import { between, type Chance, pick } from '../support/random.ts'
+import { between, type Chance } from '../support/random.ts'
 import { RawClient } from '../support/raw-kafka-client.ts'
 import { SIM_CONFIG, type SimCluster } from './cluster.ts'
 import { addressOf, kafkaAddressOf } from './node.ts'
@@ -146,10 +146,9 @@ export class KafkaTransferClient {
     const { timers, host } = this.#process
     const place = `${topic}-${partition}`
     for (;;) {
-      const leader =
-        this.#leaders.get(place) ?? (this.#cluster.leaderOf(topic, partition) ?? pick(this.#chance, this.#cluster.nodes)).nodeId
-      this.#leaders.set(place, leader)
-      const client = this.#connect(leader)
+      const leader = this.#leaders.get(place) ?? this.#cluster.leaderOf(topic, partition)?.nodeId
+      if (leader !== undefined) this.#leaders.set(place, leader)
+      const client = leader === undefined ? undefined : this.#connect(leader)
       const timer = timers.after(REQUEST_MS, () => client?.socket.destroy())
       const response = client && (await send(client).catch(() => undefined))
       timer.cancel()

@@ -196,3 +196,29 @@ it('completes a transaction whose coordinator dies after the decision', () =>
     expect(await s.cluster.run(ending)).toMatchObject({ complete: true, nextEpoch: producer.epoch + 1 })
     expect(bank.outcomes).toEqual(['committed'])
   }))
+
+it('gives the next owner of a partition the offset of a transaction that is still ending', () =>
+  playBank(
+    async (s, bank, producer) => {
+      await bank.write(producer)
+      await s.cluster.run(bank.end(producer, true))
+      const options = { group: GROUP.group, start: 'earliest', delivery: 'effectively-once', sessionTimeout: 500 } as const
+      const handledBy: string[] = []
+      const join = (name: string): SimClient => {
+        const client = s.cluster.openClient(name)
+        void client.tm.consumer(TOPIC, options).run(() => void handledBy.push(name))
+        return client
+      }
+      const markers = s.holdCalls(COORDINATOR, 'TransactionCoordinator/WriteMarkers', 'asked by')
+      s.holdCalls(LEADER, 'TransactionCoordinator/ResolveTransactions', 'asked by')
+      const first = join('first')
+      await s.until('the offset is committed, but the group does not know it', () => markers.count > 0)
+      first.process.kill()
+      join('second')
+      await s.advance(3000)
+      s.cluster.network.releaseAll()
+      await s.advance(1000)
+      expect(handledBy).toEqual(['first'])
+    },
+    [GROUP],
+  ))
