@@ -15,11 +15,12 @@ import {
 import { NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
 import { ControllerService, RegisterNodeRequest } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { PARTICIPANTS_MAX } from '../../../protocol/transactions.ts'
+import { silentLog } from '../../../runtime/node.ts'
 import { ADMIN, guardedNodes, PlainClient, SECRET } from '../auth/auth-support.ts'
 import { clientAs } from '../auth/client-support.ts'
 import { adminClient } from '../auth/kafka-support.ts'
 import type { TestNode } from '../cluster-support.ts'
-import { type Deployment, TOPOLOGIES } from '../topologies.ts'
+import { type Deployment, OPEN_NODE, TOPOLOGIES } from '../topologies.ts'
 import { allowTransactions, CODE, KEY_TYPE, RawProducer } from './kafka-support.ts'
 import { committedValues } from './support.ts'
 
@@ -278,6 +279,20 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await expectValues(name, ['behind'])
     expect(await producer.end('commit')).toBe(CODE.fenced)
   })
+})
+
+it('asks a producer to retry while there is no coordinator, and logs why it refuses one beyond the limit', async () => {
+  const cluster = await OPEN_NODE.deploy({ limits: { transactionsMax: 1 } })
+  const reasons: unknown[] = []
+  const info = (event: string, fields?: { reason?: unknown }) => void (event === 'kafka.transaction-refused' && reasons.push(fields?.reason))
+  await cluster.restart(() => (cluster.entry.log = { ...silentLog, info }))
+  await cluster.createTopic('t', { partitions: 1 })
+  const early = Object.assign(new RawProducer(cluster, 'early'), { producerId: 1, epoch: 0 })
+  const { responses } = await (await early.connection(cluster.entry)).ask(PRODUCE, 12, early.produceRequest('t', 'a', 0))
+  expect(responses[0]?.partitionResponses).toMatchObject([{ errorCode: CODE.notEnoughReplicas, currentLeader: { leaderId: -1 } }])
+  await RawProducer.start(cluster, 'first')
+  expect(await new RawProducer(cluster, 'second').init()).toBe(CODE.invalidRequest)
+  expect(reasons).toEqual([expect.stringContaining('limits.transactions')])
 })
 
 it('refuses transactions with a readable error and hides protocol V2 until every node is upgraded', async () => {

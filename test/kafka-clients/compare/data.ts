@@ -49,10 +49,10 @@ export async function produce(side: Side): Promise<void> {
     await ask('a record without a key for a compacted topic', produceOf(`compacted-${version}`, batchOf(['a'], { key: null })))
     await ask('a topic with append time', produceOf(`stamped-${version}`, batchOf()))
     for (const [what, batch] of oddBatches()) await ask(what, produceOf(topic, batch))
+    await ask('a transactional id with a plain batch', produceOf(topic, batchOf(), { transactionalId: 'x' }))
     await side.ask(FETCH, 12, `what Produce has written`, fetchOf(side, topic))
     // Offsets diverge from here on, because only one of the servers accepts each of these batches.
     for (const [what, batch] of disputedBatches()) await ask(what, produceOf(topic, batch))
-    await ask('a transaction that nobody began', produceOf(topic, batchOf(), { transactionalId: 'x' }))
     for (const [what, name] of [
       ['acks 0', topic],
       ['acks 0 and an unknown topic', 'unknown'],

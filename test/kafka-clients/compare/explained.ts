@@ -42,9 +42,9 @@ export const EXPLAINED: readonly Explained[] = [
     reason: 'Only fully implemented APIs and features are listed, because clients use whatever is advertised.',
   },
   {
-    api: 'DescribeLogDirs',
-    field: /topics\.__(transaction|share_group)_state$/,
-    reason: "Kafka's internal topics for transaction and share group state do not exist.",
+    api: 'DescribeTransactions',
+    field: /topics\.__consumer_offsets$/,
+    reason: 'A group takes part in a transaction itself, not through its partition of the offsets topic.',
   },
   { api: 'Fetch', what: /session/, reason: 'Fetch sessions are not supported, so clients send all their partitions in each request.' },
 
