@@ -53,7 +53,11 @@ export const JAVA_3: KafkaClient = {
   can: ['transactions'],
   async install(directory) {
     cpSync(join(here, 'java/Transactions.java'), join(directory, 'Transactions.java'))
-    for (const artifact of [`org.apache.kafka:kafka-clients:${this.version}`, 'org.slf4j:slf4j-api:1.7.36', 'org.slf4j:slf4j-simple:1.7.36'])
+    for (const artifact of [
+      `org.apache.kafka:kafka-clients:${this.version}`,
+      'org.slf4j:slf4j-api:1.7.36',
+      'org.slf4j:slf4j-simple:1.7.36',
+    ])
       await run(directory, 'mvn', '-q', '-B', 'dependency:copy', `-Dartifact=${artifact}`, '-DoutputDirectory=libraries')
     await run(directory, 'javac', '-cp', 'libraries/*', 'Transactions.java')
   },

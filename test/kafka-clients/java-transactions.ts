@@ -38,7 +38,10 @@ export async function commitFromSecondProcess(setting: JavaSetting, name: string
 export async function driveTransactionsTool(setting: JavaSetting): Promise<void> {
   const { tm, java, bootstrap } = setting
   const run = async (words: string, expected: RegExp): Promise<void> => {
-    const program = new Program([...java, 'org.apache.kafka.tools.TransactionsCommand', '--bootstrap-server', bootstrap], ...words.split(' '))
+    const program = new Program(
+      [...java, 'org.apache.kafka.tools.TransactionsCommand', '--bootstrap-server', bootstrap],
+      ...words.split(' '),
+    )
     const seen = (await program.done()).join('\n')
     console.error(`$ kafka-transactions.sh ${words}\n${seen}\n`)
     if (!expected.test(seen)) throw new Error(`${words}: expected ${expected}, saw ${JSON.stringify(seen)}`)
@@ -46,7 +49,10 @@ export async function driveTransactionsTool(setting: JavaSetting): Promise<void>
   const [producerId] = await prepare(setting, 'stuck')
   await prepare(setting, 'terminated')
   for (const topic of ['stuck', 'terminated']) await tm.producer().send(topic, { value: 'behind' })
-  await run('list --duration-filter 0 --transactional-id-pattern st.*', new RegExp(`^[^\\n]*\\nstuck\\s+\\d\\s+${producerId}\\s+Ongoing\\s*$`))
+  await run(
+    'list --duration-filter 0 --transactional-id-pattern st.*',
+    new RegExp(`^[^\\n]*\\nstuck\\s+\\d\\s+${producerId}\\s+Ongoing\\s*$`),
+  )
   await run('describe --transactional-id stuck', /Ongoing\s+600000\s.*stuck-0/)
   await run('describe-producers --topic stuck --partition 0', new RegExp(`^${producerId}\\s+1\\s.*\\s2\\s*$`, 'm'))
   await run('find-hanging --topic stuck --max-transaction-timeout 0', /^Topic[^\n]*$/)

@@ -138,7 +138,8 @@ async function driveTransactions(): Promise<void> {
       continue
     }
     const setting = isJava({ client }) ? { tm, java: program.slice(0, -1), bootstrap: cluster.addresses.join() } : undefined
-    if (setting) await check('commit from a second process', () => commitFromSecondProcess(setting, `${client.name}-sink`, client !== JAVA_3))
+    if (setting)
+      await check('commit from a second process', () => commitFromSecondProcess(setting, `${client.name}-sink`, client !== JAVA_3))
     if (setting && client !== JAVA_3) await check('kafka-transactions.sh', () => driveTransactionsTool(setting))
     const words = setting ? [...setting.java, 'Transactions'] : program
     await check('exactly-once copy', () => TransactionDrive.run(tm, cluster.nodes, words, client.name))

@@ -42,7 +42,14 @@ function platformaticOptions({ nodes, user }: Deployment) {
 function platformaticProducer(cluster: Deployment, transactionalId: string): Producer<string, string, string, string> {
   // Without these two, the client presents itself as producer 0, which every broker fences unless the transactional id is new.
   const identity = { producerId: -1n, producerEpoch: -1 }
-  const producer = new Producer({ ...platformaticOptions(cluster), ...identity, timeout: 60_000, serializers: stringSerializers, idempotent: true, transactionalId })
+  const producer = new Producer({
+    ...platformaticOptions(cluster),
+    ...identity,
+    timeout: 60_000,
+    serializers: stringSerializers,
+    idempotent: true,
+    transactionalId,
+  })
   onTestFinished(() => producer.close(true))
   return producer
 }

@@ -284,7 +284,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 it('asks a producer to retry while there is no coordinator, and logs why it refuses one beyond the limit', async () => {
   const cluster = await OPEN_NODE.deploy({ limits: { transactionsMax: 1 } })
   const reasons: unknown[] = []
-  const info = (event: string, fields?: { reason?: unknown }) => void (event === 'kafka.transaction-refused' && reasons.push(fields?.reason))
+  const info = (event: string, fields?: { reason?: unknown }) =>
+    void (event === 'kafka.transaction-refused' && reasons.push(fields?.reason))
   await cluster.restart(() => (cluster.entry.log = { ...silentLog, info }))
   await cluster.createTopic('t', { partitions: 1 })
   const early = Object.assign(new RawProducer(cluster, 'early'), { producerId: 1, epoch: 0 })
@@ -308,7 +309,15 @@ it('refuses transactions with a readable error and hides protocol V2 until every
   const asNode = new PlainClient(node.address)
   onTestFinished(() => asNode.close())
   const id = Buffer.alloc(16, 7).toString('base64url')
-  const old = { nodeId: 2, incarnationId: id, directoryId: id, host: '127.0.0.1', port: node.port, version: '0.1.0+level.3', roles: ['broker'] }
+  const old = {
+    nodeId: 2,
+    incarnationId: id,
+    directoryId: id,
+    host: '127.0.0.1',
+    port: node.port,
+    version: '0.1.0+level.3',
+    roles: ['broker'],
+  }
   const proof = { [NODE_PROOF_HEADER]: new NodeSecret(SECRET).proof }
   await asNode.call(ControllerService.registerNode, RegisterNodeRequest.fromPartial(old), proof)
   await expect.poll(levels).not.toHaveProperty(['transaction.version'])
