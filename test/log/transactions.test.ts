@@ -215,6 +215,23 @@ describe('compaction', () => {
     expect(valuesOf(await reading)).toEqual(['committed'])
   })
 
+  it('does not remove a marker that is newer than the snapshot, which an interrupted truncation can leave', async () => {
+    const config = compactedConfig()
+    const { world, log, writer } = await open(config)
+    writer.write(1, 'aborted')
+    await log.flush().then(() => log.checkpoint())
+    const oldCheckpoint = await readWhole(world.files, `${PARTITION}/checkpoint.json`)
+    writer.end(1, false)
+    writer.transaction(1, 'committed', true)
+    await log.flush().then(() => roll(log, world))
+    writer.transaction(2, 'later', true)
+    await log.flush()
+    await overwrite(world.files, `${PARTITION}/checkpoint.json`, oldCheckpoint)
+    const restarted = await open(config, crashed(world))
+    await compact(restarted.log, restarted.world)
+    expect(valuesOf(await committedRecords((await open(config, crashed(restarted.world))).log))).toEqual(['committed', 'later'])
+  })
+
   it('applies an outcome only after its marker is durable', async () => {
     const config = compactedConfig({ durability: 'none' })
     const { world, log, writer } = await open(config)
