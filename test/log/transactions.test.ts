@@ -233,15 +233,26 @@ describe('compaction', () => {
   })
 
   it('applies an outcome only after its marker is durable', async () => {
-    const config = compactedConfig({ durability: 'none' })
-    const { world, log, writer } = await open(config)
-    log.append(batchFrom(undefined, [['k', 'old']]), { leaderEpoch: 0 })
-    writer.write(1, 'k', 'new')
+    let onCall = async (_operation: string): Promise<void> => {}
+    const files = new MemoryFiles({ pause: (operation) => onCall(operation) })
+    const { world, log, writer } = await open(compactedConfig({ durability: 'none' }), createWorld(files))
+    writer.write(1, 'a')
     await log.flush().then(() => roll(log, world))
+    // Stall one write, so that the marker is still queued behind it when compaction starts.
+    const stalled = Promise.withResolvers<void>()
+    const flushedAfterSwap: number[] = []
+    let turnsLeft = 50
+    onCall = async (operation) => {
+      if (log.compactor.sparseBelow > 0) flushedAfterSwap.push(log.flushedOffset)
+      if (operation !== 'write' || turnsLeft < 50) return
+      stalled.resolve()
+      while (turnsLeft-- > 0) await new Promise(setImmediate)
+    }
+    writer.write(1, 'b')
+    await stalled.promise
     writer.end(1, true)
-    world.files.capacityBytes = world.files.usedBytes
-    await expect(compact(log, world, { highWatermark: log.logEndOffset })).rejects.toMatchObject({ code: 'DISK_FULL' })
-    expect(valuesOf(await committedRecords((await open(config, crashed(world))).log))).toEqual(['old'])
+    await compact(log, world, { highWatermark: log.logEndOffset })
+    expect(flushedAfterSwap[0]).toBe(log.logEndOffset)
   })
 })
 
