@@ -1,7 +1,4 @@
-/**
- * The anomalies that a history must not contain: those of Jepsen's Kafka workload that apply to a log without transactions, and violations
- * of tidemark's other guarantees.
- */
+/** The anomalies that a history must not contain: those of Jepsen's Kafka workload, and violations of tidemark's other guarantees. */
 
 export const ANOMALIES = {
   'inconsistent-offsets': 'two values at one offset',
@@ -10,8 +7,8 @@ export const ANOMALIES = {
   'early-deletion': 'a partition retains less data than its retention setting guarantees',
   'lost-change': 'the state of a topic, or a response about it, contradicts the acknowledged changes',
   unseen: 'an acknowledged record is beyond the end of the final log',
-  duplicate: 'one value of an idempotent producer at two offsets',
-  'aborted-read': 'a send or commit that definitely failed is visible',
+  duplicate: 'one value of an idempotent or transactional producer at two offsets',
+  'aborted-read': 'a send, commit or transaction that definitely failed is visible',
   phantom: 'a value that was never sent',
   'poll-skip': 'a consumer or a group skips a record',
   'nonmonotonic-poll': 'a consumer rewinds without a new assignment',
@@ -27,6 +24,11 @@ export const ANOMALIES = {
   'broken-condition': 'a write with if-match is in the log in part, or not at the expected offset',
   'lost-delivery': 'a record never reached the webhook receiver',
   'reordered-delivery': 'the first deliveries of a key reached the webhook receiver out of order',
+  'torn-transaction': 'only some records of a transaction are visible',
+  'lost-transaction': 'no record of a committed transaction is visible',
+  'wrong-balance': 'the balance of an account differs from the sum of its committed transfers',
+  'lost-result': 'an effectively-once consumer or worker has no output for one of its inputs',
+  'hanging-transaction': 'a transaction is still open long after its client stopped',
   'server-error': 'an HTTP response has status 500',
   'realtime-lag': 'a consumer has not received a record long after its acknowledgement, in a healthy cluster',
   stall: 'no progress after all faults were healed',

@@ -38,6 +38,7 @@ export async function grantAccess({ admin }: Tidemark): Promise<string> {
   await admin.rules.add([
     { user: ANONYMOUS, operation: 'all', topic: '*' },
     { user: ANONYMOUS, operation: 'all', group: '*' },
+    { user: ANONYMOUS, operation: 'all', transactionalId: '*' },
     { user: ANONYMOUS, operation: 'all', cluster: true },
     { user: ANONYMOUS, operation: 'all', topic: HTTP_TOPIC, denied: true },
     { user: HTTP_USER, operation: 'all', topic: HTTP_TOPIC },

@@ -7,9 +7,11 @@ import { ANOMALIES, type AnomalyKind } from './anomalies.ts'
 import { check } from './checker.ts'
 import { HistoryFile, readHistory } from './history.ts'
 import { PLANTED_HTTP, VALID_HTTP } from './planted-http.ts'
+import { PLANTED_TRANSACTIONS, VALID_TRANSACTIONS } from './planted-transactions.ts'
 import { begun, clean, PLANTED } from './planted.ts'
+import type { Writing } from './writing.ts'
 
-const ALL_PLANTED = { ...PLANTED, ...PLANTED_HTTP }
+const ALL_PLANTED = { ...PLANTED, ...PLANTED_HTTP, ...PLANTED_TRANSACTIONS }
 
 describe('a history', () => {
   it('with only permitted failures, duplicates and kills has no anomaly', () => {
@@ -36,12 +38,15 @@ describe('a history', () => {
   })
 })
 
-describe('a history of HTTP clients', () => {
-  it.each(Object.entries(VALID_HTTP))('has no anomaly with %s', (_, history) => {
+describe.each([
+  ['HTTP clients', VALID_HTTP, PLANTED_HTTP],
+  ['transactions', VALID_TRANSACTIONS, PLANTED_TRANSACTIONS],
+])('a history of %s', (_name, valid, planted) => {
+  it.each(Object.entries(valid))('has no anomaly with %s', (_, history) => {
     expect(check(history().entries).anomalies).toEqual([])
   })
 
-  for (const [kind, plants] of Object.entries(PLANTED_HTTP))
+  for (const [kind, plants] of Object.entries<readonly (() => Writing)[]>(planted))
     for (const [index, plant] of plants.entries())
       it(`with an injected ${kind} (${index + 1}) has exactly that anomaly`, () => {
         const found = check(plant().entries).anomalies

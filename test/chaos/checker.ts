@@ -14,6 +14,7 @@ import { checkLooks } from './check-looks.ts'
 import { checkOrder } from './check-order.ts'
 import { checkProgress } from './check-progress.ts'
 import { checkRecords } from './check-records.ts'
+import { checkTransactions, type TransactionCounts } from './check-transactions.ts'
 import { type Entry, splitHistory } from './history.ts'
 import { type Send, sendsOf } from './sends.ts'
 
@@ -39,6 +40,7 @@ export interface Checked {
   readonly changes: number
   /** Counts for the HTTP clients and the webhook. The other counts exclude their operations. */
   readonly http: HttpCounts
+  readonly transactions: TransactionCounts
   readonly entries: number
 }
 
@@ -50,8 +52,9 @@ export const STALL_MS = 60_000
 
 /** Runs all checks on a history and counts its operations. `entries` must be sorted by time. */
 export function check(entries: readonly Entry[], stallMs = STALL_MS): Checked {
-  const { main: history, http: httpHistory } = splitHistory(entries)
+  const { main: history, http: httpHistory, transactions: transactionHistory } = splitHistory(entries)
   const http = checkHttp(httpHistory)
+  const transactions = checkTransactions(transactionHistory)
   const sends = sendsOf(history)
   const records = checkRecords(history, sends)
   const kept = checkKept(history)
@@ -72,6 +75,7 @@ export function check(entries: readonly Entry[], stallMs = STALL_MS): Checked {
       ...checkErrors(history),
       ...checkEnds(history),
       ...http.anomalies,
+      ...transactions.anomalies,
     ],
     acknowledged: count('ok'),
     failed: count('fail'),
@@ -86,6 +90,7 @@ export function check(entries: readonly Entry[], stallMs = STALL_MS): Checked {
     cuts: history.reduce((sum, entry) => sum + (entry.op === 'kept' && entry.start > 0 ? 1 : 0), 0),
     changes: history.reduce((sum, entry) => sum + (entry.op === 'change' && entry.type === 'ok' ? 1 : 0), 0),
     http: http.counts,
+    transactions: transactions.counts,
     entries: entries.length,
   }
 }

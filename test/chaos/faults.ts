@@ -7,7 +7,7 @@ import { between, type Chance } from '../support/random.ts'
 import type { ChaosClient } from './chaos-client.ts'
 import type { Begun, Fault, Scene } from './fault.ts'
 import { NETWORK_FAULTS } from './network-faults.ts'
-import { HTTP_TOPIC, TOPIC } from './topics.ts'
+import { HTTP_TOPIC, TOPIC, TRANSACTION_TOPICS } from './topics.ts'
 import { nameOfNode, SESSION_MS, until, type World } from './world.ts'
 
 const kill = ({ world, victim }: Scene): Promise<Begun | undefined> => killNodes(world, [victim])
@@ -90,7 +90,8 @@ async function restartAll({ world }: Scene): Promise<Begun> {
 /** Reorders the replicas of some partitions, or removes one replica. */
 async function reassign({ world, chance }: Scene): Promise<Begun | undefined> {
   const { cluster } = world.admin.admin
-  const partitions = (await world.partitions()).filter(({ topic }) => (topic === TOPIC || topic === HTTP_TOPIC) && chance() < 0.5)
+  const topics: readonly string[] = [TOPIC, HTTP_TOPIC, ...TRANSACTION_TOPICS]
+  const partitions = (await world.partitions()).filter(({ topic }) => topics.includes(topic) && chance() < 0.5)
   const shuffled = (): number[] =>
     world.brokerIds
       .map((nodeId) => ({ nodeId, rank: chance() }))
@@ -133,7 +134,7 @@ function pauseClients({ world, chance }: Scene): Begun | undefined {
  */
 function someClients(world: World, chance: Chance): readonly ChaosClient[] {
   return world
-    .clientsOf('producer', 'worker', 'reader', 'member', 'keeper', 'registrar', 'http-writer', 'http-worker')
+    .clientsOf('producer', 'worker', 'reader', 'member', 'keeper', 'registrar', 'http-writer', 'http-worker', 'txn-')
     .filter(() => chance() < 0.3)
 }
 

@@ -41,6 +41,14 @@ export interface HttpLease {
   readonly isRetried: boolean
 }
 
+/** One record of a transfer. The amounts of a transfer add up to zero. */
+export type Posting = readonly [account: number, amount: number]
+
+/** The record value of a posting: a unique id, the account and the amount, separated by spaces. */
+export function postingValue(process: string, transferId: number, index: number, [account, amount]: Posting): string {
+  return `${process}:${transferId}/${index} ${account} ${amount}`
+}
+
 export type Happened =
   | { readonly op: 'start'; readonly role: 'producer'; readonly idempotent: boolean; readonly library?: KafkaLibrary }
   | { readonly op: 'start'; readonly role: 'worker' | 'reader' | 'keeper' | 'registrar' | 'observer' | 'receiver' | 'nemesis' }
@@ -74,6 +82,21 @@ export type Happened =
       readonly message: string
       readonly retriable: boolean
     }
+  /** A client starts a transaction. If `isAborted`, the client makes it fail on purpose. */
+  | {
+      readonly op: 'transfer'
+      readonly type: 'invoke'
+      readonly id: number
+      readonly postings: readonly Posting[]
+      readonly isAborted: boolean
+    }
+  | { readonly op: 'transfer'; readonly type: 'ok'; readonly id: number }
+  | { readonly op: 'transfer'; readonly type: Ending; readonly id: number; readonly error: string; readonly why: string }
+  /**
+   * The state after all transactional clients have stopped. `open` describes the transactions that did not end in time, and
+   * `abortedRecords` counts the records that only a read-uncommitted consumer receives.
+   */
+  | { readonly op: 'transactions'; readonly open: readonly string[]; readonly abortedRecords: number }
   /** The webhook receiver accepts a delivery. */
   | { readonly op: 'webhook'; readonly at: At; readonly key: string; readonly value: string }
   /** Records that were delivered to the application together. `epoch` is a member's assignment epoch, or a Kafka consumer's generation. */
@@ -82,7 +105,7 @@ export type Happened =
   | { readonly op: 'take'; readonly at: At; readonly epoch: number }
   /** A Kafka consumer joined a new generation and fetches its committed offsets. Its start offsets follow as `take` entries. */
   | { readonly op: 'join'; readonly epoch: number }
-  /** A Kafka consumer exhausted its retries during a long fault, and restarts. */
+  /** A Kafka consumer or a stage of the transaction chain exhausted its retries during a long fault, and restarts. */
   | { readonly op: 'break'; readonly error: string }
   /**
    * A group member starts an offset commit. `epoch` is omitted if the Kafka library chooses the generation only when it sends the commit.
@@ -208,14 +231,20 @@ export function isHttpProcess(name: string): boolean {
   return name.startsWith('http-')
 }
 
+/** Whether a process belongs to the transaction workload, judging by its name. */
+export function isTransactionProcess(name: string): boolean {
+  return name.startsWith('txn-')
+}
+
 /**
- * Splits a history into the entries of the HTTP topic and all others. Entries do not name their topic, so the two parts must be checked
- * separately. Both parts include the `drained` entry.
+ * Splits a history into the entries of the HTTP topic, those of the transaction workload, and all others. Entries do not name their topic,
+ * so the parts must be checked separately. Each part includes the `drained` entry.
  */
-export function splitHistory(history: readonly Entry[]): { readonly main: readonly Entry[]; readonly http: readonly Entry[] } {
+export function splitHistory(history: readonly Entry[]): Readonly<Record<'main' | 'http' | 'transactions', readonly Entry[]>> {
   return {
-    main: history.filter(({ process }) => !isHttpProcess(process)),
+    main: history.filter(({ process }) => !isHttpProcess(process) && !isTransactionProcess(process)),
     http: history.filter(({ process, op }) => isHttpProcess(process) || op === 'drained'),
+    transactions: history.filter(({ process, op }) => isTransactionProcess(process) || op === 'drained'),
   }
 }
 

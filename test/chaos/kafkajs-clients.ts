@@ -24,7 +24,7 @@ interface Connection {
   connect(this: Connection): Promise<boolean>
 }
 
-const REACH = { connectionTimeout: 3000, requestTimeout: 5000, retry: { retries: 8, initialRetryTime: 100, maxRetryTime: 1000 } }
+export const REACH = { connectionTimeout: 3000, requestTimeout: 5000, retry: { retries: 8, initialRetryTime: 100, maxRetryTime: 1000 } }
 const COMMIT_TRIES = 5
 const COMMIT_AGAIN_MS = 300
 /** Errors which mean that a commit was definitely rejected because of a rebalance. kafkajs detects the rebalance at its next heartbeat. */

@@ -3,10 +3,12 @@
  *
  *   npm run chaos -- [--minutes 5] [--faults 0] [--seed 1] [--kinds kill,isolate] [--out directory]
  *     [--network namespaces] [--roles split] [--auth] [--producers 5] [--readers 3] [--members 3] [--workers 3] [--kafka 2] [--libraries kafkajs] [--http 2] [--rate 40]
+ *     [--transactions 0]
  *
  * `--network proxy`, the default, needs no privileges; `namespaces` injects packet-level faults and needs root.
  * `--roles split`: three dedicated controllers and three dedicated brokers.
  * `--auth`: the nodes enforce ACLs, and the HTTP clients authenticate with a token.
+ * `--transactions 1`: adds the transaction workload.
  * Runs until both `--minutes` and `--faults` are reached. Prints a table, writes `result.json` next to the histories, and exits with status 1
  * if there is an anomaly.
  */
@@ -27,6 +29,7 @@ import { Nemesis } from './nemesis.ts'
 import { ProxyNetwork } from './proxy-network.ts'
 import { faultsOf, judge, print } from './report.ts'
 import { CREW, HTTP_TOPIC, LATEST_TOPIC, PASSING_PREFIX, PASSING_SETTING, TOPIC } from './topics.ts'
+import { finishTransactions } from './transaction-drain.ts'
 import { nameOfNode, until, World } from './world.ts'
 
 const { values: flags } = flagsOf({
@@ -46,6 +49,7 @@ const { values: flags } = flagsOf({
     kafka: { type: 'string', default: '2' },
     libraries: { type: 'string', default: KAFKA_LIBRARIES.join() },
     http: { type: 'string', default: '2' },
+    transactions: { type: 'string', default: '0' },
     rate: { type: 'string', default: '40' },
   },
 })
@@ -62,6 +66,7 @@ type Ends = ReadonlyMap<number, number>
 const seed = countOf('seed', flags.seed)
 const faultCount = countOf('faults', flags.faults)
 const httpClients = countOf('http', flags.http)
+const transactionClients = countOf('transactions', flags.transactions)
 const minutes = countOf('minutes', flags.minutes) || (faultCount > 0 ? 0 : 5)
 knownOf('network', [flags.network], ['proxy', 'namespaces'])
 knownOf('roles', [flags.roles], ['combined', 'split'])
@@ -109,6 +114,7 @@ async function run(): Promise<void> {
     kafka: countOf('kafka', flags.kafka),
     libraries: KAFKA_LIBRARIES.filter((library) => libraries.includes(library)),
     http: httpClients,
+    transactions: transactionClients,
     recordsPerSecond: countOf('rate', flags.rate),
     controllers: flags.roles === 'split' ? CONTROLLERS : 0,
   }
@@ -167,6 +173,7 @@ async function checkNetwork(world: World): Promise<void> {
 async function finish(world: World, auth: Authentication | undefined): Promise<void> {
   heal(world)
   const httpDrained = httpClients > 0 ? finishHttp(world) : undefined
+  const transactionsDrained = transactionClients > 0 ? finishTransactions(world, PATIENCE_MS) : undefined
   await Promise.all(world.clientsOf('producer', 'keeper', 'registrar').map((client) => client.stop('SIGTERM')))
   const ends = await withRetries(() => world.highWatermarks())
   await until(async () => {
@@ -177,6 +184,7 @@ async function finish(world: World, auth: Authentication | undefined): Promise<v
   }, PATIENCE_MS)
   if (countOf('workers', flags.workers) > 0) await until(() => world.isWorkedOff(TOPIC, CREW), PATIENCE_MS)
   const httpEnds = await httpDrained
+  await transactionsDrained
   world.nemesis.write({ op: 'drained' })
   await Promise.all(world.clients.map((client) => client.stop('SIGTERM')))
   let why: unknown

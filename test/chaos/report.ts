@@ -3,6 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import Table from 'cli-table3'
 import { ANOMALIES } from './anomalies.ts'
+import type { TransactionCounts } from './check-transactions.ts'
 import { check, type Checked } from './checker.ts'
 import { readHistory, splitHistory } from './history.ts'
 import { type KindMetrics, measure } from './metrics.ts'
@@ -78,6 +79,18 @@ export function print({ checked, kinds }: Result, skipped: ReadonlyMap<string, s
   console.log(
     `HTTP consumers: ${http.delivered} records read, ${http.jobs} jobs acknowledged, ${http.webhooks} webhook deliveries; ${http.errorResponses} error responses in all`,
   )
+  printTransactions(checked.transactions)
   for (const { kind, what } of anomalies.slice(0, SHOWN_MAX)) console.log(`ANOMALY ${kind}: ${what}`)
   console.log(`anomalies: ${anomalies.length}`)
+}
+
+function printTransactions({ writers, results, delivered, abortedRecords }: TransactionCounts): void {
+  if (Object.keys(writers).length === 0) return
+  for (const [name, { committed, aborted, failed, indeterminate }] of Object.entries(writers))
+    console.log(
+      `transactions of ${name}: ${committed} committed, ${aborted} aborted on purpose, ${failed} failed, ${indeterminate} indeterminate`,
+    )
+  console.log(
+    `transactional records: ${results} results of the chain, ${abortedRecords} aborted in the logs, ${delivered} read during the run`,
+  )
 }

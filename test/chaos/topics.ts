@@ -37,3 +37,26 @@ export const HTTP_PARTITIONS = 2
 /** The groups that consume the HTTP topic as a queue. */
 export const HTTP_WORKERS = 'http-workers'
 export const WEBHOOK = 'webhook'
+
+/**
+ * The topics of the transaction workload, in the order of its chain. Transfers write to the first. A consumer group copies the first to the
+ * second, and a queue copies the second to the third.
+ */
+export const TRANSACTION_TOPICS = ['chaos-accounts', 'chaos-tasks', 'chaos-results'] as const
+export const [ACCOUNTS_TOPIC, TASKS_TOPIC, RESULTS_TOPIC] = TRANSACTION_TOPICS
+export const TRANSACTION_PARTITIONS = 3
+/** Small segments, so that transactions span segment boundaries. */
+export const TRANSACTION_CONFIGS = { 'segment.bytes': '64KiB' }
+export const CHAIN_GROUP = 'chain-members'
+export const CHAIN_QUEUE = 'chain-workers'
+
+/** History entries have no topic, so they number the partitions of all `TRANSACTION_TOPICS` consecutively. */
+export function historyPartitionOf(topic: string, partition: number): number {
+  return TRANSACTION_TOPICS.findIndex((one) => one === topic) * TRANSACTION_PARTITIONS + partition
+}
+
+/** The inverse of `historyPartitionOf`. */
+export function topicPartitionOf(historyPartition: number): { readonly topic: string; readonly partition: number } {
+  const topic = TRANSACTION_TOPICS[Math.floor(historyPartition / TRANSACTION_PARTITIONS)] as string
+  return { topic, partition: historyPartition % TRANSACTION_PARTITIONS }
+}

@@ -20,6 +20,9 @@ import {
   RECENT_CONFIGS,
   RECENT_TOPIC,
   TOPIC,
+  TRANSACTION_CONFIGS,
+  TRANSACTION_PARTITIONS,
+  TRANSACTION_TOPICS,
 } from './topics.ts'
 
 export const GROUPS = ['by-hand', 'auto'] as const
@@ -37,6 +40,7 @@ const NODE_SETTINGS = {
   TIDEMARK_REPLICA_LAG_MAX: '4s',
   TIDEMARK_GROUPS_HEARTBEAT_INTERVAL: '500ms',
   TIDEMARK_GROUPS_OFFSETS_PARTITIONS: '3',
+  TIDEMARK_TRANSACTIONS_STATE_PARTITIONS: '3',
   TIDEMARK_COMPACTION_CHECK: '1s',
   TIDEMARK_RETENTION_CHECK: '1s',
   TIDEMARK_LIMITS_DISK_MIN_FREE: '2MiB',
@@ -55,6 +59,8 @@ export interface Crowd {
   readonly libraries: readonly KafkaLibrary[]
   /** The number of HTTP writers, of HTTP worker processes, and of each kind of HTTP reader. If it is not 0, the run also has a webhook. */
   readonly http: number
+  /** The number of transactional writers and of read-committed readers of each kind. Each stage of the chain has twice as many processes. */
+  readonly transactions: number
   /** The send rate of each producer. */
   readonly recordsPerSecond: number
   /** The number of dedicated controllers, numbered after the brokers. With 0, the brokers are also the controllers. */
@@ -228,6 +234,7 @@ async function createTopics({ admin }: Tidemark, crowd: Crowd): Promise<void> {
   await create(LATEST_TOPIC, 2, LATEST_CONFIGS)
   await create(RECENT_TOPIC, 1, RECENT_CONFIGS)
   if (crowd.http > 0) await create(HTTP_TOPIC, HTTP_PARTITIONS, {})
+  if (crowd.transactions > 0) for (const topic of TRANSACTION_TOPICS) await create(topic, TRANSACTION_PARTITIONS, TRANSACTION_CONFIGS)
 }
 
 /** Adds the webhook receiver to the test network, so that network faults also affect webhook deliveries. */
@@ -250,7 +257,7 @@ function splitRoles({ nodes }: ClusterProcess): void {
 
 type Role = Pick<ClientSettings, 'role' | 'index' | 'name' | 'group' | 'library'>
 
-function rolesOf({ producers, readers, members, workers, kafka, libraries, http }: Crowd): Role[] {
+function rolesOf({ producers, readers, members, workers, kafka, libraries, http, transactions }: Crowd): Role[] {
   const many = (count: number, role: Role['role'], name: string, more: Partial<Role> = {}): Role[] =>
     Array.from({ length: count }, (_, index) => ({ role, index, name: `${name}-${index + 1}`, group: '', ...more }))
   return [
@@ -269,6 +276,13 @@ function rolesOf({ producers, readers, members, workers, kafka, libraries, http 
     ...many(2 * http, 'reader', 'http-reader'),
     ...many(http, 'worker', 'http-worker'),
     ...many(Math.min(http, 1), 'receiver', 'http-receiver'),
+    ...many(transactions, 'producer', 'txn-writer-library'),
+    ...many(transactions, 'producer', 'txn-writer-http'),
+    ...many(transactions, 'producer', 'txn-writer-kafkajs', { library: 'kafkajs' }),
+    ...many(transactions, 'reader', 'txn-reader-library'),
+    ...many(transactions, 'reader', 'txn-reader-kafkajs', { library: 'kafkajs' }),
+    ...many(2 * transactions, 'member', 'txn-member'),
+    ...many(2 * transactions, 'worker', 'txn-worker'),
   ]
 }
 
