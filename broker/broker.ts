@@ -242,7 +242,7 @@ export class Broker implements PartitionServices {
       load(topics.has(CONSUMER_OFFSETS_TOPIC), 'groups.not-loaded', this.lazyGroups)
       load(topics.has(QUEUE_STATE_TOPIC), 'queues.not-loaded', this.lazyQueues)
       load(topics.has(SCHEDULED_TOPIC), 'schedules.not-loaded', this.lazySchedules)
-      // Partitions can have open transactions even if `__transaction_state` was deleted.
+      // From this feature level on, partitions accept transactional batches, and must resolve those that stay open.
       load(featureLevel >= levelOf('transactions'), 'transactions.not-loaded', this.lazyTransactions)
       load(pushes.size > 0, 'push.not-loaded', this.lazyWebhooks)
     }
