@@ -149,6 +149,7 @@ export async function connect(bootstrap: string | number | readonly string[], op
   const { createGrpcTransport } = await import('./transport/grpc-transport.ts')
   const runtime = { clock: nodeClock, timers: nodeTimers, random: nodeRandom }
   const transport = createGrpcTransport(nodeClock, {
+    timers: nodeTimers,
     clientId: options.clientId,
     proxy: options.proxy ?? environmentVariable('grpc_proxy') !== undefined,
     bootstrap: addresses,

@@ -1,4 +1,4 @@
-/** Framing for direct streams (produce and fetch streams without HTTP/2), shared by client and node. See `OpenStream` in the gRPC API. */
+/** Framing for direct streams (gRPC messages without HTTP/2), shared by client and node. See `OpenStream` in the gRPC API. */
 import { encodeErrorDetail } from './error-wire.ts'
 import type { TidemarkError } from './errors.ts'
 import { frameOf } from './grpc-frame.ts'
@@ -18,7 +18,7 @@ export function errorFrame(error: TidemarkError): readonly Buffer[] {
 /** An empty frame, used as the response to `OpenStream` and as a keepalive. */
 export const EMPTY_MESSAGE: readonly Buffer[] = frameOf(new ScatterMessage([]))
 
-export type DirectMethod = 'ProduceStream' | 'FetchStream'
+export type DirectMethod = 'ProduceStream' | 'FetchStream' | 'CallStream'
 
 /** Frames a message as a list of buffers. Large parts are not copied, so they must not be modified until they are sent. */
 export function messageFrame<Message>(serialize: (message: Message) => Uint8Array, message: Message): readonly Buffer[] {

@@ -1,5 +1,5 @@
 /**
- * A direct stream carries ProduceStream or FetchStream messages on a dedicated connection, without HTTP/2. The protocol is specified at
+ * A direct stream carries the messages of one stream on a dedicated connection, without HTTP/2. The protocol is specified at
  * `OpenStream` in the gRPC API.
  *
  * Messages are held back until the node accepts the handshake. If the node or a proxy does not support direct streams, the owner falls back

@@ -18,8 +18,9 @@ import {
   type ProduceRequestMessage,
   type ProduceResponseMessage,
 } from '../../protocol/log-codec.ts'
-import type { Clock } from '../../runtime/runtime.ts'
+import type { Clock, Timers } from '../../runtime/runtime.ts'
 import type { TlsClient } from '../../runtime/tls-client.ts'
+import { CALL_STREAM_CODEC, CallStream } from './call-stream.ts'
 import { type DirectCodec, DirectStream } from './direct-stream.ts'
 import { securityOf, tlsClientOf } from '../auth/tls.ts'
 import type { TlsOptions } from '../types.ts'
@@ -93,13 +94,15 @@ export interface GrpcTransportOptions {
   readonly dial?: Dial
   /** Whether to use direct streams. Default: true unless `dial` is set. */
   readonly direct?: boolean
+  /** Enables direct streams for the calls that end transactions. They need timers for their timeouts. */
+  readonly timers?: Timers
 }
 
 const LOCAL_ADDRESS = /^(localhost|127(\.\d+){3}|\[::1\]):/i
 
 export function createGrpcTransport(
   clock: Clock,
-  { clientId, proxy = false, bootstrap, tls, dial: customDial, direct = customDial === undefined }: GrpcTransportOptions = {},
+  { clientId, proxy = false, bootstrap, tls, dial: customDial, timers, direct = customDial === undefined }: GrpcTransportOptions = {},
 ): Transport {
   const tlsClient = tls ? tlsClientOf(tls) : undefined
   const dial = customDial ?? (tlsClient === undefined ? dialGrpc : dialSecurely(securityOf(tlsClient)))
@@ -118,6 +121,7 @@ export function createGrpcTransport(
         connection = new GrpcConnection({
           address,
           clock,
+          timers,
           clientId: clientId ?? '',
           isAdvertised: bootstrap?.includes(address) === false,
           isDirect: direct && !isProxied(address),
@@ -180,6 +184,7 @@ interface Channel {
 interface ConnectionParts {
   readonly address: string
   readonly clock: Clock
+  readonly timers: Timers | undefined
   readonly clientId: string
   readonly isAdvertised: boolean
   readonly isDirect: boolean
@@ -191,11 +196,13 @@ interface ConnectionParts {
 class GrpcConnection implements Connection {
   readonly #address: string
   readonly #clock: Clock
+  readonly #timers: Timers | undefined
   readonly #clientId: string
   readonly #tls: TlsClient | undefined
   readonly #tlsFailures: TlsFailureTracker
   readonly #dial: () => GrpcClient
   readonly #direct = new Set<MessageStream<never>>()
+  #callStream: CallStream | undefined
   /** The monotonic time from which direct streams may be used. */
   #directFromMs: number
   /** The gRPC channels to this node. The first carries unary calls and stays open until `close`. */
@@ -205,12 +212,13 @@ class GrpcConnection implements Connection {
   /** The address was advertised by a node and has never responded, which suggests a wrong `advertise` setting. */
   #isUnverifiedAdvertised: boolean
 
-  constructor({ address, clock, clientId, isAdvertised, isDirect, tls, tlsFailures, dial }: ConnectionParts) {
+  constructor({ address, clock, timers, clientId, isAdvertised, isDirect, tls, tlsFailures, dial }: ConnectionParts) {
     this.#tls = tls
     this.#tlsFailures = tlsFailures
     this.#address = address
     this.#isUnverifiedAdvertised = isAdvertised
     this.#clock = clock
+    this.#timers = timers
     this.#clientId = clientId
     this.#directFromMs = isDirect ? 0 : Number.POSITIVE_INFINITY
     this.#usedMs = clock.monotonic()
@@ -226,6 +234,8 @@ class GrpcConnection implements Connection {
 
   call<Name extends keyof UnaryCalls>(name: Name, request: UnaryCalls[Name][0], options: CallOptions): Promise<UnaryCalls[Name][1]> {
     const known = CALLS[name]
+    const stream = name === 'endTransaction' ? this.#readyCallStream(options.authorization) : undefined
+    if (known !== undefined && stream !== undefined) return stream.call(known, request, options.timeoutMs) as Promise<UnaryCalls[Name][1]>
     if (known !== undefined) return this.#call(known, name, request, options)
     return loadRareCalls(name).then(() => this.#call(CALLS[name] as Definition, name, request, options))
   }
@@ -293,11 +303,25 @@ class GrpcConnection implements Connection {
 
   /** Closes all streams and channels. The streams are cancelled first, because closing a channel does not end its calls. */
   close(): void {
+    this.#callStream?.close(new TidemarkError('CLOSED', 'the client is closed'))
     for (const stream of this.#direct) stream.close()
     for (const { client, streams } of this.#channels) {
       for (const call of streams) call.cancel()
       client.close()
     }
+  }
+
+  /** Returns the call stream if it can carry a call with this authorization now. Otherwise opens one for later calls. */
+  #readyCallStream(authorization: string | undefined): CallStream | undefined {
+    if (this.#timers === undefined) return undefined
+    const known = this.#callStream
+    if (known !== undefined && !known.isClosed && known.authorization === authorization) return known.isReady ? known : undefined
+    known?.closeWhenIdle()
+    this.#callStream = new CallStream(this.#address, authorization, this.#timers, (events) =>
+      // Without a direct stream, the test call is never answered, and all calls use gRPC.
+      this.#openDirect('CallStream', CALL_STREAM_CODEC, events, authorization, () => ({ send: () => {}, close: () => {} })),
+    )
+    return undefined
   }
 
   /** Opens a direct stream if possible, and otherwise falls back to `viaGrpc`. */

@@ -1,5 +1,5 @@
 /**
- * A direct stream: ProduceStream or FetchStream messages on a dedicated TCP connection, without HTTP/2. `OpenStream` in the gRPC API
+ * A direct stream: the messages of one stream on a dedicated TCP connection, without HTTP/2. `OpenStream` in the gRPC API
  * specifies the protocol, and `protocol/direct-stream.ts` has the code that both ends share.
  *
  * Memory is bounded by backpressure: the socket is paused while the stream has too many requests in flight, and while a large request waits
@@ -26,6 +26,7 @@ import type { ReceiveBudget } from '../receive-budget.ts'
 import { receiveTimeoutMs, STALL_MS } from '../receive-timeouts.ts'
 import { readReused } from '../reused-reads.ts'
 import type { StreamCall, StreamCallEvents } from '../stream-call.ts'
+import { CALL_STREAM, serveCalls } from './call-stream.ts'
 
 /** Size limit of the first message, which arrives before authentication. */
 const OPENING_BYTES_MAX = 16 * 1024
@@ -35,6 +36,7 @@ type Method<Request, Response> = Pick<grpc.MethodDefinition<Request, Response>, 
 const OPEN: Readonly<Record<DirectMethod, (broker: Broker, connection: DirectConnection) => void>> = {
   ProduceStream: (broker, connection) => new ProduceStream(broker, connection.callOf(logService.produceStream)).start(),
   FetchStream: (broker, connection) => new FetchStream(broker, connection.callOf(logService.fetchStream)).start(),
+  CallStream: (broker, connection) => serveCalls(broker, connection.callOf(CALL_STREAM)),
 }
 
 export class DirectConnection {

@@ -28,7 +28,7 @@ export class InterceptedClient {
     const { tls, auth } = cluster.security
     const node = nodeRuntime()
     const runtime = { ...node, clock: { now: () => node.clock.now(), monotonic: () => node.clock.monotonic() + this.aheadMs } }
-    const grpc = createGrpcTransport(node.clock, { tls })
+    const grpc = createGrpcTransport(node.clock, { tls, timers: node.timers })
     const transport = this.#wrap(auth === undefined ? grpc : withAuthentication(grpc, auth, runtime))
     this.client = new ClusterClient({ runtime, transport, bootstrap: [cluster.entry.address], requestTimeoutMs })
     this.tm = new Tidemark(this.client)

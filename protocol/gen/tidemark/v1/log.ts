@@ -47,14 +47,14 @@ export namespace OffsetPosition {
 }
 
 /**
- * The first message of a direct stream, which carries ProduceStream or FetchStream messages over a dedicated TCP connection to the same
- * port, without HTTP/2. The connection starts with the four bytes TDMK. Both sides then use gRPC framing: a zero byte, a four-byte length
- * and the message. The node responds to OpenStream, and to any later empty message (a keepalive), with an empty message. A frame whose
- * first byte is 128 contains an ErrorDetail and ends the stream. The tidemark client uses direct streams where possible; they are optional
- * for other clients.
+ * The first message of a direct stream, which carries the messages of one stream over a dedicated TCP connection to the same port, without
+ * HTTP/2. The connection starts with the four bytes TDMK. Both sides then use gRPC framing: a zero byte, a four-byte length and the
+ * message. The node responds to OpenStream, and to any later empty message (a keepalive), with an empty message. A frame whose first byte
+ * is 128 contains an ErrorDetail and ends the stream. The tidemark client uses direct streams where possible; they are optional for other
+ * clients.
  */
 export interface OpenStream {
-  /** ProduceStream or FetchStream. */
+  /** ProduceStream, FetchStream, or CallStream, which carries StreamedCall and StreamedResult messages. */
   method: string;
   /** The application name, for logs. */
   clientId: string;
@@ -62,6 +62,26 @@ export interface OpenStream {
   address: string;
   /** The value that a gRPC call would send in its `authorization` header. Empty if there is none. */
   authorization: string;
+}
+
+/** A unary call on a direct stream. Calls run concurrently, and their results may arrive out of order. */
+export interface StreamedCall {
+  /** Identifies the result. Start at 1: with 0, a message could be empty, and thus a keepalive. */
+  correlationId: number;
+  /** The gRPC path. Only /tidemark.v1.Transactions/EndTransaction is supported. An empty path does nothing, and tests the stream. */
+  path: string;
+  /** The encoded request message. */
+  request: Buffer;
+}
+
+/** The result of a StreamedCall. */
+export interface StreamedResult {
+  /** The id of the call. */
+  correlationId: number;
+  /** The encoded response message, if the call succeeded. */
+  response: Buffer;
+  /** Set if the call failed. */
+  error: ErrorDetail | undefined;
 }
 
 /** Batches for any number of partitions that this node leads. */
@@ -434,6 +454,166 @@ export const OpenStream: MessageFns<OpenStream> = {
     message.clientId = object.clientId ?? "";
     message.address = object.address ?? "";
     message.authorization = object.authorization ?? "";
+    return message;
+  },
+};
+
+function createBaseStreamedCall(): StreamedCall {
+  return { correlationId: 0, path: "", request: Buffer.alloc(0) };
+}
+
+export const StreamedCall: MessageFns<StreamedCall> = {
+  encode(message: StreamedCall, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.correlationId !== 0) {
+      writer.uint32(8).uint64(message.correlationId);
+    }
+    if (message.path !== "") {
+      writer.uint32(18).string(message.path);
+    }
+    if (message.request.length !== 0) {
+      writer.uint32(26).bytes(message.request);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): StreamedCall {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStreamedCall();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.correlationId = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.path = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.request = Buffer.from(reader.bytes());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<StreamedCall>, I>>(base?: I): StreamedCall {
+    return StreamedCall.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<StreamedCall>, I>>(object: I): StreamedCall {
+    const message = createBaseStreamedCall();
+    message.correlationId = object.correlationId ?? 0;
+    message.path = object.path ?? "";
+    message.request = object.request ?? Buffer.alloc(0);
+    return message;
+  },
+};
+
+function createBaseStreamedResult(): StreamedResult {
+  return { correlationId: 0, response: Buffer.alloc(0), error: undefined };
+}
+
+export const StreamedResult: MessageFns<StreamedResult> = {
+  encode(message: StreamedResult, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.correlationId !== 0) {
+      writer.uint32(8).uint64(message.correlationId);
+    }
+    if (message.response.length !== 0) {
+      writer.uint32(18).bytes(message.response);
+    }
+    if (message.error !== undefined) {
+      ErrorDetail.encode(message.error, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): StreamedResult {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStreamedResult();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.correlationId = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.response = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.error = ErrorDetail.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<StreamedResult>, I>>(base?: I): StreamedResult {
+    return StreamedResult.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<StreamedResult>, I>>(object: I): StreamedResult {
+    const message = createBaseStreamedResult();
+    message.correlationId = object.correlationId ?? 0;
+    message.response = object.response ?? Buffer.alloc(0);
+    message.error = (object.error !== undefined && object.error !== null)
+      ? ErrorDetail.fromPartial(object.error)
+      : undefined;
     return message;
   },
 };

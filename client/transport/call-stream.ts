@@ -1,0 +1,104 @@
+/**
+ * Sends unary calls over a direct stream, which costs a fraction of the CPU time of a gRPC call. See `StreamedCall` in the gRPC API.
+ *
+ * The stream is used only after it has answered a test call. Until then the owner uses gRPC, which therefore handles all failures to
+ * connect or authenticate. A call that fails with the stream may have been executed.
+ */
+import type * as grpc from '@grpc/grpc-js'
+import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { StreamedCall, StreamedResult } from '../../protocol/gen/tidemark/v1/log.ts'
+import type { Timer, Timers } from '../../runtime/runtime.ts'
+import type { DirectCodec } from './direct-stream.ts'
+import type { MessageStream, StreamEvents } from './transport.ts'
+
+export const CALL_STREAM_CODEC: DirectCodec<StreamedCall, StreamedResult> = {
+  requestSerialize: (call) => Buffer.from(StreamedCall.encode(call).finish()),
+  responseDeserialize: (bytes) => StreamedResult.decode(bytes),
+}
+
+const TEST_CALL: StreamedCall = { correlationId: 1, path: '', request: Buffer.alloc(0) }
+
+interface PendingCall {
+  readonly timer: Timer
+  settle(result: StreamedResult | TidemarkError): void
+}
+
+export class CallStream {
+  readonly authorization: string | undefined
+  readonly #address: string
+  readonly #timers: Timers
+  readonly #stream: MessageStream<StreamedCall>
+  readonly #pending = new Map<number, PendingCall>()
+  #lastId = TEST_CALL.correlationId
+  #state: 'opening' | 'ready' | 'draining' | 'closed' = 'opening'
+
+  constructor(
+    address: string,
+    authorization: string | undefined,
+    timers: Timers,
+    open: (events: StreamEvents<StreamedResult>) => MessageStream<StreamedCall>,
+  ) {
+    this.authorization = authorization
+    this.#address = address
+    this.#timers = timers
+    this.#stream = open({
+      message: (result) => this.#receive(result),
+      // The stream's own error code could suggest that its calls were not executed.
+      closed: (cause) => this.close(new TidemarkError('UNAVAILABLE', `the connection to ${address} was lost: ${cause.message}`)),
+    })
+    this.#stream.send(TEST_CALL)
+  }
+
+  get isReady(): boolean {
+    return this.#state === 'ready'
+  }
+
+  get isClosed(): boolean {
+    return this.#state === 'closed'
+  }
+
+  /** Requires `isReady`. After a timeout the stream takes no further calls, because its connection may be dead. */
+  async call<Request, Response>(method: grpc.MethodDefinition<Request, Response>, request: Request, timeoutMs: number): Promise<Response> {
+    const correlationId = ++this.#lastId
+    const message = { correlationId, path: method.path, request: method.requestSerialize(request) }
+    const result = await new Promise<StreamedResult | TidemarkError>((settle) => {
+      const timer = this.#timers.after(timeoutMs, () => {
+        this.#settle(correlationId, new TidemarkError('REQUEST_TIMED_OUT', `${this.#address} did not respond within ${timeoutMs} ms`))
+        this.closeWhenIdle()
+      })
+      this.#pending.set(correlationId, { timer, settle })
+      this.#stream.send(message)
+    })
+    if (TidemarkError.is(result)) throw result
+    if (result.error !== undefined) throw fromErrorDetail(result.error)
+    return method.responseDeserialize(result.response)
+  }
+
+  /** Closes the stream once its pending calls have ended. */
+  closeWhenIdle(): void {
+    if (this.#pending.size === 0) this.close()
+    else this.#state = 'draining'
+  }
+
+  #receive(result: StreamedResult): void {
+    if (this.#state === 'opening') this.#state = 'ready'
+    // The response may refer to the connection's read buffer, which is reused before the caller resumes.
+    this.#settle(result.correlationId, { ...result, response: Buffer.from(result.response) })
+  }
+
+  #settle(correlationId: number, result: StreamedResult | TidemarkError): void {
+    const call = this.#pending.get(correlationId)
+    this.#pending.delete(correlationId)
+    call?.timer.cancel()
+    call?.settle(result)
+    if (this.#state === 'draining') this.closeWhenIdle()
+  }
+
+  /** Closes the stream, and fails its pending calls with `error`. */
+  close(error?: TidemarkError): void {
+    this.#state = 'closed'
+    this.#stream.close()
+    if (error !== undefined) for (const correlationId of [...this.#pending.keys()]) this.#settle(correlationId, error)
+  }
+}
