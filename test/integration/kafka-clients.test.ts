@@ -2,9 +2,12 @@
 import { Consumer, Producer, stringSerializers } from '@platformatic/kafka'
 import kafkajs from 'kafkajs'
 import { describe, expect, it } from 'vitest'
+import { FETCH } from '../../broker/transport/kafka/schemas/data.ts'
+import { METADATA } from '../../broker/transport/kafka/schemas/metadata.ts'
 import type { Tidemark } from '../../client/index.ts'
 import { startTidemark } from '../../testing/index.ts'
-import { client, clusterOf, startAll } from './cluster-support.ts'
+import { RawClient } from '../support/raw-kafka-client.ts'
+import { client, clusterOf, startAll, type TestNode } from './cluster-support.ts'
 
 const { CompressionTypes, Kafka, logLevel, Partitioners } = kafkajs
 
@@ -121,5 +124,20 @@ describe('a leader that stops', () => {
     await old.disconnect()
     await young.close()
     for (const topic of Object.keys(senders)) expect(await valuesOf(tm, topic)).toEqual(numbers.map((n) => `k ${n}`))
+  })
+
+  it('causes NOT_LEADER_OR_FOLLOWER in a fetch while there is no leader, because LEADER_NOT_AVAILABLE is fatal in Java', async () => {
+    const nodes = await clusterOf(3)
+    await startAll(nodes)
+    const tm = await client(...nodes)
+    await tm.admin.createTopic('t', { partitions: 1, replicas: 1 })
+    const leader = (await tm.admin.describeTopic('t')).partitions[0]?.leader
+    await nodes.find(({ nodeId }) => nodeId === leader)?.stop()
+    using raw = await RawClient.connect((nodes.find(({ nodeId }) => nodeId !== leader) as TestNode).port)
+    const leaderId = async () => (await raw.ask(METADATA, 9, { topics: [{ name: 't' }] })).topics[0]?.partitions[0]?.leaderId
+    await expect.poll(leaderId, { timeout: 20_000 }).toBe(-1)
+    const topics = [{ topic: 't', partitions: [{ partition: 0, fetchOffset: 0, partitionMaxBytes: 1024 }] }]
+    const { responses } = await raw.ask(FETCH, 12, { maxWaitMs: 0, minBytes: 0, topics })
+    expect(responses[0]?.partitions[0]?.errorCode).toBe(6)
   })
 })

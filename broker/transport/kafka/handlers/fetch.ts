@@ -8,7 +8,7 @@
  */
 import { abortedForKafka } from '../../../../log/committed-reads.ts'
 import { freeRead } from '../../../../log/read-memory.ts'
-import { TidemarkError } from '../../../../protocol/errors.ts'
+import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { createDeferred } from '../../../../runtime/deferred.ts'
 import { type FetchPartition, type FetchResponse, type FetchResult, fetch, type PendingFetch } from '../../../records/operations/fetch.ts'
 import type { KafkaCall, PendingResponse } from '../call.ts'
@@ -29,6 +29,19 @@ const OFFSET_NOT_AVAILABLE_SINCE = 11
 
 /** The first version that identifies topics by id. */
 const TOPIC_IDS_SINCE = 13
+
+/**
+ * The temporary errors that the Java consumer handles in a Fetch response. For any other code, even one that is retriable elsewhere such as
+ * LEADER_NOT_AVAILABLE, `poll` throws an IllegalStateException.
+ */
+const RETRIED_CODES: ReadonlySet<number> = new Set([
+  KAFKA_CODE.unknownServerError,
+  KAFKA_CODE.unknownTopicOrPartition,
+  KAFKA_CODE.storageError,
+  ERRORS.FENCED_LEADER_EPOCH.number,
+  ERRORS.UNKNOWN_LEADER_EPOCH.number,
+  ERRORS.OFFSET_NOT_AVAILABLE.number,
+])
 
 export function handleFetch(call: KafkaCall, request: Request): PendingResponse<Response> {
   // Reject incremental fetch requests, because sessions are not supported. Session epochs -1 and 0 are full fetch requests.
@@ -162,6 +175,6 @@ function codeFor(version: number, error: TidemarkError): number {
   const code = kafkaCodeOf(error)
   if (error.code === 'UNKNOWN_TOPIC_ID' && version >= TOPIC_IDS_SINCE) return KAFKA_CODE.unknownTopicId
   if (code === KAFKA_CODE.storageError && version < STORAGE_ERROR_SINCE) return KAFKA_CODE.notLeaderOrFollower
-  if (error.code === 'OFFSET_NOT_AVAILABLE' && version < OFFSET_NOT_AVAILABLE_SINCE) return KAFKA_CODE.leaderNotAvailable
-  return code
+  if (error.code === 'OFFSET_NOT_AVAILABLE' && version < OFFSET_NOT_AVAILABLE_SINCE) return KAFKA_CODE.notLeaderOrFollower
+  return error.retriable && !RETRIED_CODES.has(code) ? KAFKA_CODE.notLeaderOrFollower : code
 }
