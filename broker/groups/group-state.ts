@@ -93,6 +93,8 @@ export interface PendingOffsets {
   readonly number?: number | undefined
   /** The member that staged the offsets. Empty for a non-member and for a member of a classic group. */
   readonly memberId: string
+  /** The principal that staged the offsets. Undefined for a Kafka producer. */
+  readonly principal?: string | undefined
   /** Never empty. */
   readonly offsets: ReadonlyMap<PartitionKey, PendingOffset>
 }

@@ -85,7 +85,8 @@ export class GroupTransactions {
     watch.isInquiring = true
     try {
       const participant = { kind: 'group', group } as const
-      const resolution = await inquire({ producerId, epoch: pending.epoch, participant, ageMs, abandoned: watch.wasAbandoned })
+      const { epoch, principal } = pending
+      const resolution = await inquire({ producerId, epoch, participant, ageMs, abandoned: watch.wasAbandoned, principal })
       if (resolution.pending) return
       const { marker } = resolution
       await shard.change(group, ({ state }) => {

@@ -41,6 +41,7 @@ export interface TransactionId extends Pick<PendingOffsets, 'epoch' | 'number'> 
 
 export interface Staging extends Omit<Commit, 'mayGoBack'> {
   readonly transaction: TransactionId
+  readonly principal?: string
   /** False stages the valid partitions even if others fail, as Kafka does. */
   readonly isAllOrNone: boolean
 }
@@ -74,7 +75,7 @@ export function stageOffsets(state: GroupState, staging: Staging, context: Omit<
     }
   })
   if (staged.size === 0 || (staging.isAllOrNone && staged.size < results.length)) return { records: [], results }
-  const value = { epoch, number, memberId: staging.memberId, offsets }
+  const value = { epoch, number, memberId: staging.memberId, principal: staging.principal, offsets }
   checkPendingLimits(state, producerId, value)
   return { records: [...groupCreationRecords(state, 1, context.nowMs), pendingRecord(state.group, producerId, value)], results }
 }
@@ -121,8 +122,8 @@ function checkPendingLimits({ group, pending }: GroupState, producerId: number, 
   if (!pending.has(producerId) && pending.size >= PENDING_TRANSACTIONS_MAX) throw refuse(`${PENDING_TRANSACTIONS_MAX} open transactions`)
   const groupBytes = Buffer.byteLength(group)
   let bytes = 0
-  for (const { offsets, memberId } of new Map(pending).set(producerId, value).values()) {
-    bytes += Buffer.byteLength(memberId)
+  for (const { offsets, memberId, principal = '' } of new Map(pending).set(producerId, value).values()) {
+    bytes += Buffer.byteLength(memberId) + Buffer.byteLength(principal)
     for (const offset of offsets.values()) bytes += groupBytes + sizeOf(offset)
   }
   if (bytes > PENDING_BYTES_MAX) throw refuse(`${formatSize(PENDING_BYTES_MAX)} of offsets and offset metadata in open transactions`)

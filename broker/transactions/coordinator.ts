@@ -155,7 +155,8 @@ export class TransactionCoordinator {
       if (!resolution.pending || producer.current?.owner === undefined) return { result: resolution, isTentative: resolution.pending }
       producer.noteOpen(this.#parts.runtime.clock.monotonic(), inquiry)
       // The participant is now part of the transaction, so an abort reaches it as a marker.
-      return { next: inquiry.abandoned ? shard.aborted(producer, 'abandoned') : undefined, result: resolution, isTentative: true }
+      const isAbandoned = inquiry.abandoned && inquiry.principal === producer.current.owner
+      return { next: isAbandoned ? shard.aborted(producer, 'abandoned') : undefined, result: resolution, isTentative: true }
     })
   }
 

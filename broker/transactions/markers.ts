@@ -32,8 +32,10 @@ export interface Inquiry extends ProducerEpoch {
   readonly participant: Participant
   /** How long the participant has known the transaction. */
   readonly ageMs: number
-  /** Requests an immediate abort, because the client has lost its group membership. Ignored for Kafka producers. */
+  /** Requests an immediate abort, because the client has lost its group membership. */
   readonly abandoned: boolean
+  /** Who wrote to the participant. Anyone can claim a producer id, so `abandoned` is ignored unless this is the producer's owner. */
+  readonly principal?: string | undefined
 }
 
 /**

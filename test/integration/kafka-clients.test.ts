@@ -135,7 +135,7 @@ describe('a leader that stops', () => {
     await nodes.find(({ nodeId }) => nodeId === leader)?.stop()
     using raw = await RawClient.connect((nodes.find(({ nodeId }) => nodeId !== leader) as TestNode).port)
     const leaderId = async () => (await raw.ask(METADATA, 9, { topics: [{ name: 't' }] })).topics[0]?.partitions[0]?.leaderId
-    await expect.poll(leaderId, { timeout: 20_000 }).toBe(-1)
+    await expect.poll(leaderId).toBe(-1)
     const topics = [{ topic: 't', partitions: [{ partition: 0, fetchOffset: 0, partitionMaxBytes: 1024 }] }]
     const { responses } = await raw.ask(FETCH, 12, { maxWaitMs: 0, minBytes: 0, topics })
     expect(responses[0]?.partitions[0]?.errorCode).toBe(6)

@@ -58,7 +58,7 @@ export async function stageLibraryOffsets(
       throw new TidemarkError('CONCURRENT_TRANSACTIONS', message, { outcome: 'failed' })
     }
     if (memberId === '') live.classic.checkCommit(undefined, broker.runtime.clock.monotonic())
-    const staging = { memberId, instanceId, partitions, transaction, isAllOrNone: true }
+    const staging = { memberId, instanceId, partitions, transaction, principal: context.access.principal, isAllOrNone: true }
     const { records, results } = decideStaging(broker, { transactions, shard, live }, staging)
     return { records, respond: () => results, isProgress: true }
   })

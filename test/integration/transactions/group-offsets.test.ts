@@ -2,7 +2,13 @@
 import type * as grpc from '@grpc/grpc-js'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { CONSUMER_GROUP_HEARTBEAT } from '../../../broker/transport/kafka/schemas/groups.ts'
-import { CommitOffsetsRequest, FetchOffsetsRequest, GroupsService, HeartbeatRequest } from '../../../protocol/gen/tidemark/v1/groups.ts'
+import {
+  CommitOffsetsRequest,
+  FetchOffsetsRequest,
+  GroupsService,
+  HeartbeatIntent,
+  HeartbeatRequest,
+} from '../../../protocol/gen/tidemark/v1/groups.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES, type User } from '../topologies.ts'
 import { allowTransactions, CODE, KEY_TYPE, RawProducer, untilFinal } from './kafka-support.ts'
@@ -46,6 +52,15 @@ class RawGroup {
     const request = HeartbeatRequest.fromPartial({ group: this.#group, memberId: 'member', topics: [this.#group] })
     const { assignment } = await retried(() => this.#call(GroupsService.heartbeat, request))
     this.#member = { memberId: 'member', assignedEpoch: assignment[0]?.assignedEpoch as number }
+  }
+
+  async leave(): Promise<void> {
+    await retried(() =>
+      this.#call(
+        GroupsService.heartbeat,
+        HeartbeatRequest.fromPartial({ group: this.#group, memberId: 'member', intent: HeartbeatIntent.LEAVE }),
+      ),
+    )
   }
 
   /** Stages one offset per partition, starting with partition 0, in one attempt. */
@@ -157,6 +172,31 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     ]).toEqual([CODE.none, CODE.none, CODE.illegalGeneration, CODE.unknownMember, CODE.none])
     expect(await group.committed()).toEqual([5, 6])
   })
+
+  it.runIf(isSecured)(
+    "aborts a transaction whose member leaves, unless the offsets were staged with another user's producer id",
+    async () => {
+      const grants = [
+        { operation: 'read', group: '*' },
+        { operation: 'read', topic: '*' },
+      ] as const
+      const other = await cluster.createUser('other', grants)
+      const stateAfterLeaving = async (name: string, user: User | undefined): Promise<string> => {
+        const [group, tx] = [await RawGroup.create(cluster, name), await RawTransaction.begin(cluster)]
+        await group.join()
+        await group.stage(tx, [5], { user })
+        await group.leave()
+        const described = () => cluster.admin.admin.transactions.describe({ producerId: tx.producerId })
+        await expect.poll(async () => (await described()).lastCause ?? (await described()).participants[0]).toBeDefined()
+        return tx.commit().then(
+          () => 'committed',
+          async () => (await described()).lastCause as string,
+        )
+      }
+      expect(await stateAfterLeaving('own', cluster.user)).toBe('abandoned')
+      expect(await stateAfterLeaving('foreign', other)).toBe('committed')
+    },
+  )
 
   it('stages nothing for an invalid, unauthorized or oversized request', async () => {
     const [group, tx] = [await RawGroup.create(cluster, 'e'), await RawTransaction.begin(cluster)]

@@ -143,6 +143,8 @@ export interface PendingOffsetsValue {
   /** The member that staged the offsets. Empty for a non-member and for a member of a classic group. */
   memberId: string;
   offsets: PendingOffsetEntry[];
+  /** The principal that staged the offsets. Absent for a Kafka producer. */
+  principal?: string | undefined;
 }
 
 /** The pending offset of one partition. */
@@ -1169,7 +1171,7 @@ export const OffsetRecordValue: MessageFns<OffsetRecordValue> = {
 };
 
 function createBasePendingOffsetsValue(): PendingOffsetsValue {
-  return { epoch: 0, number: undefined, memberId: "", offsets: [] };
+  return { epoch: 0, number: undefined, memberId: "", offsets: [], principal: undefined };
 }
 
 export const PendingOffsetsValue: MessageFns<PendingOffsetsValue> = {
@@ -1185,6 +1187,9 @@ export const PendingOffsetsValue: MessageFns<PendingOffsetsValue> = {
     }
     for (const v of message.offsets) {
       PendingOffsetEntry.encode(v!, writer.uint32(34).fork()).join();
+    }
+    if (message.principal !== undefined) {
+      writer.uint32(42).string(message.principal);
     }
     return writer;
   },
@@ -1234,6 +1239,14 @@ export const PendingOffsetsValue: MessageFns<PendingOffsetsValue> = {
             message.offsets.push(PendingOffsetEntry.decode(reader, reader.uint32()));
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.principal = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1255,6 +1268,7 @@ export const PendingOffsetsValue: MessageFns<PendingOffsetsValue> = {
     message.number = object.number ?? undefined;
     message.memberId = object.memberId ?? "";
     message.offsets = object.offsets?.map((e) => PendingOffsetEntry.fromPartial(e)) || [];
+    message.principal = object.principal ?? undefined;
     return message;
   },
 };

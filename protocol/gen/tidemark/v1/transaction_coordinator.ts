@@ -54,8 +54,10 @@ export interface TransactionInquiry {
     | undefined;
   /** How long the participant has known the transaction. */
   ageMs: number;
-  /** Requests an immediate abort. Ignored for Kafka producers. */
+  /** Requests an immediate abort. Ignored unless `principal` owns the producer. */
   abandoned: boolean;
+  /** The principal that wrote to the participant. Only consumer groups report it. */
+  principal?: string | undefined;
 }
 
 /** One resolution per inquiry, in request order. */
@@ -409,7 +411,7 @@ export const ResolveTransactionsRequest: MessageFns<ResolveTransactionsRequest> 
 };
 
 function createBaseTransactionInquiry(): TransactionInquiry {
-  return { producerId: 0, epoch: 0, participant: undefined, ageMs: 0, abandoned: false };
+  return { producerId: 0, epoch: 0, participant: undefined, ageMs: 0, abandoned: false, principal: undefined };
 }
 
 export const TransactionInquiry: MessageFns<TransactionInquiry> = {
@@ -428,6 +430,9 @@ export const TransactionInquiry: MessageFns<TransactionInquiry> = {
     }
     if (message.abandoned !== false) {
       writer.uint32(40).bool(message.abandoned);
+    }
+    if (message.principal !== undefined) {
+      writer.uint32(50).string(message.principal);
     }
     return writer;
   },
@@ -485,6 +490,14 @@ export const TransactionInquiry: MessageFns<TransactionInquiry> = {
             message.abandoned = reader.bool();
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.principal = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -509,6 +522,7 @@ export const TransactionInquiry: MessageFns<TransactionInquiry> = {
       : undefined;
     message.ageMs = object.ageMs ?? 0;
     message.abandoned = object.abandoned ?? false;
+    message.principal = object.principal ?? undefined;
     return message;
   },
 };
