@@ -105,20 +105,28 @@ export function withoutAborted({ batches, aborted }: BatchesWithAborted): Buffer
  * A client drops a producer's batches from a listed first offset until the next abort marker. A transaction whose records and marker were
  * compacted away is therefore omitted, or the client would drop the producer's later, committed records. Every abort marker gets an entry,
  * because some clients fail on a marker without one.
+ *
+ * `firstOffset` is that of the transaction's first batch or marker among these batches, even if the transaction began earlier. kafkajs
+ * applies at most one entry per record, so it would deliver aborted records if several entries preceded the same record.
  */
 export function abortedForKafka({ batches, aborted }: BatchesWithAborted): AbortedTransaction[] {
   const transactionOf = abortedLookup(aborted)
-  const listed = new Set<AbortedTransaction>()
+  const seen = new Set<AbortedTransaction>()
+  const listed: AbortedTransaction[] = []
   for (const buffer of batches) {
     for (let at = 0; at < buffer.length; at += readBatchSize(buffer, at)) {
       const found = transactionOf(buffer, at)
       const offset = readBaseOffset(buffer, at)
-      if (found !== undefined) listed.add(found)
-      else if (readMarker(buffer, at)?.committed === false)
-        listed.add({ producerId: readProducerId(buffer, at), firstOffset: offset, markerOffset: offset })
+      if (found === undefined) {
+        if (readMarker(buffer, at)?.committed === false)
+          listed.push({ producerId: readProducerId(buffer, at), firstOffset: offset, markerOffset: offset })
+      } else if (!seen.has(found)) {
+        seen.add(found)
+        listed.push({ ...found, firstOffset: offset })
+      }
     }
   }
-  return [...listed].sort((a, b) => a.firstOffset - b.firstOffset)
+  return listed
 }
 
 /** Returns a function that finds the aborted transaction to which a batch or marker belongs. `aborted` must be ordered by marker offset. */

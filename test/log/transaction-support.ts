@@ -2,7 +2,7 @@
 import { abortedForKafka, readCachedWithAborted, readCommitted, readWithAborted } from '../../log/committed-reads.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
-import { isControl, isTransactional, readAttributes, readLastOffset, readProducerId } from '../../protocol/batch-header.ts'
+import { isControl, isTransactional, readAttributes, readLastOffset, readProducerId, readRecordCount } from '../../protocol/batch-header.ts'
 import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
 import { buildMarker, readMarker } from '../../protocol/control-batch.ts'
 import { bytesOf, type KeyedRecord, textOf } from './compaction-support.ts'
@@ -84,7 +84,8 @@ export function kafkaCommittedRecords(log: PartitionLog, options: ReadOptions = 
       // The client verifies the checksum before it looks at the batch.
       await readRecords(batch)
       const [producerId, attributes] = [readProducerId(batch), readAttributes(batch)]
-      while (listed[0] !== undefined && listed[0].firstOffset <= readLastOffset(batch))
+      // Like kafkajs, apply at most one entry per batch with records. Java applies all that are due, which is then the same.
+      if (readRecordCount(batch) > 0 && listed[0] !== undefined && listed[0].firstOffset <= readLastOffset(batch))
         abortedProducers.add(listed.shift()?.producerId ?? -1)
       // Java tolerates an abort marker of a transaction that is not listed, but other clients fail.
       if (readMarker(batch)?.committed === false && !abortedProducers.delete(producerId))
