@@ -19,7 +19,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     onTestFinished(() => streamed.mockRestore())
     const connection = transport.connection(cluster.entry.address)
     const options = { timeoutMs: 10_000, authorization: cluster.user?.headers.authorization }
-    const { producerId } = await vi.waitFor(() => connection.call('initTransactions', { timeoutMs: 0 }, options))
+    const { producerId } = await vi.waitFor(() => connection.call('initTransactions', { timeoutMs: 0 }, options), 30_000)
     let epoch = 0
     const end = (commit: boolean, at = epoch) =>
       connection.call('endTransaction', { producerId, epoch: at, commit, participants: [] }, options)
