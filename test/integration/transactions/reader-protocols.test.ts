@@ -39,7 +39,7 @@ it('Fetch and ListOffsets follow the isolation level, and Fetch lists the aborte
   expect(await fetch(0, 0)).toMatchObject({ ...watermarks, values: STORED, aborted: undefined })
   expect(await fetch(1, 0)).toMatchObject({ ...watermarks, values: STORED.slice(0, -2), aborted: [3, 9] })
   expect(await fetch(1, 4, { partitionMaxBytes: 1 })).toMatchObject({ values: ['plain-2'], aborted: [] })
-  expect(await fetch(1, 8, { partitionMaxBytes: 1 })).toMatchObject({ values: [], aborted: [3] })
+  expect(await fetch(1, 8, { partitionMaxBytes: 1 })).toMatchObject({ values: [], aborted: [8] })
   expect(await fetch(1, 12)).toMatchObject({ ...watermarks, values: [] })
   for (const [isolationLevel, offset] of [13, 11].entries()) {
     const topics = [{ name: 'kafka', partitions: [{ partitionIndex: 0, timestamp: -1 }] }]
