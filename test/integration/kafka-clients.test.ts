@@ -134,9 +134,9 @@ describe('a leader that stops', () => {
     const leader = (await tm.admin.describeTopic('t')).partitions[0]?.leader
     await nodes.find(({ nodeId }) => nodeId === leader)?.stop()
     using raw = await RawClient.connect((nodes.find(({ nodeId }) => nodeId !== leader) as TestNode).port)
-    const leaderId = async () => (await raw.ask(METADATA, 9, { topics: [{ name: 't' }] })).topics[0]?.partitions[0]?.leaderId
+    const leaderId = async () => (await raw.ask(METADATA, 9, { topics: [{ name: 't', topicId: '' }] })).topics[0]?.partitions[0]?.leaderId
     await expect.poll(leaderId).toBe(-1)
-    const topics = [{ topic: 't', partitions: [{ partition: 0, fetchOffset: 0, partitionMaxBytes: 1024 }] }]
+    const topics = [{ topic: 't', topicId: '', partitions: [{ partition: 0, fetchOffset: 0, partitionMaxBytes: 1024 }] }]
     const { responses } = await raw.ask(FETCH, 12, { maxWaitMs: 0, minBytes: 0, topics })
     expect(responses[0]?.partitions[0]?.errorCode).toBe(6)
   })

@@ -20,7 +20,7 @@ interface StageOptions {
   readonly epoch?: number
   readonly requireStable?: boolean
   readonly rewind?: boolean
-  readonly user?: User
+  readonly user?: User | undefined
   /** False leaves the group out of the transaction's participants, so that it gets no marker. */
   readonly isListed?: boolean
 }
