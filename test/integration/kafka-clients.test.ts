@@ -137,7 +137,16 @@ describe('a leader that stops', () => {
     const leaderId = async () => (await raw.ask(METADATA, 9, { topics: [{ name: 't', topicId: '' }] })).topics[0]?.partitions[0]?.leaderId
     await expect.poll(leaderId).toBe(-1)
     const topics = [{ topic: 't', topicId: '', partitions: [{ partition: 0, fetchOffset: 0, partitionMaxBytes: 1024 }] }]
-    const { responses } = await raw.ask(FETCH, 12, { maxWaitMs: 0, minBytes: 0, topics })
+    const { responses } = await raw.ask(FETCH, 12, {
+      maxWaitMs: 0,
+      minBytes: 0,
+      maxBytes: 1024,
+      isolationLevel: 0,
+      sessionId: 0,
+      rackId: '',
+      forgottenTopicsData: [],
+      topics,
+    })
     expect(responses[0]?.partitions[0]?.errorCode).toBe(6)
   })
 })
