@@ -1,7 +1,6 @@
 /** Benchmarks each combination of server and client in rounds, and records the result of every round. */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
-import net from 'node:net'
 import { join } from 'node:path'
 import type { PeerFigure } from '../../performance-tables.ts'
 import { MIB, residentMib } from '../harness.ts'
@@ -9,7 +8,7 @@ import { sizeOf } from '../workload.ts'
 import { KafkaTools, kafka } from './kafka.ts'
 import { nats } from './nats.ts'
 import { nodeClient } from './node-client.ts'
-import type { Client, Launch, Peer, ServerProcess } from './peer.ts'
+import { type Client, type Launch, type Peer, type ServerProcess, turns } from './peer.ts'
 import { redis, redisBenchmark } from './redis.ts'
 import { durabilityOf, tidemark } from './tidemark.ts'
 
@@ -62,7 +61,6 @@ const FIRST_RATE = 30_000
 const TOPIC_BYTES_MAX = 1024 * MIB
 const SENDS = 500
 const IDLE_MS = 4000
-const READY_TIMEOUT_MS = 300_000
 
 export class Comparison {
   readonly #columns: readonly Column[]
@@ -195,12 +193,7 @@ export class Comparison {
   async #started({ port, start }: Launch): Promise<ServerProcess> {
     const server = start()
     this.#servers.push(server)
-    const deadlineMs = performance.now() + READY_TIMEOUT_MS
-    while (!(await isListening(port))) {
-      server.checkAlive()
-      if (performance.now() > deadlineMs) throw new Error(`nothing listens on ${port}`)
-      await new Promise((resolve) => setTimeout(resolve, 5))
-    }
+    await server.untilListening(port)
     return server
   }
 
@@ -221,21 +214,4 @@ export class Comparison {
   #nextName(): string {
     return `bench-${++this.#names}`
   }
-}
-
-/** Returns `all` rotated by one position per round, so that each element takes a turn at going first. */
-function turns<T>(all: readonly T[], round: number): readonly T[] {
-  const first = round % all.length
-  return [...all.slice(first), ...all.slice(0, first)]
-}
-
-function isListening(port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    const socket = net.connect(port, '127.0.0.1')
-    socket.once('connect', () => {
-      socket.destroy()
-      resolve(true)
-    })
-    socket.once('error', () => resolve(false))
-  })
 }

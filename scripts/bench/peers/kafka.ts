@@ -29,6 +29,8 @@ export const kafka: Peer = {
       // Exclude two effects from the measurement: the initial rebalance delay, and writeback of the files of deleted topics.
       'group.initial.rebalance.delay.ms=0',
       'log.segment.delete.delay.ms=0',
+      'transaction.state.log.replication.factor=1',
+      'transaction.state.log.min.isr=1',
       ...(isDurable ? ['log.flush.interval.messages=1'] : []),
     ]
     const { port, command } = await prepareKafka(libraries, directory, { java: [...JAVA, ...BROKER_HEAP], settings })
@@ -64,8 +66,9 @@ export class KafkaTools {
     return {
       createTopic: (topic, isDurable) => this.#run('create', server, topic, ...settings(isDurable)),
       deleteTopic: (topic) => this.#run('delete', server, topic),
-      produce: async (topic, { recordBytes, batchBytes, recordCount }) => {
+      produce: async (topic, { recordBytes, batchBytes, recordCount, transactionMs }) => {
         const records = ['--topic', topic, '--num-records', recordCount, '--payload-file', this.#payloadFile(recordBytes)]
+        if (transactionMs !== undefined) records.push('--transaction-duration-ms', transactionMs)
         const text = await this.#run('produce', ...from, ...records, '--throughput', -1, '--command-property', `batch.size=${batchBytes}`)
         return numberIn(text, / records sent, ([\d.]+) records\/sec.*$/)
       },

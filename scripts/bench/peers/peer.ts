@@ -2,6 +2,7 @@
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
+import net from 'node:net'
 
 export interface Peer {
   readonly name: string
@@ -23,6 +24,8 @@ export interface Load {
   readonly recordBytes: number
   readonly batchBytes: number
   readonly recordCount: number
+  /** The duration of each transaction. Omitted for a producer without transactions. Only Kafka's tools support it. */
+  readonly transactionMs?: number
 }
 
 /** A client in a separate process, so that its CPU time and garbage do not affect other clients. Supports one call at a time. */
@@ -68,6 +71,16 @@ export class ServerProcess {
     if (exitCode !== null || signalCode !== null) throw new Error(`${spawnfile} ended: ${this.#output}`)
   }
 
+  /** Resolves when the server accepts connections on `port`. */
+  async untilListening(port: number): Promise<void> {
+    const deadlineMs = performance.now() + READY_TIMEOUT_MS
+    while (!(await isListening(port))) {
+      this.checkAlive()
+      if (performance.now() > deadlineMs) throw new Error(`nothing listens on ${port}`)
+      await new Promise((resolve) => setTimeout(resolve, 5))
+    }
+  }
+
   async stop(): Promise<void> {
     const { exitCode, signalCode } = this.#child
     if (exitCode !== null || signalCode !== null) return
@@ -80,6 +93,7 @@ export class ServerProcess {
 }
 
 const OUTPUT_CHARACTERS_MAX = 2000
+const READY_TIMEOUT_MS = 300_000
 const STOP_TIMEOUT_MS = 20_000
 /** The unit of the CPU times in /proc/PID/stat. It is the same on every Linux platform that Node.js supports. */
 const TICKS_PER_SECOND = 100
@@ -126,4 +140,21 @@ export async function batched(count: number, size: number, inFlight: number, sen
     }
   }
   await Promise.all(Array.from({ length: inFlight }, worker))
+}
+
+/** Returns `all` rotated by one position per round, so that each element takes a turn at going first. */
+export function turns<T>(all: readonly T[], round: number): readonly T[] {
+  const first = round % all.length
+  return [...all.slice(first), ...all.slice(0, first)]
+}
+
+function isListening(port: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const socket = net.connect(port, '127.0.0.1')
+    socket.once('connect', () => {
+      socket.destroy()
+      resolve(true)
+    })
+    socket.once('error', () => resolve(false))
+  })
 }
