@@ -49,8 +49,12 @@ export async function checkGroupPeace(cluster: SimCluster, group: GroupWorkload)
 
 /** Checks that every job was processed and that the queue reports it as finished. */
 export async function checkQueuePeace(cluster: SimCluster, queue: Pick<QueueWorkload, 'unfinished'>): Promise<void> {
-  const untilMs = cluster.time.nowMs + HEAL_MS
+  const reported = new Set<string>()
+  let untilMs = 0
   for (let left = await cluster.run(queue.unfinished()); left !== undefined; left = await cluster.run(queue.unfinished())) {
+    // A long run can leave a backlog that takes minutes, so progress extends the deadline.
+    if (!reported.has(left)) untilMs = cluster.time.nowMs + HEAL_MS
+    reported.add(left)
     if (cluster.time.nowMs > untilMs) throw new Broken(`jobs are left: ${left}`)
     await cluster.advance(500)
   }

@@ -62,6 +62,8 @@ interface Effect {
 
 export class TransactionModel implements Model {
   readonly roots: readonly State[]
+  /** Whether the search has reached a state in which the client has committed all its transactions. */
+  hasCommittedAll = false
   readonly #bounds: TransactionBounds
   readonly #coordinators: ModelCoordinators
   readonly #partitions = new ModelPartitions()
@@ -101,6 +103,7 @@ export class TransactionModel implements Model {
 
   violation(state: State): string | undefined {
     return this.#once(`violation ${state.slice(0, RESOLUTIONS).join()}`, () => {
+      this.hasCommittedAll ||= this.#clients.get(state[CLIENT] as number).expectations.every(({ told }) => told === 'committed')
       const recovered = this.#recover(state)
       const isOpen = PARTITIONS.some((partition) => this.#partitions.oldestOpen(recovered[LOGS + partition] as number) !== undefined)
       const later = isOpen ? 'a transaction stays open' : this.#wrongOutcome(recovered)

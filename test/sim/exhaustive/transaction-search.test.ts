@@ -10,9 +10,13 @@ const STATES_MAX = 10_000_000
 
 describe('exhaustive search of two transactions', () => {
   it.each(TRANSACTION_SEARCHES)('finds no violation for $about', (selected) => {
-    const { violation, isComplete, states } = search(new TransactionModel(boundsOf(selected, undefined)), STATES_MAX)
+    const bounds = boundsOf(selected, undefined)
+    const model = new TransactionModel(bounds)
+    const { violation, isComplete, states } = search(model, STATES_MAX)
     expect(violation?.rule, violation?.path.join('\n')).toBeUndefined()
     expect(isComplete, 'all states within the bounds were explored').toBe(true)
+    // A partition that the client has not added refuses its batch, so that transaction cannot commit.
+    expect(model.hasCommittedAll).toBe(bounds.protocol !== 'classic' || !bounds.omitsPartition)
     expect(states).toBeGreaterThan(STATES_MIN)
   })
 })

@@ -69,11 +69,11 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     file: 'broker/queues/dead-letters.ts',
     find: `    const present = requireLeaderPartition(this.#broker, { topic: source.name, topicId: source.topicId, partition })
     if (offset < present.log.logStartOffset) return []
-    if (offset >= present.highWatermark) throw notCommittedError(offset, present.highWatermark)
+    if (offset >= present.stableOffset) throw notCommittedError(offset, present.stableOffset)
 `,
     replace: `    const present = this.#broker.partitions.find(source.name, partition, source.topicId)
     present.checkLeadership(undefined)
-    if (offset < present.log.logStartOffset || offset >= present.highWatermark) return []
+    if (offset < present.log.logStartOffset || offset >= present.stableOffset) return []
 `,
     tests: ['test/broker/queues/dead-letters.test.ts'],
   },
@@ -105,7 +105,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'Q13',
     what: 'a worker runs a suspect beside other jobs',
     file: 'client/queue/work-session.ts',
-    find: '      await this.#handle(lease)\n      await this.#worker.drained()\n',
+    find: '      await this.#handle(lease)\n      await this.#settled()\n',
     replace: '      void this.#handle(lease)\n',
     tests: ['test/sim/scenarios/queues.test.ts'],
   },

@@ -8,6 +8,7 @@ import { KAFKA_MUTANTS } from './kafka-table.ts'
 import type { Mutant, OmittedBug } from './mutant.ts'
 import { QUEUE_MUTANTS } from './queue-table.ts'
 import { SCENARIO_MUTANTS } from './scenario-table.ts'
+import { TRANSACTION_MUTANTS } from './transaction-table.ts'
 
 export const MUTANTS: readonly Mutant[] = [
   {
@@ -210,7 +211,7 @@ export const MUTANTS: readonly Mutant[] = [
     id: 'M26',
     what: 'followers do not update the producer state',
     file: 'log/partition-log.ts',
-    find: '    if (producer !== undefined) this.#producers.update(producer, baseOffset, this.#parts.time.atMost(), this.#writer.writtenOffset)\n',
+    find: '    if (readProducerId(batch) >= 0) this.#updateProducer(producer, batch, baseOffset, this.#parts.time.atMost())\n',
     replace: '',
   },
   {
@@ -224,15 +225,15 @@ export const MUTANTS: readonly Mutant[] = [
     id: 'M29',
     what: 'consumers read beyond the high watermark',
     file: 'broker/records/operations/fetch.ts',
-    find: 'partition.log.readCached(entry.offset, budgetBytes, partition.highWatermark)',
-    replace: 'partition.log.readCached(entry.offset, budgetBytes, partition.log.logEndOffset)',
+    find: 'entry.offset, budgetBytes, endOffset)',
+    replace: 'entry.offset, budgetBytes, partition.log.logEndOffset)',
   },
   {
     id: 'M30',
     what: 'a new leader reports the end offset of a partition before its high watermark is known',
     file: 'broker/records/operations/logs.ts',
-    find: '  partition.checkWatermarkKnown()\n  const {',
-    replace: '  const {',
+    find: '  partition.checkWatermarkKnown()\n  if (target.kind',
+    replace: '  if (target.kind',
   },
   {
     id: 'M31',
@@ -341,6 +342,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...KAFKA_MUTANTS,
   ...QUEUE_MUTANTS,
   ...SCENARIO_MUTANTS,
+  ...TRANSACTION_MUTANTS,
 ]
 
 /** The known bugs (M01 to M42) that have no mutant. */

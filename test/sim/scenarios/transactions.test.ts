@@ -126,6 +126,12 @@ it('aborts a hanging transaction, but not on the word of a coordinator that cann
     await expect(bank.write(producer)).rejects.toMatchObject({ code: 'INVALID_PRODUCER_EPOCH' })
   }))
 
+it('refuses a batch that arrives after the marker of its transaction', () =>
+  playBank(async (s, bank, producer) => {
+    await s.cluster.run(bank.end(producer, false))
+    await expect(bank.write(producer)).rejects.toMatchObject({ code: 'INVALID_PRODUCER_EPOCH' })
+  }))
+
 it('aborts the transaction of a silent client within 10 s, and then refuses its commit', () =>
   playBank(async (s, bank, producer) => {
     await bank.write(producer)
