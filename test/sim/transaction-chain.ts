@@ -103,7 +103,9 @@ export class TransactionChain {
   async #consume(client: SimClient): Promise<void> {
     const { pace } = this.#cluster
     const options = { group: 'splitters', start: 'earliest', delivery: 'effectively-once', sessionTimeout: 2000 * pace } as const
-    await client.tm.consumer(INPUTS, options).run((message, { tx }) => this.#copy(client, tx, TASKS, message), { concurrency: 3 })
+    await client.tm
+      .consumer(INPUTS, options)
+      .run((message, { tx }) => this.#copy(client, tx, TASKS, message), { concurrency: 3, ordering: 'key' })
   }
 
   async #work(client: SimClient): Promise<void> {
