@@ -25,6 +25,9 @@ const TRANSIENT_CODES: ReadonlySet<ErrorCode> = new Set(['DELIVERY_TIMED_OUT', '
 /** Errors that every transaction would get. They stop the worker, which would otherwise dead-letter one job after another. */
 const FATAL_CODES: ReadonlySet<ErrorCode> = new Set(['CLOSED', 'UNAUTHENTICATED', 'UNSUPPORTED', 'UPGRADE_REQUIRED'])
 
+/** Errors that every job with output for the same topics would get. */
+const TOPIC_CODES: ReadonlySet<ErrorCode> = new Set(['TOPIC_AUTHORIZATION_FAILED', 'UNKNOWN_TOPIC', 'INVALID_TOPIC_NAME'])
+
 /** A job whose handler has returned. The callbacks must not throw. */
 export interface FinishedJob {
   readonly lease: Lease
@@ -126,13 +129,21 @@ export class JobCommitter {
     )
   }
 
-  /** Finds the jobs whose output is refused by bisection, and commits the others. */
+  /** Splits the jobs until it has found those whose output is refused, and commits the others. */
   async #isolate(jobs: readonly FinishedJob[], error: TidemarkError): Promise<void> {
-    if (jobs.length === 1) return jobs[0]?.fail(error)
-    const half = jobs.length >> 1
-    await this.#commit(jobs.slice(0, half))
-    await this.#commit(jobs.slice(half))
+    const parts = TOPIC_CODES.has(error.code) ? byOutputTopics(jobs) : halves(jobs)
+    if (parts.length === 1) for (const { fail } of jobs) fail(error)
+    else for (const part of parts) await this.#commit(part)
   }
+}
+
+function byOutputTopics(jobs: readonly FinishedJob[]): FinishedJob[][] {
+  return [...Map.groupBy(jobs, ({ output }) => [...output.records.keys()].sort().join()).values()]
+}
+
+function halves(jobs: readonly FinishedJob[]): (readonly FinishedJob[])[] {
+  const half = jobs.length >> 1
+  return half === 0 ? [jobs] : [jobs.slice(0, half), jobs.slice(half)]
 }
 
 /** Reports the loss and returns false if the job's lease has ended. */

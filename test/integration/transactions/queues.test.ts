@@ -7,6 +7,7 @@ import { postJson, receive } from '../forwarding/support.ts'
 import { targetOf } from '../grpc-support.ts'
 import { done, type PartialWorkRequest, StreamWorker } from '../queues/worker-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
+import { InterceptedClient } from './intercepted-client.ts'
 import { committedValues, rawCall, RawTransaction, retried } from './support.ts'
 
 const group = 'workers'
@@ -176,6 +177,23 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await output('shared')).toEqual(['a 1', 'b 1', 'c 1', 'lost 2', 'refused 2'])
     expect(runs.sort()).toEqual(['a', 'b', 'c', 'lost', 'lost', 'refused', 'refused'])
     expect(errors.sort()).toEqual(['lost: INVALID_RECORD_STATE', 'refused: UNKNOWN_TOPIC'])
+  })
+
+  it('fails all jobs with output for a missing topic at once, instead of trying each in its own transaction', async () => {
+    await createJobs(cluster, 'all-refused', Array<string>(40).fill('job'))
+    const watched = new InterceptedClient(cluster)
+    const released = Promise.withResolvers<void>()
+    let startedCount = 0
+    const handler: TransactionalJobHandler<Buffer, Buffer> = async ({ offset }, { tx }) => {
+      await tx.send(offset % 2n === 0n ? 'missing' : 'all-refused-out', { value: 'result' })
+      if (++startedCount === 40) released.resolve()
+      await released.promise
+    }
+    const { errors, stop } = startWorker(watched.tm, 'all-refused', handler, { concurrency: 40, retry: { backoff: '1h' } })
+    await expect.poll(() => stats('all-refused')).toMatchObject({ completed: 20, leased: 0 })
+    await stop()
+    expect(errors.filter((error) => error === 'job: UNKNOWN_TOPIC')).toHaveLength(20)
+    expect(watched.steps.filter((step) => step === 'abort').length).toBeLessThan(10)
   })
 
   it('commits the jobs that finish while the worker stops', async () => {
