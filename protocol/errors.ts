@@ -183,7 +183,7 @@ export const ERRORS = {
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
     text: 'a setting is unknown or has an invalid value',
-    help: '`tidemark config describe` lists every setting with its range.',
+    help: 'See the message. `tidemark config describe` lists the node and topic settings with their ranges.',
   },
 
   // Leaders and replicas.
@@ -566,14 +566,14 @@ export const ERRORS = {
     grpc: GRPC.PERMISSION_DENIED,
     retriable: false,
     text: 'the principal is not authorized for this operation on the topic',
-    help: 'Ask an administrator to add the ACL with the command in the message.',
+    help: 'Ask an administrator to add the ACL with the command in the message, or to remove the ACL that denies access.',
   },
   GROUP_AUTHORIZATION_FAILED: {
     number: 30,
     grpc: GRPC.PERMISSION_DENIED,
     retriable: false,
     text: 'the principal is not authorized for this operation on the group',
-    help: 'Ask an administrator to add the ACL with the command in the message.',
+    help: 'Ask an administrator to add the ACL with the command in the message, or to remove the ACL that denies access.',
   },
   CLUSTER_AUTHORIZATION_FAILED: {
     number: 31,
