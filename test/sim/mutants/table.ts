@@ -227,6 +227,7 @@ export const MUTANTS: readonly Mutant[] = [
     file: 'broker/records/operations/fetch.ts',
     find: 'entry.offset, budgetBytes, endOffset)',
     replace: 'entry.offset, budgetBytes, partition.log.logEndOffset)',
+    tests: ['test/sim/scenarios/transactions.test.ts'],
   },
   {
     id: 'M30',

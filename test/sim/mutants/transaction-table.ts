@@ -173,7 +173,7 @@ const PARTITION_MUTANTS: readonly Mutant[] = [
     file: MARKERS,
     find: 'last.epoch === nextEpoch ? !isLaterTransaction(number, last.number) : last.epoch > nextEpoch',
     replace: 'last.epoch > nextEpoch',
-    tests: SEARCH,
+    tests: ['test/broker/transactions/decisions.test.ts'],
   },
   {
     id: 'XP05',

@@ -3,10 +3,15 @@ import { expect, it } from 'vitest'
 import type { Partition } from '../../../broker/partitions/partition.ts'
 import type { ProducerEpoch } from '../../../broker/transactions/markers.ts'
 import { BatchBuilder } from '../../../protocol/batch-builder.ts'
+import { readBaseOffset } from '../../../protocol/batch-header.ts'
+import { splitBatches } from '../../../protocol/batch-reader.ts'
+import { FetchRequest } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type { EndTransactionResponse, ParticipantSet } from '../../../protocol/gen/tidemark/v1/transactions.ts'
 import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import type { FetchResponseMessage } from '../../../protocol/log-codec.ts'
 import { SIM_CONFIG, type SimClient } from '../cluster.ts'
 import type { Hold } from '../network.ts'
+import { addressOf } from '../node.ts'
 import { type PartitionLedger, TransactionLedger } from '../transaction-ledger.ts'
 import '../transaction-modules.ts'
 import { play, type Scenario } from './scenario.ts'
@@ -75,6 +80,15 @@ class Bank {
     return this.#client.client.call('endTransaction', { ...producer, commit, participants: [...participants] })
   }
 
+  /** The base offsets of the batches that one fetch from the start of the partition returns. */
+  async fetchedOffsets(): Promise<number[]> {
+    const { promise, resolve, reject } = Promise.withResolvers<FetchResponseMessage>()
+    const stream = this.#client.client.connection(addressOf(LEADER)).openFetch({ message: resolve, closed: reject })
+    stream.send(FetchRequest.fromPartial({ correlationId: 1, partitions: [{ topic: TOPIC }] }))
+    const response = await this.#scenario.cluster.run(promise).finally(() => stream.close())
+    return (response.partitions[0]?.batches ?? []).flatMap(splitBatches).map((batch) => readBaseOffset(batch))
+  }
+
   /** Keeps a node from committing anything, as if it had been deposed. */
   stopReplication(nodeId: number): Hold {
     return this.#scenario.cluster.network.hold(
@@ -110,6 +124,20 @@ it('sends no marker before the decision is committed', () =>
     fetches.release()
     expect(await s.cluster.run(ending)).toMatchObject({ complete: true })
     expect(bank.outcomes).toEqual(['committed'])
+  }))
+
+it('ends a fetch before an open transaction, and before a marker that is not committed', () =>
+  playBank(async (s, bank, producer) => {
+    await bank.write(producer)
+    const { nextEpoch } = await s.cluster.run(bank.end(producer, true))
+    await bank.write({ ...producer, epoch: nextEpoch })
+    expect(await bank.fetchedOffsets()).toEqual([0, 1])
+    const fetches = bank.stopReplication(LEADER)
+    await s.cluster.run(bank.end({ ...producer, epoch: nextEpoch }, true))
+    expect([bank.partition.log.logEndOffset, await bank.fetchedOffsets()]).toEqual([4, [0, 1]])
+    fetches.release()
+    await s.advance(500)
+    expect(await bank.fetchedOffsets()).toEqual([0, 1, 2, 3])
   }))
 
 it('aborts a hanging transaction, but not on the word of a coordinator that cannot commit a write', () =>
