@@ -18,7 +18,7 @@ const MINIMUMS: readonly Minimum[] = [
   { suite: 'crash-images', atLeast: { images: 10_000 } },
   { suite: 'crash-images-quorum', atLeast: { images: 2000 } },
   { suite: 'fuzzing', atLeast: { executions: 500_000 } },
-  { suite: 'mutants', atLeast: { killed: 14 } },
+  { suite: 'mutants', atLeast: { killed: 20 } },
   { suite: 'properties', atLeast: { cases: 1_000_000 } },
   { suite: 'simulation', atLeast: { seeds: 50 } },
   { suite: 'states-of-raft', atLeast: { states: 1_000_000 } },
