@@ -41,7 +41,7 @@ export function sleep(ms: number, timers: Timers, signal?: AbortSignal): Promise
 export interface RetryOptions {
   readonly backoffMaxMs?: number | undefined
   /** Called after each retriable error. Return false to stop retrying. */
-  readonly shouldRetry?: () => boolean
+  readonly shouldRetry?: (error: TidemarkError) => boolean
 }
 
 /**
@@ -62,7 +62,7 @@ export async function withRetries<T>(
     } catch (caught) {
       const error = TidemarkError.from(caught)
       const waitMs = backoffMs(count, runtime.random, error.retryAfterMs, backoffMaxMs)
-      if (!error.retriable || shouldRetry?.() === false || runtime.clock.monotonic() + waitMs >= deadlineMs) throw error
+      if (!error.retriable || shouldRetry?.(error) === false || runtime.clock.monotonic() + waitMs >= deadlineMs) throw error
       await sleep(waitMs, runtime.timers, signal)
       // Under load, the timer can fire after the deadline. Another attempt would time out at once and hide the real error.
       if (runtime.clock.monotonic() >= deadlineMs) throw error

@@ -113,7 +113,7 @@ export class TransactionCoordinator {
 
   /** Allocates a producer for the client library in the given partition of `__transaction_state`. */
   async initLibrary(partition: number, owner: string, timeoutMs: number): Promise<ProducerEpoch> {
-    const shard = this.#shardAt(partition, 'new transactions')
+    const shard = this.#shardAt(partition, 'requests')
     this.#checkProducerLimit()
     const spareProducerId = await this.#takeProducerId(partition)
     const id = libraryId(spareProducerId)

@@ -1,10 +1,14 @@
 /** Unmodified Kafka clients against real nodes. kafkajs uses old API versions, and @platformatic/kafka uses the newer flexible versions. */
 import { Consumer, Producer, stringSerializers } from '@platformatic/kafka'
 import kafkajs from 'kafkajs'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { Shards } from '../../broker/coordinator/shards.ts'
+import { KAFKA_CODE } from '../../broker/transport/kafka/errors.ts'
 import { FETCH } from '../../broker/transport/kafka/schemas/data.ts'
+import { JOIN_GROUP } from '../../broker/transport/kafka/schemas/groups.ts'
 import { METADATA } from '../../broker/transport/kafka/schemas/metadata.ts'
 import type { Tidemark } from '../../client/index.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
 import { startTidemark } from '../../testing/index.ts'
 import { RawClient } from '../support/raw-kafka-client.ts'
 import { client, clusterOf, startAll, type TestNode } from './cluster-support.ts'
@@ -93,6 +97,18 @@ describe('@platformatic/kafka', () => {
     expect(batch?.records.map(({ value: read }) => String(read))).toEqual([value, value])
     await consumer.close(true)
   })
+})
+
+it('JoinGroup waits for a coordinator that is loading, because kafkajs reports that error as a crash', async () => {
+  const [node] = (await clusterOf(1)) as [TestNode]
+  await startAll([node])
+  const loading = new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', 'loading', { retryAfterMs: 1 })
+  const shardOf = vi.spyOn(Shards.prototype, 'shardOf').mockRejectedValueOnce(loading)
+  onTestFinished(() => shardOf.mockRestore())
+  using raw = await RawClient.connect(node.port)
+  const request = { groupId: 'g', sessionTimeoutMs: 10_000, memberId: '', protocolType: 'consumer' }
+  const { errorCode } = await raw.ask(JOIN_GROUP, 4, { ...request, protocols: [{ name: 'range', metadata: Buffer.alloc(0) }] })
+  expect([errorCode, shardOf.mock.calls.length]).toEqual([KAFKA_CODE.memberIdRequired, 2])
 })
 
 describe('a leader that stops', () => {

@@ -1,5 +1,6 @@
 /** The classic group protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
+import { withRetries } from '../../../../protocol/retry.ts'
 import { heartbeatGroup, type JoinGroupResult, joinGroup, leaveGroup, syncGroup } from '../../../groups/operations/classic-groups.ts'
 import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
@@ -21,6 +22,9 @@ const SYNC_PROTOCOL_SINCE = 5
 /** The first LeaveGroup version that can remove several members, as admin tools do. */
 const BATCHED_LEAVE_SINCE = 3
 
+/** How long JoinGroup waits for a coordinator that is loading, as on a new cluster. kafkajs reports that error as a consumer crash. */
+const LOAD_WAIT_MS = 2000
+
 export async function handleJoinGroup(
   call: KafkaCall,
   request: Message<typeof JOIN_GROUP.request>,
@@ -30,7 +34,7 @@ export async function handleJoinGroup(
   const empty = { protocolName: version < NULL_PROTOCOL_SINCE ? '' : null, leader: '', memberId, members: [] }
   try {
     await broker.lazyGroups.load()
-    const result = await joinGroup(context, broker, {
+    const joining = {
       group: groupId,
       memberId,
       instanceId: groupInstanceId ?? '',
@@ -40,6 +44,10 @@ export async function handleJoinGroup(
       rebalanceTimeoutMs: rebalanceTimeoutMs > 0 ? rebalanceTimeoutMs : sessionTimeoutMs,
       protocolType,
       protocols: protocols.map(({ name, metadata }) => ({ name, metadata: Buffer.from(metadata) })),
+    }
+    const deadlineMs = broker.runtime.clock.monotonic() + LOAD_WAIT_MS
+    const result = await withRetries(broker.runtime, deadlineMs, context.signal, () => joinGroup(context, broker, joining), {
+      shouldRetry: ({ code }) => code === 'COORDINATOR_LOAD_IN_PROGRESS',
     })
     return result.joined === undefined
       ? { ...empty, errorCode: KAFKA_CODE.memberIdRequired, memberId: result.memberId }
