@@ -8,8 +8,15 @@ const ROUNDS = 5
 const SEQUENTIAL_COUNT = 400
 const CALLERS = 50
 const PER_CALLER = 100
-const PROCESSED_RECORDS = 10_000
+const PROCESSED_RECORDS = 30_000
 const PROCESSED_PARTITIONS = 12
+const PROCESSED_CONCURRENCY = 256
+
+interface GroupOptions {
+  readonly group: string
+  readonly start: 'earliest'
+  readonly signal: AbortSignal
+}
 
 const [value] = valuesOf(200)
 
@@ -78,12 +85,23 @@ async function processing(tm: Tidemark): Promise<Result> {
     Array.from({ length: PROCESSED_RECORDS }, (_, at) => ({ key: `${at}`, value })),
   )
   let groupCount = 0
-  const options = () => ({ group: `g${groupCount++}`, start: 'earliest', end: 'now' }) as const
-  const rateOf = (run: () => Promise<unknown>) => async () => (1000 * PROCESSED_RECORDS) / (await timed(run))
+  /** Runs a new group until `handled` was called for every record. The time includes joining and the last commit. */
+  const rateOf = (run: (options: GroupOptions, handled: () => void) => Promise<void>) => async () => {
+    const done = new AbortController()
+    let count = 0
+    const handled = (): void => (++count === PROCESSED_RECORDS ? done.abort() : undefined)
+    const options = { group: `g${groupCount++}`, start: 'earliest', signal: done.signal } as const
+    return (1000 * PROCESSED_RECORDS) / (await timed(() => run(options, handled)))
+  }
+  const concurrency = { concurrency: PROCESSED_CONCURRENCY, ordering: 'key' } as const
   const [baseline = 0, ours = 0] = await inTurns([
-    rateOf(() => tm.consumer('input', options()).run(async ({ key }) => void (await producer.send('output', { key, value })))),
-    rateOf(() =>
-      tm.consumer('input', { ...options(), delivery: 'effectively-once' }).run(({ key }, { tx }) => tx.send('output', { key, value })),
+    rateOf((options, handled) =>
+      tm.consumer('input', options).run(({ key }) => producer.send('output', { key, value }).then(handled), concurrency),
+    ),
+    rateOf((options, handled) =>
+      tm
+        .consumer('input', { ...options, delivery: 'effectively-once' })
+        .run(({ key }, { tx }) => tx.send('output', { key, value }).then(handled), concurrency),
     ),
   ])
   const against = 'at-least-once with awaited sends'
