@@ -44,6 +44,10 @@ const NODE_ROWS: readonly NodeRow[] = [
     label: 'End-to-end latency at 1,000 records/s, p99',
     baseline: 'fsync + gRPC round trip at the same rate',
   },
+  { name: 'transaction in two partitions, p50', label: 'Transaction latency, two partitions, p50', baseline: 'one send' },
+  { name: 'transaction in one batch, p50', label: 'Transaction latency, one batch, p50', baseline: 'one send' },
+  { name: 'transactions in two partitions, 50 callers', label: 'Transaction throughput, two partitions, 50 callers' },
+  { name: 'effectively-once run', label: 'Consumer group with `effectively-once` delivery', baseline: 'at-least-once with awaited sends' },
   {
     name: 'process start → first acknowledged record, package',
     label: 'Start-up to first acknowledged record',
