@@ -24,6 +24,8 @@ const HEAP_PER_BYTE = 256
 const SLOW_MS = 100
 const SLOW_MS_PER_KIB = 5
 const REPEATS = 4
+/** A repeat during which a garbage collection ran has no memory measurement, and does not count. This bounds the total. */
+const REPEATS_MAX = 100
 /** Timeout of each execution of a concurrent target. Such executions overlap, so the usual time and memory limits do not apply. */
 const END_MS = 30_000
 
@@ -194,7 +196,7 @@ function weigh(target: Target, input: Buffer, at: number | undefined, cost: Cost
 async function repeat(target: Target, input: Buffer, at: number | undefined, first: Cost, result: TargetResult): Promise<void> {
   const allowed = allowedFor(target, input)
   let least = first
-  for (let count = 0; count < REPEATS && !isWithin(least, allowed); count++) {
+  for (let count = 0, total = 0; count < REPEATS && total < REPEATS_MAX && !isWithin(least, allowed); total++) {
     const usedBefore = process.cpuUsage()
     const before = costNow()
     await ignored(target, input)
@@ -202,6 +204,7 @@ async function repeat(target: Target, input: Buffer, at: number | undefined, fir
     // Use CPU time, because a stalled machine inflates the elapsed time.
     const { user, system } = process.cpuUsage(usedBefore)
     const isMeasured = again.buffers >= 0 && again.heap >= 0
+    if (isMeasured || least.ms > allowed.ms) count++
     least = {
       ms: Math.min(least.ms, (user + system) / 1000),
       buffers: isMeasured ? Math.min(least.buffers, again.buffers) : least.buffers,
