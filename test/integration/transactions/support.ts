@@ -34,7 +34,7 @@ export function rawCall<Request, Response>(
       client.close()
       const [detail] = error?.metadata.get(ERROR_TRAILER) ?? []
       if (error === null) resolve(response as Response)
-      else reject((detail && decodeErrorDetail(detail as Buffer)) ?? new TidemarkError('UNAVAILABLE', error.message))
+      else reject((Buffer.isBuffer(detail) ? decodeErrorDetail(detail) : undefined) ?? new TidemarkError('UNAVAILABLE', error.message))
     })
   })
 }
@@ -44,7 +44,7 @@ export async function retried<Result>(attempt: () => Promise<Result>): Promise<R
   const settle = (): Promise<() => Promise<Result>> =>
     attempt().then(
       (result) => () => Promise.resolve(result),
-      (error: unknown) => (TidemarkError.from(error).retriable ? Promise.reject(error) : () => Promise.reject(error)),
+      (error: Error) => (TidemarkError.from(error).retriable ? Promise.reject(error) : () => Promise.reject(error)),
     )
   return (await vi.waitFor(settle, { interval: 20, timeout: 50_000 }))()
 }

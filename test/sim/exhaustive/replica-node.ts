@@ -249,6 +249,8 @@ export class Replicas {
         log.truncate(step.offset)
         partition.replaceLog(log as never)
         return
+      case 'start-with':
+        throw new Error('every batch of the model has one record, so a log cannot start inside a batch')
       case 'wait':
         return
       case 'nothing':
