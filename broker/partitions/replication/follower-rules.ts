@@ -5,7 +5,7 @@
  * leader's. It never truncates to the high watermark.
  */
 import type { PartitionLog } from '../../../log/partition-log.ts'
-import { readBaseOffset, readLastOffset } from '../../../protocol/batch-header.ts'
+import { BATCH_HEADER_BYTES, readBaseOffset, readLastOffset } from '../../../protocol/batch-header.ts'
 import { splitBatches } from '../../../protocol/batch-reader.ts'
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
@@ -58,16 +58,16 @@ export function stepFor(
   if (error !== undefined) return { kind: 'reset', offset: logStartOffset }
   if (diverging !== undefined) return truncationFor(log, diverging, logStartOffset)
   if (batches.length === 0) return { kind: 'nothing' }
-  if (fetchOffset === logStartOffset && fetchOffset === log.logStartOffset) {
-    const [batch] = splitBatches(batches[0] as Buffer)
-    if (batch !== undefined && startsBefore(batch, fetchOffset)) return { kind: 'start-with', batch }
-  }
+  const first = batches[0] as Buffer
+  if (fetchOffset === logStartOffset && fetchOffset === log.logStartOffset && startsBefore(first, fetchOffset))
+    return { kind: 'start-with', batch: splitBatches(first)[0] as Buffer }
   const mayMissMarker = sparseBelow > fetchOffset && log.transactions?.oldestOpen !== undefined
   return mayMissMarker ? stepWithOpenTransaction(log, batches, logStartOffset) : { kind: 'append', batches }
 }
 
-/** Whether the batch contains `offset`, but not as its first offset. */
+/** Whether the batch contains `offset`, but not as its first offset. A truncated header is left for the log to reject. */
 function startsBefore(batch: Buffer, offset: number): boolean {
+  if (batch.length < BATCH_HEADER_BYTES) return false
   return readBaseOffset(batch) >= 0 && readBaseOffset(batch) < offset && readLastOffset(batch) >= offset
 }
 
