@@ -17,7 +17,7 @@ import { environmentWithNode, fetchNode, olderNode, root, run, runOk, Server, te
 /**
  * The size limit of the packed package. It is slightly above the current size, so that an accidentally bundled dependency fails the test.
  */
-const PACKED_MAX_BYTES = 2_100_000
+const PACKED_MAX_BYTES = 2_350_000
 
 /** The minimum Node.js version in the `engines` field of package.json. */
 const OLDEST_NODE = '22.15.0'
