@@ -40,7 +40,7 @@ const isAsked = (name: string) => (): boolean => broker.calls.includes(name)
 describe('Ctrl-C while a partition leader is unresponsive', () => {
   it.each([
     ['is looking up end offsets', ['consume', 't', '--offset', '-5'], 'describeLogs', /^$/],
-    ['is looking up a timestamp', ['consume', 't', '--offset', '@-1h'], 'listOffsets', TIME],
+    ['is resolving a timestamp', ['consume', 't', '--offset', '@-1h'], 'describeLogs', TIME],
     ['is looking up its start position', ['consume', 't', '-e'], 'listOffsets', /^$/],
   ])('stops a consumer that %s', async (_, args, call, stderr) => {
     expect(await interrupted(args, isAsked(call))).toEqual({ code: 130, stdout: '', stderr: expect.stringMatching(stderr) })

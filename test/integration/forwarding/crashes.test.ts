@@ -10,7 +10,7 @@ import { ADMIN, AS_ADMIN, SECRET } from '../auth/auth-support.ts'
 import type { Deployment } from '../topologies.ts'
 import { Events, getPage, metricIn, openUpload, postJson, receive, valuesOf } from './support.ts'
 
-async function startCluster() {
+async function startCluster(sessionTimeout = '4s') {
   const directory = await mkdtemp(join(tmpdir(), 'tidemark-forwarding-'))
   await writeFile(join(directory, 'admin'), ADMIN.password)
   await writeFile(join(directory, 'secret'), SECRET)
@@ -18,7 +18,7 @@ async function startCluster() {
     TIDEMARK_AUTH_MODE: 'required',
     TIDEMARK_AUTH_ADMIN_PASSWORD_FILE: join(directory, 'admin'),
     TIDEMARK_AUTH_CLUSTER_SECRET_FILE: join(directory, 'secret'),
-    TIDEMARK_SESSION_TIMEOUT: '4s',
+    TIDEMARK_SESSION_TIMEOUT: sessionTimeout,
     TIDEMARK_HEARTBEAT_INTERVAL: '200ms',
     TIDEMARK_ELECTION_TIMEOUT: '1s',
     TIDEMARK_LIMITS_DISK_MIN_FREE: '0B',
@@ -38,10 +38,13 @@ function clientOf({ address }: NodeProcess): Pick<Deployment, 'fetch'> {
 }
 
 it('when the leader is killed, writes in flight are stored once or reported as indeterminate, and readers and workers continue', async () => {
-  const { tm, node } = await startCluster()
+  // The paused follower must stay in the ISR until the leader is killed. If it were the controller, it would be fenced sooner.
+  const { tm, node } = await startCluster('6s')
   await tm.admin.createTopic('orders')
-  const { replicas = [] } = (await tm.admin.describeTopic('orders')).partitions[0] ?? {}
-  const [leader, entry, follower] = replicas.map(node) as [NodeProcess, NodeProcess, NodeProcess]
+  const partition = async () => (await tm.admin.describeTopic('orders')).partitions[0]
+  const [leaderId, ...others] = (await partition())?.replicas ?? []
+  if (others[1] === (await tm.admin.cluster.describeQuorum()).leaderId) others.reverse()
+  const [leader, entry, follower] = [leaderId, ...others].map(node) as [NodeProcess, NodeProcess, NodeProcess]
   const client = clientOf(entry)
   const path = '/topics/orders/records'
   await postJson(client, path, { records: [{ value: 'expires' }, { value: 'held' }] })
@@ -53,6 +56,7 @@ it('when the leader is killed, writes in flight are stored once or reported as i
   const pending = async (): Promise<number> =>
     metricIn(await (await clientOf(leader).fetch('/metrics')).text(), 'tidemark_produce_records_total')
   const before = await pending()
+  await expect.poll(async () => (await partition())?.isr).toHaveLength(3)
 
   // While a follower is paused, the leader appends but cannot acknowledge.
   follower.signal('SIGSTOP')
