@@ -126,7 +126,7 @@ export class TransactionAdmin {
     if (all && topic !== undefined) throw new TidemarkError('USAGE', 'a transaction listing takes either topic or all, not both')
     const open = await this.#open({ topics: topic === undefined ? [] : [{ topic: nameOf(topic), partitions: [] }] }, signal)
     const lists = topic === undefined ? [await this.#producers({ states: all ? [] : [...UNFINISHED_STATES] }, signal)] : []
-    const byProducer = groupByProducer(open.rows)
+    const byProducer = Map.groupBy(open.rows, ({ producerId }) => producerId)
     const listed = new Set(lists[0]?.rows.map(({ producerId }) => producerId))
     const missing = [...byProducer.keys()].filter((producerId) => !listed.has(producerId))
     for (let at = 0; at < missing.length; at += PAGE_ROWS)
@@ -205,16 +205,6 @@ async function allPages<Row>(read: (pageToken: string) => Promise<Page<Row>>): P
 
 function distinct(partitions: readonly UnavailablePartition[]): UnavailablePartition[] {
   return [...new Map(partitions.map((one) => [`${one.topic} ${one.partition}`, one])).values()]
-}
-
-function groupByProducer(rows: readonly wire.PartitionTransaction[]): Map<number, wire.PartitionTransaction[]> {
-  const groups = new Map<number, wire.PartitionTransaction[]>()
-  for (const row of rows) {
-    const group = groups.get(row.producerId) ?? []
-    group.push(row)
-    groups.set(row.producerId, group)
-  }
-  return groups
 }
 
 function descriptionOf(
