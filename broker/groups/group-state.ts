@@ -81,7 +81,7 @@ export interface StoredOffset {
 export interface PendingOffset extends Omit<StoredOffset, 'commitTimeMs' | 'progressTimeMs'> {
   /** The member epoch in which the partition was assigned to the staging member. */
   readonly assignedEpoch: number
-  /** Of two pending offsets for one partition, the one that was staged later has the higher value. */
+  /** The staging order. An offset that was staged later has a higher value. */
   readonly order: number
 }
 

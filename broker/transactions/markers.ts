@@ -34,7 +34,7 @@ export interface Inquiry extends ProducerEpoch {
   readonly ageMs: number
   /** Requests an immediate abort, because the client has lost its group membership. */
   readonly abandoned: boolean
-  /** Who wrote to the participant. Anyone can claim a producer id, so `abandoned` is ignored unless this is the producer's owner. */
+  /** The principal that staged the offsets. Producer ids are not authenticated, so `abandoned` applies only if it owns the producer. */
   readonly principal?: string | undefined
 }
 

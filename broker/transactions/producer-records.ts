@@ -14,7 +14,7 @@ import { fromParticipantSets, type Participants, participantsOf, toParticipantSe
 const STATES = ['empty', 'open', 'ending', 'ended'] as const
 export type TransactionPhase = (typeof STATES)[number]
 
-/** Who or what ended a transaction. All causes except `client` abort it. */
+/** The cause of a transaction's end. All causes except `client` abort it. */
 const CAUSES = ['client', 'timeout', 'silence', 'fenced', 'operator', 'abandoned', 'refused'] as const
 export type EndCause = (typeof CAUSES)[number]
 
