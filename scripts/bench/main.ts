@@ -13,6 +13,7 @@ import { flagsOf, refuse } from '../flags.ts'
 import { consumeCold, consumeTail } from './consume.ts'
 import { deadLetters } from './dead-letters.ts'
 import { delays } from './delays.ts'
+import { failover } from './failover.ts'
 import { idleCpu, idleMemory, manyPartitions, parkedConsumers, parkedFetches, startUp } from './footprint.ts'
 import type { Case, Result } from './harness.ts'
 import { endToEnd, unpipelined } from './latency.ts'
@@ -35,6 +36,7 @@ const CASES: readonly Case[] = [
   consumeTail,
   consumeCold,
   replication,
+  ...failover,
   recovery,
   queue,
   transactions,
