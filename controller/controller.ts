@@ -22,6 +22,7 @@ import { distrustReplicas } from './metadata/distrust-replicas.ts'
 import { electLeaders } from './metadata/elections.ts'
 import { raiseFeatureLevel } from './metadata/feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './metadata/image.ts'
+import { fenceNodes } from './metadata/node-states.ts'
 import { allocateProducerIds, heartbeat, isCurrentIncarnation, assignClusterId, registerNode } from './metadata/nodes.ts'
 import { alterPush } from './metadata/webhooks.ts'
 import { listReassignments, reassign } from './metadata/reassign.ts'
@@ -184,6 +185,14 @@ export class Controller implements requests.ControllerCalls {
       metadataVersion: this.image.version,
       time: this.#clocks.time(this.image),
     }
+  }
+
+  /** Fences a node whose process has exited. Resolves to false if the node is already fenced, or has registered again since `nodeEpoch`. */
+  fenceCrashed(nodeId: number, nodeEpoch: number): Promise<boolean> {
+    return this.#decide((image) => {
+      const records = image.nodes.get(nodeId)?.nodeEpoch === nodeEpoch ? fenceNodes(image, [nodeId]) : []
+      return { records, response: records.length > 0 }
+    })
   }
 
   alterPartitions(request: requests.AlterPartitionsRequest): Promise<requests.AlterPartitionsResponse> {

@@ -11,6 +11,8 @@ import type { QuorumVoter } from './requests.ts'
 
 const POLL_MS = 5000
 const POLL_TIMEOUT_MS = POLL_MS + 3000
+/** The backoff after a failed poll doubles up to `RETRY_MS`. It starts low, because a failover reaches this node through the next poll. */
+const RETRY_FIRST_MS = 10
 const RETRY_MS = 200
 /** Number of consecutive failed polls per log line, about five seconds' worth. A few failures are normal during a controller failover. */
 const FAILURES_PER_REPORT = 25
@@ -98,7 +100,8 @@ export class MetadataObserver {
           runtime.log.info('cluster.unreached', { addresses, error: TidemarkError.from(error).message })
         }
         this.#contactIndex++
-        await this.#sleep(RETRY_MS * (0.5 + runtime.random.float()))
+        const backoffMs = Math.min(RETRY_MS, RETRY_FIRST_MS * 2 ** (this.#failuresInARow - 1))
+        await this.#sleep(backoffMs * (0.5 + runtime.random.float()))
       }
     }
   }

@@ -1,11 +1,12 @@
 /** Makes gRPC calls to other nodes over lazily created connections, one per address. */
 import * as grpc from '@grpc/grpc-js'
 import { formatAddress } from '../protocol/addresses.ts'
-import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus, isConnectFailure } from '../protocol/error-wire.ts'
+import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus, isConnectFailure, isRefused } from '../protocol/error-wire.ts'
 import { TidemarkError, withOutcome } from '../protocol/errors.ts'
 import { CALLER_HEADER, FORWARDED_HEADER, OUTCOME_TRAILER, VERSION_TRAILER } from '../protocol/forwarding.ts'
+import { type QuorumMessage, QuorumService } from '../protocol/gen/tidemark/v1/quorum.ts'
 import { CHANNEL_OPTIONS, type Dial, dialGrpc, type GrpcClient } from '../protocol/grpc-dial.ts'
-import type { Clock } from '../runtime/runtime.ts'
+import type { Clock, Timers } from '../runtime/runtime.ts'
 
 const OPTIONS: grpc.ChannelOptions = { ...CHANNEL_OPTIONS, 'grpc.max_reconnect_backoff_ms': 500 }
 
@@ -30,6 +31,8 @@ export interface CallOptions {
   readonly caller?: string
   readonly signal?: AbortSignal
 }
+
+export type ProbeResult = 'served' | 'refused' | 'failed' | 'silent'
 
 export class PeerChannels {
   readonly #clock: Clock
@@ -89,6 +92,50 @@ export class PeerChannels {
       call.on('status', ({ metadata: trailers }) => {
         if (received !== undefined) resolve({ response: received, version: Number(trailers.get(VERSION_TRAILER)[0] ?? 0) })
       })
+    })
+  }
+
+  /**
+   * Opens a new connection to a node, and keeps it open until it breaks or `signal` aborts. Resolves with the error, or with undefined if
+   * the node ended the call normally.
+   */
+  holdConnection(address: PeerAddress, signal: AbortSignal): Promise<TidemarkError | undefined> {
+    return this.#emptyStream(address, signal, () => {})
+  }
+
+  /** Tests whether a node serves a new connection. The result is `silent` if the attempt has neither succeeded nor failed in time. */
+  async probe(address: PeerAddress, timers: Timers, timeoutMs: number): Promise<ProbeResult> {
+    const timeout = new AbortController()
+    const timer = timers.after(timeoutMs, () => timeout.abort())
+    const error = await this.#emptyStream(address, timeout.signal, (stream) => stream.end()).finally(() => timer.cancel())
+    if (error === undefined) return 'served'
+    if (timeout.signal.aborted) return 'silent'
+    return isRefused(error) ? 'refused' : 'failed'
+  }
+
+  /**
+   * Opens a `Quorum.Send` stream without messages, which nodes of every role and version accept. The stream gets its own gRPC client,
+   * because a shared one in reconnect backoff would report the result of an earlier connection attempt.
+   */
+  #emptyStream(
+    { host, port }: PeerAddress,
+    signal: AbortSignal,
+    opened: (stream: grpc.ClientWritableStream<QuorumMessage>) => void,
+  ): Promise<TidemarkError | undefined> {
+    if (this.#isClosed) return Promise.reject(new TidemarkError('SHUTTING_DOWN', undefined, { outcome: 'failed' }))
+    const { path, requestSerialize, responseDeserialize } = QuorumService.send
+    const client = this.#dial(formatAddress(host, port), OPTIONS, this.#clock)
+    return new Promise((resolve) => {
+      const stream = client.makeClientStreamRequest(path, requestSerialize, responseDeserialize, (error) => {
+        signal.removeEventListener('abort', abort)
+        client.close()
+        resolve(error === null ? undefined : this.errorOf(error))
+      })
+      const abort = (): void => stream.cancel()
+      signal.addEventListener('abort', abort, { once: true })
+      // The callback above handles the error. Without a listener, the event would crash the process.
+      stream.on('error', () => {})
+      opened(stream)
     })
   }
 

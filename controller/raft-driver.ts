@@ -16,6 +16,7 @@ import { QuorumSnapshot } from '../protocol/gen/tidemark/v1/quorum.ts'
 import { invariant } from '../runtime/invariant.ts'
 import { isOutOfFiles, type Runtime, type Timer } from '../runtime/runtime.ts'
 import { Bootstrap } from './bootstrap.ts'
+import { EarlyElection } from './early-election.ts'
 import { FollowerTimes } from './follower-times.ts'
 import { MetadataPublisher } from './metadata-publisher.ts'
 import { decodeSnapshot } from './quorum-codec.ts'
@@ -49,12 +50,6 @@ const LARGE_ENTRIES_KEPT = 10
 
 /** Number of batches after which a failed snapshot is retried. */
 const SNAPSHOT_RETRY_AFTER = 10
-
-/**
- * Heartbeat intervals that a follower waits before campaigning after its connection to the leader breaks. Up to one more is added as
- * jitter, so that followers do not campaign simultaneously.
- */
-const LOST_LEADER_HEARTBEATS = 1
 
 /** Fatal errors that are reported unchanged. Any other error is reported as `STORAGE_FAILED`. */
 const NON_STORAGE_ERRORS: ReadonlySet<ErrorCode> = new Set(['DATA_DIR_INVALID', 'DATA_DIR_OUTDATED', 'QUORUM_REPLACED'])
@@ -119,10 +114,9 @@ export class RaftDriver implements QuorumReceiver {
   readonly #storage: MemoryStorage
   readonly #transport: QuorumTransport
   readonly #bootstrap: Bootstrap
+  readonly #earlyElection: EarlyElection
   #events: RaftDriverEvents = { applied() {}, advanced() {}, driverFailed() {} }
   #ticks: Timer | undefined
-  /** Delays the campaign after the connection to the leader breaks. */
-  #lostLeader: Timer | undefined
   #appliedIndex = 0
   #appliedTerm = 0
   /** Size of the entries applied since the last snapshot. */
@@ -160,6 +154,13 @@ export class RaftDriver implements QuorumReceiver {
     })
     if (meta.index > 0) this.#install(data)
     this.#bootstrap = new Bootstrap(options, this.raw)
+    this.#earlyElection = new EarlyElection({
+      timers: runtime.timers,
+      heartbeatIntervalMs,
+      status: () => this.raw.status(),
+      forgetLeader: () => this.input(() => this.raw.forgetLeader()),
+      campaign: () => this.input(() => this.raw.campaign()),
+    })
     this.#transport = options.openTransport(this)
   }
 
@@ -234,8 +235,12 @@ export class RaftDriver implements QuorumReceiver {
     if (TidemarkError.is(rejection) && rejection.code === 'QUORUM_REPLACED') this.#adoptGeneration(this.#generation + 1)
     this.addresses.markUnreachable(nodeId)
     this.unreachable(nodeId)
-    const { leader, role } = this.raw.status()
-    if (role === 'follower' && leader === nodeId) this.#loseLeader()
+    this.#earlyElection.connectionLost(nodeId, 'reset')
+  }
+
+  /** Reports that a node that used to accept connections now refuses them. */
+  peerRefused(nodeId: number): void {
+    this.#earlyElection.connectionLost(nodeId, 'refused')
   }
 
   snapshotSent(nodeId: number, isDelivered: boolean): void {
@@ -252,7 +257,7 @@ export class RaftDriver implements QuorumReceiver {
   async close(): Promise<void> {
     this.#end ??= new TidemarkError('SHUTTING_DOWN', undefined, { outcome: 'failed' })
     this.#ticks?.cancel()
-    this.#lostLeader?.cancel()
+    this.#earlyElection.close()
     await this.#working
     await this.#resetting
     await this.#transport.close()
@@ -261,22 +266,6 @@ export class RaftDriver implements QuorumReceiver {
 
   #pollBootstrap(): void {
     this.input(() => this.#send(this.#bootstrap.poll()))
-  }
-
-  /**
-   * Handles a broken connection to the leader, which usually means that its process has exited. The follower starts a pre-vote without
-   * waiting for the election timeout.
-   *
-   * A false alarm is harmless. Either the leader's next heartbeat arrives before the timer fires, or the other voters, which still receive
-   * heartbeats, reject the pre-vote.
-   */
-  #loseLeader(): void {
-    const { heartbeatIntervalMs, runtime } = this.#options
-    this.input(() => this.raw.forgetLeader())
-    this.#lostLeader?.cancel()
-    this.#lostLeader = runtime.timers.after(heartbeatIntervalMs * (LOST_LEADER_HEARTBEATS + runtime.random.float()), () => {
-      if (this.raw.status().leader === NO_NODE) this.input(() => this.raw.campaign())
-    })
   }
 
   #work(): void {

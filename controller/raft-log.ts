@@ -166,6 +166,11 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
     timeout.cancel()
   }
 
+  /** Reports that a node refuses connections. If it is the leader, an election starts without waiting for the election timeout. */
+  peerRefused(nodeId: number): void {
+    this.#driver.peerRefused(nodeId)
+  }
+
   readBarrier(): Promise<void> {
     if (this.#end !== undefined) return Promise.reject(this.#end)
     const { isDone, context } = this.#reads.add(() => this.notController())

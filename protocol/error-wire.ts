@@ -76,7 +76,15 @@ export function errorOfStatus(status: number, details: string, cause?: unknown):
 }
 
 /** Whether the request failed before it was sent, because no connection could be established. */
-export function isConnectFailure({ code, cause }: TidemarkError): boolean {
-  const details = cause instanceof Error && 'details' in cause ? String(cause.details) : ''
-  return code === 'UNAVAILABLE' && /No connection established|ECONNREFUSED|Name resolution/.test(details)
+export function isConnectFailure(error: TidemarkError): boolean {
+  return error.code === 'UNAVAILABLE' && /No connection established|ECONNREFUSED|Name resolution/.test(statusDetailsOf(error))
+}
+
+/** Whether the peer's host refused the connection, which usually means that no process listens on the port. */
+export function isRefused(error: TidemarkError): boolean {
+  return error.code === 'UNAVAILABLE' && statusDetailsOf(error).includes('ECONNREFUSED')
+}
+
+function statusDetailsOf({ cause }: TidemarkError): string {
+  return cause instanceof Error && 'details' in cause ? String(cause.details) : ''
 }

@@ -203,7 +203,7 @@ const ROWS = {
     field: 'shutdownTimeoutMs',
     type: duration(100, 3_600_000),
     defaultText: '30s',
-    text: 'Maximum duration of a graceful shutdown, after which the process exits anyway.',
+    text: 'Maximum duration of a graceful shutdown, after which the process exits anyway. Up to half of it is used to transfer leadership.',
   },
   log_level: {
     field: 'logLevel',
@@ -233,7 +233,7 @@ const ROWS = {
     field: 'sessionTimeoutMs',
     type: duration(100, 3_600_000),
     defaultText: '6s',
-    text: 'Time without a heartbeat after which a node is fenced and its partitions fail over.',
+    text: 'Time without a heartbeat after which a node is fenced and its partitions fail over. A node whose process has exited is usually fenced at once.',
   },
   heartbeat_interval: {
     field: 'heartbeatIntervalMs',

@@ -7,6 +7,7 @@ import type { PeerAddress, PeerChannels } from '../../controller/peer-channels.t
 import type { QuorumSender } from '../../controller/quorum-transport.ts'
 import { openRaftLog, type RaftLog } from '../../controller/raft-log.ts'
 import type { RaftStore } from '../../controller/raft-store.ts'
+import type { NodeIncarnation } from '../../controller/requests.ts'
 import type { VoterDescription } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { NodeConfig } from '../config/node-config.ts'
@@ -14,6 +15,14 @@ import type { NodeConfig } from '../config/node-config.ts'
 export interface ControllerNode {
   readonly log: RaftLog
   readonly controller: Controller
+}
+
+/** What a node offers to the other nodes even before its broker has started. */
+export interface ClusterMember {
+  /** Returns undefined if this node is not a controller, or its controller has not started yet. */
+  readonly controllerNode: () => ControllerNode | undefined
+  /** Connects to another node, and resolves to true if the connection is refused. */
+  readonly isRefusedBy: (node: NodeIncarnation) => Promise<boolean>
 }
 
 export interface ControllerNodeParts {

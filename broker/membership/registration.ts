@@ -18,8 +18,8 @@ import { MetadataLease } from './metadata-lease.ts'
 /** Heartbeat interval while the node waits to be unfenced or for permission to shut down. */
 const FAST_HEARTBEAT_INTERVAL_MS = 20
 
-/** How long a shutdown waits for an unresponsive controller. */
-const SHUTDOWN_CONTACT_TIMEOUT_MS = 2000
+/** While no controller responds during a shutdown, the node checks at this interval whether a quorum can still exist. */
+const QUORUM_CHECK_INTERVAL_MS = 1000
 
 /** Backoff before retrying a registration after a transient error. */
 const RETRY_MS = 100
@@ -59,6 +59,8 @@ export class Registration {
   #heartbeatInFlight: Promise<void> | undefined
   #changed: Deferred<void> = createDeferred<void>()
   #mayShutDown = false
+  /** Whether the last heartbeat failed with an error that a retry cannot fix. */
+  #isRejected = false
   #isClosed = false
 
   constructor(parts: RegistrationParts) {
@@ -121,21 +123,29 @@ export class Registration {
   }
 
   /**
-   * Requests a controlled shutdown. Resolves when the node no longer leads any partition, after `timeoutMs`, or when the controller stops
-   * responding.
+   * Requests a controlled shutdown, and resolves to true once the controller permits it. Resolves to false after `timeoutMs`, if the
+   * registration is lost, or if no controller responds and `mayHaveQuorum` resolves to false.
    */
-  async shutDown(timeoutMs: number): Promise<void> {
-    if (this.#nodeEpoch === 0 || this.#isClosed) return
+  async shutDown(timeoutMs: number, mayHaveQuorum: () => Promise<boolean>): Promise<boolean> {
+    if (this.#nodeEpoch === 0 || this.#isClosed) return true
     this.#wantShutdown = true
-    const { clock } = this.#parts.runtime
-    this.#lastResponseAtMs = clock.monotonic()
-    const late = createDeferred<'late'>()
-    const deadline = this.#parts.runtime.timers.after(timeoutMs, () => late.resolve('late'))
-    this.#heartbeatNow()
-    while (!this.#mayShutDown && !this.#isClosed && clock.monotonic() - this.#lastResponseAtMs < SHUTDOWN_CONTACT_TIMEOUT_MS) {
-      if ((await Promise.race([this.#changed.promise, late.promise])) === 'late') break
+    this.#isRejected = false
+    const { clock, timers } = this.#parts.runtime
+    let isWaiting = true
+    const giveUp = (): void => {
+      isWaiting = false
+      this.#notify()
     }
+    const deadline = timers.after(timeoutMs, giveUp)
+    // Missing responses alone are no reason to give up, because an overloaded machine causes them too.
+    const check = timers.every(QUORUM_CHECK_INTERVAL_MS, async () => {
+      if (clock.monotonic() - this.#lastResponseAtMs >= QUORUM_CHECK_INTERVAL_MS && !(await mayHaveQuorum())) giveUp()
+    })
+    this.#heartbeatNow()
+    while (isWaiting && !this.#mayShutDown && !this.#isClosed && !this.#isRejected) await this.#changed.promise
     deadline.cancel()
+    check.cancel()
+    return this.#mayShutDown
   }
 
   async close(): Promise<void> {
@@ -158,8 +168,7 @@ export class Registration {
 
   async #waitToRetry(error: TidemarkError): Promise<void> {
     // Retry the registration only after a transient error. All other errors need operator action.
-    const isTransient = error.retriable || error.code === 'NOT_CONTROLLER' || error.code === 'UNAVAILABLE'
-    if (!isTransient) throw error
+    if (!isTransient(error)) throw error
     // `DUPLICATE_NODE` means that two processes use this node id, and the operator must stop one. Log a warning the first time.
     const isWarning = error.code === 'DUPLICATE_NODE' && !this.#isDuplicateLogged
     this.#isDuplicateLogged ||= isWarning
@@ -203,6 +212,7 @@ export class Registration {
     } catch (error) {
       const failure = TidemarkError.from(error)
       if (failure.code === 'FENCED_NODE_EPOCH' && !this.#isClosed) this.#failed.resolve(failure)
+      this.#isRejected = !isTransient(failure)
       runtime.log.debug('heartbeat.lost', { error: failure })
       this.#notify()
     }
@@ -212,6 +222,7 @@ export class Registration {
     this.#parts.time.update(time)
     if (fenced !== this.#isFenced) this.#parts.runtime.log.info(fenced ? 'node.fenced' : 'node.unfenced', { nodeEpoch: this.#nodeEpoch })
     this.#lastResponseAtMs = this.#parts.runtime.clock.monotonic()
+    this.#isRejected = false
     this.#isFenced = fenced
     this.#mayShutDown = mayShutDown
     this.#notify()
@@ -222,4 +233,8 @@ export class Registration {
     this.#changed = createDeferred<void>()
     changed.resolve()
   }
+}
+
+function isTransient({ retriable, code }: TidemarkError): boolean {
+  return retriable || code === 'NOT_CONTROLLER' || code === 'UNAVAILABLE'
 }

@@ -11,12 +11,14 @@
  * has the controller role, its local controller.
  */
 import { ActiveController } from '../../controller/active-controller.ts'
+import { CrashDetector } from '../../controller/crash-detector.ts'
 import { LazyChannels } from '../../controller/lazy-channels.ts'
 import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
 import { MetadataObserver } from '../../controller/metadata-observer.ts'
 import { MetadataView } from '../../controller/metadata-view.ts'
-import type { PeerAddress, PeerChannels } from '../../controller/peer-channels.ts'
+import type { PeerAddress, PeerChannels, ProbeResult } from '../../controller/peer-channels.ts'
 import type { RaftStore } from '../../controller/raft-store.ts'
+import type { NodeIncarnation } from '../../controller/requests.ts'
 import type { DataDirIdentity } from '../../log/directory-owner.ts'
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -32,14 +34,18 @@ import type { NodeConfig } from '../config/node-config.ts'
 import { isWildcard } from '../config/setting-values.ts'
 import type { ClusterTime } from '../membership/cluster-time.ts'
 import { type ControllerNode, openControllerNode } from '../membership/controller-node.ts'
+import { handOver } from '../membership/handover.ts'
 import { type ClaimedDirectory, OtherCluster } from '../membership/other-cluster.ts'
 import { Registration } from '../membership/registration.ts'
 
 /** Interval between `quorum.awaited` log events during startup. */
 const WAIT_LOG_INTERVAL_MS = 5000
 
-/** The fraction of `shutdown_timeout` allowed for transferring partition leadership. */
+/** The fraction of `shutdown_timeout` allowed for transferring partition and quorum leadership. */
 const HANDOVER_FRACTION = 0.5
+
+/** Timeout for testing whether another node accepts connections. */
+const PROBE_TIMEOUT_MS = 1000
 
 /** A controller detects the loss of its quorum within this many election timeouts. */
 const DEPOSED_ELECTIONS = 2
@@ -79,6 +85,7 @@ export class NodeLifecycle {
   readonly #options: LifecycleOptions
   readonly #failed: Deferred<Error> = createDeferred<Error>()
   #controllerNode: ControllerNode | undefined
+  #crashDetector: CrashDetector | undefined
   #observer: MetadataObserver | undefined
   #registration: Registration | undefined
   #otherCluster: OtherCluster | undefined
@@ -269,23 +276,42 @@ export class NodeLifecycle {
 
   /** Resolves once the node may lead partitions. */
   async enter(): Promise<void> {
+    if (this.#controllerNode !== undefined) {
+      const channels = () => this.loadChannels()
+      this.#crashDetector = new CrashDetector({ ...this.#controllerNode, runtime: this.#runtime, nodeId: this.#config.nodeId, channels })
+    }
     this.#registration?.start()
     await this.#orFailure(this.#registration?.whenUnfenced())
   }
 
   /** Transfers partition and quorum leadership, if other nodes are available. */
   async leave(): Promise<void> {
-    const others = [...this.view.image.nodes.values()].filter(({ nodeId, fenced }) => nodeId !== this.#config.nodeId && !fenced)
-    if (others.length > 0) await this.#registration?.shutDown(this.#config.shutdownTimeoutMs * HANDOVER_FRACTION)
-    const log = this.#controllerNode?.log
-    const successor = log?.status.confState.voters.find((id) => id !== this.#config.nodeId && others.some(({ nodeId }) => nodeId === id))
-    if (log?.leadership.isActive && successor !== undefined) await log.transferLeadership(successor)
+    if (this.#registration === undefined) return
+    const { nodeId, shutdownTimeoutMs } = this.#config
+    await handOver({
+      runtime: this.#runtime,
+      nodeId,
+      timeoutMs: shutdownTimeoutMs * HANDOVER_FRACTION,
+      view: this.view,
+      registration: this.#registration,
+      log: this.#controllerNode?.log,
+      voters: () => this.#voters(),
+      probe: (address) => this.#probe(address),
+    })
+  }
+
+  /** Connects to another node, and resolves to true if the connection is refused. Only a registered address is ever dialled. */
+  async isRefusedBy({ clusterId, nodeId, nodeEpoch }: NodeIncarnation): Promise<boolean> {
+    const { image } = this.view
+    const node = image.nodes.get(nodeId)
+    return clusterId === image.clusterId && node?.nodeEpoch === nodeEpoch && (await this.#probe(node)) === 'refused'
   }
 
   async close(): Promise<void> {
     this.#closing.abort()
     this.view.close()
     this.#otherCluster?.close()
+    this.#crashDetector?.close()
     await this.#registration?.close()
     await this.#observer?.close()
     await this.#controllerNode?.controller.close()
@@ -392,14 +418,20 @@ export class NodeLifecycle {
    * case all voters changed their address while this node was stopped.
    */
   #contacts(): readonly PeerAddress[] {
-    const log = this.#controllerNode?.log
-    const voters = log === undefined ? (this.#observer?.voters ?? []) : log.members.describe(log.status.confState.voters)
-    const known = voters
-      .filter(({ nodeId }) => nodeId !== this.#config.nodeId)
-      .map((voter) => this.registeredAddress(voter.nodeId) ?? voter)
-      .filter(({ host }) => host !== '')
+    const known = this.#voters().filter(({ nodeId, host }) => nodeId !== this.#config.nodeId && host !== '')
     const { join, voters: configured } = this.#config
     return known.length > 0 ? [...known, ...join] : [...join, ...configured]
+  }
+
+  /** Returns the voters with their most recent addresses. */
+  #voters(): readonly VoterDescription[] {
+    const log = this.#controllerNode?.log
+    const voters = log === undefined ? (this.#observer?.voters ?? []) : log.members.describe(log.status.confState.voters)
+    return voters.map((voter) => ({ ...voter, ...this.registeredAddress(voter.nodeId) }))
+  }
+
+  async #probe(address: PeerAddress): Promise<ProbeResult> {
+    return (await this.loadChannels()).probe(address, this.#runtime.timers, PROBE_TIMEOUT_MS)
   }
 
   #addressOf(nodeId: number): PeerAddress | undefined {

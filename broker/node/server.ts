@@ -39,7 +39,7 @@ import { NodeReplication } from '../partitions/replication/node-replication.ts'
 import { RetentionLoop } from '../partitions/retention-loop.ts'
 import { ScrubLoop } from '../partitions/scrub-loop.ts'
 import { GrpcRemoteNode } from '../transport/grpc/remote-node.ts'
-import type { ConsoleFiles, Listening, NodeNetwork } from '../transport/node-network.ts'
+import type { ConsoleFiles, Listening, NodeNetwork, ServedNode } from '../transport/node-network.ts'
 import { tcpNetwork } from '../transport/tcp-network.ts'
 import type { NodeTls } from '../transport/tls/node-tls.ts'
 import { NodeLifecycle } from './node-lifecycle.ts'
@@ -304,9 +304,10 @@ class Node implements RunningNode {
 
   async #listen(cluster: NodeLifecycle): Promise<void> {
     const open = this.#openConsole
-    const served = {
+    const served: ServedNode = {
       broker: () => this.#broker,
       controllerNode: () => cluster.controllerNode,
+      isRefusedBy: (node) => cluster.isRefusedBy(node),
       guard: this.#guard,
       console: open && { open, traffic: () => this.#traffic, lags: () => this.#lags },
     }

@@ -7,7 +7,7 @@ import type { Runtime } from '../../runtime/runtime.ts'
 import type { Guard } from '../access/guard.ts'
 import type { Broker } from '../broker.ts'
 import type { NodeConfig } from '../config/node-config.ts'
-import type { ControllerNode } from '../membership/controller-node.ts'
+import type { ClusterMember } from '../membership/controller-node.ts'
 import type { LagHistory } from '../monitoring/lag-history.ts'
 import type { PortStats } from '../monitoring/node-status.ts'
 import type { Traffic } from '../monitoring/traffic.ts'
@@ -27,9 +27,8 @@ export interface ServedConsole {
 /**
  * The parts of a node that the transports serve. Each is undefined until it has started, and calls that need it are rejected until then.
  */
-export interface ServedNode {
+export interface ServedNode extends ClusterMember {
   readonly broker: () => Broker | undefined
-  readonly controllerNode: () => ControllerNode | undefined
   /** Authenticates and authorizes callers. It is available before the broker has started, and undefined if authentication is disabled. */
   readonly guard: Guard | undefined
   /** Undefined if the node serves no console. */

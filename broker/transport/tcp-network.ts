@@ -85,14 +85,11 @@ function interNodeHosts({ nodeId, voters, join }: NodeConfig, broker: Broker | u
   return nodes.filter((node) => node.nodeId === nodeId).map(({ host }) => host)
 }
 
-async function openGrpc(
-  { broker, controllerNode, guard }: ServedNode,
-  { limits, listen }: NodeConfig,
-  runtime: BudgetRuntime,
-): Promise<ProtocolServer> {
+async function openGrpc(node: ServedNode, { limits, listen }: NodeConfig, runtime: BudgetRuntime): Promise<ProtocolServer> {
   const { addNodeServices, addServices, openGrpcServer } = await import('./grpc/services.ts')
+  const { broker, guard } = node
   const grpc = openGrpcServer(limits, runtime, listen.length, guard, () => broker() === undefined)
-  addNodeServices(grpc.server, controllerNode)
+  addNodeServices(grpc.server, node)
   addServices(grpc.server, broker)
   return { inject: grpc.inject, drain: grpc.shutdown }
 }

@@ -25,6 +25,7 @@ const FAULTS: readonly Fault[] = [
   { name: 'isolate', weight: 1.5, begin: (faults, node) => faults.isolate(node) },
   { name: 'one way', weight: 1.5, begin: (faults, node) => faults.cutOneWay(node) },
   { name: 'not transitive', weight: 1, begin: (faults, node) => faults.cutOneLink(node) },
+  { name: 'refuse', weight: 1.5, begin: (faults, node) => faults.refuseConnections(node) },
   { name: 'blip', weight: 1.5, begin: (faults, node) => faults.blip(node) },
   { name: 'reset', weight: 1.5, begin: ({ cluster, chance }) => cluster.network.resetSome(chance()) },
   { name: 'slow disk', weight: 1, begin: (faults, node) => faults.slowDisk(node) },
@@ -173,6 +174,11 @@ export class Faults {
   cutOneLink({ nodeId }: SimNode): void {
     const other = pick(this.chance, this.cluster.nodes)
     if (other.nodeId !== nodeId) this.cluster.split([`n${nodeId}`], [`n${other.nodeId}`])
+  }
+
+  /** Makes a running node refuse connections from some other nodes. If it refuses all of them, it is wrongly fenced as crashed. */
+  refuseConnections({ host }: SimNode): void {
+    for (const other of this.#hosts()) if (other !== host && this.chance() < 0.7) this.cluster.network.refuse(other, host)
   }
 
   blip(node: SimNode): void {

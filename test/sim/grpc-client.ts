@@ -167,7 +167,7 @@ class SimGrpcClient {
       }
       this.#isConnecting = false
       const listener = this.#network.listenerAt(this.#address)
-      if (listener === undefined) {
+      if (listener === undefined || this.#network.isRefusing(this.#process.host, host)) {
         this.#refusedUntilMs = this.#network.time.nowMs + BACKOFF_MS
         this.#waiting = []
         for (const call of [...this.#calls]) call.over(refused(this.#address))

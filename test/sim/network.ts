@@ -8,6 +8,7 @@
  *   know whether it arrived.
  * - A killed process resets its connections, if the links let the reset through. A paused process neither accepts nor responds.
  * - Any connection may be reset at any time.
+ * - A link can refuse the connections that one side opens, like a firewall rule. To that side, the other looks like a killed process.
  */
 import { between, type Chance } from '../support/random.ts'
 import type { SimProcess } from './process.ts'
@@ -65,6 +66,8 @@ export class SimNetwork {
   readonly #connections = new Set<Connection>()
   /** Cut links, as `from>to`. */
   readonly #cut = new Set<string>()
+  /** Refusing links, as `client>server`. */
+  readonly #refusing = new Set<string>()
   readonly #holds = new Set<{ readonly picks: (message: CallMessage) => boolean; readonly held: (() => void)[] }>()
   /** Called for every delivered frame, for the trace. */
   onFrame: (from: string, to: string, bytes: number) => void = () => {}
@@ -97,8 +100,20 @@ export class SimNetwork {
     this.#cut.add(`${from}>${to}`)
   }
 
+  isRefusing(client: string, server: string): boolean {
+    return this.#refusing.has(`${client}>${server}`)
+  }
+
+  /** Resets the connections that host `client` has opened to host `server`, and refuses new ones until the network heals. */
+  refuse(client: string, server: string): void {
+    this.#refusing.add(`${client}>${server}`)
+    for (const connection of [...this.#connections])
+      if (connection.client.host === client && connection.listener.process.host === server) connection.reset()
+  }
+
   heal(): void {
     this.#cut.clear()
+    this.#refusing.clear()
     for (const connection of [...this.#connections]) connection.healed()
   }
 

@@ -213,7 +213,7 @@ export class SimNode {
         const server = new SimGrpcServer(life.process, limits.keepaliveIntervalMs + limits.keepaliveTimeoutMs, (peer) =>
           node.broker()?.connectionClosed(peer),
         )
-        addNodeServices(server, node.controllerNode)
+        addNodeServices(server, node)
         addServices(server, node.broker)
         network.listen(address, server)
         const kafka = new SimKafka(life.process, address, node.broker)

@@ -172,12 +172,12 @@ export class SocketListener implements Listener {
   }
 }
 
-/** Connects to an address. Returns undefined if there is no listener or the link is cut. */
+/** Connects to an address. Returns undefined if there is no listener or the link is cut or refusing. */
 export function dialSocket(network: SimNetwork, process: SimProcess, address: string): SimSocket | undefined {
   const listener = network.listenerAt(address)
   if (!(listener instanceof SocketListener)) return undefined
   const { host } = listener.process
-  if (network.isCut(process.host, host) || network.isCut(host, process.host)) return undefined
+  if (network.isCut(process.host, host) || network.isCut(host, process.host) || network.isRefusing(process.host, host)) return undefined
   const connection: Connection = new Connection(network, process, listener, KEEPALIVE_MS, { lost: () => ours.lost() })
   const send = (bytes: number, arrive: () => void): void => connection.send('toServer' satisfies Direction, bytes, arrive)
   const ours = new SimSocket(process, [connection.peer, address], send, () => connection.close())

@@ -3,13 +3,12 @@ import { fetchMetadata } from '../../../controller/metadata-feed.ts'
 import { toWireHandler } from '../../../controller/request-codec.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ControllerServer } from '../../../protocol/gen/tidemark/v1/controller.ts'
-import type { ControllerNode } from '../../membership/controller-node.ts'
+import type { ClusterMember, ControllerNode } from '../../membership/controller-node.ts'
 import { signalOf, unary } from './calls.ts'
 
-/** `node` returns undefined if this node is not a controller, or its controller has not started yet. */
-export function createControllerService(node: () => ControllerNode | undefined): ControllerServer {
+export function createControllerService({ controllerNode, isRefusedBy }: ClusterMember): ControllerServer {
   const existing = (): ControllerNode => {
-    const found = node()
+    const found = controllerNode()
     if (found === undefined)
       throw new TidemarkError('UNAVAILABLE', 'the node is not a controller, or its controller has not started yet', { retryAfterMs: 100 })
     return found
@@ -33,6 +32,7 @@ export function createControllerService(node: () => ControllerNode | undefined):
       () => existing().controller.image.version,
     ),
     readMetadataVersion: unary(toWireHandler('readMetadataVersion', async (request) => existing().controller.readMetadataVersion(request))),
+    probeNode: unary(async (request) => ({ refused: await isRefusedBy(request) })),
     fetchMetadata: unary(async (request, call) => {
       const { log, controller } = existing()
       const { clusterId } = controller.image

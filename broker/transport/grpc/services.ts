@@ -10,7 +10,7 @@ import { invariant } from '../../../runtime/invariant.ts'
 import type { Guard } from '../../access/guard.ts'
 import type { Broker } from '../../broker.ts'
 import type { Limits } from '../../config/node-config.ts'
-import type { ControllerNode } from '../../membership/controller-node.ts'
+import type { ClusterMember } from '../../membership/controller-node.ts'
 import type { BudgetRuntime } from '../receive-budget.ts'
 import { createClusterService } from './cluster-service.ts'
 import { createControllerService } from './controller-service.ts'
@@ -74,10 +74,10 @@ export function openGrpcServer(
  * Adds the inter-node services of the controller. They are available before the broker has started, because the broker cannot start without
  * a controller quorum.
  */
-export function addNodeServices(server: ServiceHost, node: () => ControllerNode | undefined): void {
+export function addNodeServices(server: ServiceHost, node: ClusterMember): void {
   server.addService(
     decodable(QuorumService),
-    createQuorumService(() => node()?.log.receiver),
+    createQuorumService(() => node.controllerNode()?.log.receiver),
   )
   server.addService(decodable(ControllerService), createControllerService(node))
 }

@@ -178,8 +178,8 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
     id: 'S23',
     what: 'a node shuts down without transferring its leaderships',
     file: 'broker/node/node-lifecycle.ts',
-    find: '    if (others.length > 0) await this.#registration?.shutDown(this.#config.shutdownTimeoutMs * HANDOVER_FRACTION)\n',
-    replace: '    if (others.length < 0) await this.#registration?.shutDown(this.#config.shutdownTimeoutMs * HANDOVER_FRACTION)\n',
+    find: '    if (this.#registration === undefined) return\n',
+    replace: '    if (this.#registration !== undefined) return\n',
     tests: ['test/sim/scenarios/leaders.test.ts'],
   },
   {

@@ -22,6 +22,8 @@ export interface ScenarioOptions {
   readonly nodeCount?: number
   readonly controllerCount?: number
   readonly config?: Partial<Omit<NodeConfig, 'limits'>>
+  /** If true, nodes use the production default settings. */
+  readonly isShipped?: boolean
   readonly tailCacheBytes?: number
   /** Replication factor of the topic. Default: 3, with a minimum ISR of 2. */
   readonly replicas?: number
@@ -63,6 +65,7 @@ export class Scenario {
     this.cluster = new SimCluster({
       seed: options.seed ?? 1,
       nodeCount: options.nodeCount ?? 3,
+      isShipped: options.isShipped ?? false,
       ...(options.controllerCount !== undefined && { controllerCount: options.controllerCount }),
       ...(options.config !== undefined && { config: options.config }),
       ...(options.tailCacheBytes !== undefined && { tailCacheBytes: options.tailCacheBytes }),

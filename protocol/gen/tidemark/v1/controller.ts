@@ -11,6 +11,19 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/controller.proto";
 
+/** The incarnation of a node to connect to. */
+export interface ProbeNodeRequest {
+  clusterId: string;
+  nodeId: number;
+  nodeEpoch: number;
+}
+
+/** The result of the connection attempt. */
+export interface ProbeNodeResponse {
+  /** True if the connection was refused. False for every other result, and if the callee does not know this incarnation. */
+  refused: boolean;
+}
+
 /** The required feature level. Nothing changes if the cluster already has this level or a higher one. */
 export interface RaiseFeatureLevelRequest {
   level: number;
@@ -290,6 +303,140 @@ export interface VoterDescription {
   host: string;
   port: number;
 }
+
+function createBaseProbeNodeRequest(): ProbeNodeRequest {
+  return { clusterId: "", nodeId: 0, nodeEpoch: 0 };
+}
+
+export const ProbeNodeRequest: MessageFns<ProbeNodeRequest> = {
+  encode(message: ProbeNodeRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.clusterId !== "") {
+      writer.uint32(10).string(message.clusterId);
+    }
+    if (message.nodeId !== 0) {
+      writer.uint32(16).int32(message.nodeId);
+    }
+    if (message.nodeEpoch !== 0) {
+      writer.uint32(24).uint64(message.nodeEpoch);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ProbeNodeRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseProbeNodeRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.clusterId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.nodeId = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.nodeEpoch = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ProbeNodeRequest>, I>>(base?: I): ProbeNodeRequest {
+    return ProbeNodeRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ProbeNodeRequest>, I>>(object: I): ProbeNodeRequest {
+    const message = createBaseProbeNodeRequest();
+    message.clusterId = object.clusterId ?? "";
+    message.nodeId = object.nodeId ?? 0;
+    message.nodeEpoch = object.nodeEpoch ?? 0;
+    return message;
+  },
+};
+
+function createBaseProbeNodeResponse(): ProbeNodeResponse {
+  return { refused: false };
+}
+
+export const ProbeNodeResponse: MessageFns<ProbeNodeResponse> = {
+  encode(message: ProbeNodeResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.refused !== false) {
+      writer.uint32(8).bool(message.refused);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ProbeNodeResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseProbeNodeResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.refused = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ProbeNodeResponse>, I>>(base?: I): ProbeNodeResponse {
+    return ProbeNodeResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ProbeNodeResponse>, I>>(object: I): ProbeNodeResponse {
+    const message = createBaseProbeNodeResponse();
+    message.refused = object.refused ?? false;
+    return message;
+  },
+};
 
 function createBaseRaiseFeatureLevelRequest(): RaiseFeatureLevelRequest {
   return { level: 0 };
@@ -2598,8 +2745,8 @@ export const VoterDescription: MessageFns<VoterDescription> = {
 };
 
 /**
- * The controller's API for nodes; clients do not use it. Any node serves FetchMetadata. Only the active controller serves the other calls.
- * Other nodes reject them with NOT_CONTROLLER, and include the active controller's id if it is known.
+ * The controller's API for nodes; clients do not use it. Any node serves FetchMetadata and ProbeNode. Only the active controller serves the
+ * other calls. Other nodes reject them with NOT_CONTROLLER, and include the active controller's id if it is known.
  */
 export type ControllerService = typeof ControllerService;
 export const ControllerService = {
@@ -2716,6 +2863,16 @@ export const ControllerService = {
       Buffer.from(FetchMetadataResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): FetchMetadataResponse => FetchMetadataResponse.decode(value),
   },
+  /** Makes the callee connect to a node's registered address. The active controller uses the result to confirm that the node has crashed. */
+  probeNode: {
+    path: "/tidemark.v1.Controller/ProbeNode" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ProbeNodeRequest): Buffer => Buffer.from(ProbeNodeRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ProbeNodeRequest => ProbeNodeRequest.decode(value),
+    responseSerialize: (value: ProbeNodeResponse): Buffer => Buffer.from(ProbeNodeResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ProbeNodeResponse => ProbeNodeResponse.decode(value),
+  },
 } as const;
 
 export interface ControllerServer extends UntypedServiceImplementation {
@@ -2739,6 +2896,8 @@ export interface ControllerServer extends UntypedServiceImplementation {
   raiseFeatureLevel: handleUnaryCall<RaiseFeatureLevelRequest, RaiseFeatureLevelResponse>;
   /** Reads the committed metadata log from an offset. Long polls at the end of the log. */
   fetchMetadata: handleUnaryCall<FetchMetadataRequest, FetchMetadataResponse>;
+  /** Makes the callee connect to a node's registered address. The active controller uses the result to confirm that the node has crashed. */
+  probeNode: handleUnaryCall<ProbeNodeRequest, ProbeNodeResponse>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;

@@ -773,7 +773,8 @@ export type QuorumService = typeof QuorumService;
 export const QuorumService = {
   /**
    * Streams Raft messages from the caller to the callee. The callee sends nothing on this stream, and opens its own for the other
-   * direction. Messages may be lost, but are not reordered within a stream.
+   * direction. Messages may be lost, but are not reordered within a stream. Nodes of every role accept a stream without messages, which
+   * callers use to detect that the node's process has exited.
    */
   send: {
     path: "/tidemark.v1.Quorum/Send" as const,
@@ -789,7 +790,8 @@ export const QuorumService = {
 export interface QuorumServer extends UntypedServiceImplementation {
   /**
    * Streams Raft messages from the caller to the callee. The callee sends nothing on this stream, and opens its own for the other
-   * direction. Messages may be lost, but are not reordered within a stream.
+   * direction. Messages may be lost, but are not reordered within a stream. Nodes of every role accept a stream without messages, which
+   * callers use to detect that the node's process has exited.
    */
   send: handleClientStreamingCall<QuorumMessage, QuorumSendResponse>;
 }
