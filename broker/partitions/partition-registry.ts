@@ -92,6 +92,10 @@ export class PartitionRegistry {
     return this.#host.throttles
   }
 
+  get replicaLagMaxMs(): number {
+    return this.#host.replicaLagMaxMs
+  }
+
   /**
    * Returns an open partition. Throws `UNKNOWN_TOPIC`, `UNKNOWN_PARTITION`, `UNKNOWN_TOPIC_ID`, `LEADER_NOT_AVAILABLE`, `NOT_LEADER` if
    * only other nodes host it, or the error with which it failed to open.

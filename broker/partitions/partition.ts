@@ -36,15 +36,15 @@ export interface PartitionHost {
   waiting(partition: Partition): void
   /** Sends an ISR change to the controller. */
   proposeIsr(partition: Partition, proposal: IsrProposal): void
-  /** Called when a follower's log has made progress that must be reported to the leader. */
+  /** Called whenever the offsets of a follower's log change, and when its truncation or reset starts or ends. */
   flushed(partition: Partition): void
 }
 
 export class Partition implements LogListener, ParkingPlace {
   readonly budget: ByteBudget
   readonly parked: Set<ParkedFetch> = new Set()
-  /** Follower fetches that are waiting for new records. */
-  readonly parkedReplicas: ParkedReplicas = new ParkedReplicas()
+  /** Notified when there may be something new to send to followers: records, a log start offset or a leadership error. */
+  readonly replicaWatchers: ReplicaWatchers = new ReplicaWatchers()
   readonly #host: PartitionHost
   #log: PartitionLog
   #config: TopicConfig
@@ -278,6 +278,7 @@ export class Partition implements LogListener, ParkingPlace {
    */
   beginChange(): void {
     this.#isChanging = true
+    this.#host.flushed(this)
   }
 
   /** Installs the truncated or reset log. It has all committed records, except those that the leader has deleted. */
@@ -298,7 +299,7 @@ export class Partition implements LogListener, ParkingPlace {
       this.#host.flushed(this)
       return
     }
-    this.parkedReplicas.written(this.#log.writtenOffset)
+    this.replicaWatchers.progressed(this.#log)
     const own = durableOffset(this.#log, this.#config)
     this.#acks.durable(own)
     if (this.#acks.awaitsDeletion) this.#acks.deleted(this.#reachedBy('deleted'))
@@ -312,8 +313,8 @@ export class Partition implements LogListener, ParkingPlace {
     // After a storage failure, records that were only in the page cache are lost, although they may have counted toward a commit. Take the
     // partition out of service, because if this node remained leader, its followers would truncate committed records.
     if (error.code === 'STORAGE_FAILED' && this.#metadata.replicas.length > 1) this.retire(errors.recordsLost(this.name, this.#host.nodeId))
-    else if (this.#leader === undefined) this.#host.flushed(this)
-    else this.#leader.undone(fromOffset)
+    else this.#leader?.undone(fromOffset)
+    if (this.#leader === undefined) this.#host.flushed(this)
   }
 
   /** Takes the partition out of service and fails pending requests with `reason`. The caller closes or deletes the log. */
@@ -334,7 +335,7 @@ export class Partition implements LogListener, ParkingPlace {
       this.#starts = new ReplicaStarts()
       this.#leader = new LeaderState(this.#host.nodeId, metadata, this.#log.logEndOffset, this.#host)
       // Complete the fetches that were parked in an earlier epoch.
-      this.parkedReplicas.wakeAll()
+      this.replicaWatchers.notify()
     }
     this.advanced()
     this.#failIfUnderMinIsr()
@@ -354,7 +355,7 @@ export class Partition implements LogListener, ParkingPlace {
   #failPending(reason: TidemarkError): void {
     this.#acks.rejectAll(errors.afterAppend(reason))
     for (const fetch of [...this.parked]) fetch.wake()
-    this.parkedReplicas.wakeAll()
+    this.replicaWatchers.notify()
   }
 
   #notLeader(): TidemarkError {
@@ -379,29 +380,31 @@ export class Partition implements LogListener, ParkingPlace {
   }
 }
 
-/** Follower fetches that are waiting for new records. */
-class ParkedReplicas {
-  readonly #wakes = new Set<() => void>()
-  /** The written offset at the last wake-up. */
-  #notifiedOffset = -1
+/** The fetch sessions that include a partition. */
+class ReplicaWatchers {
+  readonly #watchers = new Set<() => void>()
+  /** The log's offsets at the last notification. */
+  #writtenOffset = -1
+  #logStartOffset = -1
 
-  add(wake: () => void): void {
-    this.#wakes.add(wake)
+  add(watcher: () => void): void {
+    this.#watchers.add(watcher)
   }
 
-  delete(wake: () => void): void {
-    this.#wakes.delete(wake)
+  delete(watcher: () => void): void {
+    this.#watchers.delete(watcher)
   }
 
-  /** Wakes the fetches if the log's written offset has changed. */
-  written(offset: number): void {
-    if (offset === this.#notifiedOffset) return
-    this.#notifiedOffset = offset
-    this.wakeAll()
+  /** Notifies the watchers if the log's written offset or start offset has changed. */
+  progressed({ writtenOffset, logStartOffset }: PartitionLog): void {
+    if (writtenOffset === this.#writtenOffset && logStartOffset === this.#logStartOffset) return
+    this.#writtenOffset = writtenOffset
+    this.#logStartOffset = logStartOffset
+    this.notify()
   }
 
-  wakeAll(): void {
-    for (const wake of [...this.#wakes]) wake()
+  notify(): void {
+    for (const watcher of this.#watchers) watcher()
   }
 }
 

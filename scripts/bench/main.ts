@@ -20,7 +20,7 @@ import { endToEnd, unpipelined } from './latency.ts'
 import { produceCompressed, produceFsync, produceReplicated } from './produce.ts'
 import { queue } from './queues.ts'
 import { recovery } from './recovery.ts'
-import { replication } from './replication.ts'
+import { idlePartitions, replication } from './replication.ts'
 import { beginReport, line, publish, publishPart, table, writeReport } from './report.ts'
 import { transactions } from './transactions.ts'
 
@@ -37,6 +37,7 @@ const CASES: readonly Case[] = [
   consumeCold,
   replication,
   ...failover,
+  idlePartitions,
   recovery,
   queue,
   transactions,

@@ -4,7 +4,7 @@
  */
 import { connect, type Durability, type Tidemark } from '../../client/index.ts'
 import { ClusterProcess } from '../../test/support/cluster-process.ts'
-import { type Case, inDirectory, MIB, measured, median, type Result, ratioResult, withCost, withNode } from './harness.ts'
+import { type Case, cpuSeconds, inDirectory, MIB, measured, median, type Result, ratioResult, withCost, withNode } from './harness.ts'
 import { asFigures, latenciesOf, type Percentiles } from './latencies.ts'
 import { type Load, nameOf, produceMbs } from './workload.ts'
 
@@ -80,6 +80,45 @@ export const replication: Case = {
       }),
     ]
   },
+}
+
+const IDLE_PARTITIONS = 2000
+const IDLE_PARTITIONS_PER_TOPIC = 50
+
+/** The server CPU time of a replicated send, before and after the cluster gets many partitions that nobody uses. */
+export const idlePartitions: Case = {
+  name: 'send beside idle partitions',
+  run: () =>
+    withCluster(async (tm, pids) => {
+      const cpuMs = (): number => 1000 * pids.reduce((sum, pid) => sum + cpuSeconds(pid), 0)
+      const sendTo = (topic: string): Promise<unknown> => tm.producer().send(topic, { value: 'x' })
+      const cpuMsPerSend = async (): Promise<number> => {
+        const before = cpuMs()
+        for (let sent = 0; sent < SENDS / 2; sent++) await sendTo(TOPIC)
+        return (cpuMs() - before) / (SENDS / 2)
+      }
+      await tm.admin.createTopic(TOPIC, { partitions: 1, replicas: REPLICAS })
+      // The first runs are a warm-up.
+      await measured(3, cpuMsPerSend)
+      const baseline = (await measured(3, cpuMsPerSend)).ours
+      for (let at = 0; at < IDLE_PARTITIONS / IDLE_PARTITIONS_PER_TOPIC; at++) {
+        await tm.admin.createTopic(`idle-${at}`, { partitions: IDLE_PARTITIONS_PER_TOPIC, replicas: REPLICAS })
+        // An acknowledgement shows that the followers have started to open the topic's partitions.
+        await sendTo(`idle-${at}`)
+      }
+      await cpuMsPerSend()
+      return [
+        ratioResult({
+          name: `CPU time of a send to ${REPLICAS} nodes beside ${IDLE_PARTITIONS} idle partitions`,
+          ...(await measured(3, cpuMsPerSend)),
+          baseline,
+          unit: 'ms',
+          against: 'the same without them',
+          budget: '≤ 1.30',
+          atMost: 1.3,
+        }),
+      ]
+    }),
 }
 
 function alone(): Promise<Alone> {

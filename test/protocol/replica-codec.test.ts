@@ -10,6 +10,7 @@ const error = fc.option(
 )
 const response = fc.record({
   correlationId: uint53,
+  hasSession: fc.boolean(),
   error,
   partitions: fc.array(
     fc.record({
@@ -25,6 +26,7 @@ const response = fc.record({
       ),
       sparseBelow: uint53,
       replicatedBelow: uint53,
+      lateAppendMs: fc.option(uint53, { nil: undefined }),
     }),
     { maxLength: 4 },
   ),
@@ -51,7 +53,7 @@ it('writes replica fetch responses that the generated code reads, and the other 
 it('batches that a follower gets are slices of the message', () => {
   const result = { topicId: 't', partition: 0, error: undefined, highWatermark: 1, logStartOffset: 0, diverging: undefined }
   const partitions = [{ ...result, batches: [Buffer.from('ab'), Buffer.from('c')], sparseBelow: 0, replicatedBelow: 0 }]
-  const message = framed(encodeReplicaFetchResponse({ correlationId: 1, error: undefined, partitions }))
+  const message = framed(encodeReplicaFetchResponse({ correlationId: 1, error: undefined, hasSession: false, partitions }))
   const [batches] = decodeReplicaFetchResponse(message).partitions[0]?.batches ?? []
   expect(String(batches)).toBe('abc')
   expect(batches?.buffer).toBe(message.buffer)

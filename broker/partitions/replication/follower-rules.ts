@@ -29,16 +29,20 @@ export type FollowerLog = Pick<PartitionLog, 'logStartOffset' | 'logEndOffset' |
 
 export function nextFetch(
   log: FollowerLog,
-  partition: { readonly topicId: string; readonly partition: number; readonly leaderEpoch: number; readonly suspect: boolean },
+  { topicId, partition, leaderEpoch, suspect }: Pick<ReplicaFetchPartition, 'topicId' | 'partition' | 'leaderEpoch' | 'suspect'>,
   maxBytes: number,
 ): ReplicaFetchPartition {
   return {
-    ...partition,
+    topicId,
+    partition,
+    leaderEpoch,
     fetchOffset: log.logEndOffset,
     lastFetchedEpochPlusOne: log.leaderEpochs.latest + 1,
     flushedOffset: log.flushedOffset,
     logStartOffset: log.logStartOffset,
     maxBytes,
+    suspect,
+    throttledMaxBytes: undefined,
   }
 }
 

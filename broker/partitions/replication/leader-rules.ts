@@ -10,18 +10,21 @@ interface LeaderPartition {
 }
 
 /**
- * Records the progress that a follower reported in a fetch. Does nothing if the follower's log has diverged, because its offsets are then
- * meaningless. Throws `OFFSET_OUT_OF_RANGE` if the fetch offset is outside the leader's log, and the errors of `replicaFetched`.
+ * Records the progress that a follower reported in a fetch. If the follower's log has diverged, its offsets are meaningless, and the
+ * divergence is returned instead. Throws `OFFSET_OUT_OF_RANGE` if the fetch offset is outside the leader's log, and the errors of
+ * `replicaFetched`.
  */
 export function noteProgress(
   partition: LeaderPartition,
   entry: ReplicaFetchPartition,
   { nodeId, nodeEpoch }: { nodeId: number; nodeEpoch: number },
-): void {
-  if (divergenceOf(partition, entry) !== undefined) return
+): EpochEnd | undefined {
+  const diverging = divergenceOf(partition, entry)
+  if (diverging !== undefined) return diverging
   partition.log.checkOffset(entry.fetchOffset)
   const { fetchOffset, flushedOffset, logStartOffset } = entry
   partition.replicaFetched({ nodeId, nodeEpoch, fetchOffset, flushedOffset: Math.min(flushedOffset, fetchOffset), logStartOffset })
+  return undefined
 }
 
 /** Finds where the follower's log diverges from the leader's, by leader epoch. Returns undefined if it is a prefix of the leader's log. */

@@ -5,6 +5,8 @@
  * to the logs, so that the offsets it reports survive a process crash. The fsync takes longer, and the leader's acknowledgements wait for
  * it. An fsync that completes while a fetch is parked is therefore reported immediately, in a separate request that fetches no records.
  *
+ * Requests list only the partitions that changed (`follower-session.ts`), and all changes in one turn of the event loop share one request.
+ *
  * A throttled replica stays in the fetch request with a byte limit, which may be 0. The leader ignores that limit once the high watermark
  * starts to wait for the replica. The follower cannot make that decision itself, because only the leader knows when the wait starts.
  */
@@ -18,12 +20,12 @@ import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/repl
 import type { ReplicaFetchResponseMessage, ReplicaFetchResultMessage } from '../../../protocol/replica-codec.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
 import type { Partition } from '../partition.ts'
-import { nextFetch, stepFor } from './follower-rules.ts'
+import { stepFor } from './follower-rules.ts'
+import { type FetchState, FollowerSession, type SessionRequest } from './follower-session.ts'
 import type { Grant, Throttle } from './throttle.ts'
 
 const WAIT_MS = 500
 const RESPONSE_BYTES = 8 * 1024 * 1024
-const PARTITION_BYTES = 2 * 1024 * 1024
 
 /** The initial backoff after a retriable error or a broken stream. Jitter is added. */
 const RETRY_MS = 50
@@ -107,7 +109,7 @@ export class ReplicaFetchers {
     this.#fetchers.delete(leader)
   }
 
-  /** Called when the log of a followed partition has written or fsynced records. */
+  /** Called when the log of a followed partition has changed. */
   progressed(partition: Partition): void {
     const leader = this.#leaders.get(partition)
     if (leader !== undefined) this.#fetchers.get(leader)?.progressed(partition)
@@ -121,37 +123,18 @@ export class ReplicaFetchers {
   }
 }
 
-/** The fetch state of one partition. */
-interface FetchState {
-  readonly partition: Partition
-  leaderEpoch: number
-  /** The partition is left out of fetches until this time (monotonic). */
-  retryAtMs: number
-  /** True if the last batches could not be appended. The next fetch makes the leader verify its copy on disk. */
-  isSuspect: boolean
-  /** True once corruption has been logged at level error in this leader epoch. */
-  hasLoggedCorruption: boolean
-  /** The flushed offset that was last reported to the leader. */
-  reportedOffset: number
-}
-
 interface PendingFetch {
   readonly correlationId: number
-  /** The log end offset of each partition when the fetch was sent. */
-  readonly fetchOffsets: ReadonlyMap<Partition, number>
   readonly sentMs: number
-  /** The byte allowance of each throttled replica, keyed by `keyOf`. */
-  readonly grants: ReadonlyMap<string, Grant>
+  /** The byte allowance of each throttled replica. */
+  readonly grants: ReadonlyMap<FetchState, Grant>
 }
 
 /** Fetches from one leader. */
 export class ReplicaFetcher {
   readonly #leaderId: number
   readonly #node: FollowerNode
-  /** The followed partitions, in the order in which they are requested. A partition that receives records moves to the end. */
-  readonly #followed = new Map<Partition, FetchState>()
-  readonly #byKey = new Map<string, FetchState>()
-  readonly #unreported = new Set<FetchState>()
+  readonly #session: FollowerSession
   #stream: ReplicaStream | undefined
   #retryMs = RETRY_MS
   #retry: Timer | undefined
@@ -160,102 +143,92 @@ export class ReplicaFetcher {
   readonly #pace = new AdaptiveFetchSize(RESPONSE_BYTES)
   #correlationId = 0
   #fetch: PendingFetch | undefined
-  /** The correlation id of the progress report in flight. */
+  /** The correlation id of the progress report in flight. Only a report outside a session gets a response. */
   #reportId: number | undefined
+  #isSendDue = false
+  /** True if the long poll in flight must be abandoned, so that a newly followed partition does not wait for it to return. */
   #isRestartDue = false
   #isClosed = false
 
   constructor(leaderId: number, node: FollowerNode) {
     this.#leaderId = leaderId
     this.#node = node
+    this.#session = new FollowerSession(node.nodeId)
   }
 
   get isIdle(): boolean {
-    return this.#followed.size === 0
+    return this.#session.size === 0
   }
 
   /** Adds a partition, or refreshes one whose metadata has changed. */
   follow(partition: Partition): void {
-    const { leaderEpoch } = partition
-    const known = this.#followed.get(partition)
-    if (known?.leaderEpoch === leaderEpoch) {
-      known.retryAtMs = 0
-      this.#fetchNext()
-      return
-    }
-    const followed = known ?? { partition, leaderEpoch, retryAtMs: 0, isSuspect: false, hasLoggedCorruption: false, reportedOffset: -1 }
-    followed.leaderEpoch = leaderEpoch
-    followed.isSuspect = false
-    followed.hasLoggedCorruption = false
+    const known = this.#session.stateOf(partition)
+    const followed = known ?? this.#session.add(partition)
+    if (known?.leaderEpoch !== partition.leaderEpoch) this.#startEpoch(followed, partition)
     followed.retryAtMs = 0
-    this.#followed.set(partition, followed)
-    this.#byKey.set(keyOf(partition), followed)
-    this.#restart()
+    this.progressed(partition)
   }
 
   unfollow(partition: Partition): void {
-    const known = this.#followed.get(partition)
+    const known = this.#session.stateOf(partition)
     if (known === undefined) return
-    this.#followed.delete(partition)
-    this.#byKey.delete(keyOf(partition))
-    this.#unreported.delete(known)
+    this.#session.remove(known)
     // Try to fetch again, because the next fetch may have been waiting only for the removed partition's records to be written.
-    this.#node.runtime.timers.nextTurn(() => this.#fetchNext())
+    this.#sendSoon()
   }
 
-  /** Called when the log of a partition has written or fsynced records. */
+  /** Called when the log of a partition has changed. */
   progressed(partition: Partition): void {
-    const known = this.#followed.get(partition)
-    if (known === undefined || partition.isChanging) return
-    if (partition.log.flushedOffset > known.reportedOffset) this.#unreported.add(known)
-    if (this.#fetch === undefined) this.#fetchNext()
-    else this.#report()
+    const known = this.#session.stateOf(partition)
+    if (known === undefined) return
+    this.#session.touch(known)
+    if (this.#fetch !== undefined || this.#session.isWritten) this.#sendSoon()
   }
 
   close(): void {
     this.#isClosed = true
-    this.#followed.clear()
-    this.#byKey.clear()
     this.#retry?.cancel()
     this.#timeout?.cancel()
     this.#stream?.close()
     this.#stream = undefined
   }
 
-  /**
-   * Abandons the long poll in flight and sends a new fetch, so that a newly followed partition does not wait for the old one to return. All
-   * changes in one turn of the event loop share one restart.
-   */
-  #restart(): void {
-    if (this.#isRestartDue) return
+  #startEpoch(followed: FetchState, partition: Partition): void {
+    followed.leaderEpoch = partition.leaderEpoch
+    followed.isSuspect = false
+    followed.hasLoggedCorruption = false
     this.#isRestartDue = true
+  }
+
+  /** Sends a fetch or a progress report in the next turn of the event loop. */
+  #sendSoon(): void {
+    if (this.#isSendDue) return
+    this.#isSendDue = true
     this.#node.runtime.timers.nextTurn(() => {
-      this.#isRestartDue = false
-      // The response to the abandoned fetch is ignored.
-      this.#fetch = undefined
-      this.#fetchNext()
+      this.#isSendDue = false
+      if (this.#isRestartDue) this.#fetch = undefined
+      if (this.#fetch === undefined) this.#fetchNext()
+      else this.#report()
     })
   }
 
   #fetchNext(): void {
-    if (this.#isClosed || this.#fetch !== undefined || this.#followed.size === 0) return
-    const now = this.#node.runtime.clock.monotonic()
-    const active = [...this.#followed.values()].filter(({ partition }) => !partition.isChanging)
     // Wait until all fetched records are written to the logs. `progressed` then calls this method again.
-    if (!active.every(isWritten)) return
-    const ready = active.filter(({ retryAtMs }) => retryAtMs <= now)
-    if (ready.length === 0) {
+    if (this.#isClosed || this.#fetch !== undefined || this.isIdle || !this.#session.isWritten) return
+    const now = this.#node.runtime.clock.monotonic()
+    const plan = this.#session.nextFetch(now, (partition) => this.#node.throttle.grant(partition, this.#leaderId))
+    if (plan === undefined) {
       this.#fetchLater(RETRY_MS)
       return
     }
-    const stream = this.#openStream()
+    const { request, grants, isPartial } = plan
     const correlationId = ++this.#correlationId
-    const fetchOffsets = new Map(ready.map(({ partition }) => [partition, partition.log.logEndOffset]))
-    const grants = this.#grantsFor(ready)
-    this.#fetch = { correlationId, fetchOffsets, sentMs: now, grants }
-    // Shorten the long poll so that it returns when a throttled replica may fetch again.
-    const maxWaitMs = [...grants.values()].reduce((least, { waitMs }) => Math.min(least, waitMs || least), WAIT_MS)
-    stream.send(this.#requestOf(correlationId, ready, { maxWaitMs, maxBytes: this.#pace.bytes }, grants))
+    this.#isRestartDue = false
+    this.#fetch = { correlationId, sentMs: now, grants }
+    // Shorten the long poll so that it returns when a partition that was left out, or a throttled replica, may fetch again.
+    let maxWaitMs = isPartial ? RETRY_MS : WAIT_MS
+    for (const { waitMs } of grants.values()) maxWaitMs = Math.min(maxWaitMs, waitMs || maxWaitMs)
+    this.#send(correlationId, request, maxWaitMs, this.#pace.bytes)
     this.#timeout?.cancel()
     this.#timeout = this.#node.runtime.timers.after(this.#timeoutMs, () => {
       this.#timeoutMs = Math.min(2 * this.#timeoutMs, RESPONSE_TIMEOUT_MAX_MS)
@@ -263,41 +236,29 @@ export class ReplicaFetcher {
     })
   }
 
-  #grantsFor(followed: readonly FetchState[]): Map<string, Grant> {
-    const { nodeId, throttle } = this.#node
-    const grants = new Map<string, Grant>()
-    for (const { partition } of followed) {
-      const grant = partition.metadata.isr.includes(nodeId) ? undefined : throttle.grant(partition, this.#leaderId)
-      if (grant !== undefined) grants.set(keyOf(partition), grant)
-    }
-    return grants
-  }
-
   #report(): void {
-    if (this.#reportId !== undefined || this.#stream === undefined || this.#unreported.size === 0) return
-    const now = this.#node.runtime.clock.monotonic()
-    const unreported = [...this.#unreported].filter((one) => !one.partition.isChanging && one.retryAtMs <= now && isWritten(one))
-    if (unreported.length === 0) return
-    this.#reportId = ++this.#correlationId
-    this.#stream.send(this.#requestOf(this.#reportId, unreported, { maxWaitMs: 0, maxBytes: 0 }))
+    if (this.#reportId !== undefined || this.#stream === undefined) return
+    const request = this.#session.nextReport(this.#node.runtime.clock.monotonic())
+    if (request === undefined) return
+    const correlationId = ++this.#correlationId
+    if (request.sessionEpoch === 0) this.#reportId = correlationId
+    this.#send(correlationId, request, 0, 0)
   }
 
-  #requestOf(
-    correlationId: number,
-    followed: readonly FetchState[],
-    limits: { maxWaitMs: number; maxBytes: number },
-    grants?: PendingFetch['grants'],
-  ): ReplicaFetchRequest {
+  #send(correlationId: number, { sessionEpoch, partitions, forgotten }: SessionRequest, maxWaitMs: number, maxBytes: number): void {
     const { nodeId, clusterId, nodeEpoch } = this.#node
-    const partitions = followed.map((one) => {
-      const { topicId, partition, leaderEpoch, log } = one.partition
-      one.reportedOffset = log.flushedOffset
-      this.#unreported.delete(one)
-      const entry = nextFetch(log, { topicId, partition, leaderEpoch, suspect: one.isSuspect }, PARTITION_BYTES)
-      const grant = grants?.size ? grants.get(keyOf(entry)) : undefined
-      return grant === undefined ? entry : { ...entry, throttledMaxBytes: Math.min(grant.bytes, RESPONSE_BYTES) }
+    this.#openStream().send({
+      correlationId,
+      clusterId: clusterId(),
+      nodeId,
+      nodeEpoch: nodeEpoch(),
+      maxWaitMs,
+      minBytes: 1,
+      maxBytes,
+      partitions,
+      sessionEpoch,
+      forgotten,
     })
-    return { correlationId, clusterId: clusterId(), nodeId, nodeEpoch: nodeEpoch(), minBytes: 1, ...limits, partitions }
   }
 
   #openStream(): ReplicaStream {
@@ -316,38 +277,45 @@ export class ReplicaFetcher {
 
   #handleResponse(response: ReplicaFetchResponseMessage): void {
     this.#retryMs = RETRY_MS
-    if (response.correlationId === this.#reportId) {
+    if (response.correlationId !== this.#fetch?.correlationId) {
+      // The response is to a progress report or an abandoned fetch. The leader does not repeat its offsets, so they are still applied.
+      this.#applyResponse(response, false)
+      if (response.correlationId !== this.#reportId) return
       this.#reportId = undefined
-      this.#applyResponse(response, undefined)
-      this.#report()
+      if (this.#fetch !== undefined) this.#report()
       return
     }
-    if (response.correlationId !== this.#fetch?.correlationId) return
-    const { fetchOffsets, sentMs, grants } = this.#fetch
+    const { sentMs, grants } = this.#fetch
+    this.#session.confirm(response.hasSession)
     this.#fetch = undefined
     this.#timeout?.cancel()
     const nowMs = this.#node.runtime.clock.monotonic()
     const bytes = response.partitions.reduce((sum, { batches }) => sum + totalBytes(batches), 0)
-    if (grants.size > 0) for (const result of response.partitions) grants.get(keyOf(result))?.charge(totalBytes(result.batches))
+    if (grants.size > 0) this.#charge(grants, response)
     this.#pace.onResponse({ bytes, requestedAtMs: sentMs, nowMs, mayHaveWaited: false })
     this.#timeoutMs = Math.max(RESPONSE_TIMEOUT_MS, 2 * (nowMs - sentMs))
-    this.#applyResponse(response, fetchOffsets)
+    this.#applyResponse(response, true)
     if (response.error === undefined) this.#fetchNext()
     else this.#fetchLater(this.#backoff())
   }
 
-  /**
-   * Applies a leader's response to each partition in it. `fetchOffsets` is undefined if the request only reported progress, in which case
-   * the response has no records.
-   */
-  #applyResponse({ error, partitions }: ReplicaFetchResponseMessage, fetchOffsets: ReadonlyMap<Partition, number> | undefined): void {
+  #charge(grants: PendingFetch['grants'], { partitions }: ReplicaFetchResponseMessage): void {
+    for (const result of partitions) {
+      const followed = this.#session.find(result)
+      if (followed !== undefined) grants.get(followed)?.charge(totalBytes(result.batches))
+    }
+  }
+
+  /** Applies a leader's response to each partition in it. Unless it is the response to the current fetch, only its offsets are applied. */
+  #applyResponse({ error, partitions }: ReplicaFetchResponseMessage, isCurrent: boolean): void {
     if (error !== undefined)
       this.#node.runtime.log.debug('replica.refused', { leaderId: this.#leaderId, code: error.code, message: error.message })
     for (const result of partitions) {
-      const followed = this.#byKey.get(keyOf(result))
-      if (followed === undefined || followed.partition.isChanging || followed.leaderEpoch !== followed.partition.leaderEpoch) continue
+      const followed = this.#session.find(result)
+      if (followed?.sent === undefined || followed.partition.isChanging || followed.sent.leaderEpoch !== followed.partition.leaderEpoch)
+        continue
       try {
-        this.#applyResult(followed, result, fetchOffsets?.get(followed.partition))
+        this.#applyResult(followed, result, isCurrent ? followed.sent.fetchOffset : undefined)
       } catch (caught) {
         this.#postpone(followed, TidemarkError.from(caught))
       }
@@ -369,9 +337,8 @@ export class ReplicaFetcher {
         for (const batch of step.batches.flatMap(splitBatches))
           log.appendAsFollower(batch, followed.leaderEpoch, result.sparseBelow, result.lateAppendMs)
         followed.isSuspect = false
-        // Move the partition to the end, because a response may fill up before it reaches the last partitions.
-        this.#followed.delete(partition)
-        this.#followed.set(partition, followed)
+        this.#session.touch(followed)
+        this.#session.rotate(followed)
         break
       case 'truncate':
         this.#node.runtime.log.info('replica.truncated', {
@@ -405,6 +372,7 @@ export class ReplicaFetcher {
     await this.#node.reset(partition, readBaseOffset(batch))
     const isUnchanged = partition.leaderEpoch === leaderEpoch && !partition.isChanging && !partition.isRetired
     if (isUnchanged) partition.log.appendAsFollower(batch, leaderEpoch, 0, lateAppendMs)
+    this.progressed(partition)
   }
 
   #change(followed: FetchState, change: Promise<void>): void {
@@ -416,6 +384,7 @@ export class ReplicaFetcher {
   #postpone(followed: FetchState, error: TidemarkError): void {
     const { runtime } = this.#node
     followed.retryAtMs = runtime.clock.monotonic() + RETRY_MS * (1 + runtime.random.float())
+    this.#session.touch(followed)
     const { topic, partition } = followed.partition
     // Corruption may need an operator, so log it at level error, but only once.
     const isDamage = error.code === 'CORRUPT_BATCH' || error.code === 'CORRUPT_LOG'
@@ -431,6 +400,7 @@ export class ReplicaFetcher {
     this.#stream = undefined
     this.#fetch = undefined
     this.#reportId = undefined
+    this.#session.confirm(false)
     this.#timeout?.cancel()
     this.#fetchLater(this.#backoff())
   }
@@ -446,13 +416,4 @@ export class ReplicaFetcher {
     this.#retry?.cancel()
     this.#retry = this.#node.runtime.timers.after(delayMs, () => this.#fetchNext())
   }
-}
-
-/** True if all appended records have been written to the segment file. */
-function isWritten({ partition: { log } }: FetchState): boolean {
-  return log.writtenOffset === log.logEndOffset
-}
-
-function keyOf({ topicId, partition }: { readonly topicId: string; readonly partition: number }): string {
-  return `${topicId}-${partition}`
 }

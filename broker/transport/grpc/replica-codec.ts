@@ -5,11 +5,12 @@ import type { ReplicaFetchResponse } from '../../partitions/operations/replica-f
 
 export function encodeReplicaFetchResponse(
   correlationId: number,
-  { error, partitions }: ReplicaFetchResponse,
+  { error, partitions, hasSession }: ReplicaFetchResponse,
 ): ReplicaFetchResponseMessage {
   return {
     correlationId,
     error: toErrorDetail(error),
+    hasSession,
     partitions: partitions.map((result) => ({ ...result, error: toErrorDetail(result.error) })),
   }
 }

@@ -5,6 +5,7 @@ import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/repl
 import type { ReplicaHandlers } from '../../../protocol/replica-codec.ts'
 import type { Broker } from '../../broker.ts'
 import { replicaFetch } from '../../partitions/operations/replica-fetch.ts'
+import { LeaderSessions } from '../../partitions/replication/leader-sessions.ts'
 import { GrpcContext } from './calls.ts'
 import { encodeReplicaFetchResponse } from './replica-codec.ts'
 import { statusOf } from './status.ts'
@@ -15,41 +16,42 @@ import { statusOf } from './status.ts'
 const IN_FLIGHT_MAX = 64
 
 export function createReplicaService(broker: Broker): ReplicaHandlers {
+  const sessions = new LeaderSessions(broker)
   return {
     fetch(call) {
       const context = new GrpcContext(call, broker)
-      const inFlight = new Set<{ cancel(): void }>()
+      const inFlight = new Map<ReplicaFetchRequest, { cancel(): void }>()
       /**
        * The follower's latest fetch for data, which may be parked. A new one cancels it, because the follower ignores the response to an
        * earlier fetch.
        */
-      let parked: { cancel(): void } | undefined
+      let parked: ReplicaFetchRequest | undefined
       const stop = broker.onStop(() => call.end())
       const cancelAll = (): void => {
         stop()
-        for (const fetch of inFlight) fetch.cancel()
+        for (const fetch of inFlight.values()) fetch.cancel()
         inFlight.clear()
+        sessions.close(context)
       }
       call.on('data', (request: ReplicaFetchRequest) => {
+        // A request that was buffered when the stream was cancelled must not start a session that nothing would close.
+        if (call.cancelled) return
         if (inFlight.size >= IN_FLIGHT_MAX) {
           call.emit('error', statusOf(new TidemarkError('LIMIT_EXCEEDED', `the follower already has ${IN_FLIGHT_MAX} fetches in flight`)))
           return
         }
         if (request.maxBytes > 0 && parked !== undefined) {
-          parked.cancel()
+          inFlight.get(parked)?.cancel()
           inFlight.delete(parked)
           parked = undefined
         }
-        let hasResponded = false
-        const fetch: { cancel(): void } = replicaFetch(context, broker, request, (result) => {
-          if (hasResponded) return
-          hasResponded = true
-          queueMicrotask(() => inFlight.delete(fetch))
+        const fetch = replicaFetch(context, broker, sessions, request, (result) => {
+          inFlight.delete(request)
           if (!call.cancelled) call.write(encodeReplicaFetchResponse(request.correlationId, result))
         })
-        if (hasResponded) return
-        inFlight.add(fetch)
-        if (request.maxBytes > 0) parked = fetch
+        if (fetch === undefined) return
+        inFlight.set(request, fetch)
+        if (request.maxBytes > 0) parked = request
       })
       call.on('end', () => {
         cancelAll()

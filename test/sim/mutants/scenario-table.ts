@@ -1,6 +1,7 @@
 /** Mutants that random simulation seeds rarely or never trigger. Scripted scenarios and unit tests detect them. */
 import type { Mutant } from './mutant.ts'
 
+const SESSIONS = ['test/broker/partitions/replication/fetch-sessions.test.ts']
 const DAMAGE = ['test/sim/scenarios/damage.test.ts']
 const DISKS = ['test/sim/scenarios/disks.test.ts']
 
@@ -229,5 +230,29 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
     find: 'return leaderEpoch > reportedEpoch && leader',
     replace: 'return reportedEpoch >= -1 && leader',
     tests: DAMAGE,
+  },
+  {
+    id: 'S30',
+    what: 'the leader does not record the progress of the partitions that an incremental fetch omits',
+    file: 'broker/partitions/replication/leader-session.ts',
+    find: 'const isSweep = nowMs - this.#sweptAtMs >= this.#sweepMs\n    if (isSweep) this',
+    replace: 'const isSweep = false\n    this',
+    tests: SESSIONS,
+  },
+  {
+    id: 'S31',
+    what: 'a replica stays in the fetch session while its log is being truncated',
+    file: 'broker/partitions/partition.ts',
+    find: '    this.#isChanging = true\n    this.#host.flushed(this)\n',
+    replace: '    this.#isChanging = true\n',
+    tests: SESSIONS,
+  },
+  {
+    id: 'S32',
+    what: 'the leader continues a fetch session after a lost request',
+    file: 'broker/partitions/replication/leader-sessions.ts',
+    find: ' && sessionEpoch === session.epoch + 1',
+    replace: '',
+    tests: SESSIONS,
   },
 ]

@@ -37,9 +37,9 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'M04',
     what: 'the leader serves replica fetches from another leader epoch',
-    file: 'broker/partitions/operations/replica-fetch.ts',
-    find: '    partition.checkLeadership(entry.leaderEpoch)\n    return partition\n',
-    replace: '    partition.checkLeadership(undefined)\n    return partition\n',
+    file: 'broker/partitions/replication/leader-session.ts',
+    find: '      partition.checkLeadership(position.leaderEpoch)\n',
+    replace: '      partition.checkLeadership(undefined)\n      position.leaderEpoch = partition.leaderEpoch\n',
     tests: ['test/broker/partitions/replication/replica-fetch.test.ts'],
   },
   {
@@ -60,14 +60,13 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'M07',
     what: "the leader records a follower's progress without checking the leader epoch or log divergence",
-    file: 'broker/partitions/operations/replica-fetch.ts',
-    find: '      const partition = this.#partitionOf(entry)\n      const { nodeId, nodeEpoch } = this.#request\n',
-    replace: `      const { topicId, partition: number, fetchOffset, flushedOffset, logStartOffset } = entry
-      const partition = this.#broker.partitions.findById(topicId, number)
-      partition.log.checkOffset(fetchOffset)
-      const { nodeId, nodeEpoch } = this.#request
-      partition.replicaFetched({ nodeId, nodeEpoch, fetchOffset, flushedOffset: Math.min(flushedOffset, fetchOffset), logStartOffset })
-      return undefined\n`,
+    file: 'broker/partitions/replication/leader-session.ts',
+    find: '      partition.checkLeadership(position.leaderEpoch)\n',
+    replace: `      const { fetchOffset, flushedOffset, logStartOffset } = position
+      if (partition.isLeader && fetchOffset <= partition.log.logEndOffset)
+        partition.replicaFetched({ nodeId, nodeEpoch, fetchOffset, flushedOffset: Math.min(flushedOffset, fetchOffset), logStartOffset })
+      partition.checkLeadership(position.leaderEpoch)\n`,
+    tests: ['test/broker/partitions/replication/replica-fetch.test.ts'],
   },
   {
     id: 'M08',

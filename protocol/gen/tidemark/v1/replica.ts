@@ -25,6 +25,20 @@ export interface ReplicaFetchRequest {
   minBytes: number;
   maxBytes: number;
   partitions: ReplicaFetchPartition[];
+  /**
+   * The position of this request in the stream's fetch session. 0: the request is not part of a session. 1: a full fetch, which lists all
+   * partitions and starts a session. Each later request increments the epoch and lists only the partitions that changed. Within a session,
+   * a request with `max_bytes` 0 gets no response.
+   */
+  sessionEpoch: number;
+  /** The partitions to remove from the session. They are removed before `partitions` is applied. */
+  forgotten: ForgottenPartition[];
+}
+
+/** A partition that a follower removes from its fetch session. */
+export interface ForgottenPartition {
+  topicId: string;
+  partition: number;
 }
 
 /** The follower's position in one partition. */
@@ -57,6 +71,8 @@ export interface ReplicaFetchResponse {
   /** Set if the whole request was rejected, for example with INCONSISTENT_CLUSTER_ID or FENCED_NODE_EPOCH. */
   error: ErrorDetail | undefined;
   partitions: ReplicaFetchResult[];
+  /** True if the leader holds a fetch session for this stream. Otherwise the follower's next fetch must list all partitions. */
+  hasSession: boolean;
 }
 
 /** The result for one partition. */
@@ -107,6 +123,8 @@ function createBaseReplicaFetchRequest(): ReplicaFetchRequest {
     minBytes: 0,
     maxBytes: 0,
     partitions: [],
+    sessionEpoch: 0,
+    forgotten: [],
   };
 }
 
@@ -135,6 +153,12 @@ export const ReplicaFetchRequest: MessageFns<ReplicaFetchRequest> = {
     }
     for (const v of message.partitions) {
       ReplicaFetchPartition.encode(v!, writer.uint32(66).fork()).join();
+    }
+    if (message.sessionEpoch !== 0) {
+      writer.uint32(72).uint64(message.sessionEpoch);
+    }
+    for (const v of message.forgotten) {
+      ForgottenPartition.encode(v!, writer.uint32(82).fork()).join();
     }
     return writer;
   },
@@ -216,6 +240,22 @@ export const ReplicaFetchRequest: MessageFns<ReplicaFetchRequest> = {
             message.partitions.push(ReplicaFetchPartition.decode(reader, reader.uint32()));
             continue;
           }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.sessionEpoch = longToNumber(reader.uint64());
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.forgotten.push(ForgottenPartition.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -241,6 +281,75 @@ export const ReplicaFetchRequest: MessageFns<ReplicaFetchRequest> = {
     message.minBytes = object.minBytes ?? 0;
     message.maxBytes = object.maxBytes ?? 0;
     message.partitions = object.partitions?.map((e) => ReplicaFetchPartition.fromPartial(e)) || [];
+    message.sessionEpoch = object.sessionEpoch ?? 0;
+    message.forgotten = object.forgotten?.map((e) => ForgottenPartition.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseForgottenPartition(): ForgottenPartition {
+  return { topicId: "", partition: 0 };
+}
+
+export const ForgottenPartition: MessageFns<ForgottenPartition> = {
+  encode(message: ForgottenPartition, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).int32(message.partition);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ForgottenPartition {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseForgottenPartition();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ForgottenPartition>, I>>(base?: I): ForgottenPartition {
+    return ForgottenPartition.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ForgottenPartition>, I>>(object: I): ForgottenPartition {
+    const message = createBaseForgottenPartition();
+    message.topicId = object.topicId ?? "";
+    message.partition = object.partition ?? 0;
     return message;
   },
 };
@@ -420,7 +529,7 @@ export const ReplicaFetchPartition: MessageFns<ReplicaFetchPartition> = {
 };
 
 function createBaseReplicaFetchResponse(): ReplicaFetchResponse {
-  return { correlationId: 0, error: undefined, partitions: [] };
+  return { correlationId: 0, error: undefined, partitions: [], hasSession: false };
 }
 
 export const ReplicaFetchResponse: MessageFns<ReplicaFetchResponse> = {
@@ -433,6 +542,9 @@ export const ReplicaFetchResponse: MessageFns<ReplicaFetchResponse> = {
     }
     for (const v of message.partitions) {
       ReplicaFetchResult.encode(v!, writer.uint32(26).fork()).join();
+    }
+    if (message.hasSession !== false) {
+      writer.uint32(32).bool(message.hasSession);
     }
     return writer;
   },
@@ -474,6 +586,14 @@ export const ReplicaFetchResponse: MessageFns<ReplicaFetchResponse> = {
             message.partitions.push(ReplicaFetchResult.decode(reader, reader.uint32()));
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.hasSession = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -496,6 +616,7 @@ export const ReplicaFetchResponse: MessageFns<ReplicaFetchResponse> = {
       ? ErrorDetail.fromPartial(object.error)
       : undefined;
     message.partitions = object.partitions?.map((e) => ReplicaFetchResult.fromPartial(e)) || [];
+    message.hasSession = object.hasSession ?? false;
     return message;
   },
 };

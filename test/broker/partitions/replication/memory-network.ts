@@ -11,8 +11,14 @@ import {
 } from '../../../../protocol/replica-codec.ts'
 import type { VirtualTime } from '../../../sim/virtual-time.ts'
 
-/** The function with which a node handles replica fetch requests. */
-export type Answerer = (request: ReplicaFetchRequest, done: (response: ReplicaFetchResponseMessage) => void) => { cancel(): void }
+/** Handles the replica fetch requests of one stream. */
+export interface StreamHandler {
+  handle(request: ReplicaFetchRequest, done: (response: ReplicaFetchResponseMessage) => void): { cancel(): void } | undefined
+  close(): void
+}
+
+/** Accepts a stream on a node. */
+export type Answerer = () => StreamHandler
 
 export class MemoryNetwork {
   readonly #time: VirtualTime
@@ -34,6 +40,10 @@ export class MemoryNetwork {
   /** Removes the node and breaks its streams, which notifies their other ends. */
   drop(nodeId: number): void {
     this.#answerers.delete(nodeId)
+    this.breakStreams(nodeId)
+  }
+
+  breakStreams(nodeId: number): void {
     for (const stream of [...this.#streams]) if (stream.from === nodeId || stream.to === nodeId) stream.breakOff()
   }
 
@@ -83,6 +93,7 @@ class MemoryStream implements ReplicaStream {
   readonly #network: MemoryNetwork
   readonly #events: ReplicaStreamEvents
   readonly #inHand = new Set<{ cancel(): void }>()
+  #handler: StreamHandler | undefined
   #requestAtMs = 0
   #answerAtMs = 0
   #isOver = false
@@ -104,7 +115,9 @@ class MemoryStream implements ReplicaStream {
     const arrive = (): void => {
       const answerer = this.#network.answererOf(this.to)
       if (this.#isOver || this.#isStuck || answerer === undefined) return
-      this.#inHand.add(answerer(ReplicaFetchRequest.decode(bytes), (response) => this.#answer(response)))
+      this.#handler ??= answerer()
+      const fetch = this.#handler.handle(ReplicaFetchRequest.decode(bytes), (response) => this.#answer(response))
+      if (fetch !== undefined) this.#inHand.add(fetch)
     }
     this.#requestAtMs = this.#network.carry(this.from, this.to, this.#requestAtMs, arrive, this.#lose)
   }
@@ -113,6 +126,7 @@ class MemoryStream implements ReplicaStream {
     this.#isOver = true
     for (const fetch of this.#inHand) fetch.cancel()
     this.#inHand.clear()
+    this.#handler?.close()
     this.#network.forget(this)
   }
 

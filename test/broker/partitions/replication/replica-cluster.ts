@@ -5,7 +5,9 @@
 import { expect } from 'vitest'
 import { CompactionLoop } from '../../../../broker/partitions/compaction-loop.ts'
 import { Counters } from '../../../../broker/limits/counters.ts'
-import { replicaFetch } from '../../../../broker/partitions/operations/replica-fetch.ts'
+import { LeaderSessions } from '../../../../broker/partitions/replication/leader-sessions.ts'
+import type { ReplicaFetchRequest } from '../../../../protocol/gen/tidemark/v1/replica.ts'
+import { type ReplicaFetchResponse, type ReplicaSource, replicaFetch } from '../../../../broker/partitions/operations/replica-fetch.ts'
 import { encodeReplicaFetchResponse } from '../../../../broker/transport/grpc/replica-codec.ts'
 import type { Partition } from '../../../../broker/partitions/partition.ts'
 import { PartitionRegistry } from '../../../../broker/partitions/partition-registry.ts'
@@ -28,7 +30,7 @@ import { MemoryFiles } from '../../../../testing/memory-files.ts'
 import { createContext, idOf, requestOf } from '../../../controller/fixtures.ts'
 import { batchOf } from '../../../log/support.ts'
 import { createRequestContext } from '../../records/operations/support.ts'
-import { MemoryNetwork } from './memory-network.ts'
+import { type Answerer, MemoryNetwork } from './memory-network.ts'
 import { chanceOf } from '../../../support/random.ts'
 import { VirtualTime } from '../../../sim/virtual-time.ts'
 
@@ -92,6 +94,9 @@ export class ReplicaCluster {
   #valueCount = 0
   /** The probability of losing a controller request, and of losing its response. */
   lossiness = 0
+  /** Intercepts each replica fetch request that reaches a leader. Returns the request to serve, or undefined to drop it. */
+  onRequest: (request: ReplicaFetchRequest) => ReplicaFetchRequest | undefined = (request) => request
+  onResponse: (response: ReplicaFetchResponse) => void = () => {}
 
   constructor(seed: number, nodeCount = 3) {
     this.chance = chanceOf(seed)
@@ -193,12 +198,28 @@ export class ReplicaCluster {
     await registry.openAll(view.image)
     running.isReady = true
     const source = { view, partitions: registry, runtime, checkServing: () => {}, damage: () => running.replication.damage }
-    this.network.serve(nodeId, (request, done) =>
-      replicaFetch(createRequestContext(), source, request, (answer) => done(encodeReplicaFetchResponse(request.correlationId, answer))),
-    )
+    this.network.serve(nodeId, this.#answererOf(source))
     this.deliver(node)
     this.commit(unfenceNode(this.image, this.image.nodes.get(nodeId) as NodeMetadata))
     this.deliver(node)
+  }
+
+  #answererOf(source: ReplicaSource): Answerer {
+    const sessions = new LeaderSessions(source)
+    return () => {
+      const context = createRequestContext()
+      return {
+        handle: (sent, done) => {
+          const request = this.onRequest(sent)
+          if (request === undefined) return undefined
+          return replicaFetch(context, source, sessions, request, (response) => {
+            this.onResponse(response)
+            done(encodeReplicaFetchResponse(request.correlationId, response))
+          })
+        },
+        close: () => sessions.close(context),
+      }
+    }
   }
 
   /** Simulates a power loss. Unsynced data survives at random. */

@@ -1,11 +1,8 @@
 /** Which replica fetches a leader serves, and which of them it counts as a follower's progress. */
 import { describe, expect, it } from 'vitest'
-import {
-  type ReplicaFetchResponse,
-  type ReplicaFetchRequest,
-  type ReplicaSource,
-  replicaFetch,
-} from '../../../../broker/partitions/operations/replica-fetch.ts'
+import { type ReplicaFetchResponse, type ReplicaSource, replicaFetch } from '../../../../broker/partitions/operations/replica-fetch.ts'
+import { LeaderSessions } from '../../../../broker/partitions/replication/leader-sessions.ts'
+import type { ReplicaFetchRequest } from '../../../../protocol/gen/tidemark/v1/replica.ts'
 import { createRequestContext } from '../../records/operations/support.ts'
 import { ReplicaCluster } from './replica-cluster.ts'
 
@@ -38,6 +35,10 @@ async function leading(seed: number) {
     let answer: ReplicaFetchResponse | undefined
     const { logEndOffset } = partition.log
     const request: ReplicaFetchRequest = {
+      correlationId: 1,
+      minBytes: 1,
+      sessionEpoch: 0,
+      forgotten: [],
       clusterId: view.image.clusterId,
       nodeId: 2,
       nodeEpoch: view.image.nodes.get(changes.nodeId ?? 2)?.nodeEpoch ?? 0,
@@ -59,7 +60,7 @@ async function leading(seed: number) {
         },
       ],
     }
-    replicaFetch(createRequestContext(), source, request, (response) => {
+    replicaFetch(createRequestContext(), source, new LeaderSessions(source), request, (response) => {
       answer = response
     })
     await cluster.time.advance(1)

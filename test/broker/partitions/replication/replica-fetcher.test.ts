@@ -61,7 +61,8 @@ it('continues with the other partitions when a partition with a pending write ch
   expect(sent.map(({ partitions }) => partitions.map(({ partition }) => partition))).toEqual([[0, 1]])
   // The response arrives, and its records for the partition `goes` are still being written.
   goes.log.logEndOffset = 1
-  events?.received({ correlationId: sent[0]?.correlationId ?? 0, error: undefined, partitions: [] })
+  fetcher.progressed(goes.partition)
+  events?.received({ correlationId: sent[0]?.correlationId ?? 0, error: undefined, hasSession: false, partitions: [] })
   await time.advance(1)
   expect(sent).toHaveLength(1)
   fetcher.unfollow(goes.partition)
@@ -90,7 +91,7 @@ it('on a slow link, the timeout for a large batch grows with each attempt and th
   const last = asked.at(-1)?.request
   const batches = [Buffer.alloc(1_000_000)]
   const result = { topicId: '', partition: 9, highWatermark: 0, logStartOffset: 0, batches } as unknown as ReplicaFetchResultMessage
-  events?.received({ correlationId: last?.correlationId ?? 0, error: undefined, partitions: [result] })
+  events?.received({ correlationId: last?.correlationId ?? 0, error: undefined, hasSession: false, partitions: [result] })
   await time.advance(1)
   const next = asked.at(-1)?.request
   expect(next?.correlationId).not.toBe(last?.correlationId)
