@@ -4,11 +4,12 @@
  * One transaction is in progress at a time. Handlers that finish in the meantime join the next one. A handler's output stays in memory until
  * a committed offset covers its record, so a failed transaction is sent again without calling any handler.
  */
-import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, type RetryRuntime, sleep } from '../../protocol/retry.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
 import type { TransactionRunner } from '../transactions/runner.ts'
+import { isTransientFailure } from '../transactions/transient-errors.ts'
 import { type Commits, isFencing } from './commits.ts'
 import { OffsetEnlistment } from './offset-enlistment.ts'
 import type { PartitionState, Work } from './partition-state.ts'
@@ -18,15 +19,6 @@ export const UNCOMMITTED_BYTES_MAX: number = 32 * 1024 * 1024
 
 /** The approximate memory use of a handler's output without its records. */
 const OUTPUT_OVERHEAD_BYTES = 512
-
-/** Errors that end one transaction but not the next, although the failed request must not be retried. */
-const TRANSIENT_CODES: ReadonlySet<ErrorCode> = new Set([
-  'TRANSACTION_ABORTED',
-  'DELIVERY_TIMED_OUT',
-  'PRODUCER_FENCED',
-  'INVALID_PRODUCER_EPOCH',
-  'INVALID_PRODUCER_ID_MAPPING',
-])
 
 interface Output {
   readonly work: Work
@@ -160,8 +152,7 @@ export class TransactionalCommits {
     // The heartbeats are about to remove a fenced partition. One that is being released waits for this commit instead, so give it up.
     for (const { assigned } of fenced) if (assigned.state === 'releasing') this.drop(assigned)
     if (error.outcome === 'indeterminate') this.#isOutcomeUnknown = true
-    else if (fenced.length === 0 && !error.retriable && !TRANSIENT_CODES.has(error.code) && !this.#parts.leaving.aborted)
-      this.failure = error
+    else if (fenced.length === 0 && !isTransientFailure(error) && !this.#parts.leaving.aborted) this.failure = error
   }
 
   /** Frees the partition's output below `offset`. */

@@ -10,6 +10,7 @@ import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
 import type { TransactionRunner } from '../transactions/runner.ts'
+import { isTransientFailure } from '../transactions/transient-errors.ts'
 import { AckEnlistment } from './ack-enlistment.ts'
 import type { Lease } from './lease.ts'
 import type { QueueName } from './types.ts'
@@ -18,9 +19,6 @@ import type { Worker } from './worker.ts'
 /** No further handler starts while this many jobs, or this much output, is waiting for the next transaction. */
 const WAITING_JOBS_MAX = 1000
 const WAITING_BYTES_MAX = 16 * 1024 * 1024
-
-/** Errors that are not marked as retriable, but that do not recur when the same output is sent again. */
-const TRANSIENT_CODES: ReadonlySet<ErrorCode> = new Set(['DELIVERY_TIMED_OUT', 'TRANSACTION_ABORTED', 'INVALID_PRODUCER_ID_MAPPING'])
 
 /** Errors that every transaction would get. They stop the worker, which would otherwise dead-letter one job after another. */
 const FATAL_CODES: ReadonlySet<ErrorCode> = new Set(['CLOSED', 'UNAUTHENTICATED', 'UNSUPPORTED', 'UPGRADE_REQUIRED'])
@@ -111,7 +109,7 @@ export class JobCommitter {
         this.close()
         return onFatalError(error)
       }
-      if (!error.retriable && error.outcome !== 'indeterminate' && !TRANSIENT_CODES.has(error.code)) return this.#isolate(jobs, error)
+      if (error.outcome !== 'indeterminate' && !isTransientFailure(error)) return this.#isolate(jobs, error)
       for (const { report } of jobs) report(error)
       await sleep(backoffMs(failureCount, runtime.random, error.retryAfterMs), runtime.timers, signal).catch(() => {})
     }

@@ -1,6 +1,7 @@
 /** Queues as participants of transactions, through the gRPC API and the client library. */
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import type { ReceivedJob, Tidemark, TransactionalJobHandler, WorkOptions } from '../../../client/index.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
 import { JobOrder, JobOutcome, QueuesService, WorkRequest, type WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { postJson, receive } from '../forwarding/support.ts'
@@ -195,6 +196,23 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(errors.filter((error) => error === 'job: UNKNOWN_TOPIC')).toHaveLength(20)
     expect(watched.steps.filter((step) => step === 'abort').length).toBeLessThan(10)
   })
+
+  it.each(['PRODUCER_FENCED', 'INVALID_PRODUCER_EPOCH'] as const)(
+    'sends the output again after %s, without failing the job',
+    async (code) => {
+      await createJobs(cluster, code, ['job'])
+      const watched = new InterceptedClient(cluster)
+      watched.intercept = ({ commit }, send) =>
+        commit === true && !watched.steps.includes('abort') ? Promise.reject(new TidemarkError(code)) : send()
+      const { errors, stop } = startWorker(watched.tm, code, ({ attempt }, { tx }) =>
+        tx.send(`${code}-out`, { value: `attempt ${attempt}` }),
+      )
+      await expect.poll(() => stats(code)).toMatchObject({ completed: 1 })
+      await stop()
+      expect(await output(code)).toEqual(['attempt 1'])
+      expect(errors).toEqual([`job: ${code}`])
+    },
+  )
 
   it('commits the jobs that finish while the worker stops', async () => {
     await createJobs(cluster, 'stops', ['job'])

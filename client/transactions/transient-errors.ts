@@ -1,0 +1,18 @@
+/** Decides whether the output of a failed transaction can be committed by sending it again. */
+import type { ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+
+/**
+ * Errors that end one transaction but not the next, although the failed request must not be retried. They concern the transaction or its
+ * producer, not its records. Fencing is among them, because the next transaction has a new epoch or another producer.
+ */
+const TRANSIENT_CODES: ReadonlySet<ErrorCode> = new Set([
+  'TRANSACTION_ABORTED',
+  'DELIVERY_TIMED_OUT',
+  'PRODUCER_FENCED',
+  'INVALID_PRODUCER_EPOCH',
+  'INVALID_PRODUCER_ID_MAPPING',
+])
+
+export function isTransientFailure(error: TidemarkError): boolean {
+  return error.retriable || TRANSIENT_CODES.has(error.code)
+}
