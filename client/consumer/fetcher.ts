@@ -155,7 +155,7 @@ export class Fetcher {
   }
 
   #sendFetches(): void {
-    const { prefetchBytes, fetchBytes } = this.#settings
+    const { prefetchBytes, fetchBytes, partitionFetchBytes } = this.#settings
     const freeBytes = prefetchBytes - this.#bufferedBytes - this.#expectedBytes
     if (freeBytes <= 0 && !this.#isStarving) return
     const byNode = new Map<string, PendingFetch[]>()
@@ -182,7 +182,7 @@ export class Fetcher {
     })
     const shareMaxBytes = Math.min(fetchBytes, Math.max(freeBytes, prefetchBytes * BUDGET_FRACTION_MIN) / requests.length)
     for (const { address, part, linkBytes } of requests) {
-      const maxBytes = Math.ceil(Math.min(shareMaxBytes, linkBytes))
+      const maxBytes = Math.ceil(Math.min(shareMaxBytes, linkBytes, part.length * partitionFetchBytes))
       const lagging = part.filter(({ partition }) => partition.isBehind)
       for (const pending of lagging) this.#expect(pending, Math.ceil(maxBytes / lagging.length))
       this.#streamTo(address).fetch(part, maxBytes)

@@ -14,6 +14,12 @@ export interface ConsumerSettings extends FetchSettings {
   onDecodeError: OnDecodeError
 }
 
+/**
+ * The fetch size per partition, unless the application sets `fetchBytes`. Larger responses cost more CPU time per byte, in page faults and
+ * full garbage collections. They are faster only on links with a long round-trip time.
+ */
+const PARTITION_FETCH_BYTES = 2 * 1024 * 1024
+
 /** The options that consumers with and without a group share. */
 export const KNOWN_READING: KnownOptions<ReadingOptions> = {
   prefetchBytes: true,
@@ -59,11 +65,13 @@ export function readingSettings(options: ReadingOptions, stallTimeoutDefault: Du
   const { stallTimeout, onOutOfRange = 'error', onDecodeError = 'fail' } = options
   checkChoice(onOutOfRange, ['error', 'earliest', 'latest'], 'onOutOfRange')
   if (typeof onDecodeError !== 'function') checkChoice(onDecodeError, ['fail', 'skip'], 'onDecodeError')
+  const minBytes = Math.min(parseSize(options.minBytes ?? 1, 'minBytes'), UINT32_MAX)
   return {
     prefetchBytes: parseSize(options.prefetchBytes ?? '16MiB', 'prefetchBytes'),
     fetchBytes: Math.min(parseSize(options.fetchBytes ?? '8MiB', 'fetchBytes'), UINT32_MAX),
+    partitionFetchBytes: options.fetchBytes === undefined ? Math.max(PARTITION_FETCH_BYTES, minBytes) : UINT32_MAX,
     maxWaitMs: Math.min(parseDuration(options.maxWait ?? '60s', 'maxWait'), UINT32_MAX),
-    minBytes: Math.min(parseSize(options.minBytes ?? 1, 'minBytes'), UINT32_MAX),
+    minBytes,
     stallTimeoutMs: stallTimeout === false ? Number.POSITIVE_INFINITY : parseDuration(stallTimeout ?? stallTimeoutDefault, 'stallTimeout'),
     checkCrc: options.checkCrc ?? true,
     onOutOfRange,

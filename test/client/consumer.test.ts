@@ -355,6 +355,19 @@ describe('prefetching', () => {
     expect(count).toBe(50)
   })
 
+  it.each([
+    [{}, 2],
+    [{ fetchBytes: '3MiB' }, 3],
+    [{ minBytes: '3MiB' }, 3],
+  ])('with the options %j, requests at most %i MiB of a partition', async (options, limitMib) => {
+    const batch = await batchOf(['x'.repeat(500_000)])
+    for (let n = 0; n < 16; n++) broker.append('t', 0, batch)
+    // The fetch size adapts to the measured bandwidth. A slow clock keeps that high on a busy machine.
+    await using client = clientOf(broker, { speed: 0.02 })
+    await Array.fromAsync(client.consumer('t', { start: 'earliest', end: 'now', ...options }))
+    expect(Math.max(...broker.fetched.map(({ maxBytes }) => maxBytes))).toBe(limitMib * 1024 * 1024)
+  })
+
   it('stays close to prefetchBytes with many partitions', async () => {
     const count = 400
     const batch = await batchOf(['x'.repeat(10_000)])
