@@ -17,7 +17,7 @@ import { failover } from './failover.ts'
 import { idleCpu, idleMemory, manyPartitions, parkedConsumers, parkedFetches, startUp } from './footprint.ts'
 import type { Case, Result } from './harness.ts'
 import { endToEnd, unpipelined } from './latency.ts'
-import { produceCompressed, produceFsync, produceReplicated } from './produce.ts'
+import { produceCompressed, produceFsync, produceReplicated, produceWithSend } from './produce.ts'
 import { queue } from './queues.ts'
 import { recovery } from './recovery.ts'
 import { idlePartitions, replication } from './replication.ts'
@@ -33,6 +33,7 @@ const CASES: readonly Case[] = [
   produceFsync,
   produceReplicated,
   produceCompressed,
+  produceWithSend,
   consumeTail,
   consumeCold,
   replication,

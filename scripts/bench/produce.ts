@@ -1,9 +1,9 @@
 /** Produce throughput in MB/s of acknowledged values, compared with plain file writes and with a bare gRPC stream. */
-import type { CompressionName, Durability, Tidemark } from '../../client/index.ts'
+import type { CompressionName, Durability, Producer, Tidemark } from '../../client/index.ts'
 import { loadCodec } from '../../protocol/compression.ts'
 import type { NodeProcess } from '../../test/support/node-process.ts'
 import { diskWriteMbs, streamUpMbs, tcpCopyMbs } from './baselines.ts'
-import { type Case, MIB, measured, medianOf, type Result, ratioResult, timed, withCost, withNode } from './harness.ts'
+import { type Case, MIB, measured, median, medianOf, type Result, ratioResult, timed, withCost, withNode } from './harness.ts'
 import { type Load, nameOf, produceMbs, valuesOf } from './workload.ts'
 
 const RUNS = 5
@@ -11,10 +11,15 @@ const TOTAL_BYTES = 256 * MIB
 /** The metric that counts the node's fsyncs. */
 const SYNCS = 'tidemark_storage_syncs_total'
 const COMPRESSED_BYTES = 64 * MIB
+const KEYED = { recordBytes: 100, recordCount: 600_000, partitions: 12 }
+const KEYS = Array.from({ length: 10_000 }, (_, index) => `customer-${index}`)
+/** The sends that are awaited together. The next window is filled while the previous one is in flight. */
+const SEND_WINDOW = 10_000
 
 export const produceFsync: Case = { name: 'produce, durability fsync', run: () => produceCases('fsync') }
 export const produceReplicated: Case = { name: 'produce, durability replicated', run: () => produceCases('replicated') }
 export const produceCompressed: Case = { name: 'produce, compression', run: compressedCases }
+export const produceWithSend: Case = { name: 'produce, send with keys', run: () => withNode(sendCases) }
 
 async function produceCases(durability: Durability): Promise<Result[]> {
   const results: Result[] = []
@@ -121,4 +126,70 @@ async function codecMbs(compression: CompressionName, load: Load): Promise<{ rea
     return (rounds * batch.length) / 1e6 / (elapsedMs / 1000)
   })
   return { mbs, percent: (packedBytes / batch.length) * 100 }
+}
+
+/** Writes `KEYED.recordCount` records. */
+type Writer = (producer: Producer, topic: string, values: readonly Buffer[]) => Promise<void>
+
+/**
+ * Measures `send`, with a promise for each keyed record. The baselines are `enqueue` with the same records, and `enqueue` on its cheapest
+ * path. The three alternate, and the first round is a warm-up.
+ */
+async function sendCases(tm: Tidemark): Promise<Result[]> {
+  const [sent, keyed, unkeyed]: [number[], number[], number[]] = [[], [], []]
+  for (let round = 0; round <= RUNS; round++) {
+    sent.push(await writerMbs(tm, sendAll))
+    keyed.push(await writerMbs(tm, enqueueAll))
+    unkeyed.push(await produceMbs(tm, 't', { ...KEYED, batchBytes: 256 * 1024 }, { durability: 'replicated' }))
+  }
+  for (const runs of [sent, keyed, unkeyed]) runs.shift()
+  const name = `send with keys, replicated, 100 B records, ${KEYED.partitions} partitions`
+  const common = {
+    ours: median(sent),
+    range: [Math.min(...sent), Math.max(...sent)] as const,
+    unit: 'MB/s',
+    budget: '≥ 0.67',
+    atLeast: 2 / 3,
+  }
+  return [
+    ratioResult({ ...common, name, baseline: median(keyed), against: 'enqueue of the same records' }),
+    ratioResult({
+      ...common,
+      name: `${name}, against one partition`,
+      baseline: median(unkeyed),
+      against: 'enqueue without keys, one partition',
+    }),
+  ]
+}
+
+async function writerMbs(tm: Tidemark, write: Writer): Promise<number> {
+  await tm.admin.createTopic('t', { partitions: KEYED.partitions, durability: 'replicated' })
+  const elapsedMs = await timed(async () => {
+    await using producer = tm.producer({ batchBytes: '256KiB' })
+    await producer.ready({ topic: 't' })
+    await write(producer, 't', valuesOf(KEYED.recordBytes))
+    await producer.flush()
+  })
+  await tm.admin.deleteTopic('t')
+  return (KEYED.recordBytes * KEYED.recordCount) / 1e6 / (elapsedMs / 1000)
+}
+
+function keyedRecord(values: readonly Buffer[], index: number): { readonly key: string; readonly value: Buffer } {
+  return { key: KEYS[index % KEYS.length] as string, value: values[index % values.length] as Buffer }
+}
+
+async function sendAll(producer: Producer, topic: string, values: readonly Buffer[]): Promise<void> {
+  let previous: Promise<unknown> | undefined
+  for (let from = 0; from < KEYED.recordCount; from += SEND_WINDOW) {
+    const sends: Promise<unknown>[] = []
+    for (let index = from; index < from + SEND_WINDOW; index++) sends.push(producer.send(topic, keyedRecord(values, index)))
+    await previous
+    previous = Promise.all(sends)
+  }
+  await previous
+}
+
+async function enqueueAll(producer: Producer, topic: string, values: readonly Buffer[]): Promise<void> {
+  for (let index = 0; index < KEYED.recordCount; index++)
+    while (!producer.enqueue(topic, keyedRecord(values, index))) await producer.ready()
 }
