@@ -12,35 +12,57 @@ export function encodeField<T>(
   part: Part,
 ): Buffer | null | Promise<Buffer> {
   if (field === null || field === undefined) return null
-  const fail = (error: unknown): TidemarkError => serializationError(error, `a ${part} for ${topic}`)
+  if (isPassThrough(codec) && field instanceof Buffer) return field
   try {
     const encoded: unknown = codec.encode(isPassThrough(codec) || !(field instanceof Uint8Array) ? field : (Buffer.from(field) as T))
-    return isThenable(encoded) ? mapAsync(encoded, bytesOf, fail) : bytesOf(encoded)
+    if (encoded instanceof Buffer) return encoded
+    return isThenable(encoded) ? mapAsync(encoded, bytesOf, encodingFailure(topic, part)) : bytesOf(encoded)
   } catch (error) {
-    throw fail(error)
+    throw encodingFailure(topic, part)(error)
   }
 }
 
-/** Decodes a key or value. `where` returns the record's location, and is called only on failure. */
-export function decodeField<T>(codec: Codec<T, never>, bytes: Buffer | null, where: () => RecordPlace, part: Part): T | null | Promise<T> {
+/** Decodes a key or value of the record at `offset`. Throws `SERIALIZATION_FAILED`, or rejects with it if the codec is asynchronous. */
+export function decodeField<T>(
+  codec: Codec<T, never>,
+  bytes: Buffer | null,
+  topic: string,
+  partition: number,
+  offset: number,
+  part: Part,
+): T | null | Promise<T> {
   if (bytes === null) return null
-  const fail = (error: unknown): TidemarkError => {
-    const record = where()
-    return serializationError(error, `the ${part} of record ${record.topic}-${record.partition} at offset ${record.offset}`, record)
-  }
   try {
     const decoded = codec.decode(bytes)
-    return isThenable(decoded) ? mapAsync(decoded, (value) => value, fail) : decoded
+    return isThenable(decoded) ? mapAsync(decoded, identity, decodingFailure(placeOf(topic, partition, offset), part)) : decoded
   } catch (error) {
-    throw fail(error)
+    throw decodingFailure(placeOf(topic, partition, offset), part)(error)
   }
+}
+
+export function placeOf(topic: string, partition: number, offset: number): RecordPlace {
+  return { topic, partition, offset: BigInt(offset), nextOffset: BigInt(offset + 1) }
+}
+
+// The error mappers are created here because a closure in `encodeField` or `decodeField` would cost an allocation for every record.
+function encodingFailure(topic: string, part: Part): (error: unknown) => TidemarkError {
+  return (error) => serializationError(error, `a ${part} for ${topic}`)
+}
+
+function decodingFailure(record: RecordPlace, part: Part): (error: unknown) => TidemarkError {
+  return (error) =>
+    serializationError(error, `the ${part} of record ${record.topic}-${record.partition} at offset ${record.offset}`, record)
+}
+
+function identity<T>(value: T): T {
+  return value
 }
 
 /**
  * Whether the codec is a built-in one that returns bytes unchanged. Any other codec is given a copy of a byte array, because it might still
  * use the bytes after the application has modified them.
  */
-function isPassThrough(codec: unknown): boolean {
+export function isPassThrough(codec: unknown): boolean {
   return codec === bytesCodec || codec === looseCodec
 }
 

@@ -1,4 +1,5 @@
 /** Typed topics: a topic name together with codecs for its keys and values. */
+import { utf8Bytes } from '../protocol/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { checkKnown } from './known-options.ts'
 import { parseLossless, stringifyLossless } from './lossless-json.ts'
@@ -50,7 +51,7 @@ export type WrittenTopic<K, V> = TopicLike<unknown, unknown, K, V>
 export type CodecLike<T> = Codec<T> | (T extends string ? 'string' : never) | (T extends Buffer ? 'bytes' : never)
 
 /** The codec for UTF-8 strings. Equivalent to `'string'`. */
-export const stringCodec: Codec<string> = { encode: (value) => Buffer.from(value), decode: (bytes) => bytes.toString() }
+export const stringCodec: Codec<string> = { encode: utf8Bytes, decode: (bytes) => bytes.toString() }
 /** The codec that passes bytes through unchanged. Equivalent to `'bytes'`. */
 export const bytesCodec: Codec<Buffer> = { encode: (value) => value, decode: (bytes) => bytes }
 
@@ -123,7 +124,7 @@ export function refOf<K, V, KeyWritten, ValueWritten>(
 }
 
 export const looseCodec: Codec<Buffer | string> = {
-  encode: (value) => (typeof value === 'string' ? Buffer.from(value) : value),
+  encode: (value) => (typeof value === 'string' ? utf8Bytes(value) : value),
   decode: (bytes) => bytes,
 }
 

@@ -60,9 +60,8 @@ export class BatchBuilder {
 
   /** Upper bound on the bytes that appending this record adds. */
   static sizeBoundBytes(key: Buffer | null, value: Buffer | null, headers: readonly HeaderEntry[] = NO_HEADERS): number {
-    let bytes = RECORD_OVERHEAD_BYTES_MAX + (key?.length ?? 0) + (value?.length ?? 0)
-    for (const [name, headerValue] of headers) bytes += 10 + name.length * 3 + (headerValue?.length ?? 0)
-    return bytes
+    const bytes = RECORD_OVERHEAD_BYTES_MAX + (key?.length ?? 0) + (value?.length ?? 0)
+    return headers.length === 0 ? bytes : bytes + headersSizeBound(headers)
   }
 
   /** Adds a record at the next offset of the batch. Throws `INVALID_TIMESTAMP` unless the timestamp is a non-negative integer. */
@@ -75,8 +74,9 @@ export class BatchBuilder {
       this.#maxTimestamp = timestampMs
     }
     const timestampDelta = timestampMs - this.#baseTimestamp
-    const bodyBytes = this.#bodySize(key, value, timestampDelta, headers)
-    this.#reserve(bodyBytes + 5)
+    const headersBytes = headers.length === 0 ? 1 : headersSize(headers)
+    const bodyBytes = 1 + varintSize(timestampDelta) + varintSize(this.#recordCount) + fieldSize(key) + fieldSize(value) + headersBytes
+    if (this.#end + bodyBytes + 5 > this.#buffer.length) this.#grow(this.#end + bodyBytes + 5)
     const buffer = this.#buffer
     let at = writeVarint(buffer, bodyBytes, this.#end)
     buffer[at++] = 0
@@ -84,13 +84,8 @@ export class BatchBuilder {
     at = writeVarint(buffer, this.#recordCount, at)
     at = writeBytes(buffer, key, at)
     at = writeBytes(buffer, value, at)
-    at = writeVarint(buffer, headers.length, at)
-    for (const [name, headerValue] of headers) {
-      const nameBytes = Buffer.byteLength(name)
-      at = writeVarint(buffer, nameBytes, at)
-      at += buffer.write(name, at)
-      at = writeBytes(buffer, headerValue, at)
-    }
+    if (headers.length === 0) buffer[at++] = 0
+    else at = writeHeaders(buffer, headers, at)
     this.#end = at
     this.#recordCount++
   }
@@ -127,20 +122,8 @@ export class BatchBuilder {
     return batch
   }
 
-  #bodySize(key: Buffer | null, value: Buffer | null, timestampDelta: number, headers: readonly HeaderEntry[]): number {
-    let bytes =
-      1 + varintSize(timestampDelta) + varintSize(this.#recordCount) + fieldSize(key) + fieldSize(value) + varintSize(headers.length)
-    for (const [name, headerValue] of headers) {
-      const nameBytes = Buffer.byteLength(name)
-      bytes += varintSize(nameBytes) + nameBytes + fieldSize(headerValue)
-    }
-    return bytes
-  }
-
-  #reserve(bytes: number): void {
-    const needed = this.#end + bytes
-    if (needed <= this.#buffer.length) return
-    const grown = Buffer.allocUnsafe(Math.max(needed, this.#buffer.length * 2))
+  #grow(neededBytes: number): void {
+    const grown = Buffer.allocUnsafe(Math.max(neededBytes, this.#buffer.length * 2))
     this.#buffer.copy(grown, 0, 0, this.#end)
     this.#buffer = grown
   }
@@ -150,6 +133,32 @@ function badTimestamp(timestampMs: number): TidemarkError {
   return new TidemarkError('INVALID_TIMESTAMP', `timestamp ${timestampMs} is not a whole number of milliseconds since 1970`, {
     outcome: 'failed',
   })
+}
+
+function headersSizeBound(headers: readonly HeaderEntry[]): number {
+  let bytes = 0
+  for (const [name, value] of headers) bytes += 10 + name.length * 3 + (value?.length ?? 0)
+  return bytes
+}
+
+/** The encoded size of the header count and the headers. */
+function headersSize(headers: readonly HeaderEntry[]): number {
+  let bytes = varintSize(headers.length)
+  for (const [name, value] of headers) {
+    const nameBytes = Buffer.byteLength(name)
+    bytes += varintSize(nameBytes) + nameBytes + fieldSize(value)
+  }
+  return bytes
+}
+
+function writeHeaders(buffer: Buffer, headers: readonly HeaderEntry[], position: number): number {
+  let at = writeVarint(buffer, headers.length, position)
+  for (const [name, value] of headers) {
+    at = writeVarint(buffer, Buffer.byteLength(name), at)
+    at += buffer.write(name, at)
+    at = writeBytes(buffer, value, at)
+  }
+  return at
 }
 
 function fieldSize(field: Buffer | null): number {

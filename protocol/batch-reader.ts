@@ -10,6 +10,7 @@ import {
   NODE_PRODUCER_ID_MIN,
   readBatchHeader,
 } from './batch-header.ts'
+import { sliceOf } from './buffers.ts'
 import { compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT, loadCodec } from './compression.ts'
 import { TidemarkError } from './errors.ts'
 import { type Cursor, readVarint } from './varint.ts'
@@ -127,15 +128,18 @@ export function readHeaderCount(cursor: Cursor, end: number, header: BatchHeader
 
 /** Reads the headers of a record, which must end exactly at `end`. */
 export function readHeaders(cursor: Cursor, end: number, count: number, header: BatchHeader): RecordView['headers'] {
-  const headers =
-    count === 0
-      ? NO_HEADERS
-      : Array.from({ length: count }, () => {
-          const name = readField(cursor, end, header)
-          if (name === null) throw badRecord(header)
-          return [name.toString('utf8'), readField(cursor, end, header)] as const
-        })
+  const headers = count === 0 ? NO_HEADERS : readHeaderList(cursor, end, count, header)
   if (cursor.position !== end) throw badRecord(header)
+  return headers
+}
+
+function readHeaderList(cursor: Cursor, end: number, count: number, header: BatchHeader): RecordView['headers'] {
+  const headers: [string, Buffer | null][] = []
+  while (headers.length < count) {
+    const name = readField(cursor, end, header)
+    if (name === null) throw badRecord(header)
+    headers.push([name.toString('utf8'), readField(cursor, end, header)])
+  }
   return headers
 }
 
@@ -146,7 +150,7 @@ export function readField(cursor: Cursor, end: number, header: BatchHeader): Buf
   const start = cursor.position
   if (length < -1 || start + length > end) throw badRecord(header)
   cursor.position = start + length
-  return cursor.buffer.subarray(start, start + length)
+  return sliceOf(cursor.buffer, start, length)
 }
 
 export function badOffset(header: BatchHeader, offset: number): TidemarkError {

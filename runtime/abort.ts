@@ -37,3 +37,35 @@ export async function withAnySignal<T>(
     release()
   }
 }
+
+export interface AbortObserver {
+  onAbort(signal: AbortSignal): void
+}
+
+const observersOf = new WeakMap<AbortSignal, Set<AbortObserver>>()
+
+/**
+ * Notifies `observer` when `signal` aborts. All observers of a signal share one event listener, because `addEventListener` takes time
+ * proportional to the number of listeners. Use it where thousands of operations can wait on the same signal.
+ */
+export function observeAbort(signal: AbortSignal, observer: AbortObserver): void {
+  const observers = observersOf.get(signal)
+  if (observers !== undefined) observers.add(observer)
+  else {
+    observersOf.set(signal, new Set([observer]))
+    signal.addEventListener('abort', notifyObservers, { once: true })
+  }
+}
+
+/** Reverses `observeAbort`. The event listener is removed with the last observer. */
+export function unobserveAbort(signal: AbortSignal, observer: AbortObserver): void {
+  const observers = observersOf.get(signal)
+  if (observers?.delete(observer) !== true || observers.size > 0) return
+  observersOf.delete(signal)
+  signal.removeEventListener('abort', notifyObservers)
+}
+
+function notifyObservers(this: AbortSignal): void {
+  for (const observer of observersOf.get(this) ?? []) observer.onAbort(this)
+  observersOf.delete(this)
+}

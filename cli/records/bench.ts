@@ -133,7 +133,7 @@ async function consume(tm: Tidemark, flags: BenchFlags, signal: AbortSignal, { i
   const startedMs = performance.now()
   for await (const { partition, messages } of tm.consumer(flags.topic, { start: 'earliest', end: 'now', signal }).batches()) {
     count += messages.length
-    for (const message of messages) bytes += message.raw?.length ?? 0
+    bytes += messages.reduce((sum, { raw }) => sum + (raw?.length ?? 0), 0)
     const position = (messages.at(-1)?.offset ?? 0n) + 1n
     passedCount += Number(position - (positions.get(partition) ?? 0n))
     positions.set(partition, position)

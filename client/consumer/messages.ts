@@ -1,9 +1,10 @@
 /** Decodes record batches into messages for the application. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
-import { type RecordPlace, TidemarkError } from '../../protocol/errors.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
 import { recordJson } from '../../protocol/record-json.ts'
 import { RecordScanner } from '../../protocol/record-scanner.ts'
-import { decodeField } from '../serialization.ts'
+import { decodeField, isPassThrough, placeOf } from '../serialization.ts'
 import type { TopicRef } from '../topic.ts'
 import type { Message, MessageJson, OnDecodeError } from '../types.ts'
 
@@ -45,11 +46,15 @@ export function scannerOf(buffer: Buffer, checkCrc: boolean): RecordScanner {
 }
 
 /**
- * Reads the next records with offsets in `[from, end)`, up to `PART_BYTES`. `restOffset` is the offset of the first remaining record, if
- * any remain.
+ * Reads and converts the next records with offsets in `[from, end)`, up to `PART_BYTES`. `restOffset` is the offset of the first remaining
+ * record, if any remain.
  */
-async function readPart(scanner: RecordScanner, from: number, end: number): Promise<{ records: RecordView[]; restOffset?: number }> {
-  const records: RecordView[] = []
+async function readPart<T>(
+  scanner: RecordScanner,
+  { from, end }: DecodingOptions,
+  convert: (record: RecordView) => T,
+): Promise<{ records: T[]; restOffset?: number }> {
+  const records: T[] = []
   let [partBytes, lastScannedOffset] = [0, from]
   try {
     const isComplete = await scanner.scan({
@@ -59,7 +64,7 @@ async function readPart(scanner: RecordScanner, from: number, end: number): Prom
       },
       admit: (bytes) => records.length === 0 || partBytes + bytes <= PART_BYTES,
       accept: (record, bytes) => {
-        records.push(record)
+        records.push(convert(record))
         partBytes += bytes
       },
     })
@@ -79,11 +84,19 @@ export async function decodeBatch<K, V>(
   ref: TopicRef<K, V, never, never>,
   partition: number,
   scanner: RecordScanner,
-  { from, end, onDecodeError }: DecodingOptions,
+  options: DecodingOptions,
 ): Promise<Decoded<K, V>> {
+  if (isPassThrough(ref.key) && isPassThrough(ref.value)) {
+    // These codecs neither fail nor wait, so each message is created during the scan, without a second pass.
+    const toMessage = (record: RecordView): Message<K, V> =>
+      new StoredMessage(ref.name, partition, record, record.key as K | null, record.value as V | null)
+    const { records, restOffset } = await readPart(scanner, options, toMessage)
+    return { messages: records, undecodable: new Map(), restOffset }
+  }
+  const { onDecodeError } = options
   const messages: Message<K, V>[] = []
   const undecodable = new Map<Message<K, V>, UndecodableHandler>()
-  const { records, restOffset } = await readPart(scanner, from, end)
+  const { records, restOffset } = await readPart(scanner, options, (record) => record)
   for (const record of records) {
     try {
       const message = decodeRecord(ref, partition, record)
@@ -94,7 +107,7 @@ export async function decodeBatch<K, V>(
         if (messages.length > 0) return { messages, undecodable, restOffset: record.offset }
         const { code, message, cause, outcome } = error
         const detail = `${message}; the option \`onDecodeError\` skips such records`
-        throw new TidemarkError(code, detail, { cause, outcome, record: locationOf(ref, partition, record) })
+        throw new TidemarkError(code, detail, { cause, outcome, record: placeOf(ref.name, partition, record.offset) })
       }
       if (onDecodeError === 'skip') continue
       const message = new StoredMessage<K, V>(ref.name, partition, record, null, null)
@@ -105,25 +118,28 @@ export async function decodeBatch<K, V>(
   return { messages, undecodable, restOffset }
 }
 
-function locationOf({ name }: { readonly name: string }, partition: number, record: RecordView): RecordPlace {
-  const offset = BigInt(record.offset)
-  return { topic: name, partition, offset, nextOffset: offset + 1n }
-}
-
 /** Decodes one record. Throws `SERIALIZATION_FAILED`, or rejects with it if a codec is asynchronous. */
 export function decodeRecord<K, V>(
   ref: TopicRef<K, V, never, never>,
   partition: number,
   record: RecordView,
 ): Message<K, V> | Promise<Message<K, V>> {
-  const where = (): RecordPlace => locationOf(ref, partition, record)
-  const key = decodeField(ref.key, record.key, where, 'key')
-  const value = decodeField(ref.value, record.value, where, 'value')
-  if (key instanceof Promise || value instanceof Promise)
-    return Promise.all([Promise.resolve(key), Promise.resolve(value)]).then(
-      ([decodedKey, decodedValue]) => new StoredMessage(ref.name, partition, record, decodedKey, decodedValue),
-    )
+  const key = decodeField(ref.key, record.key, ref.name, partition, record.offset, 'key')
+  const value = decodeField(ref.value, record.value, ref.name, partition, record.offset, 'value')
+  if (key instanceof Promise || value instanceof Promise) return whenDecoded(ref.name, partition, record, key, value)
   return new StoredMessage(ref.name, partition, record, key, value)
+}
+
+/** Completes a message whose key or value has an asynchronous codec. */
+async function whenDecoded<K, V>(
+  topic: string,
+  partition: number,
+  record: RecordView,
+  pendingKey: K | null | Promise<K>,
+  pendingValue: V | null | Promise<V>,
+): Promise<Message<K, V>> {
+  const [key, value] = await Promise.all([Promise.resolve(pendingKey), Promise.resolve(pendingValue)])
+  return new StoredMessage(topic, partition, record, key, value)
 }
 
 /** A consumed record with both its raw and its decoded key and value. */
@@ -143,7 +159,7 @@ export class StoredMessage<K, V> implements Message<K, V> {
   constructor(topic: string, partition: number, record: RecordView, key: K | null, value: V | null) {
     this.topic = topic
     this.partition = partition
-    this.offset = BigInt(record.offset)
+    this.offset = offsetAsBigInt(record.offset)
     this.timestamp = record.timestampMs
     this.key = key
     this.value = value

@@ -24,8 +24,8 @@ import type { ProducerSettings } from './settings.ts'
 const EVICTION_TOPICS_MIN = 100
 
 export interface AccumulatorEvents {
-  /** A record was appended to a queue. */
-  filled(): void
+  /** A batch was opened, and is about to receive its first record. */
+  opened(): void
   /**
    * Called when records passed to `enqueue` fail, because they have no `send` promise to reject. The partition is -1 for delayed records.
    */
@@ -77,15 +77,14 @@ export class Accumulator {
 
   /** Appends a record to the open batch of its partition, or to the delayed records. Throws `UNKNOWN_PARTITION`. */
   append(info: TopicInfo, record: EncodedRecord, group: SendGroup | undefined, index: number): void {
-    if (record.due === undefined)
-      this.place(info, this.queueFor(info, record), { record, group, index }, this.#client.runtime.clock.monotonic())
+    if (record.due === undefined) this.#batchFor(info, this.queueFor(info, record), record).append(record, group, index)
     else this.#delayed.add(info.name, record, record.due, group, index)
     group?.appended()
   }
 
   /** Like `append`, for a record whose partition the caller has chosen. */
   appendTo(info: TopicInfo, queue: PartitionQueue, placed: PlacedRecord): void {
-    this.place(info, queue, placed, this.#client.runtime.clock.monotonic())
+    this.place(info, queue, placed)
     placed.group?.appended()
   }
 
@@ -94,11 +93,9 @@ export class Accumulator {
     return this.#choice.choose(info, record)
   }
 
-  /** Appends a record to the open batch of `queue`. The delivery timeout of a new batch starts at `createdMs` (monotonic). */
-  place(info: TopicInfo, queue: PartitionQueue, { record, group, index }: PlacedRecord, createdMs: number): void {
-    queue.append(record, group, index, Math.min(this.#settings.batchBytes, info.maxMessageBytes), createdMs)
-    this.busy.add(queue)
-    this.#events.filled()
+  /** Appends a record to the open batch of `queue`. The delivery timeout of a new batch starts at `createdMs` (monotonic; default now). */
+  place(info: TopicInfo, queue: PartitionQueue, { record, group, index }: PlacedRecord, createdMs?: number): void {
+    this.#batchFor(info, queue, record, createdMs).append(record, group, index)
   }
 
   queuesOf(topic: string): readonly PartitionQueue[] {
@@ -158,6 +155,19 @@ export class Accumulator {
     for (const { until } of this.#flushes)
       if (queues.some((queue) => until.has(queue))) for (const queue of queues) until.set(queue, queue.nextOrder)
     for (const queue of queues) this.#advanceFlushes(queue)
+  }
+
+  /** Returns the batch that `record` must be appended to, and opens one if necessary. */
+  #batchFor(info: TopicInfo, queue: PartitionQueue, record: EncodedRecord, createdMs?: number): ProducerBatch {
+    const batchBytes = Math.min(this.#settings.batchBytes, info.maxMessageBytes)
+    return queue.openBatchFor(record, batchBytes) ?? this.#openBatch(queue, batchBytes, createdMs)
+  }
+
+  #openBatch(queue: PartitionQueue, batchBytes: number, createdMs = this.#client.runtime.clock.monotonic()): ProducerBatch {
+    const batch = queue.openNext(batchBytes, createdMs)
+    this.busy.add(queue)
+    this.#events.opened()
+    return batch
   }
 
   #settled(queue: PartitionQueue, batch: ProducerBatch): void {

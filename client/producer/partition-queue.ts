@@ -4,6 +4,7 @@ import { BATCH_BYTES_INITIAL, BatchBuilder, NO_PRODUCER, type ProducerStamp } fr
 import { readPlainRecords } from '../../protocol/batch-reader.ts'
 import type { CompressionName } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
 import type { SendGroup } from './send-group.ts'
 import { type EncodedRecord } from './record-encoding.ts'
 
@@ -97,14 +98,18 @@ export class PartitionQueue {
     return inFlight.order < waiting.order ? inFlight : waiting
   }
 
-  /** Adds a record to the open batch, closing it first when it would grow beyond `batchBytes`. */
-  append(record: EncodedRecord, group: SendGroup | undefined, index: number, batchBytes: number, nowMs: number): void {
-    if (this.open !== undefined && this.open.builder.sizeBytes + record.sizeBytes > batchBytes) this.closeOpen()
-    if (this.open === undefined) {
-      const buffer = this.#buffers.take(Math.max(BATCH_BYTES_INITIAL, Math.min(batchBytes, this.#expectedBytes)))
-      this.open = new ProducerBatch(this.topic, this.partition, this.#nextOrder++, nowMs, buffer)
-    }
-    this.open.append(record, group, index)
+  /** The open batch, if `record` does not make it grow beyond `batchBytes`. */
+  openBatchFor(record: EncodedRecord, batchBytes: number): ProducerBatch | undefined {
+    const { open } = this
+    return open !== undefined && open.builder.sizeBytes + record.sizeBytes <= batchBytes ? open : undefined
+  }
+
+  /** Closes the open batch, if any, and opens the next one. */
+  openNext(batchBytes: number, createdMs: number): ProducerBatch {
+    this.closeOpen()
+    const buffer = this.#buffers.take(Math.max(BATCH_BYTES_INITIAL, Math.min(batchBytes, this.#expectedBytes)))
+    this.open = new ProducerBatch(this.topic, this.partition, this.#nextOrder++, createdMs, buffer)
+    return this.open
   }
 
   closeOpen(): void {
@@ -224,9 +229,13 @@ export class ProducerBatch {
   /** Monotonic time at which the first record was added. */
   readonly createdMs: number
   readonly builder: BatchBuilder
-  /** Parallel arrays with an entry per record: the awaiting `send` (if any), the index within that send, and the timestamp. */
-  readonly #groups: (SendGroup | undefined)[] = []
+  /**
+   * Parallel arrays with an entry per record that a `send` awaits: that send, the record's index within the send, its position in this
+   * batch, and its timestamp. Enqueued records have no entry.
+   */
+  readonly #groups: SendGroup[] = []
   readonly #indexes: number[] = []
+  readonly #positions: number[] = []
   readonly #timestamps: number[] = []
   /** The indexes of records with an explicit partition. Allocated lazily, because they are rare. */
   #explicitlyPartitioned: Set<number> | undefined
@@ -260,20 +269,24 @@ export class ProducerBatch {
   }
 
   append(record: EncodedRecord, group: SendGroup | undefined, index: number): void {
+    const position = this.builder.recordCount
     this.builder.append(record.key, record.value, record.timestampMs, record.headers)
-    if (record.partition !== undefined) (this.#explicitlyPartitioned ??= new Set()).add(this.#groups.length)
+    if (record.partition !== undefined) (this.#explicitlyPartitioned ??= new Set()).add(position)
+    this.bufferedBytes += record.sizeBytes
+    if (group === undefined) return
     this.#groups.push(group)
     this.#indexes.push(index)
+    this.#positions.push(position)
     this.#timestamps.push(record.timestampMs)
-    this.bufferedBytes += record.sizeBytes
   }
 
   succeed(baseOffset: number, appendTimeMs: number): void {
     const { topic, partition } = this
-    for (const [at, group] of this.#groups.entries()) {
+    const groups = this.#groups
+    for (let at = 0; at < groups.length; at++) {
       const timestamp = appendTimeMs > 0 ? appendTimeMs : (this.#timestamps[at] as number)
-      const offset = BigInt(baseOffset < 0 ? -1 : baseOffset + at)
-      group?.succeed(this.#indexes[at] as number, { topic, partition, offset, timestamp })
+      const offset = offsetAsBigInt(baseOffset < 0 ? -1 : baseOffset + (this.#positions[at] as number))
+      groups[at]?.succeed(this.#indexes[at] as number, { topic, partition, offset, timestamp })
     }
   }
 
@@ -286,10 +299,12 @@ export class ProducerBatch {
     // An earlier attempt may still be queued for the socket, so read the sent bytes instead of rebuilding in the same buffer.
     const isPlain = this.bytes !== undefined && codecOf(readAttributes(this.bytes)) === 0
     const records = readPlainRecords(isPlain ? (this.bytes as Buffer) : this.builder.buildSync())
+    let entry = 0
     return records.map(({ key, value, headers, timestampMs }, at) => {
       const partition = this.#explicitlyPartitioned?.has(at) ? this.partition : undefined
       const record = { key, value, headers, timestampMs, partition, sizeBytes: BatchBuilder.sizeBoundBytes(key, value, headers) }
-      return { record, group: this.#groups[at], index: this.#indexes[at] as number }
+      if (this.#positions[entry] !== at) return { record, group: undefined, index: 0 }
+      return { record, group: this.#groups[entry], index: this.#indexes[entry++] as number }
     })
   }
 
@@ -298,12 +313,8 @@ export class ProducerBatch {
    * caller must report.
    */
   fail(error: TidemarkError): number {
-    let enqueuedCount = 0
-    for (const group of this.#groups) {
-      if (group === undefined) enqueuedCount++
-      else group.fail(error)
-    }
-    return enqueuedCount
+    for (const group of this.#groups) group.fail(error)
+    return this.recordCount - this.#groups.length
   }
 }
 

@@ -20,7 +20,7 @@ export class Pipeline {
   constructor(client: ClusterClient, settings: ProducerSettings, lost: AccumulatorEvents['lost'], overrides: SenderOverrides = {}) {
     this.#client = client
     this.accumulator = new Accumulator(client, settings, {
-      filled: () => this.sender.wake(),
+      opened: () => this.sender.wake(),
       lost,
       dropped: (topics) => {
         this.recreated.forget(topics)
@@ -47,6 +47,16 @@ export class Pipeline {
     const from =
       info !== undefined && !this.blocked.mustWait(topic) && encoded.every(isEncoded) ? this.#appendFitting(info, encoded, group) : 0
     if (from < encoded.length) this.blocked.add({ topic, records: given ? withOwnBytes(encoded, given) : encoded, from, group, signal })
+  }
+
+  /** Appends one record to a batch. Returns false if the record must wait or is invalid; `submit` handles those cases. */
+  tryAppend(topic: string, record: EncodedRecord, group: SendGroup): boolean {
+    const { accumulator } = this
+    const info = this.#client.lastKnownTopic(topic)
+    if (info === undefined || this.blocked.mustWait(topic) || accumulator.validate(info, record) !== undefined) return false
+    if (!accumulator.buffer.tryTake(record.sizeBytes)) return false
+    accumulator.append(info, record, group, 0)
+    return true
   }
 
   /** Fails the records in batches with `unacknowledged`, and blocked sends with `unsent`. */

@@ -13,7 +13,7 @@ import { cancelled, untilAborted } from '../../protocol/retry.ts'
 import { refOf, type TopicRef, type WrittenTopic } from '../topic.ts'
 import type { OutgoingRecord, ProducerOptions, Receipt } from '../types.ts'
 import { Pipeline } from './pipeline.ts'
-import { encodeRecord, isMany } from './record-encoding.ts'
+import { encodeRecord, encodeRecords, isEncoded, isMany } from './record-encoding.ts'
 import { SendGroup } from './send-group.ts'
 import { producerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
@@ -97,7 +97,7 @@ export class Producer implements AsyncDisposable {
       if (signal?.aborted) throw cancelled(signal, 'failed')
       const isSingle = !isMany(records)
       const group = new SendGroup(isSingle ? 1 : records.length, isSingle)
-      this.#submit(refOf(topic), isSingle ? [records] : records, group, signal)
+      this.#submit(refOf(topic), records, group, signal)
       if (signal !== undefined) group.listenTo(signal)
       return group.promise
     } catch (error) {
@@ -189,14 +189,18 @@ export class Producer implements AsyncDisposable {
   /** Appends the records to batches if possible, and otherwise queues them as a blocked send. */
   #submit<K, V>(
     ref: TopicRef<unknown, unknown, K, V>,
-    records: readonly OutgoingRecord<K, V>[],
+    records: OutgoingRecord<K, V> | readonly OutgoingRecord<K, V>[],
     group: SendGroup,
     signal: AbortSignal | undefined,
   ): void {
     try {
       const nowMs = this.#client.runtime.clock.now()
-      const encoded = records.map((record) => encodeRecord(ref, record, nowMs))
-      this.#pipeline.submit(ref.name, encoded, group, signal, records)
+      if (isMany(records)) this.#pipeline.submit(ref.name, encodeRecords(ref, records, nowMs), group, signal, records)
+      else {
+        const encoded = encodeRecord(ref, records, nowMs)
+        if (!isEncoded(encoded) || !this.#pipeline.tryAppend(ref.name, encoded, group))
+          this.#pipeline.submit(ref.name, [encoded], group, signal, [records])
+      }
     } catch (caught) {
       group.failRest(TidemarkError.from(caught))
     }

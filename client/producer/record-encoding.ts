@@ -1,6 +1,7 @@
 /** Encodes the key, value and headers of a record to bytes. */
 import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
 import { BATCH_HEADER_BYTES } from '../../protocol/batch-header.ts'
+import { utf8Bytes } from '../../protocol/buffers.ts'
 import { DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type DueTime, dueTimeOf } from '../../protocol/delays.ts'
@@ -36,25 +37,30 @@ export function encodeRecord<K, V>(
   record: OutgoingRecord<K, V>,
   nowMs: number,
 ): EncodedRecord | Promise<EncodedRecord> {
-  if (record.value === undefined)
-    throw new TidemarkError('SERIALIZATION_FAILED', `a record for ${ref.name} has no value; use null to send a tombstone`, {
-      outcome: 'failed',
-    })
+  if (record.value === undefined) throw missingValueError(ref.name)
   const key = encodeField(ref.key, record.key, ref.name, 'key')
   const value = encodeField(ref.value, record.value, ref.name, 'value')
   const headers = record.headers === undefined ? NO_HEADERS : headerEntries(record.headers)
   const timestampMs = record.timestamp ?? nowMs
-  const problem = timestampProblem(timestampMs)
-  if (problem !== undefined) throw new TidemarkError('INVALID_TIMESTAMP', problem, { outcome: 'failed' })
-  const rest = { timestampMs, partition: record.partition, due: dueTimeOf(record, nowMs) }
-  if (!(key instanceof Promise || value instanceof Promise)) return assembled(key, value, headers, rest)
-  const copiedHeaders = copyHeaders(headers)
-  const encoded = Promise.all([copyIfShared(key, record.key), copyIfShared(value, record.value)]).then((fields) =>
-    assembled(...fields, copiedHeaders, rest),
-  )
-  // Avoid an unhandled rejection: this promise is never awaited if another record of the same send fails synchronously.
-  encoded.catch(() => {})
-  return encoded
+  if (timestampMs !== nowMs) checkTimestamp(timestampMs)
+  const due = record.delay === undefined && record.deliverAt === undefined ? undefined : dueTimeOf(record, nowMs)
+  const { partition } = record
+  if (key instanceof Promise || value instanceof Promise)
+    return whenEncoded(copyIfShared(key, record.key), copyIfShared(value, record.value), {
+      headers: copyHeaders(headers),
+      timestampMs,
+      partition,
+      due,
+    })
+  return { key, value, headers, timestampMs, partition, sizeBytes: BatchBuilder.sizeBoundBytes(key, value, headers), due }
+}
+
+export function encodeRecords<K, V>(
+  ref: TopicRef<unknown, unknown, K, V>,
+  records: readonly OutgoingRecord<K, V>[],
+  nowMs: number,
+): (EncodedRecord | Promise<EncodedRecord>)[] {
+  return records.map((record) => encodeRecord(ref, record, nowMs))
 }
 
 export function isEncoded(record: EncodedRecord | Promise<EncodedRecord>): record is EncodedRecord {
@@ -66,13 +72,29 @@ export function isMany<T>(records: T | readonly T[]): records is readonly T[] {
   return Array.isArray(records)
 }
 
-function assembled(
-  key: Buffer | null,
-  value: Buffer | null,
-  headers: readonly HeaderEntry[],
-  { timestampMs, partition, due }: Pick<EncodedRecord, 'timestampMs' | 'partition' | 'due'>,
-): EncodedRecord {
-  return { key, value, headers, timestampMs, partition, sizeBytes: BatchBuilder.sizeBoundBytes(key, value, headers), due }
+/** Completes a record whose key or value has an asynchronous codec. */
+function whenEncoded(
+  pendingKey: Buffer | null | Promise<Buffer>,
+  pendingValue: Buffer | null | Promise<Buffer>,
+  { headers, timestampMs, partition, due }: Pick<EncodedRecord, 'headers' | 'timestampMs' | 'partition' | 'due'>,
+): Promise<EncodedRecord> {
+  const encoded = Promise.all([pendingKey, pendingValue]).then(([key, value]) => {
+    return { key, value, headers, timestampMs, partition, sizeBytes: BatchBuilder.sizeBoundBytes(key, value, headers), due }
+  })
+  // Avoid an unhandled rejection: this promise is never awaited if another record of the same send fails synchronously.
+  encoded.catch(() => {})
+  return encoded
+}
+
+function missingValueError(topic: string): TidemarkError {
+  return new TidemarkError('SERIALIZATION_FAILED', `a record for ${topic} has no value; use null to send a tombstone`, {
+    outcome: 'failed',
+  })
+}
+
+function checkTimestamp(timestampMs: number): void {
+  const problem = timestampProblem(timestampMs)
+  if (problem !== undefined) throw new TidemarkError('INVALID_TIMESTAMP', problem, { outcome: 'failed' })
 }
 
 /**
@@ -117,7 +139,7 @@ function headerEntries(headers: OutgoingHeaders): readonly HeaderEntry[] {
   const isList = headers instanceof Map || Array.isArray(headers)
   const entries: Iterable<readonly [string, HeaderValue | Uint8Array]> = isList ? headers : Object.entries(headers)
   return Array.from(entries, ([name, value]): HeaderEntry => {
-    if (typeof value === 'string') return [name, Buffer.from(value)]
+    if (typeof value === 'string') return [name, utf8Bytes(value)]
     if (value === null || Buffer.isBuffer(value)) return [name, value]
     if (value instanceof Uint8Array) return [name, Buffer.from(value.buffer, value.byteOffset, value.byteLength)]
     throw new TidemarkError('SERIALIZATION_FAILED', `header ${name} is ${typeof value}, expected a string, bytes or null`, {

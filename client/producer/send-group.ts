@@ -1,32 +1,35 @@
 /** Tracks the records of one `send` call and settles its promise. */
 import { type Outcome, TidemarkError } from '../../protocol/errors.ts'
+import { type AbortObserver, observeAbort, unobserveAbort } from '../../runtime/abort.ts'
 import type { Receipt } from '../types.ts'
 
-export class SendGroup {
+export class SendGroup implements AbortObserver {
   readonly promise: Promise<Receipt | Receipt[]>
-  readonly #receipts: Receipt[]
+  /** Undefined if the promise resolves to a single receipt. */
+  readonly #receipts: Receipt[] | undefined
   /** The number of records that have not been acknowledged or failed yet. */
   #pendingCount: number
-  #appendedCount = 0
-  #isRestFailed = false
+  /** The number of records that have been neither appended to a batch nor failed by `failRest`. */
+  #restCount: number
+  #hasAppended = false
   #failure: TidemarkError | undefined
   /** True if at least one record of this send was written, or may have been. */
   #mayBeWritten = false
+  #signal: AbortSignal | undefined
   #isSettled = false
-  readonly #isSingle: boolean
   #resolve!: (receipts: Receipt | Receipt[]) => void
   #reject!: (error: unknown) => void
 
   /** If `isSingle` is true, the promise resolves to one receipt instead of an array of receipts. */
   constructor(recordCount: number, isSingle: boolean) {
-    this.#isSingle = isSingle
-    this.#receipts = new Array<Receipt>(recordCount)
+    this.#receipts = isSingle ? undefined : new Array<Receipt>(recordCount)
     this.#pendingCount = recordCount
+    this.#restCount = recordCount
     this.promise = new Promise((resolve, reject) => {
       this.#resolve = resolve
       this.#reject = reject
     })
-    if (recordCount === 0) this.#resolveReceipts()
+    if (recordCount === 0) this.#settle(0)
   }
 
   /** The first error. Once it is set, the remaining records need not be sent. */
@@ -36,13 +39,14 @@ export class SendGroup {
 
   /** Counts one more record as appended to a batch. That batch will later report the record's success or failure. */
   appended(): void {
-    this.#appendedCount++
+    this.#restCount--
+    this.#hasAppended = true
   }
 
   succeed(index: number, receipt: Receipt): void {
-    this.#receipts[index] = receipt
+    if (this.#receipts !== undefined) this.#receipts[index] = receipt
     this.#mayBeWritten = true
-    this.#settle(1)
+    this.#settle(1, receipt)
   }
 
   /**
@@ -57,44 +61,53 @@ export class SendGroup {
 
   /** Fails all records that have not been appended to a batch. */
   failRest(error: TidemarkError): void {
-    if (this.#isRestFailed) return
-    this.#isRestFailed = true
+    const recordCount = this.#restCount
+    this.#restCount = 0
     this.#failure ??= error
-    this.#settle(this.#receipts.length - this.#appendedCount)
+    this.#settle(recordCount)
   }
 
   /** Rejects the promise when `signal` aborts. Records that are already in a batch may still be written. */
   listenTo(signal: AbortSignal): void {
-    const abort = (): void => {
-      const outcome = this.#appendedCount > 0 ? 'indeterminate' : 'failed'
-      this.#failure ??= new TidemarkError('CANCELLED', undefined, { cause: signal.reason, outcome })
-      this.#rejectWith(this.#failure, outcome)
-    }
-    if (signal.aborted) abort()
+    if (signal.aborted) this.onAbort(signal)
+    else if (this.#isSettled) this.#markHandled()
     else {
-      signal.addEventListener('abort', abort, { once: true })
-      const settled = (): void => signal.removeEventListener('abort', abort)
-      this.promise.then(settled, settled)
+      this.#signal = signal
+      observeAbort(signal, this)
     }
   }
 
-  #settle(recordCount: number): void {
+  onAbort(signal: AbortSignal): void {
+    const outcome = this.#hasAppended ? 'indeterminate' : 'failed'
+    this.#failure ??= new TidemarkError('CANCELLED', undefined, { cause: signal.reason, outcome })
+    this.#rejectWith(this.#failure, outcome)
+  }
+
+  /** Counts `recordCount` more records as finished. `receipt` is that of the last one, if it succeeded. */
+  #settle(recordCount: number, receipt?: Receipt): void {
     this.#pendingCount -= recordCount
     if (this.#pendingCount > 0 || this.#isSettled) return
     if (this.#failure !== undefined) this.#rejectWith(this.#failure, this.#mayBeWritten ? 'indeterminate' : 'failed')
     else {
-      this.#isSettled = true
-      this.#resolveReceipts()
+      this.#markSettled()
+      this.#resolve(this.#receipts ?? (receipt as Receipt))
     }
   }
 
-  #resolveReceipts(): void {
-    this.#resolve(this.#isSingle ? (this.#receipts[0] as Receipt) : this.#receipts)
+  #markSettled(): void {
+    this.#isSettled = true
+    if (this.#signal !== undefined) unobserveAbort(this.#signal, this)
+  }
+
+  /** A send with a signal may be abandoned by its caller, so its failure is not an unhandled rejection. */
+  #markHandled(): void {
+    this.promise.catch(() => {})
   }
 
   #rejectWith(error: TidemarkError, outcome: Outcome): void {
     if (this.#isSettled) return
-    this.#isSettled = true
+    this.#markSettled()
+    if (this.#signal !== undefined) this.#markHandled()
     const { code, message, cause, retriable, retryAfterMs } = error
     this.#reject(error.outcome === outcome ? error : new TidemarkError(code, message, { cause, retriable, retryAfterMs, outcome }))
   }

@@ -76,7 +76,7 @@ export class Sender {
     })
   }
 
-  /** Call after appending a record. Sending is deferred to the end of this event loop turn, to batch more records. */
+  /** Call after opening a batch. Sending is deferred to the end of this event loop turn, to batch more records. */
   wake(): void {
     this.#scheduleDrain()
     this.#watchExpiry()

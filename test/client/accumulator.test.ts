@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { readProducerId } from '../../protocol/batch-header.ts'
 import { BatchBuffers, PartitionQueue, type ProducerBatch } from '../../client/producer/partition-queue.ts'
+import { SendGroup } from '../../client/producer/send-group.ts'
 
 const BATCH_BYTES = 10_000
 
@@ -14,7 +15,7 @@ function createQueue() {
   const queue = new PartitionQueue('t', 0, 16, buffers)
   /** Creates a one-record batch and marks it as in flight. */
   const next = (letter: string): ProducerBatch => {
-    queue.append(recordOf(letter), undefined, 0, BATCH_BYTES, 0)
+    queue.openNext(BATCH_BYTES, 0).append(recordOf(letter), undefined, 0)
     return queue.take('none')
   }
   // The queue learns the batch size from the first batch.
@@ -79,6 +80,16 @@ describe('the buffer pool', () => {
   })
 })
 
+it('a batch of sent and enqueued records returns each record with its own send for repartitioning', () => {
+  const batch = createQueue().queue.openNext(BATCH_BYTES, 0)
+  const [one, many] = [new SendGroup(1, true), new SendGroup(3, false)]
+  const senders = [undefined, one, undefined, many, undefined]
+  for (const group of senders) batch.append(smallRecord, group, group === many ? 2 : 0)
+  const taken = batch.takeRecords()
+  expect(taken.map(({ group }) => senders.indexOf(group))).toEqual([0, 1, 0, 3, 0])
+  expect(taken.map(({ index }) => index)).toEqual([0, 0, 0, 2, 0])
+})
+
 const smallRecord = { key: null, value: Buffer.alloc(10), headers: [], timestampMs: 0, partition: undefined, sizeBytes: 50 }
 
 /** A queue that always has a batch to send. */
@@ -86,7 +97,7 @@ function createFullQueue(): { queue: PartitionQueue; fill: () => number } {
   const queue = new PartitionQueue('t', 0, 16, new BatchBuffers())
   const fill = (): number => {
     for (;;) {
-      queue.append(smallRecord, undefined, 0, 1000, 0)
+      queue.openNext(1000, 0).append(smallRecord, undefined, 0)
       queue.closeOpen()
       if (!queue.isSendable(0, 0)) return queue.inFlight.length
       queue.take('none')

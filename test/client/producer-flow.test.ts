@@ -1,3 +1,4 @@
+import { getEventListeners } from 'node:events'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { type Tidemark, topic } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -32,6 +33,24 @@ function holdAnswers(): { release(): void } {
 }
 
 describe('enqueue', () => {
+  it('shares a batch with sends, which receive their own offsets and timestamps', async () => {
+    const producer = tm.producer()
+    await producer.ready({ topic: 't' })
+    producer.enqueue('t', { value: 'a' })
+    const one = producer.send('t', { value: 'b', timestamp: 11 })
+    producer.enqueue('t', { value: 'c' })
+    const many = producer.send('t', [
+      { value: 'd', timestamp: 13 },
+      { value: 'e', timestamp: 14 },
+    ])
+    expect([await one, ...(await many)]).toMatchObject([
+      { offset: 1n, timestamp: 11 },
+      { offset: 3n, timestamp: 13 },
+      { offset: 4n, timestamp: 14 },
+    ])
+    expect(broker.produced).toHaveLength(1)
+  })
+
   it('accepts records without waiting, and ready waits for topic metadata and buffer space', async () => {
     const producer = tm.producer({ bufferBytes: 1000 })
     expect(producer.enqueue('t', { value: 'too early' })).toBe(false)
@@ -150,6 +169,26 @@ describe('order', () => {
 })
 
 describe('signals', () => {
+  it('sends that share a signal share one listener, which is removed with the last of them', async () => {
+    const producer = tm.producer()
+    await producer.ready({ topic: 't' })
+    const abort = new AbortController()
+    const { signal } = abort
+    const sendAll = () => numbers(100).map((value) => producer.send('t', { value }, { signal }))
+    const acknowledged = sendAll()
+    expect(getEventListeners(signal, 'abort')).toHaveLength(1)
+    await Promise.all(acknowledged)
+    expect(getEventListeners(signal, 'abort')).toHaveLength(0)
+
+    const responses = holdAnswers()
+    // The first send is abandoned. Its failure must not be an unhandled rejection.
+    const failures = sendAll().slice(1).map(failureOf)
+    abort.abort()
+    for (const failure of await Promise.all(failures)) expect(failure).toMatchObject({ code: 'CANCELLED', outcome: 'indeterminate' })
+    expect(getEventListeners(signal, 'abort')).toHaveLength(0)
+    responses.release()
+  })
+
   it('cancel the wait for metadata, buffer space or the acknowledgement, and report whether the record may have been written', async () => {
     const producer = tm.producer({ bufferBytes: 200 })
     const abort = new AbortController()

@@ -18,7 +18,7 @@ beforeEach(() => {
 
 /** Returns a queue whose open batch was created at the current time. */
 function fill(queue = new PartitionQueue('t', 0, 5, new BatchBuffers())): PartitionQueue {
-  queue.append(record, undefined, 0, 1000, time.monotonic())
+  queue.openNext(1000, time.monotonic()).append(record, undefined, 0)
   return queue
 }
 
