@@ -1,4 +1,4 @@
-/** Runs an Apache Kafka broker from its jars: one KRaft node on 127.0.0.1, with an empty data directory. */
+/** Runs Apache Kafka brokers from their jars: KRaft nodes on 127.0.0.1, with empty data directories. */
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,29 +14,43 @@ interface KafkaOptions {
   readonly settings: readonly string[]
 }
 
-/** Configures and formats `directory`. Returns the broker's client port and the command that starts it. */
-export async function prepareKafka(
+interface PreparedBroker {
+  /** The port for clients. */
+  readonly port: number
+  /** The command that starts the broker. */
+  readonly command: readonly [string, ...string[]]
+}
+
+/** Configures and formats `directory` for a single broker. */
+export async function prepareKafka(libraries: string, directory: string, options: KafkaOptions): Promise<PreparedBroker> {
+  return (await prepareKafkaCluster(libraries, [directory], options))[0] as PreparedBroker
+}
+
+/** Configures and formats one node of a cluster in each of `directories`. The node ids start at 1, and every node has both roles. */
+export async function prepareKafkaCluster(
   libraries: string,
-  directory: string,
+  directories: readonly string[],
   { java, settings }: KafkaOptions,
-): Promise<{ readonly port: number; readonly command: readonly [string, ...string[]] }> {
-  const [port, controller] = (await Promise.all([freePort(), freePort()])) as [number, number]
-  const lines = [
-    'process.roles=broker,controller',
-    'node.id=1',
-    `controller.quorum.voters=1@127.0.0.1:${controller}`,
-    `listeners=PLAINTEXT://127.0.0.1:${port},CONTROLLER://127.0.0.1:${controller}`,
-    `advertised.listeners=PLAINTEXT://127.0.0.1:${port}`,
-    'controller.listener.names=CONTROLLER',
-    `log.dirs=${join(directory, 'data')}`,
-    'offsets.topic.replication.factor=1',
-    ...settings,
-  ]
-  const file = join(directory, 'server.properties')
-  writeFileSync(file, `${lines.join('\n')}\n`)
+): Promise<PreparedBroker[]> {
+  const nodes = await Promise.all(directories.map(async (directory) => ({ directory, port: await freePort(), controller: await freePort() })))
   const classes = ['-cp', join(libraries, '*')]
-  execFileSync('java', [...QUICK, ...classes, 'kafka.tools.StorageTool', 'format', '-t', 'AAAAAAAAAAAAAAAAAAAAAQ', '-c', file], {
-    stdio: 'ignore',
+  return nodes.map(({ directory, port, controller }, at) => {
+    const lines = [
+      'process.roles=broker,controller',
+      `node.id=${at + 1}`,
+      `controller.quorum.voters=${nodes.map((node, index) => `${index + 1}@127.0.0.1:${node.controller}`).join(',')}`,
+      `listeners=PLAINTEXT://127.0.0.1:${port},CONTROLLER://127.0.0.1:${controller}`,
+      `advertised.listeners=PLAINTEXT://127.0.0.1:${port}`,
+      'controller.listener.names=CONTROLLER',
+      `log.dirs=${join(directory, 'data')}`,
+      `offsets.topic.replication.factor=${nodes.length}`,
+      ...settings,
+    ]
+    const file = join(directory, 'server.properties')
+    writeFileSync(file, `${lines.join('\n')}\n`)
+    execFileSync('java', [...QUICK, ...classes, 'kafka.tools.StorageTool', 'format', '-t', 'AAAAAAAAAAAAAAAAAAAAAQ', '-c', file], {
+      stdio: 'ignore',
+    })
+    return { port, command: ['java', ...java, ...classes, 'kafka.Kafka', file] }
   })
-  return { port, command: ['java', ...java, ...classes, 'kafka.Kafka', file] }
 }

@@ -1,11 +1,11 @@
-/** A single Apache Kafka broker in KRaft mode, and Kafka's performance tools as the client for both Kafka and tidemark. */
+/** Apache Kafka brokers in KRaft mode, and Kafka's performance tools as the client for both Kafka and tidemark. */
 import { type ChildProcess, spawn } from 'node:child_process'
-import { existsSync, readdirSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { prepareKafka } from '../../../test/support/apache-kafka.ts'
+import { prepareKafka, prepareKafkaCluster } from '../../../test/support/apache-kafka.ts'
 import { valuesOf } from '../workload.ts'
-import { type Client, outputOf, type Peer, ServerProcess } from './peer.ts'
+import { type Client, type Launch, outputOf, type Peer, ServerProcess } from './peer.ts'
 
 const libraries = join(import.meta.dirname, 'kafka')
 const classes = ['-cp', join(libraries, '*')]
@@ -38,22 +38,54 @@ export const kafka: Peer = {
   },
 }
 
-/** Runs `KafkaTools.java` in one process for the whole benchmark. */
-export class KafkaTools {
+/** Prepares a cluster with default settings and one node in each of `directories`. */
+export async function kafkaNodes(directories: readonly string[]): Promise<Launch[]> {
+  for (const directory of directories) mkdirSync(directory, { recursive: true })
+  const settings = ['log.segment.delete.delay.ms=0']
+  const nodes = await prepareKafkaCluster(libraries, directories, { java: [...JAVA, ...BROKER_HEAP], settings })
+  return nodes.map(({ port, command }) => ({ port, start: () => new ServerProcess(...command) }))
+}
+
+/** A Java program of this directory that reads commands from standard input. It runs for the whole benchmark, so that it is warm. */
+export class JavaProgram {
   readonly #child: ChildProcess
   readonly #lines: AsyncIterator<string>
-  readonly #directory: string
   #errors = ''
 
-  /** Starts the Java process. `directory` holds the payload files. */
-  constructor(directory: string) {
-    this.#directory = directory
-    const program = join(import.meta.dirname, 'KafkaTools.java')
-    this.#child = spawn('java', [...JAVA, ...TOOLS_HEAP, ...classes, program], { stdio: ['pipe', 'pipe', 'pipe'] })
+  constructor(file: string) {
+    this.#child = spawn('java', [...JAVA, ...TOOLS_HEAP, ...classes, join(import.meta.dirname, file)], { stdio: ['pipe', 'pipe', 'pipe'] })
     this.#child.stderr?.on('data', (chunk: Buffer) => {
       this.#errors = `${this.#errors}${chunk.toString()}`.slice(-ERROR_CHARACTERS_MAX)
     })
     this.#lines = createInterface(this.#child.stdout as NodeJS.ReadableStream)[Symbol.asyncIterator]()
+    process.once('exit', () => this.#child.kill('SIGKILL'))
+  }
+
+  /** Sends a command, and returns its output. */
+  async run(...words: readonly (string | number)[]): Promise<string> {
+    this.#child.stdin?.write(`${words.join(' ')}\n`)
+    const text: string[] = []
+    for (;;) {
+      const { value: line, done: isEnded } = await this.#lines.next()
+      if (line === 'done') return text.join('\n')
+      if (isEnded === true || line === 'failed') throw new Error(`${words.join(' ')}: ${text.join('\n')}\n${this.#errors}`)
+      text.push(line as string)
+    }
+  }
+
+  close(): void {
+    this.#child.stdin?.end()
+  }
+}
+
+/** Kafka's performance tools, run by `KafkaTools.java`. */
+export class KafkaTools {
+  readonly #program = new JavaProgram('KafkaTools.java')
+  readonly #directory: string
+
+  /** Starts the Java process. `directory` holds the payload files. */
+  constructor(directory: string) {
+    this.#directory = directory
   }
 
   /**
@@ -64,16 +96,16 @@ export class KafkaTools {
     const server = `127.0.0.1:${port}`
     const from = ['--bootstrap-server', server]
     return {
-      createTopic: (topic, isDurable) => this.#run('create', server, topic, ...settings(isDurable)),
-      deleteTopic: (topic) => this.#run('delete', server, topic),
+      createTopic: (topic, isDurable) => this.#program.run('create', server, topic, ...settings(isDurable)),
+      deleteTopic: (topic) => this.#program.run('delete', server, topic),
       produce: async (topic, { recordBytes, batchBytes, recordCount, transactionMs }) => {
         const records = ['--topic', topic, '--num-records', recordCount, '--payload-file', this.#payloadFile(recordBytes)]
         if (transactionMs !== undefined) records.push('--transaction-duration-ms', transactionMs)
-        const text = await this.#run('produce', ...from, ...records, '--throughput', -1, '--command-property', `batch.size=${batchBytes}`)
+        const text = await this.#program.run('produce', ...from, ...records, '--throughput', -1, '--command-property', `batch.size=${batchBytes}`)
         return numberIn(text, / records sent, ([\d.]+) records\/sec.*$/)
       },
       consume: async (topic, { recordCount }) => {
-        const text = await this.#run(
+        const text = await this.#program.run(
           'consume',
           ...from,
           '--topic',
@@ -87,25 +119,13 @@ export class KafkaTools {
         // The last column is records/s, excluding the time of the rebalance.
         return numberIn(text, /, ([\d.]+)$/)
       },
-      send: async (topic, count) => numberIn(await this.#run('send', server, topic, count, 1024), /^([\d.]+)$/),
+      send: async (topic, count) => numberIn(await this.#program.run('send', server, topic, count, 1024), /^([\d.]+)$/),
       close: () => {},
     }
   }
 
   close(): void {
-    this.#child.stdin?.end()
-  }
-
-  /** Sends a command to the Java process, and returns its output. */
-  async #run(...words: readonly (string | number)[]): Promise<string> {
-    this.#child.stdin?.write(`${words.join(' ')}\n`)
-    const text: string[] = []
-    for (;;) {
-      const { value: line, done: isEnded } = await this.#lines.next()
-      if (line === 'done') return text.join('\n')
-      if (isEnded === true || line === 'failed') throw new Error(`${words.join(' ')}: ${text.join('\n')}\n${this.#errors}`)
-      text.push(line as string)
-    }
+    this.#program.close()
   }
 
   #payloadFile(recordBytes: number): string {

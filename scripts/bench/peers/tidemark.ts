@@ -6,18 +6,28 @@ import { freePort } from '../../../test/support/node-process.ts'
 import { root } from '../../tools.ts'
 import { fill } from '../workload.ts'
 import type { Library } from './node-client.ts'
-import { type Peer, ServerProcess } from './peer.ts'
+import { type Launch, type Peer, ServerProcess } from './peer.ts'
 
 export const tidemark: Peer = {
   name: 'tidemark',
   version: () => VERSION,
   syncing: undefined,
   async prepare(directory) {
-    const port = await freePort()
-    const program = join(root, 'dist/cli/tidemark.mjs')
-    const args = ['serve', '--listen', `127.0.0.1:${port}`, '--data-dir', directory, '--log-level', 'warn']
-    return { port, start: () => new ServerProcess(process.execPath, program, ...args) }
+    return launchOf(await freePort(), directory)
   },
+}
+
+/** Prepares a cluster with default settings and one node in each of `directories`. */
+export async function tidemarkNodes(directories: readonly string[]): Promise<Launch[]> {
+  const ports = await Promise.all(directories.map(() => freePort()))
+  const voters = ports.map((port, at) => `${at + 1}@127.0.0.1:${port}`).join(',')
+  return ports.map((port, at) => launchOf(port, directories[at] as string, `TIDEMARK_NODE_ID=${at + 1}`, `TIDEMARK_VOTERS=${voters}`))
+}
+
+function launchOf(port: number, directory: string, ...environment: readonly string[]): Launch {
+  const program = join(root, 'dist/cli/tidemark.mjs')
+  const args = ['serve', '--listen', `127.0.0.1:${port}`, '--data-dir', directory, '--log-level', 'warn']
+  return { port, start: () => new ServerProcess('env', ...environment, process.execPath, program, ...args) }
 }
 
 /** The topic's `durability` setting. */
