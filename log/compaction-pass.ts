@@ -221,7 +221,7 @@ export class CompactionPass {
       tail.dropBelow((group.at(-1) as SealedSegment).endOffset)
       copy.segment.lateAppendMs = Math.max(...replaced.map(({ lateAppendMs }) => lateAppendMs))
       const replacement = isEmpty ? undefined : copy.segment
-      await segments.replaceSegments(replaced, replacement, writer.flushedOffset, this.#config.fileDeleteDelayMs)
+      await segments.replaceSegments(replaced, replacement, writer.storedOffset, this.#config.fileDeleteDelayMs)
     })
   }
 

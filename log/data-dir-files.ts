@@ -38,18 +38,20 @@ function parentOf(path: string): string {
 
 const VERSION = 2
 const VERSION_WITHOUT_CRC = 1
+/** The version of the identity file while the data directory has a journal. Releases that would ignore the journal refuse it. */
+export const VERSION_WITH_JOURNAL = 3
 
 /**
  * Serializes an object as a JSON file. The last field is a CRC-32C of the text without that field, which detects flipped bits. Version 1
  * had no checksum.
  */
-export function jsonFile(fields: object): Buffer {
-  const sealed = { version: VERSION, ...fields }
+export function jsonFile(fields: object, version: number = VERSION): Buffer {
+  const sealed = { version, ...fields }
   return Buffer.from(`${JSON.stringify({ ...sealed, crc: checksumOf(sealed) })}\n`)
 }
 
 /** Parses the output of `jsonFile`. Returns undefined if the content is corrupt or has an unsupported version. */
-export function parseJsonFile(content: Buffer): Record<string, unknown> | undefined {
+export function parseJsonFile(content: Buffer, versionMax: number = VERSION): Record<string, unknown> | undefined {
   let value: unknown
   try {
     value = JSON.parse(content.toString('utf8'))
@@ -58,7 +60,8 @@ export function parseJsonFile(content: Buffer): Record<string, unknown> | undefi
   }
   if (typeof value !== 'object' || value === null) return undefined
   const { crc, ...sealed } = value as Record<string, unknown>
-  const isValid = sealed.version === VERSION ? crc === checksumOf(sealed) : sealed.version === VERSION_WITHOUT_CRC && crc === undefined
+  const hasCrc = sealed.version === VERSION || sealed.version === versionMax
+  const isValid = hasCrc ? crc === checksumOf(sealed) : sealed.version === VERSION_WITHOUT_CRC && crc === undefined
   return isValid ? sealed : undefined
 }
 
@@ -82,11 +85,11 @@ export async function readLogFile(files: Files, path: string): Promise<Buffer | 
 }
 
 /** Explains why a file's content is invalid, as a phrase that follows the file's path in an error message. */
-export function whyUnreadable(content: Buffer): string {
+export function whyUnreadable(content: Buffer, versionMax: number = VERSION): string {
   if (content === UNREADABLE) return 'cannot be read from the disk'
   const version = /^\{"version":(\d{1,9}),/.exec(content.toString('latin1'))?.[1]
-  if (version !== undefined && Number(version) > VERSION)
-    return `has format version ${version}, but this tidemark supports up to ${VERSION}: it was written by a newer version, or is damaged`
+  if (version !== undefined && Number(version) > versionMax)
+    return `has format version ${version}, but this tidemark supports up to ${versionMax}: it was written by a newer version, or is damaged`
   return 'is damaged, or has an unsupported version'
 }
 

@@ -5,6 +5,7 @@
  * <data>/lock.<n>                    identifies the process using the directory
  * <data>/meta.properties.json        cluster id, node id, directory id, start count
  * <data>/clean-shutdown              exists only between a clean shutdown and the next start
+ * <data>/journal/                    recent appends that may not be in the segments yet; see `journal.ts`
  * <data>/topics/<topic>-<partition>/ one per log; see `directory-names.ts` for topics that differ only in case
  * ```
  */
@@ -20,9 +21,11 @@ import { withStorageErrors, forEachConcurrently, makeDurableDirectory } from './
 import { DirectoryHealth } from './directory-health.ts'
 import { DirectoryNames } from './directory-names.ts'
 import { DirectoryOwner } from './directory-owner.ts'
-import { asideName, DELETED_SUFFIX, partitionDirectoryName } from './file-names.ts'
+import { asideName, DELETED_SUFFIX, directoryName, partitionDirectoryName } from './file-names.ts'
 import { FilePool, LogFiles, openMaxOf } from './file-pool.ts'
 import { IndexCache } from './index-cache.ts'
+import { Journal, type JournalLimits } from './journal.ts'
+import { replayJournal } from './journal-replay.ts'
 import { claimPartitionDirectory, findPresentLogs, type PresentLog } from './partition-directory.ts'
 import { PartitionLog } from './partition-log.ts'
 import { recoverLog } from './recovery.ts'
@@ -50,6 +53,8 @@ export interface DataDirOptions {
   readonly openFilesMax: number
   /** Appends are rejected while free space is below this value. */
   readonly diskMinFreeBytes: number
+  /** Default: the journal is not used. One that an earlier process left behind is replayed in any case. */
+  readonly journal?: JournalLimits
   /** Called when corruption is found in a log. */
   readonly damaged?: (log: PartitionLog, error: TidemarkError) => void
 }
@@ -80,6 +85,7 @@ export class DataDir {
   readonly #trash: Trash
   readonly #decompressor: AppendDecompressor
   readonly #health: DirectoryHealth
+  readonly #journal: Journal
   readonly #logs = new Map<string, PartitionLog>()
   readonly #names: DirectoryNames
   /** The logs that are open or being opened, as `<topic>-<partition>`. */
@@ -106,6 +112,8 @@ export class DataDir {
     this.#health = new DirectoryHealth(path, runtime, options.diskMinFreeBytes, (error) => {
       for (const log of this.#logs.values()) log.storageFailed(error)
     })
+    const limits = options.journal ?? { maxBytes: 0, logsMin: 0 }
+    this.#journal = new Journal({ dataDir: path, runtime, health: this.#health, owner, limits })
   }
 
   /**
@@ -125,6 +133,8 @@ export class DataDir {
         const entries = await files.list(`${path}/${TOPICS_DIRECTORY}`)
         const dataDir = new DataDir(path, { ...options, openFilesMax }, lock, owner, entries)
         await dataDir.#removeDeleted(entries)
+        await replayJournal(options.runtime, path, `${path}/${TOPICS_DIRECTORY}`, entries)
+        await owner.setJournalInUse(false)
         return dataDir
       })
     } catch (error) {
@@ -183,12 +193,20 @@ export class DataDir {
     offset: number,
   ): Promise<{ readonly log: PartitionLog; readonly failure: TidemarkError | undefined }> {
     const name = partitionDirectoryName(log.topic, log.partition)
+    try {
+      // Keep the log open if its segment cannot take the journaled batches, because reopening it would lose them.
+      await log.flush()
+      await log.storeJournaled()
+    } catch (error) {
+      return { log, failure: TidemarkError.from(error) }
+    }
     this.#background.forget(log)
     const segmentParts = this.#segmentParts()
     let failure: TidemarkError | undefined
     try {
       await log.close()
       this.#health.checkNotFailed()
+      await this.#journal.cancel(directoryName(log.directory))
       await withStorageErrors(log.directory, () => truncateOnDisk(segmentParts, log.directory, offset))
     } catch (error) {
       failure = TidemarkError.from(error)
@@ -211,7 +229,9 @@ export class DataDir {
   async #openLog(options: LogOptions, segmentParts: SegmentParts): Promise<PartitionLog> {
     const { topic, topicId, partition, config } = options
     const directory = await this.#names.use(topic, partition, async ({ path, owner }) => {
-      await claimPartitionDirectory(this.#runtime, path, await owner(), options)
+      const present = await owner()
+      if (present?.topicId !== topicId) await this.#journal.cancel(directoryName(path))
+      await claimPartitionDirectory(this.#runtime, path, present, options)
       return path
     })
     const { files, log } = this.#runtime
@@ -228,6 +248,7 @@ export class DataDir {
       time: this.#time,
       decompressor: this.#decompressor,
       health: this.#health,
+      journal: this.#journal,
       tail: this.#tailCache.createTail(),
       trash: this.#trash,
       noteDirty: this.#background.noteDirty,
@@ -278,6 +299,7 @@ export class DataDir {
     const failures: unknown[] = []
     const note = (error: unknown): void => void failures.push(error)
     await this.#background.close()
+    await this.#journal.close().catch(note)
     await forEachConcurrently([...this.#logs.values()], CONCURRENCY, (log) => log.close().catch(note))
     await this.#trash.close()
     await this.#pool.close()

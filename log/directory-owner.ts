@@ -6,7 +6,7 @@ import { readSmallFile, writeFileAtomic } from '../runtime/atomic-file.ts'
 import { invariant } from '../runtime/invariant.ts'
 import type { Files, Runtime } from '../runtime/runtime.ts'
 import { Semaphore } from '../runtime/semaphore.ts'
-import { withStorageErrors, jsonFile, parseJsonFile, whyUnreadable } from './data-dir-files.ts'
+import { withStorageErrors, jsonFile, parseJsonFile, VERSION_WITH_JOURNAL, whyUnreadable } from './data-dir-files.ts'
 
 const IDENTITY_FILE = 'meta.properties.json'
 const CLEAN_SHUTDOWN_FILE = 'clean-shutdown'
@@ -28,6 +28,8 @@ export interface DataDirIdentity {
    * controller is known.
    */
   readonly claimedBy: string
+  /** True while the directory may have journal files. It is stored as the version of the identity file. */
+  readonly hasJournal?: boolean
 }
 
 export class DirectoryOwner {
@@ -106,6 +108,12 @@ export class DirectoryOwner {
     return this.#changeClaimed((current) => ({ ...current, clusterId: '', claimedBy: '' }))
   }
 
+  /** Records whether the directory may have journal files. Releases without a journal refuse it then, because they would lose records. */
+  async setJournalInUse(isInUse: boolean): Promise<void> {
+    if (this.#identity === undefined) return
+    await this.#changeClaimed((current) => ((current.hasJournal ?? false) === isInUse ? current : { ...current, hasJournal: isInUse }))
+  }
+
   /** Writes the clean shutdown marker. All data must be durable, and nothing may be written afterwards. */
   markCleanShutdown(): Promise<void> {
     return markCleanShutdown(this.#runtime.files, this.#path, this.nodeEpoch)
@@ -147,7 +155,8 @@ export async function readIdentity(files: Files, directory: string): Promise<Dat
   const path = `${directory}/${IDENTITY_FILE}`
   const content = await readSmallFile(files, path)
   if (content === undefined) return undefined
-  const { clusterId, nodeId, directoryId, starts = 0, imageOf = '', madeAtMs = 0, claimedBy = '' } = parseJsonFile(content) ?? {}
+  const fields = parseJsonFile(content, VERSION_WITH_JOURNAL) ?? {}
+  const { version, clusterId, nodeId, directoryId, starts = 0, imageOf = '', madeAtMs = 0, claimedBy = '' } = fields
   const isValid =
     typeof clusterId === 'string' &&
     (clusterId === '' || isUuid(clusterId)) &&
@@ -158,12 +167,21 @@ export async function readIdentity(files: Files, directory: string): Promise<Dat
     typeof imageOf === 'string' &&
     typeof madeAtMs === 'number' &&
     typeof claimedBy === 'string'
-  if (!isValid) throw new TidemarkError('DATA_DIR_INVALID', `${path} ${whyUnreadable(content)}`)
-  return { clusterId, nodeId, directoryId, starts, imageOf, madeAtMs, claimedBy }
+  if (!isValid) throw new TidemarkError('DATA_DIR_INVALID', `${path} ${whyUnreadable(content, VERSION_WITH_JOURNAL)}`)
+  return {
+    clusterId,
+    nodeId,
+    directoryId,
+    starts,
+    imageOf,
+    madeAtMs,
+    claimedBy,
+    ...(version === VERSION_WITH_JOURNAL && { hasJournal: true }),
+  }
 }
 
-export async function writeIdentity(files: Files, directory: string, identity: DataDirIdentity): Promise<void> {
-  await writeFileAtomic(files, directory, IDENTITY_FILE, jsonFile({ ...identity }))
+export async function writeIdentity(files: Files, directory: string, { hasJournal, ...identity }: DataDirIdentity): Promise<void> {
+  await writeFileAtomic(files, directory, IDENTITY_FILE, jsonFile(identity, hasJournal === true ? VERSION_WITH_JOURNAL : undefined))
 }
 
 /**

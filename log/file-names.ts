@@ -21,6 +21,11 @@ export function asideName(name: string, label: string, suffix: string): string {
   return `${name.slice(0, ASIDE_NAME_MAX_LENGTH)}.${label}${suffix}`
 }
 
+/** The last component of a directory's path. */
+export function directoryName(path: string): string {
+  return path.slice(path.lastIndexOf('/') + 1)
+}
+
 /** The files of a segment. The indexes can be rebuilt from the `.log` file. */
 export const SEGMENT_SUFFIXES: readonly string[] = [LOG_SUFFIX, OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX]
 

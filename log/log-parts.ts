@@ -3,6 +3,7 @@ import type { Runtime } from '../runtime/runtime.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
 import type { AppendDecompressor } from './append-decompressor.ts'
 import type { DirectoryHealth } from './directory-health.ts'
+import type { Journal } from './journal.ts'
 import type { SegmentParts } from './segment.ts'
 import type { LogTail } from './tail-cache.ts'
 import type { Trash } from './trash.ts'
@@ -12,6 +13,7 @@ export interface LogParts extends SegmentParts {
   readonly time: SharedTime
   readonly decompressor: AppendDecompressor
   readonly health: DirectoryHealth
+  readonly journal: Journal
   readonly tail: LogTail
   readonly trash: Trash
 }

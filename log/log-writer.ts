@@ -1,38 +1,40 @@
 /**
  * Writes and syncs the batches of one log.
  *
- * The write loop writes the queued batches with one call. The sync loop runs one fsync at a time, and each covers the data written before
- * it started. The loops overlap, so writes continue during an fsync. Jobs that change the set of files (`run`) execute between two writes,
- * so they never see a partial write.
+ * The write loop takes the queued batches and writes them with one call, either directly to the active segment or to the data directory's
+ * journal. Journaled batches stay in memory until they are stored in the segment. Jobs that change the set of files (`run`) execute between
+ * two writes, so they never see a partial write.
  *
  * ```
- * flushedOffset <= writtenOffset <= end of the queue
- * durable          in the page cache
+ * syncedOffset <= storedOffset                            in the segment files: durable, and in the page cache
+ * flushedOffset <= writtenOffset <= end of the queue      in the segment files or the journal: durable, and in the page cache
  * ```
  *
- * `#isWriting` and `#isSyncing` change synchronously with the decision to start or stop a loop, never after an `await`. A caller therefore
- * sees either a running loop that will check the queue again, or no loop.
+ * `#isWriting` changes synchronously with the decision to start or stop the loop, never after an `await`. A caller therefore sees either a
+ * running loop that will check the queue again, or no loop.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import { isCompacted, type TopicConfig } from '../protocol/topic-config.ts'
 import { createDeferred, type Deferred } from '../runtime/deferred.ts'
-import { invariant } from '../runtime/invariant.ts'
 import { isOutOfFiles } from '../runtime/runtime.ts'
 import { asStorageError, isDiskBroken, isDiskFull, outOfFiles } from './directory-health.ts'
-import type { FileLease } from './file-pool.ts'
+import { directoryName, LOG_SUFFIX, segmentName } from './file-names.ts'
+import { FlushWaiters } from './flush-waiters.ts'
+import type { JournalSource } from './journal.ts'
 import type { LogParts } from './log-parts.ts'
 import type { LogSegments } from './log-segments.ts'
 import { RELATIVE_OFFSET_MAX, type Segment } from './segment.ts'
+import { SegmentWriter } from './segment-writer.ts'
 import type { CachedBatch } from './tail-cache.ts'
 
 /** Maximum size of one write: large enough to keep the disk busy, and small enough not to delay the next fsync. */
 const WRITE_BYTES_MAX = 8 * 1024 * 1024
 
-/**
- * With durability `replicated` or `none`, a log is synced about once a second, or immediately once it has this many unsynced bytes. This
- * bounds the data lost if all replicas crash.
- */
-const BACKGROUND_FLUSH_BYTES = 1024 * 1024
+/** A larger write bypasses the journal, because writing it twice would cost more than its own fsync. */
+const JOURNAL_WRITE_BYTES_MAX = 256 * 1024
+
+/** Journaled batches are stored in the segment once they reach this size. */
+const JOURNALED_BYTES_MAX = 512 * 1024
 
 /** Bytes between checkpoints, which roughly bounds how much recovery has to scan. */
 const CHECKPOINT_EVERY_BYTES = 64 * 1024 * 1024
@@ -47,40 +49,46 @@ export interface WriterOwner {
   damaged(error: TidemarkError): void
 }
 
-interface FlushWaiter extends Deferred<void> {
-  readonly offset: number
-}
-
-export class LogWriter {
+export class LogWriter implements JournalSource {
+  /** The name of the log's directory. */
+  readonly name: string
   readonly #log: WriterOwner
   readonly #parts: LogParts
   readonly #segments: LogSegments
+  readonly #file: SegmentWriter
   #writtenOffset: number
   #flushedOffset: number
+  /** One past the last record that bypassed the journal. Only an fsync of the segment makes it durable. */
+  #directOffset: number
+  /** One past the last record that is durable in the journal. */
+  #journalSyncedOffset = 0
   #queue: CachedBatch[] = []
   #queuedBytes = 0
-  #unflushedBytes = 0
+  /** The batches from `storedOffset` to `writtenOffset`. The journal has fixed their place at the end of the active segment. */
+  #journaled: CachedBatch[] = []
+  #journaledBytes = 0
   readonly #jobs: (() => Promise<void>)[] = []
   #isWriterDue = false
   #isWriting = false
-  #isSyncing = false
   #isStopped = false
   /** Set while appends are temporarily rejected because no file descriptor was available. */
   #backoff: { readonly error: TidemarkError; readonly endsMs: number } | undefined
-  /**
-   * The file being written. It stays open while it has unsynced data, so that the same handle writes and syncs it. If another log needs the
-   * file descriptor, the fsync starts immediately.
-   */
-  #lease: { readonly segment: Segment; readonly lease: FileLease } | undefined
-  #flushWaiters: FlushWaiter[] = []
+  readonly #flushWaiters = new FlushWaiters()
   #idleWaiters: Deferred<void>[] = []
 
   constructor(log: WriterOwner, parts: LogParts, segments: LogSegments, endOffset: number) {
+    this.name = directoryName(log.directory)
     this.#log = log
     this.#parts = parts
     this.#segments = segments
-    this.#writtenOffset = endOffset
-    this.#flushedOffset = endOffset
+    this.#writtenOffset = this.#flushedOffset = this.#directOffset = endOffset
+    const owner = {
+      log,
+      needsSync: () => this.#file.syncedOffset < this.#directOffset && this.#isFlushDue(),
+      synced: () => this.#updateFlushed(),
+      idle: () => this.#settle(),
+    }
+    this.#file = new SegmentWriter(owner, parts, segments, endOffset)
   }
 
   /** One past the last record written to the page cache. */
@@ -98,6 +106,21 @@ export class LogWriter {
     return this.#queuedBytes
   }
 
+  /** One past the last record in the segment files. Later records can be read only from the tail cache. */
+  get storedOffset(): number {
+    return this.#file.storedOffset
+  }
+
+  /** One past the last record that is durable in the segment files. The next checkpoint is at this offset or later. */
+  get syncedOffset(): number {
+    return this.#file.syncedOffset
+  }
+
+  /** Size of the batches that are in the journal but not yet in the segment, in bytes. */
+  get journaledBytes(): number {
+    return this.#journaledBytes
+  }
+
   /** Throws if the log cannot accept appends: the disk is full or has failed, or the process recently ran out of file descriptors. */
   checkWritable(): void {
     this.#parts.health.checkWritable()
@@ -113,12 +136,41 @@ export class LogWriter {
     this.#wakeWriter()
   }
 
-  /** Runs `job` between two writes, after all written data is durable. */
-  async run(job: () => Promise<void>): Promise<void> {
+  /**
+   * Runs `job` between two writes, when the segment files are durable up to `storedOffset`. That is all written data, unless the disk has
+   * no space for the journaled batches. The job still runs then, because it may free space.
+   */
+  run(job: () => Promise<void>): Promise<void> {
+    return this.#enqueue(async () => {
+      await this.#storeJournaled().catch((error: unknown) => {
+        if (!isDiskFull(error)) throw error
+      })
+      await this.#syncAndRelease()
+      await job()
+    })
+  }
+
+  /** Stores the journaled batches in the segment, without syncing it. */
+  store(): Promise<void> {
+    return this.#enqueue(() => this.#storeJournaled())
+  }
+
+  /** Makes the journaled batches durable in the segment. Writes continue during the fsync. */
+  async release(): Promise<void> {
+    if (this.#isStopped) return
+    await this.store()
+    await this.#file.whenSynced()
+  }
+
+  async #enqueue(job: () => Promise<void>): Promise<void> {
     const { health } = this.#parts
     const { directory } = this.#log
     const done = createDeferred<void>()
-    this.#jobs.push(() => this.#runJob(job).then(done.resolve, done.reject))
+    const checked = async (): Promise<void> => {
+      health.checkNotFailed()
+      await job()
+    }
+    this.#jobs.push(() => checked().then(done.resolve, done.reject))
     this.#wakeWriter()
     try {
       await done.promise
@@ -130,16 +182,10 @@ export class LogWriter {
     }
   }
 
-  async #runJob(job: () => Promise<void>): Promise<void> {
-    this.#parts.health.checkNotFailed()
-    await this.#flushAll()
-    await job()
-  }
-
   /** Seals the active segment and starts a new one. Call it only from a `run` job or between two writes. */
   async roll(): Promise<Segment> {
     await this.#flushAll()
-    return this.#segments.roll(this.#flushedOffset, this.#log.config.indexIntervalBytes)
+    return this.#segments.roll(this.storedOffset, this.#log.config.indexIntervalBytes)
   }
 
   isRollDueByAge(): boolean {
@@ -154,17 +200,15 @@ export class LogWriter {
   whenFlushed(offset: number): Promise<void> {
     if (offset <= this.#flushedOffset) return Promise.resolve()
     if (this.#parts.health.failure !== undefined) return Promise.reject(this.#parts.health.failure)
-    const waiter = { ...createDeferred<void>(), offset }
-    this.#flushWaiters.push(waiter)
+    const flushed = this.#flushWaiters.add(offset)
     this.syncSoon()
-    return waiter.promise
+    return flushed
   }
 
   /** Starts an fsync of the written data, regardless of the durability setting. */
   syncSoon(): void {
-    if (this.#isSyncing || this.#isStopped || this.#flushedOffset >= this.#writtenOffset || this.#lease === undefined) return
-    this.#isSyncing = true
-    void this.#sync(this.#lease.lease)
+    if (this.#file.syncedOffset < this.#directOffset) this.#file.syncSoon()
+    if (this.#writtenOffset > Math.max(this.#flushedOffset, this.#directOffset)) this.#parts.journal.syncSoon()
   }
 
   /** Discards the queue and rolls back writes at or above `offset`. */
@@ -172,26 +216,25 @@ export class LogWriter {
     this.#queue = []
     this.#queuedBytes = 0
     this.#writtenOffset = Math.min(this.#writtenOffset, offset)
-    const undone = this.#flushWaiters.filter((waiter) => waiter.offset > offset)
-    this.#flushWaiters = this.#flushWaiters.filter((waiter) => waiter.offset <= offset)
-    for (const waiter of undone) waiter.reject(error)
+    this.#flushWaiters.rejectAbove(offset, error)
   }
 
   /** Stops writing and syncing, and ignores the result of any write or fsync in progress. Queued jobs still run. */
   stop(error: TidemarkError): void {
     this.#isStopped = true
+    this.#file.stop(this.#flushedOffset, error)
     this.undo(this.#flushedOffset, error)
     this.#settle()
   }
 
   /** Resolves when no work is pending and the file has been released. */
   async whenIdle(): Promise<void> {
-    while (this.#isWriting || this.#isSyncing || this.#jobs.length > 0 || this.#queue.length > 0) {
+    while (this.#isWriting || this.#file.isSyncing || this.#jobs.length > 0 || this.#queue.length > 0) {
       const waiter = createDeferred<void>()
       this.#idleWaiters.push(waiter)
       await waiter.promise
     }
-    this.#releaseFile()
+    this.#file.releaseFile()
   }
 
   #wakeWriter(): void {
@@ -218,24 +261,95 @@ export class LogWriter {
 
   async #writeNext(): Promise<void> {
     try {
-      // If other logs are waiting for a file descriptor, sync and release this log's file first. Under constant load it would never become
-      // idle, and they would starve.
-      if (this.#parts.pool.hasWaiters) await this.#flushAll()
-      const segment = await this.#segmentFor(this.#queue[0] as CachedBatch)
-      const position = segment.sizeBytes
-      // The log may have been deleted, or the disk may have failed, while the segment was being prepared.
-      if (this.#isStopped || this.#queue.length === 0) return
-      const group = this.#takeGroup(segment)
-      const handle = (await this.#leaseOf(segment)).handle
-      await handle.write(
-        group.map(({ buffer }) => buffer),
-        position,
-      )
-      if (this.#isStopped) return
-      this.#noteWritten(segment, group, position)
+      const active = this.#segmentForJournal()
+      const isJournaled = active !== undefined && (await this.#writeToJournal(active))
+      if (!isJournaled) await this.#writeDirectly()
+      else if (this.#journaledBytes >= JOURNALED_BYTES_MAX) await this.#storeJournaled()
     } catch (error) {
       if (!this.#isStopped) await this.#writeFailed(error)
     }
+  }
+
+  /** Returns the active segment if the whole queue can be journaled: it is small, and will go to that segment with no roll or checkpoint. */
+  #segmentForJournal(): Segment | undefined {
+    const { active } = this.#segments
+    if (active?.active === undefined || this.#queuedBytes > JOURNAL_WRITE_BYTES_MAX) return undefined
+    const fits =
+      active.sizeBytes + this.#journaledBytes + this.#queuedBytes <= this.#log.config.segmentBytes &&
+      isWithin(active, this.#queue[0] as CachedBatch) &&
+      isWithin(active, this.#queue.at(-1) as CachedBatch)
+    return fits && !this.#needsCheckpoint() && this.#parts.journal.accepts(this) && !this.isRollDueByAge() ? active : undefined
+  }
+
+  /** Writes the queue to the journal. Returns false if the journal could not write it. */
+  #writeToJournal(segment: Segment): Promise<boolean> {
+    const batches = [...this.#queue]
+    const endOffset = (batches.at(-1) as CachedBatch).lastOffset + 1
+    return new Promise((resolve) => {
+      this.#parts.journal.append(this, {
+        target: `${this.name}/${segmentName(segment, LOG_SUFFIX)}`,
+        position: segment.sizeBytes + this.#journaledBytes,
+        data: batches.map(({ buffer }) => buffer),
+        written: () => {
+          resolve(true)
+          if (!this.#isStopped) this.#noteJournaled(segment, batches)
+        },
+        synced: () => {
+          this.#journalSyncedOffset = endOffset
+          this.#updateFlushed()
+        },
+        failed: () => resolve(false),
+      })
+    })
+  }
+
+  #noteJournaled(segment: Segment, batches: readonly CachedBatch[]): void {
+    for (const batch of batches) this.#journaled.push(batch)
+    this.#journaledBytes += this.#dequeue(segment, batches)
+    segment.firstAppendMs ??= this.#parts.time.atMost()
+    if (this.#isFlushDue()) this.#parts.journal.syncSoon()
+    this.#log.notifyProgress(true)
+  }
+
+  /** Writes the journaled batches to the segment. They are kept if that fails, because they may have been acknowledged. */
+  async #storeJournaled(): Promise<void> {
+    if (this.#journaled.length === 0 || this.#isStopped) return
+    const segment = this.#segments.active as Segment
+    await this.#file.write(segment, this.#journaled)
+    if (this.#isStopped) return
+    this.#file.noteStored(segment, this.#journaled, this.#journaledBytes)
+    this.#journaled = []
+    this.#journaledBytes = 0
+    this.#log.notifyProgress(true)
+  }
+
+  async #writeDirectly(): Promise<void> {
+    if (this.#journaled.length > 0) await this.#storeJournaled()
+    // If other logs are waiting for a file descriptor, sync and release this log's file first. Under constant load it would never become
+    // idle, and they would starve.
+    if (this.#parts.pool.hasWaiters) await this.#flushAll()
+    if (this.#isStopped) return
+    const segment = await this.#segmentFor(this.#queue[0] as CachedBatch)
+    // The log may have been deleted, or the disk may have failed, while the segment was being prepared.
+    if (this.#isStopped || this.#queue.length === 0) return
+    const group = this.#takeGroup(segment)
+    await this.#file.write(segment, group)
+    if (this.#isStopped) return
+    const bytes = this.#dequeue(segment, group)
+    this.#directOffset = this.#writtenOffset
+    this.#file.noteStored(segment, group, bytes)
+    this.#log.notifyProgress(true)
+  }
+
+  /** Removes written batches from the queue, and returns their size. */
+  #dequeue(segment: Segment, batches: readonly CachedBatch[]): number {
+    let bytes = 0
+    for (const { buffer } of batches) bytes += buffer.length
+    this.#queue.splice(0, batches.length)
+    this.#queuedBytes -= bytes
+    this.#writtenOffset = (batches.at(-1) as CachedBatch).lastOffset + 1
+    segment.lateAppendMs = Math.max(segment.lateAppendMs, this.#log.lateAppendMs)
+    return bytes
   }
 
   /** Returns the segment to which batch `next` must be written, rolling the active segment if necessary. */
@@ -245,9 +359,9 @@ export class LogWriter {
     const isFull = active.sizeBytes > 0 && active.sizeBytes + next.buffer.length > config.segmentBytes
     const isOffsetSpanFull = next.lastOffset - active.baseOffset > RELATIVE_OFFSET_MAX
     if (isFull || isOffsetSpanFull || this.isRollDueByAge()) return this.#startingFor(next, await this.roll())
-    if (this.#segments.bytesSinceCheckpoint > CHECKPOINT_EVERY_BYTES || this.#segments.hasUncheckpointedGaps) {
+    if (this.#needsCheckpoint()) {
       await this.#flushAll()
-      await this.#segments.checkpoint(this.#flushedOffset)
+      await this.#segments.checkpoint(this.storedOffset)
     }
     return this.#startingFor(next, active)
   }
@@ -257,8 +371,7 @@ export class LogWriter {
    * the leader's log can be too wide for that. `active` is then empty, and is replaced with a segment that starts at `next`.
    */
   async #startingFor(next: CachedBatch, active: Segment): Promise<Segment> {
-    const isWithin = next.baseOffset >= active.baseOffset && next.lastOffset - active.baseOffset <= RELATIVE_OFFSET_MAX
-    if (isWithin) return active
+    if (isWithin(active, next)) return active
     await this.#flushAll()
     return this.#segments.replaceEmptyActive(next.baseOffset)
   }
@@ -276,102 +389,46 @@ export class LogWriter {
     return count === this.#queue.length ? [...this.#queue] : this.#queue.slice(0, count)
   }
 
-  async #leaseOf(segment: Segment): Promise<FileLease> {
-    if (this.#lease !== undefined && this.#lease.segment !== segment) {
-      invariant(this.#flushedOffset === this.#writtenOffset, 'a segment is durable before the next one is written')
-      this.#releaseFile()
-    }
-    this.#lease ??= { segment, lease: await segment.leaseLog() }
-    return this.#lease.lease
+  #needsCheckpoint(): boolean {
+    return this.#segments.bytesSinceCheckpoint > CHECKPOINT_EVERY_BYTES || this.#segments.hasUncheckpointedGaps
   }
 
-  #noteWritten(segment: Segment, group: readonly CachedBatch[], position: number): void {
-    let bytes = 0
-    for (const { buffer } of group) bytes += buffer.length
-    this.#queue.splice(0, group.length)
-    this.#queuedBytes -= bytes
-    this.#unflushedBytes += bytes
-    this.#writtenOffset = (group.at(-1) as CachedBatch).lastOffset + 1
-    // Start the fsync first, so that it overlaps with indexing.
-    if (this.#isSyncDue()) this.syncSoon()
-    const nowMs = this.#parts.time.atMost()
-    const { indexIntervalBytes } = this.#log.config
-    segment.lateAppendMs = Math.max(segment.lateAppendMs, this.#log.lateAppendMs)
-    let at = position
-    for (const { buffer } of group) {
-      segment.noteBatch(buffer, at, indexIntervalBytes, nowMs)
-      at += buffer.length
-    }
-    this.#segments.noteWritten(bytes)
-    this.#parts.tail.setWritten(this.#writtenOffset)
-    this.#log.notifyProgress(true)
+  /** Whether a write must be synced immediately: with durability `fsync`, or if a caller is waiting. */
+  #isFlushDue(): boolean {
+    return this.#log.config.durability === 'fsync' || !this.#flushWaiters.isEmpty
   }
 
-  /**
-   * Whether to start an fsync now. With durability `fsync`, every write is synced immediately. Otherwise the result is true only if a
-   * caller is waiting for an fsync or too much data is unsynced.
-   */
-  #isSyncDue(): boolean {
-    return this.#log.config.durability === 'fsync' || this.#flushWaiters.length > 0 || this.#unflushedBytes > BACKGROUND_FLUSH_BYTES
+  /** Advances the flushed offset after an fsync. Journaled records count only if the records before them are durable too. */
+  #updateFlushed(): void {
+    const { syncedOffset } = this.#file
+    const offset = syncedOffset < this.#directOffset ? syncedOffset : Math.max(syncedOffset, this.#journalSyncedOffset)
+    if (offset <= this.#flushedOffset || this.#isStopped) return
+    this.#flushedOffset = offset
+    this.#flushWaiters.reached(offset)
+    this.#log.notifyProgress(false)
   }
 
-  async #sync(lease: FileLease): Promise<void> {
-    const { runtime, health } = this.#parts
-    try {
-      do {
-        const target = this.#writtenOffset
-        const bytes = this.#unflushedBytes
-        const startedMs = runtime.clock.monotonic()
-        await lease.handle.datasync()
-        health.recordSync(runtime.clock.monotonic() - startedMs)
-        if (this.#isStopped) break
-        this.#flushedOffset = target
-        this.#unflushedBytes -= bytes
-        this.#releaseWaiters()
-        this.#log.notifyProgress(false)
-      } while (this.#flushedOffset < this.#writtenOffset && this.#isSyncDue())
-    } catch (error) {
-      health.fail(`${this.#log.directory}: fdatasync failed`, error)
-    }
-    this.#isSyncing = false
-    this.#settle()
-  }
-
-  #releaseWaiters(): void {
-    if (this.#flushWaiters.length === 0) return
-    const reached = this.#flushWaiters.filter((waiter) => waiter.offset <= this.#flushedOffset)
-    this.#flushWaiters = this.#flushWaiters.filter((waiter) => waiter.offset > this.#flushedOffset)
-    for (const waiter of reached) waiter.resolve()
-  }
-
-  /**
-   * Syncs all written data and releases the file, so that a log waiting for a file descriptor does not have to wait for the background
-   * fsync.
-   */
+  /** Makes all written data durable in the segment. Call it only from the write loop. */
   async #flushAll(): Promise<void> {
-    await this.whenFlushed(this.#writtenOffset)
-    // Keep the file open while an fsync is running. After a failure, an fsync of rolled-back data may still be in progress.
-    if (!this.#isSyncing) this.#releaseFile()
+    await this.#storeJournaled()
+    await this.#syncAndRelease()
   }
 
-  /**
-   * Called when the write or sync loop ends, and on `stop`. Once both loops are idle, it resolves `whenIdle` and releases the file, unless
-   * the file still has unsynced data.
-   */
+  /** Syncs the segment and releases its file, so that a log waiting for a file descriptor does not have to wait for the background fsync. */
+  async #syncAndRelease(): Promise<void> {
+    await this.#file.whenSynced()
+    // Keep the file open while an fsync is running. After a failure, an fsync of rolled-back data may still be in progress.
+    if (!this.#file.isSyncing) this.#file.releaseFile()
+  }
+
+  /** Called when the write loop or an fsync ends, and on `stop`. Once both are idle, it resolves `whenIdle`. */
   #settle(): void {
-    if (this.#isWriting || this.#isSyncing) return
-    if (this.#flushedOffset === this.#writtenOffset) this.#releaseFile()
-    else this.#lease?.lease.keep(() => this.syncSoon())
+    if (this.#isWriting || this.#file.isSyncing) return
+    this.#file.rest()
+    if (this.#idleWaiters.length === 0) return
     const waiters = this.#idleWaiters
     this.#idleWaiters = []
     for (const waiter of waiters) waiter.resolve()
-  }
-
-  /** Releases the file being written. No fsync may be in progress, and any unsynced data must have been rolled back. */
-  #releaseFile(): void {
-    invariant(!this.#isSyncing, 'a file that is being synced stays open')
-    this.#lease?.lease.release()
-    this.#lease = undefined
   }
 
   /**
@@ -389,7 +446,7 @@ export class LogWriter {
       this.#backOff(outOfFiles(error, directory))
     } else if (isDiskFull(error)) {
       this.#log.undoFrom(this.#writtenOffset, health.markFull(error))
-      await this.#truncateTornWrite()
+      await this.#file.truncateTornWrite()
     } else {
       health.fail(`${directory}: writing failed`, error)
     }
@@ -406,24 +463,9 @@ export class LogWriter {
     this.#backoff = { error, endsMs: runtime.clock.monotonic() + (error.retryAfterMs ?? 0) }
     this.#log.undoFrom(this.#writtenOffset, error)
   }
+}
 
-  /** Durably truncates the partial data of a failed write, so that crash recovery cannot restore it. */
-  async #truncateTornWrite(): Promise<void> {
-    const { active } = this.#segments
-    if (active === undefined) return
-    try {
-      const lease = await active.leaseLog()
-      try {
-        await lease.handle.truncate(active.sizeBytes)
-        await lease.handle.datasync()
-      } finally {
-        lease.release()
-      }
-    } catch (error) {
-      // Running out of file descriptors means that the file was not open. The failed write then never reached it, and there is nothing to
-      // truncate.
-      if (isOutOfFiles(error)) return
-      this.#parts.health.fail(`${active.path}: truncating a torn write failed`, error)
-    }
-  }
+/** Whether the batch's offsets fit the segment's indexes, which store 31-bit relative offsets. */
+function isWithin(segment: Segment, batch: CachedBatch): boolean {
+  return batch.baseOffset >= segment.baseOffset && batch.lastOffset - segment.baseOffset <= RELATIVE_OFFSET_MAX
 }

@@ -216,7 +216,7 @@ export class PartitionLog {
   describe(): LogDescription {
     const { logStartOffset, logEndOffset, flushedOffset } = this
     const segments = this.#segments.all
-    const sizeBytes = segments.reduce((sum, segment) => sum + segment.sizeBytes, 0)
+    const sizeBytes = segments.reduce((sum, segment) => sum + segment.sizeBytes, this.#writer.journaledBytes)
     return { logStartOffset, logEndOffset, flushedOffset, sizeBytes, segmentCount: segments.length }
   }
 
@@ -279,8 +279,8 @@ export class PartitionLog {
 
   /** `producer` is undefined for a marker. */
   #updateProducer(producer: ProducerBatch | undefined, batch: Buffer, baseOffset: number, nowMs: number): void {
-    if (producer !== undefined) this.#producers.update(producer, baseOffset, nowMs, this.#writer.writtenOffset)
-    this.#producers.updateTransactions(batch, nowMs, this.#writer.flushedOffset)
+    if (producer !== undefined) this.#producers.update(producer, baseOffset, nowMs, this.#writer.storedOffset)
+    this.#producers.updateTransactions(batch, nowMs, this.#writer.syncedOffset)
   }
 
   /** Returns the log's largest leader epoch at or below `epoch` (-1 if none) and that epoch's end offset. */
@@ -316,6 +316,7 @@ export class PartitionLog {
   async read(offset: number, maxBytes: number, endOffset: number, isSuspect = false): Promise<Buffer[]> {
     const cached = this.readCached(offset, maxBytes, endOffset)
     if (cached !== undefined && !isSuspect) return cached
+    if (offset >= this.#writer.storedOffset) await this.storeJournaled()
     return this.#retryOnSegmentRemoval((end, sparseBelow) =>
       this.#readFromDisk({ offset, maxBytes, endOffset: Math.min(endOffset, end), sparseBelow, checkCrc: isSuspect }),
     ).catch((error: unknown) => {
@@ -390,6 +391,7 @@ export class PartitionLog {
     // those records first.
     const visibleEnd = Math.min(endOffset, this.#logEndOffset)
     if (this.writtenOffset < visibleEnd) await this.#writer.whenFlushed(visibleEnd)
+    if (this.#writer.storedOffset < visibleEnd) await this.storeJournaled()
     for (;;) {
       const found = await this.#retryOnSegmentRemoval((end, sparseBelow) =>
         find({ startOffset: this.logStartOffset, endOffset: Math.min(endOffset, end), sparseBelow }),
@@ -400,11 +402,11 @@ export class PartitionLog {
   }
 
   /** Runs `work`, and retries if it fails after retention or compaction has removed a segment. */
-  async #retryOnSegmentRemoval<T>(work: (writtenOffset: number, sparseBelow: number) => Promise<T>): Promise<T> {
+  async #retryOnSegmentRemoval<T>(work: (storedOffset: number, sparseBelow: number) => Promise<T>): Promise<T> {
     for (;;) {
       const { removalCount } = this.#segments
       try {
-        return await work(this.writtenOffset, this.#segments.compaction.sparseBelow)
+        return await work(this.#writer.storedOffset, this.#segments.compaction.sparseBelow)
       } catch (error) {
         if (this.#segments.removalCount !== removalCount) continue
         if (TidemarkError.is(error) && error.code === 'CORRUPT_LOG') this.damaged(error)
@@ -419,6 +421,11 @@ export class PartitionLog {
    */
   flush(endOffset: number = this.#logEndOffset): Promise<void> {
     return this.#writer.whenFlushed(endOffset)
+  }
+
+  /** Writes the batches that are only in the journal to the segment. Rejects with `DISK_FULL` if they do not fit. */
+  async storeJournaled(): Promise<void> {
+    if (this.#writer.journaledBytes > 0) await this.#writer.store()
   }
 
   /**
@@ -454,7 +461,7 @@ export class PartitionLog {
 
   /** Writes a checkpoint, which reduces the amount of data that recovery has to scan. */
   checkpoint(): Promise<void> {
-    return this.#writer.run(() => this.#segments.checkpoint(this.flushedOffset))
+    return this.#writer.run(() => this.#segments.checkpoint(this.#writer.storedOffset))
   }
 
   /**
@@ -473,6 +480,7 @@ export class PartitionLog {
       await this.#compactor.stop()
       if (this.#parts.health.failure !== undefined) return
       await this.flush()
+      await this.storeJournaled()
       if (this.#segments.isCheckpointDue) await this.checkpoint()
     } catch (error) {
       if (this.#parts.health.failure === undefined) throw error

@@ -36,7 +36,7 @@ export class LogRetention {
   /** Advances the log start offset to `offset`, at most to the flushed offset, and deletes the segments entirely below it. */
   deleteBefore(offset: number): Promise<void> {
     return this.#writer.run(async () => {
-      const newStart = Math.min(offset, this.#writer.flushedOffset)
+      const newStart = Math.min(offset, this.#writer.storedOffset)
       if (newStart <= this.#log.logStartOffset) return
       // All records are being deleted. Roll the active segment, or its records would stay on disk until it fills up.
       if (newStart === this.#writer.writtenOffset && (this.#segments.active?.sizeBytes ?? 0) > 0) await this.#writer.roll()
@@ -60,6 +60,8 @@ export class LogRetention {
       if (!isRetentionLimited(config)) return
       const segments = this.#segments.all
       deleteCount = await expiredSegmentCount(segments, config, highWatermark, this.#writer.writtenOffset, this.#time.atLeast() ?? 0)
+      // Keep the active segment while the disk has no space for its journaled batches.
+      if (deleteCount === segments.length && this.#writer.journaledBytes > 0) deleteCount--
       if (deleteCount === 0) return
       if (deleteCount === segments.length) await this.#writer.roll()
       await this.#moveStart(Math.max(this.#log.logStartOffset, (segments[deleteCount] as Segment).baseOffset), deleteCount)
@@ -90,7 +92,7 @@ export class LogRetention {
     const { retentionMs, retentionBytes } = config
     if (!isRetentionLimited(config)) return false
     const kept = this.#segments.all.filter((_, at) => this.#endOf(at) > offset)
-    const keptBytes = kept.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
+    const keptBytes = kept.reduce((sum, { sizeBytes }) => sum + sizeBytes, this.#writer.journaledBytes)
     // Compacted replicas differ in size, so with any `retention.bytes` limit, assume that another replica may have reached it.
     if (keptBytes >= retentionBytes || (retentionBytes < Number.POSITIVE_INFINITY && isCompacted(config))) return true
     if (retentionMs === Number.POSITIVE_INFINITY) return false
@@ -106,7 +108,7 @@ export class LogRetention {
   }
 
   async #moveStart(offset: number, deleteCount: number): Promise<void> {
-    await this.#segments.moveLogStart(offset, deleteCount, this.#writer.flushedOffset, this.#log.config.fileDeleteDelayMs)
+    await this.#segments.moveLogStart(offset, deleteCount, this.#writer.storedOffset, this.#log.config.fileDeleteDelayMs)
     this.#log.notifyProgress(false)
   }
 }

@@ -22,6 +22,8 @@ export interface Limits {
   readonly fetchParkedMax: number
   readonly readMemoryBytes: number
   readonly tailCacheBytes: number
+  readonly journalBytes: number
+  readonly journalPartitionsMin: number
   readonly compactionMemoryBytes: number
   readonly compactionBytesPerSecond: number
   readonly openFilesMax: number

@@ -441,6 +441,18 @@ const ROWS = {
     defaultText: '64MiB',
     text: 'Memory for caching the newest batches, which serves consumers at the end of the log.',
   },
+  'limits.journal': {
+    field: 'limits.journalBytes',
+    type: size(0, GIB / 8),
+    defaultText: '64MiB',
+    text: 'Maximum size of the journal, which lets small appends to many partitions share one write and one fsync. 0 disables it.',
+  },
+  'limits.journal_min_partitions': {
+    field: 'limits.journalPartitionsMin',
+    type: integer(1, 1_000_000),
+    defaultText: '4',
+    text: 'The journal is used while at least this many partitions are written within 50 ms.',
+  },
   'limits.compaction_memory': {
     field: 'limits.compactionMemoryBytes',
     type: size(64 * 1024, 64 * GIB),

@@ -281,6 +281,7 @@ class Node implements RunningNode {
       tailCacheBytes: limits.tailCacheBytes,
       openFilesMax: limits.openFilesMax,
       diskMinFreeBytes: limits.diskMinFreeBytes,
+      journal: { maxBytes: limits.journalBytes, logsMin: limits.journalPartitionsMin },
       damaged: (log, error) => this.#replication?.damaged(log, error),
     })
     return this.#dataDir

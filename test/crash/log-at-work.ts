@@ -7,7 +7,7 @@ import type { PartitionLog } from '../../log/partition-log.ts'
 import { isCompacted, type TopicConfig } from '../../protocol/topic-config.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { compact, compactedConfig, roll } from '../log/compaction-support.ts'
-import { configOf, createWorld, ManualTime, openDir, openOrders, type TestWorld } from '../log/support.ts'
+import { configOf, createWorld, JOURNALS, ManualTime, openDir, openOrders, type TestWorld } from '../log/support.ts'
 import { type HistoryBatch, nextStamp } from '../log/transaction-history.ts'
 import { between, type Chance, pick, pickWeighted, streamOf } from '../support/random.ts'
 import { encode } from './batches.ts'
@@ -235,7 +235,7 @@ export class LogAtWork {
   }
 
   async #open(): Promise<void> {
-    this.#dir = await openDir(this.#world, { openFilesMax: 4 })
+    this.#dir = await openDir(this.#world, { openFilesMax: 4, journal: pick(this.#chance, JOURNALS) })
     this.#isInUse = true
     this.#take(await openOrders(this.#dir, this.#config))
   }

@@ -2,13 +2,14 @@ import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import type { DataDir } from '../../log/data-dir.ts'
 import type { LeaderEpochEntry } from '../../log/leader-epochs.ts'
+import type { JournalLimits } from '../../log/journal.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { verifyPartition } from '../../log/verify.ts'
 import { readBaseOffset, readLastOffset } from '../../protocol/batch-header.ts'
 import type { CompressionName } from '../../protocol/compression.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { batchesOf, compact, compactedConfig, keyedBatch, type LeftRecord, recordsOf, roll } from './compaction-support.ts'
-import { coin, createWorld, crashed, ManualTime, NOW, openDir, openOrders, PARTITION, type TestWorld } from './support.ts'
+import { coin, createWorld, crashed, JOURNALS, ManualTime, NOW, openDir, openOrders, PARTITION, type TestWorld } from './support.ts'
 
 const TOMBSTONES_MS = 20_000
 
@@ -100,12 +101,14 @@ class Rig {
     sent: [],
     nextSequence: 0,
   }
+  readonly #journal: JournalLimits
   readonly #tailCacheBytes: number
   #valueCount = 0
   /** Called on every file system call. */
   #onCall: () => void = () => {}
 
-  constructor(tailCacheBytes: number) {
+  constructor(tailCacheBytes: number, journal: JournalLimits) {
+    this.#journal = journal
     this.#tailCacheBytes = tailCacheBytes
     const time = new ManualTime()
     const pause = async (): Promise<void> => this.#onCall()
@@ -113,7 +116,7 @@ class Rig {
   }
 
   async open(): Promise<void> {
-    this.dir = await openDir(this.world, { openFilesMax: 4, tailCacheBytes: this.#tailCacheBytes })
+    this.dir = await openDir(this.world, { openFilesMax: 4, tailCacheBytes: this.#tailCacheBytes, journal: this.#journal })
     this.log = await openOrders(this.dir, compactedConfig({ deleteRetentionMs: TOMBSTONES_MS, segmentBytes: 800 }))
     const { log, world } = this
     log.setListener({
@@ -336,8 +339,9 @@ describe('a log under random operations, compactions, deletions and crashes', ()
       fc.asyncProperty(
         fc.array(step, { minLength: 1, maxLength: 60, size: 'max' }),
         fc.constantFrom(0, 3000, 1 << 20),
-        async (steps, tailCacheBytes) => {
-          const rig = new Rig(tailCacheBytes)
+        fc.constantFrom(...JOURNALS),
+        async (steps, tailCacheBytes, journal) => {
+          const rig = new Rig(tailCacheBytes, journal)
           await rig.open()
           for (const one of steps) {
             await rig.do(one)
@@ -348,7 +352,7 @@ describe('a log under random operations, compactions, deletions and crashes', ()
           expect(rig.world.files.openHandleCount).toBe(0)
         },
       ),
-      { numRuns: RUNS, examples: [[STATE_OF_THE_DELETED, 0]] },
+      { numRuns: RUNS, examples: [[STATE_OF_THE_DELETED, 0, JOURNALS[0] as JournalLimits]] },
     )
   })
 })

@@ -1,6 +1,7 @@
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import type { DataDir } from '../../log/data-dir.ts'
+import type { JournalLimits } from '../../log/journal.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { DUPLICATE_WINDOW } from '../../protocol/ids.ts'
@@ -12,6 +13,7 @@ import {
   contentOf,
   createWorld,
   crashed,
+  JOURNALS,
   ManualTime,
   NOW,
   openDir,
@@ -79,7 +81,11 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 
 class Rig {
   world: TestWorld
-  readonly options: { readonly durability: 'fsync' | 'replicated' | 'none'; readonly tailCacheBytes: number }
+  readonly options: {
+    readonly durability: 'fsync' | 'replicated' | 'none'
+    readonly tailCacheBytes: number
+    readonly journal: JournalLimits
+  }
   dir!: DataDir
   log!: PartitionLog
   readonly model: Model = { records: [], start: 0, end: 0, durable: 0, nextSequence: 0, sent: [] }
@@ -96,7 +102,7 @@ class Rig {
   }
 
   async open(): Promise<void> {
-    this.dir = await openDir(this.world, { tailCacheBytes: this.options.tailCacheBytes, openFilesMax: 4 })
+    this.dir = await openDir(this.world, { tailCacheBytes: this.options.tailCacheBytes, journal: this.options.journal, openFilesMax: 4 })
     this.log = await openOrders(
       this.dir,
       configOf({ durability: this.options.durability, segmentBytes: 3000, retentionBytes: 9000, fileDeleteDelayMs: 0 }),
@@ -269,8 +275,9 @@ describe('a log under random operations, restarts, crashes and full disks', () =
           fc.array(step, { minLength: 1, maxLength: 40 }),
           fc.constantFrom(0, 3000, 1 << 20),
           fc.integer({ min: 0, max: 3 }),
-          async (steps, tailCacheBytes, turnsMax) => {
-            const rig = new Rig({ durability, tailCacheBytes }, turnsMax)
+          fc.constantFrom(...JOURNALS),
+          async (steps, tailCacheBytes, turnsMax, journal) => {
+            const rig = new Rig({ durability, tailCacheBytes, journal }, turnsMax)
             await rig.open()
             for (const one of steps) await rig.do(one)
             await rig.flush()

@@ -1,5 +1,6 @@
 /** An in-memory data directory with a manually advanced clock. */
 import { DataDir, type DataDirOptions } from '../../log/data-dir.ts'
+import type { JournalLimits } from '../../log/journal.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { readBaseOffset, readLastOffset } from '../../protocol/batch-header.ts'
@@ -96,6 +97,13 @@ export function crashed(world: TestWorld, keep?: () => boolean): TestWorld {
 export function openDir(world: TestWorld, options: Partial<DataDirOptions> = {}): Promise<DataDir> {
   return DataDir.open(DATA, { runtime: world.runtime, tailCacheBytes: 0, openFilesMax: 16, diskMinFreeBytes: 0, ...options })
 }
+
+/** Journal settings for randomized tests: off, always on, and so small that it is often full and logs alternate between both paths. */
+export const JOURNALS: readonly JournalLimits[] = [
+  { maxBytes: 0, logsMin: 1 },
+  { maxBytes: 1 << 20, logsMin: 1 },
+  { maxBytes: 6000, logsMin: 1 },
+]
 
 /** Small segments and a dense index, so that a few records produce many segments and index entries. */
 export function configOf(changes: Partial<TopicConfig> = {}): TopicConfig {

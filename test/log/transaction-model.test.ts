@@ -15,7 +15,7 @@ import { isCompacted, type TopicConfig } from '../../protocol/topic-config.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { type Chance, pick, pickWeighted, streamOf } from '../support/random.ts'
 import { compact, compactedConfig } from './compaction-support.ts'
-import { createWorld, ManualTime, openDir, openOrders, PARTITION, type TestWorld, TOPIC_ID } from './support.ts'
+import { createWorld, JOURNALS, ManualTime, openDir, openOrders, PARTITION, type TestWorld, TOPIC_ID } from './support.ts'
 import { firstUnstable, type HistoryBatch, nextStamp, visibleRecords } from './transaction-history.ts'
 import { batchFrom, committedRecords, kafkaCommittedRecords, type ReadRecord, stableOffsetOf } from './transaction-support.ts'
 
@@ -44,7 +44,11 @@ class Replica {
   }
 
   async open(): Promise<void> {
-    this.dir = await openDir(this.world, { openFilesMax: 4, tailCacheBytes: pick(this.#chance, [0, 3000, 1 << 20]) })
+    this.dir = await openDir(this.world, {
+      openFilesMax: 4,
+      journal: pick(this.#chance, JOURNALS),
+      tailCacheBytes: pick(this.#chance, [0, 3000, 1 << 20]),
+    })
     this.log = await openOrders(this.dir, this.#config)
   }
 

@@ -25,6 +25,8 @@ export interface ClusterOptions {
   readonly isShipped?: boolean
   /** Size of each node's cache of recent batches. Other batches are read from disk. */
   readonly tailCacheBytes?: number
+  /** False disables the journal, for tests that inspect or damage segment files right after a write. */
+  readonly hasJournals?: boolean
   /** Receives every line of the trace. */
   readonly print?: (line: string) => void
 }
@@ -57,6 +59,9 @@ const RESTART_AFTER_MS = 300
 
 const QUIET_EVENTS = new Set(['heartbeat.lost', 'registration.retried', 'connection.failed'])
 
+/** The nodes of a cluster differ: default settings, a journal for every write, and one that is rotated after a few writes. */
+const JOURNALS = [{}, { journalPartitionsMin: 1 }, { journalPartitionsMin: 1, journalBytes: 32 * 1024 }] as const
+
 export class SimCluster {
   readonly seed: number
   /**
@@ -77,6 +82,7 @@ export class SimCluster {
   readonly #config: Partial<Omit<NodeConfig, 'limits'>>
   readonly #controllerCount: number
   readonly #tailCacheBytes: number
+  readonly #hasJournals: boolean
   #clientCount = 0
 
   constructor({
@@ -86,11 +92,13 @@ export class SimCluster {
     config,
     isShipped = false,
     tailCacheBytes = 64 * 1024,
+    hasJournals = true,
     print,
   }: ClusterOptions) {
     this.seed = seed
     this.pace = isShipped ? SHIPPED_PACE : 1
     this.#tailCacheBytes = tailCacheBytes
+    this.#hasJournals = hasJournals
     this.#controllerCount = controllerCount
     this.#chance = streamOf(seed, 'processes')
     this.network = new SimNetwork(this.time, streamOf(seed, 'network'))
@@ -115,6 +123,7 @@ export class SimCluster {
       network: this.network,
       chance: this.#chance,
       tailCacheBytes: this.#tailCacheBytes,
+      journal: this.#hasJournals ? (JOURNALS[(this.seed + nodeId) % JOURNALS.length] as (typeof JOURNALS)[number]) : { journalBytes: 0 },
       config: { ...this.#config, roles: nodeId > this.#controllerCount ? ['broker'] : ['broker', 'controller'] },
       ended: (ended, failure) => this.#supervise(ended, failure),
       log: (id, level, event, fields) => {

@@ -84,6 +84,7 @@ export interface SimNodeParts {
   readonly network: SimNetwork
   readonly chance: Chance
   readonly tailCacheBytes: number
+  readonly journal: Partial<Pick<NodeConfig['limits'], 'journalBytes' | 'journalPartitionsMin'>>
   readonly config: Partial<Omit<NodeConfig, 'limits'>>
   /** Called when the process exits by itself. */
   readonly ended: (node: SimNode, failure: unknown) => void
@@ -136,7 +137,7 @@ export class SimNode {
       dataDir: '/data',
       listen: [{ host: this.host, port: PORT }],
       insecure: true,
-      limits: { diskMinFreeBytes: 0, tailCacheBytes: this.#parts.tailCacheBytes },
+      limits: { diskMinFreeBytes: 0, tailCacheBytes: this.#parts.tailCacheBytes, ...this.#parts.journal },
     })
     const runtime = {
       clock: process.clock,

@@ -32,7 +32,9 @@ export async function prepareKafkaCluster(
   directories: readonly string[],
   { java, settings }: KafkaOptions,
 ): Promise<PreparedBroker[]> {
-  const nodes = await Promise.all(directories.map(async (directory) => ({ directory, port: await freePort(), controller: await freePort() })))
+  const nodes = await Promise.all(
+    directories.map(async (directory) => ({ directory, port: await freePort(), controller: await freePort() })),
+  )
   const classes = ['-cp', join(libraries, '*')]
   return nodes.map(({ directory, port, controller }, at) => {
     const lines = [

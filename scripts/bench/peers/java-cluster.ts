@@ -31,7 +31,7 @@ export class JavaCluster {
   /** Starts the nodes, whose ids must be 1, 2 and 3 in this order. */
   static async start(launches: readonly Launch[], client: JavaProgram): Promise<JavaCluster> {
     const cluster = new JavaCluster(launches, client)
-    await Promise.all(launches.map(({ port }, at) => cluster.#nodes[at]?.untilListening(port)))
+    await Promise.all(cluster.#nodes.map((node, at) => node.untilListening((launches[at] as Launch).port)))
     return cluster
   }
 

@@ -101,7 +101,15 @@ export class KafkaTools {
       produce: async (topic, { recordBytes, batchBytes, recordCount, transactionMs }) => {
         const records = ['--topic', topic, '--num-records', recordCount, '--payload-file', this.#payloadFile(recordBytes)]
         if (transactionMs !== undefined) records.push('--transaction-duration-ms', transactionMs)
-        const text = await this.#program.run('produce', ...from, ...records, '--throughput', -1, '--command-property', `batch.size=${batchBytes}`)
+        const text = await this.#program.run(
+          'produce',
+          ...from,
+          ...records,
+          '--throughput',
+          -1,
+          '--command-property',
+          `batch.size=${batchBytes}`,
+        )
         return numberIn(text, / records sent, ([\d.]+) records\/sec.*$/)
       },
       consume: async (topic, { recordCount }) => {

@@ -178,7 +178,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'M22',
     what: 'a failed fsync is retried',
-    file: 'log/log-writer.ts',
+    file: 'log/segment-writer.ts',
     find: '        await lease.handle.datasync()\n        health.recordSync',
     replace: '        await lease.handle.datasync().catch(() => lease.handle.datasync())\n        health.recordSync',
   },

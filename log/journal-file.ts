@@ -1,0 +1,120 @@
+/** Appends records to one journal file. As in `LogWriter`, one write and one fsync run at a time, and they overlap. */
+import type { FileHandle, Runtime } from '../runtime/runtime.ts'
+import { type DirectoryHealth, isDiskFull } from './directory-health.ts'
+import { encodeHeader, type JournalRecord } from './journal-format.ts'
+
+export interface JournalEntry extends JournalRecord {
+  /** Called when the entry is in the page cache. */
+  written(): void
+  /** Called when the entry and all earlier entries of the journal are durable. */
+  synced(): void
+  /**
+   * Called instead of `written` or `synced` if the disk is full or has failed. After a full disk the entry is durably absent. After a
+   * failure it may or may not be replayed.
+   */
+  failed(error: unknown): void
+}
+
+export interface JournalFileParts {
+  readonly runtime: Runtime
+  readonly health: DirectoryHealth
+  readonly handle: FileHandle
+  readonly salt: Buffer
+  /** Resolves when the previous file is sealed. */
+  readonly previous: Promise<void> | undefined
+}
+
+export class JournalFile {
+  readonly #parts: JournalFileParts
+  #previous: Promise<void> | undefined
+  #sizeBytes = 0
+  #queue: JournalEntry[] = []
+  #unsynced: JournalEntry[] = []
+  #isSyncDue = false
+  /** The running write loop and sync loop. Each clears its field synchronously when it decides to stop. */
+  #writing: Promise<void> | undefined
+  #syncing: Promise<void> | undefined
+
+  constructor(parts: JournalFileParts) {
+    this.#parts = parts
+    this.#previous = parts.previous
+  }
+
+  /** Queues an entry. Entries queued in the same event loop iteration are written together. */
+  append(entry: JournalEntry): void {
+    this.#queue.push(entry)
+    this.#writing ??= this.#writeLoop()
+  }
+
+  /** Starts an fsync of the written entries. */
+  syncSoon(): void {
+    if (this.#unsynced.length === 0) return
+    this.#isSyncDue = true
+    this.#syncing ??= this.#syncLoop()
+  }
+
+  /** Makes all entries durable, unless the disk has failed, and closes the file. Nothing may be appended afterwards. */
+  async seal(): Promise<void> {
+    await this.#writing
+    this.syncSoon()
+    await this.#syncing
+    await this.#previous
+    // All entries have been synced, so a failed close loses nothing.
+    await this.#parts.handle.close().catch(() => {})
+  }
+
+  async #writeLoop(): Promise<void> {
+    const { runtime, health, handle, salt } = this.#parts
+    while (this.#queue.length > 0) {
+      await new Promise<void>((resolve) => runtime.timers.nextTurn(resolve))
+      const entries = this.#queue
+      this.#queue = []
+      const buffers: Buffer[] = []
+      for (const entry of entries) buffers.push(encodeHeader(salt, entry), ...entry.data)
+      try {
+        health.checkNotFailed()
+        await handle.write(buffers, this.#sizeBytes)
+      } catch (error) {
+        await this.#writeFailed(error)
+        for (const entry of entries) entry.failed(error)
+        continue
+      }
+      for (const buffer of buffers) this.#sizeBytes += buffer.length
+      for (const entry of entries) this.#unsynced.push(entry)
+      for (const entry of entries) entry.written()
+    }
+    this.#writing = undefined
+  }
+
+  /** Durably removes the part of a write that fit on a full disk, because other batches may take the positions that it names. */
+  async #writeFailed(error: unknown): Promise<void> {
+    const { health, handle } = this.#parts
+    try {
+      if (!isDiskFull(error)) throw error
+      await handle.truncate(this.#sizeBytes)
+      await handle.datasync()
+    } catch (failure) {
+      health.fail(`${handle.path}: writing failed`, failure)
+    }
+  }
+
+  async #syncLoop(): Promise<void> {
+    const { runtime, health, handle } = this.#parts
+    // A log's entries must become durable in order, and its earlier ones may be in the previous file.
+    if (this.#previous !== undefined) await this.#previous
+    this.#previous = undefined
+    while (this.#isSyncDue) {
+      this.#isSyncDue = false
+      const entries = this.#unsynced
+      this.#unsynced = []
+      const startedMs = runtime.clock.monotonic()
+      await handle.datasync().catch((error: unknown) => health.fail(`${handle.path}: fdatasync failed`, error))
+      health.recordSync(runtime.clock.monotonic() - startedMs)
+      for (const entry of entries) {
+        if (health.failure === undefined) entry.synced()
+        else entry.failed(health.failure)
+      }
+    }
+    this.#syncing = undefined
+  }
+}

@@ -1,0 +1,85 @@
+/**
+ * The on-disk format of the journal. A file is named `<sequence>-<salt>.journal` and holds consecutive records:
+ *
+ * ```
+ * 8 bytes   the file's salt
+ * uint32    CRC-32C of the rest of the record
+ * uint32    data length
+ * uint48    position of the data in the target file
+ * uint16    target length
+ * target    `<partition directory>/<segment file>`, or only the directory in a barrier
+ * data      record batches, as they are stored in the segment; empty in a barrier
+ * ```
+ *
+ * The salt is random, so record values cannot imitate a journal record. A reader can therefore skip damage by searching for the salt.
+ * A reused file gets a new salt, which invalidates its old content.
+ */
+import { crc32c } from '../protocol/crc32c.ts'
+
+export const JOURNAL_DIRECTORY = 'journal'
+/** A retired file that is kept for reuse. Its content is meaningless. */
+export const SPARE_FILE = 'spare'
+export const SALT_BYTES = 8
+
+const CRC_AT = SALT_BYTES
+const DATA_LENGTH_AT = CRC_AT + 4
+const POSITION_AT = DATA_LENGTH_AT + 4
+const POSITION_BYTES = 6
+const TARGET_LENGTH_AT = POSITION_AT + POSITION_BYTES
+const TARGET_AT = TARGET_LENGTH_AT + 2
+
+export interface JournalRecord {
+  readonly target: string
+  readonly position: number
+  readonly data: readonly Buffer[]
+}
+
+export function journalFileName(sequence: number, salt: Buffer): string {
+  return `${String(sequence).padStart(20, '0')}-${salt.toString('hex')}.journal`
+}
+
+/** Returns the salt in the name of a journal file, or undefined for other names. */
+export function saltOfName(name: string): Buffer | undefined {
+  const hex = /^\d{20}-([\da-f]{16})\.journal$/.exec(name)?.[1]
+  return hex === undefined ? undefined : Buffer.from(hex, 'hex')
+}
+
+/** Returns the bytes that precede the record's data. */
+export function encodeHeader(salt: Buffer, { target, position, data }: JournalRecord): Buffer {
+  // Partition directories and segment files have ASCII names.
+  const header = Buffer.allocUnsafe(TARGET_AT + target.length)
+  let dataLength = 0
+  for (const buffer of data) dataLength += buffer.length
+  header.set(salt)
+  header.writeUInt32BE(dataLength, DATA_LENGTH_AT)
+  header.writeUIntBE(position, POSITION_AT, POSITION_BYTES)
+  header.writeUInt16BE(target.length, TARGET_LENGTH_AT)
+  header.write(target, TARGET_AT, 'latin1')
+  let crc = crc32c(header, DATA_LENGTH_AT)
+  for (const buffer of data) crc = crc32c(buffer, 0, buffer.length, crc)
+  header.writeUInt32BE(crc, CRC_AT)
+  return header
+}
+
+/** Returns the intact records of a file, and the number of torn or corrupt bytes before the last of them. */
+export function decodeRecords(content: Buffer, salt: Buffer): { readonly records: JournalRecord[]; readonly skippedBytes: number } {
+  const records: JournalRecord[] = []
+  let skippedBytes = 0
+  let expectedAt = 0
+  for (let at = content.indexOf(salt); at >= 0 && at + TARGET_AT <= content.length; ) {
+    const dataAt = at + TARGET_AT + content.readUInt16BE(at + TARGET_LENGTH_AT)
+    const end = dataAt + content.readUInt32BE(at + DATA_LENGTH_AT)
+    const isIntact = end <= content.length && crc32c(content, at + DATA_LENGTH_AT, end) === content.readUInt32BE(at + CRC_AT)
+    if (isIntact) {
+      records.push({
+        target: content.toString('latin1', at + TARGET_AT, dataAt),
+        position: content.readUIntBE(at + POSITION_AT, POSITION_BYTES),
+        data: end > dataAt ? [content.subarray(dataAt, end)] : [],
+      })
+      skippedBytes += at - expectedAt
+      expectedAt = end
+    }
+    at = content.indexOf(salt, isIntact ? end : at + 1)
+  }
+  return { records, skippedBytes }
+}

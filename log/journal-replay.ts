@@ -1,0 +1,99 @@
+/**
+ * Copies the journal that a crashed process left behind to the segment files, and removes it. This runs before any log is opened, so log
+ * recovery does not know about the journal. Replay is idempotent: it writes the same bytes to the same positions.
+ */
+import { TidemarkError } from '../protocol/errors.ts'
+import { readSmallFile } from '../runtime/atomic-file.ts'
+import type { Files, Runtime } from '../runtime/runtime.ts'
+import { forEachConcurrently } from './data-dir-files.ts'
+import { isDiskFull } from './directory-health.ts'
+import { LOG_SUFFIX, segmentOfName } from './file-names.ts'
+import { decodeRecords, JOURNAL_DIRECTORY, type JournalRecord, SPARE_FILE, saltOfName } from './journal-format.ts'
+
+const CONCURRENCY = 16
+
+/** Consecutive bytes of one segment file. */
+interface Run {
+  readonly position: number
+  readonly data: Buffer[]
+  end: number
+}
+
+/** The data to write, by partition directory and segment file. */
+type Runs = Map<string, Map<string, Run[]>>
+
+/** Lists the journal files of a data directory, oldest first. */
+export async function journalFiles(files: Files, dataDir: string): Promise<{ readonly path: string; readonly salt: Buffer }[]> {
+  const directory = `${dataDir}/${JOURNAL_DIRECTORY}`
+  if ((await files.stat(directory)) === undefined) return []
+  return (await files.list(directory)).sort().flatMap((name) => {
+    const salt = saltOfName(name)
+    return salt === undefined ? [] : [{ path: `${directory}/${name}`, salt }]
+  })
+}
+
+/** `topics` is the parent of the partition directories, and `names` lists them. Records for other directories belong to deleted logs. */
+export async function replayJournal({ files, log }: Runtime, dataDir: string, topics: string, names: readonly string[]): Promise<void> {
+  const directory = `${dataDir}/${JOURNAL_DIRECTORY}`
+  if ((await files.stat(directory)) === undefined) return
+  await files.remove(`${directory}/${SPARE_FILE}`)
+  // A killed process may have removed a file without syncing the directory. That file must not reappear after a power failure.
+  await files.syncDirectory(directory)
+  const found = await journalFiles(files, dataDir)
+  if (found.length === 0) return
+  const runs: Runs = new Map(names.map((name) => [name, new Map()]))
+  let journalBytes = 0
+  for (const { path, salt } of found) {
+    const content = await readSmallFile(files, path)
+    if (content === undefined) throw new TidemarkError('DATA_DIR_INVALID', `${path} is too large to be a journal file`)
+    const { records, skippedBytes } = decodeRecords(content, salt)
+    if (skippedBytes > 0) log.warn('journal.records-skipped', { path, skippedBytes })
+    for (const record of records) addRecord(runs, record)
+    journalBytes += content.length
+  }
+  const segments = [...runs].flatMap(([name, byFile]) => [...byFile].map(([file, data]) => ({ path: `${topics}/${name}/${file}`, data })))
+  const failures: unknown[] = []
+  await forEachConcurrently(segments, CONCURRENCY, ({ path, data }) =>
+    writeRuns(files, path, data).catch((error: unknown) => failures.push(error)),
+  )
+  if (failures.length > 0) {
+    const [error] = failures
+    if (!isDiskFull(error)) throw error
+    const message = `${dataDir} has no space to replay its journal; free ${journalBytes} bytes and start the node again. Do not delete the journal`
+    throw new TidemarkError('DISK_FULL', message, { cause: error, outcome: 'failed' })
+  }
+  for (const { path } of found) {
+    await files.remove(path)
+    // A barrier must outlive the entries that it cancels, so the removals must become durable in order.
+    await files.syncDirectory(directory)
+  }
+  log.info('journal.replayed', { bytes: journalBytes, segmentCount: segments.length })
+}
+
+function addRecord(runs: Runs, { target, position, data }: JournalRecord): void {
+  const [name = '', file] = target.split('/')
+  const byFile = runs.get(name)
+  // A target without a file is a barrier.
+  if (file === undefined) byFile?.clear()
+  if (file === undefined || byFile === undefined || segmentOfName(file, LOG_SUFFIX) === undefined) return
+  const ofFile = byFile.get(file) ?? []
+  byFile.set(file, ofFile)
+  if (ofFile.at(-1)?.end !== position) ofFile.push({ position, data: [], end: position })
+  const run = ofFile.at(-1) as Run
+  for (const buffer of data) {
+    run.data.push(buffer)
+    run.end += buffer.length
+  }
+}
+
+async function writeRuns(files: Files, path: string, runs: readonly Run[]): Promise<void> {
+  // A segment file is durable before the journal refers to it, so a missing one was removed by retention or compaction.
+  if ((await files.stat(path)) === undefined) return
+  const handle = await files.open(path, 'readWrite')
+  try {
+    for (const { data, position } of runs) await handle.write(data, position)
+    await handle.datasync()
+  } finally {
+    await handle.close()
+  }
+}

@@ -1,0 +1,263 @@
+import { describe, expect, it } from 'vitest'
+import type { DataDir, DataDirOptions } from '../../log/data-dir.ts'
+import { parseJsonFile } from '../../log/data-dir-files.ts'
+import { journalFiles } from '../../log/journal-replay.ts'
+import type { PartitionLog } from '../../log/partition-log.ts'
+import type { TopicConfig } from '../../protocol/topic-config.ts'
+import { flipsOf } from './flips.ts'
+import {
+  batchOf,
+  configOf,
+  contentOf,
+  crashed,
+  createWorld,
+  DATA,
+  NOW,
+  openDir,
+  overwrite,
+  put,
+  readWhole,
+  type TestWorld,
+  TOPIC_ID,
+} from './support.ts'
+
+const CONFIG = configOf({ segmentBytes: 1 << 24 })
+const SEGMENT = '00000000000000000000.log'
+
+async function turns(count = 20): Promise<void> {
+  for (let turn = 0; turn < count; turn++) await new Promise(setImmediate)
+}
+
+function openLog(dir: DataDir, partition: number, config = CONFIG): Promise<PartitionLog> {
+  return dir.openLog({ topic: 'orders', topicId: TOPIC_ID, partition, config })
+}
+
+function putAll(logs: readonly PartitionLog[], value: string): Promise<unknown> {
+  return Promise.all(logs.map((log) => put(log, value)))
+}
+
+/** Opens four logs whose segments hold the records `a` and `b`, and whose next appends go to the journal. */
+async function started(config: TopicConfig = CONFIG, options: Partial<DataDirOptions> = {}, count = 4) {
+  const world = createWorld()
+  const dir = await openDir(world, { journal: { maxBytes: 1 << 22, logsMin: 4 }, ...options })
+  await dir.owner.claim(1)
+  const logs = await Promise.all(Array.from({ length: count }, (_, partition) => openLog(dir, partition, config)))
+  await putAll(logs, 'a')
+  await putAll(logs, 'b')
+  await turns()
+  return { world, files: world.files, dir, logs, log: logs[0] as PartitionLog }
+}
+
+async function valuesOf(log: PartitionLog): Promise<string[]> {
+  return (await contentOf(log)).map(([, value]) => value)
+}
+
+async function recovered(world: TestWorld, partition = 0): Promise<string[]> {
+  return valuesOf(await openLog(await openDir(world), partition))
+}
+
+async function segmentBytes({ files }: TestWorld, partition = 0): Promise<number | undefined> {
+  return (await files.stat(`${DATA}/topics/orders-${partition}/${SEGMENT}`))?.sizeBytes
+}
+
+async function isRefusedByOlderReleases({ files }: TestWorld): Promise<boolean> {
+  return parseJsonFile(await readWhole(files, `${DATA}/meta.properties.json`)) === undefined
+}
+
+describe('the journal', () => {
+  it('makes appends to 100 logs durable with one write and one fsync', async () => {
+    const { world, files, logs } = await started(CONFIG, {}, 100)
+    files.counts.clear()
+    await putAll(logs, 'c')
+    expect([files.counts.get('write'), files.counts.get('datasync')]).toEqual([1, 1])
+    const dir = await openDir(crashed(world))
+    for (const { partition } of logs) expect(await valuesOf(await openLog(dir, partition))).toEqual(['a', 'b', 'c'])
+  })
+
+  it('is not used by fewer logs than the minimum, or when its limit is 0', async () => {
+    for (const { files, logs } of [await started(CONFIG, {}, 3), await started(CONFIG, { journal: { maxBytes: 0, logsMin: 1 } })]) {
+      await putAll(logs, 'c')
+      expect(await files.stat(`${DATA}/journal`)).toBeUndefined()
+    }
+  })
+
+  it('keeps unsynced appends when the process is killed, and syncs them within a second', async () => {
+    for (const isPowerLoss of [false, true]) {
+      const { world, files, log } = await started({ ...CONFIG, durability: 'replicated' })
+      log.append(batchOf(['c']), { leaderEpoch: 0 })
+      await turns()
+      expect(log).toMatchObject({ writtenOffset: 3, flushedOffset: 2 })
+      if (isPowerLoss) world.time.advance(1000)
+      await turns()
+      expect(await recovered(isPowerLoss ? crashed(world) : createWorld(files.kill()))).toEqual(['a', 'b', 'c'])
+    }
+  })
+
+  it('does not report journaled records as durable before the large write that precedes them', async () => {
+    const { world, logs, log } = await started({ ...CONFIG, durability: 'replicated' })
+    const large = 'x'.repeat(300_000)
+    for (const value of [large, 'c']) {
+      log.append(batchOf([value]), { leaderEpoch: 0 })
+      await turns()
+    }
+    await put(logs[1] as PartitionLog, 'syncs the journal')
+    expect(log).toMatchObject({ writtenOffset: 4, flushedOffset: 2 })
+    await log.flush()
+    expect(await recovered(crashed(world))).toEqual(['a', 'b', large, 'c'])
+  })
+
+  it('serves reads, verified reads, time lookups and the size of records that are only journaled', async () => {
+    const { world, logs, log } = await started()
+    const stored = await segmentBytes(world)
+    const batch = batchOf(['c'], { timestampMs: NOW + 5 })
+    for (const one of logs) await put(one, 'c', { timestampMs: NOW + 5 })
+    expect(await valuesOf(log)).toEqual(['a', 'b', 'c'])
+    expect([log.describe().sizeBytes, await segmentBytes(world)]).toEqual([(stored as number) + batch.length, stored])
+    expect(await log.read(2, 1000, 3, true)).toHaveLength(1)
+    expect(await logs[1]?.offsetForTimestamp(NOW + 1, 3)).toEqual({ offset: 2, timestampMs: NOW + 5 })
+  })
+
+  it('stays within its limit under a load of 100 times that size', async () => {
+    const maxBytes = 20_000
+    const { world, files, logs } = await started(CONFIG, { journal: { maxBytes, logsMin: 4 } })
+    const value = 'x'.repeat(1000)
+    const names = new Set<string>()
+    for (let round = 0; round < 500; round++) {
+      await putAll(logs, value)
+      const found = await journalFiles(files, DATA)
+      for (const { path } of found) names.add(path)
+      const sizes = await Promise.all(found.map(async ({ path }) => (await files.stat(path))?.sizeBytes ?? 0))
+      expect(sizes.reduce((sum, size) => sum + size, 0)).toBeLessThan(maxBytes)
+    }
+    expect(names.size).toBeGreaterThan(50)
+    expect(await recovered(crashed(world), 3)).toHaveLength(502)
+  })
+
+  it.each(['after 30 s', 'by a clean shutdown', 'by a replay'])('is removed %s, and older releases are refused until then', async (how) => {
+    const { world, dir, logs } = await started()
+    await putAll(logs, 'c')
+    expect(await isRefusedByOlderReleases(world)).toBe(true)
+    const after = how === 'by a replay' ? crashed(world) : world
+    if (how === 'after 30 s') world.time.advance(30_000)
+    else await (how === 'by a replay' ? openDir(after) : dir.close())
+    await turns()
+    expect(await after.files.list(`${DATA}/journal`)).toEqual([])
+    expect(await isRefusedByOlderReleases(after)).toBe(false)
+    expect(await recovered(crashed(after))).toEqual(['a', 'b', 'c'])
+  })
+})
+
+describe('journaled records of a log that is', () => {
+  it('truncated are not replayed, whichever bit of the journal is flipped', async () => {
+    const { world, files, dir, log } = await started()
+    await put(log, 'diverged')
+    const truncated = (await dir.truncateLog(log, 2)).log
+    // The journal is off again, so this record takes the position of the truncated one without a journal entry.
+    world.time.advance(2000)
+    await put(truncated, 'replaces')
+    const [{ path }] = (await journalFiles(files, DATA)) as [{ path: string; salt: Buffer }]
+    for (const { flipped, place } of flipsOf(await readWhole(files, path))) {
+      const copy = files.copy()
+      await overwrite(copy, path, flipped)
+      expect(await recovered(createWorld(copy)), place).toEqual(['a', 'b', 'replaces'])
+    }
+  })
+
+  it('reset are not replayed into its successor', async () => {
+    const { world, dir, log } = await started()
+    await put(log, 'old')
+    const successor = await dir.resetLog({ topic: log.topic, topicId: TOPIC_ID, partition: 0, config: CONFIG }, 0)
+    world.time.advance(2000)
+    for (const value of ['x', 'y']) await put(successor, value)
+    expect(await recovered(crashed(world))).toEqual(['x', 'y'])
+  })
+
+  it('deleted neither recreate it nor keep the journal from being removed', async () => {
+    const { world, files, dir, logs } = await started()
+    await putAll(logs, 'c')
+    await dir.deleteLog('orders', 0)
+    expect(await recovered(createWorld(files.copy()))).toEqual([])
+    world.time.advance(30_000)
+    await turns()
+    expect(await journalFiles(files, DATA)).toEqual([])
+  })
+})
+
+describe('the journal on a faulty disk', () => {
+  it('loses only the log with a corrupt record, and warns', async () => {
+    const { world, files, logs } = await started()
+    await putAll(logs, 'c')
+    const [{ path }] = (await journalFiles(files, DATA)) as [{ path: string; salt: Buffer }]
+    const after = crashed(world)
+    await overwrite(after.files, path, Buffer.alloc(4, 0xff), 12)
+    const dir = await openDir(after)
+    const counts = await Promise.all(logs.map(async ({ partition }) => (await openLog(dir, partition)).logEndOffset))
+    expect(counts).toEqual([2, 3, 3, 3])
+    expect(after.lines.map(({ event }) => event)).toContain('journal.records-skipped')
+  })
+
+  it('does not replay appends that were rejected because the disk was full', async () => {
+    const { world, files, logs } = await started()
+    // The first record fits in the journal, but the write as a whole does not, and neither does any write to a segment.
+    files.capacityBytes = files.usedBytes + 150
+    files.inject({ operation: 'write', code: 'ENOSPC', pathEnd: `orders-0/${SEGMENT}` })
+    const results = await Promise.allSettled(logs.map((log) => put(log, 'c')))
+    expect(results[0]).toMatchObject({ reason: { code: 'DISK_FULL', outcome: 'failed' } })
+    await turns()
+    files.capacityBytes = Number.MAX_SAFE_INTEGER
+    expect(await recovered(createWorld(files.kill(), world.time))).toEqual(['a', 'b'])
+  })
+
+  it('keeps acknowledged records that do not fit in the segment, and stores them once there is space', async () => {
+    const { world, files, dir, logs, log } = await started()
+    await putAll(logs, 'c')
+    files.capacityBytes = files.usedBytes
+    world.time.advance(30_000)
+    await turns()
+    expect(await journalFiles(files, DATA)).toHaveLength(1)
+    expect(await dir.truncateLog(log, 1)).toMatchObject({ log, failure: { code: 'DISK_FULL' } })
+    expect(await valuesOf(log)).toEqual(['a', 'b', 'c'])
+    const restarted = createWorld(files.imageAfterCrash({ keep: () => false }))
+    await expect(openDir(restarted)).rejects.toMatchObject({ code: 'DISK_FULL', message: expect.stringContaining('replay its journal') })
+    restarted.files.capacityBytes = files.capacityBytes = Number.MAX_SAFE_INTEGER
+    expect(await recovered(restarted)).toEqual(['a', 'b', 'c'])
+    world.time.advance(1000)
+    await turns()
+    expect(await journalFiles(files, DATA)).toEqual([])
+    expect(await recovered(crashed(world))).toEqual(['a', 'b', 'c'])
+  })
+
+  it('lets retention free space while journaled records do not fit in the segment', async () => {
+    const { world, files, logs, log } = await started(configOf({ retentionBytes: 1000, fileDeleteDelayMs: 0 }))
+    for (let round = 0; round < 14; round++) await putAll(logs, 'x'.repeat(700))
+    files.inject({ operation: 'write', code: 'ENOSPC', pathEnd: '.log', times: 100 })
+    expect(await log.applyRetention(log.flushedOffset)).toBeGreaterThan(0)
+    await expect(log.storeJournaled()).rejects.toMatchObject({ code: 'DISK_FULL' })
+    const reopened = await openLog(await openDir(crashed(world)), 0)
+    expect(await contentOf(reopened)).toHaveLength(16 - log.logStartOffset)
+  })
+
+  it.each(['.journal', SEGMENT])('takes the directory offline and keeps the journal if the fsync of %s fails', async (path) => {
+    const { world, files, dir, logs, log } = await started()
+    await putAll(logs, 'c')
+    files.inject({ operation: 'datasync', code: 'EIO', pathEnd: path })
+    if (path === SEGMENT) world.time.advance(30_000)
+    else await expect(put(log, 'not acknowledged')).rejects.toMatchObject({ code: 'STORAGE_FAILED' })
+    await turns()
+    expect(dir.failure?.code).toBe('STORAGE_FAILED')
+    await dir.close()
+    expect(files.openHandleCount).toBe(0)
+    const reopened = await openDir(crashed(world))
+    for (const { partition } of logs) expect(await valuesOf(await openLog(reopened, partition))).toEqual(['a', 'b', 'c'])
+  })
+
+  it('falls back to the segments while no journal file can be created', async () => {
+    const { world, files, dir, logs } = await started()
+    world.time.advance(30_000)
+    await turns()
+    files.inject({ operation: 'open', code: 'EMFILE', pathEnd: '.journal' })
+    for (const value of ['c', 'd']) await putAll(logs, value)
+    expect([await journalFiles(files, DATA), dir.failure]).toEqual([[], undefined])
+    expect(await recovered(crashed(world))).toEqual(['a', 'b', 'c', 'd'])
+  })
+})
