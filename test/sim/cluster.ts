@@ -25,8 +25,8 @@ export interface ClusterOptions {
   readonly isShipped?: boolean
   /** Size of each node's cache of recent batches. Other batches are read from disk. */
   readonly tailCacheBytes?: number
-  /** False disables the journal, for tests that inspect or damage segment files right after a write. */
-  readonly hasJournals?: boolean
+  /** Whether some nodes journal every write. Without it, they use the journal only when several partitions are written. */
+  readonly variesJournals?: boolean
   /** Receives every line of the trace. */
   readonly print?: (line: string) => void
 }
@@ -82,7 +82,7 @@ export class SimCluster {
   readonly #config: Partial<Omit<NodeConfig, 'limits'>>
   readonly #controllerCount: number
   readonly #tailCacheBytes: number
-  readonly #hasJournals: boolean
+  readonly #variesJournals: boolean
   #clientCount = 0
 
   constructor({
@@ -92,13 +92,13 @@ export class SimCluster {
     config,
     isShipped = false,
     tailCacheBytes = 64 * 1024,
-    hasJournals = true,
+    variesJournals = true,
     print,
   }: ClusterOptions) {
     this.seed = seed
     this.pace = isShipped ? SHIPPED_PACE : 1
     this.#tailCacheBytes = tailCacheBytes
-    this.#hasJournals = hasJournals
+    this.#variesJournals = variesJournals
     this.#controllerCount = controllerCount
     this.#chance = streamOf(seed, 'processes')
     this.network = new SimNetwork(this.time, streamOf(seed, 'network'))
@@ -123,7 +123,7 @@ export class SimCluster {
       network: this.network,
       chance: this.#chance,
       tailCacheBytes: this.#tailCacheBytes,
-      journal: this.#hasJournals ? (JOURNALS[(this.seed + nodeId) % JOURNALS.length] as (typeof JOURNALS)[number]) : { journalBytes: 0 },
+      journal: this.#variesJournals ? (JOURNALS[(this.seed + nodeId) % JOURNALS.length] as (typeof JOURNALS)[number]) : {},
       config: { ...this.#config, roles: nodeId > this.#controllerCount ? ['broker'] : ['broker', 'controller'] },
       ended: (ended, failure) => this.#supervise(ended, failure),
       log: (id, level, event, fields) => {

@@ -66,6 +66,8 @@ export class Scenario {
       seed: options.seed ?? 1,
       nodeCount: options.nodeCount ?? 3,
       isShipped: options.isShipped ?? false,
+      // Scenarios inspect and damage segment files right after a write.
+      variesJournals: false,
       ...(options.controllerCount !== undefined && { controllerCount: options.controllerCount }),
       ...(options.config !== undefined && { config: options.config }),
       ...(options.tailCacheBytes !== undefined && { tailCacheBytes: options.tailCacheBytes }),
