@@ -17,7 +17,7 @@ import type { ByteBudget } from '../limits/backpressure.ts'
 import { type AckCondition, Acknowledgements } from './acknowledgements.ts'
 import type { Reached } from './offset-waiters.ts'
 import * as errors from './partition-errors.ts'
-import type { ParkedFetch, ParkingPlace } from './purgatory.ts'
+import type { FetchWatcher, ParkingPlace } from './purgatory.ts'
 import { type IsrProposal, type IsrState, LeaderState, type ReplicaFetched } from './replication/leader-state.ts'
 import { ReplicaStarts } from './replication/replica-starts.ts'
 
@@ -42,7 +42,7 @@ export interface PartitionHost {
 
 export class Partition implements LogListener, ParkingPlace {
   readonly budget: ByteBudget
-  readonly parked: Set<ParkedFetch> = new Set()
+  readonly parked: Set<FetchWatcher> = new Set()
   /** Notified when there may be something new to send to followers: records, a log start offset or a leadership error. */
   readonly replicaWatchers: ReplicaWatchers = new ReplicaWatchers()
   readonly #host: PartitionHost
@@ -136,6 +136,11 @@ export class Partition implements LogListener, ParkingPlace {
   /** The offset below which every replica has reported all records as fsynced. 0 on a follower. */
   get replicatedBelow(): number {
     return this.#leader?.replicatedOffset(this.#log.flushedOffset) ?? 0
+  }
+
+  /** True if this node leads the partition and some replicas are eligible leader replicas (ELR). */
+  get hasEligibleLeaderReplicas(): boolean {
+    return this.#leader?.hasEligibleLeaderReplicas === true
   }
 
   get isWaiting(): boolean {
@@ -376,7 +381,7 @@ export class Partition implements LogListener, ParkingPlace {
     const bytes = this.#acks.committed(offset)
     // A marker makes the records behind its transaction readable. Their size is not tracked, so let the fetches read again.
     const isUnblocked = blockedAt !== undefined && this.stableOffset > blockedAt
-    for (const fetch of [...this.parked]) fetch.bytesCommitted(isUnblocked ? Number.POSITIVE_INFINITY : bytes)
+    if (this.parked.size > 0) for (const fetch of [...this.parked]) fetch.bytesCommitted(isUnblocked ? Number.POSITIVE_INFINITY : bytes)
   }
 }
 

@@ -9,12 +9,20 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock, Timers } from '../../runtime/runtime.ts'
 import { type Deadline, Deadlines } from '../limits/deadlines.ts'
 
-/** A partition at which fetches can be parked. */
-export interface ParkingPlace {
-  readonly parked: Set<ParkedFetch>
+/** A parked fetch, or a fetch session, that a partition notifies. */
+export interface FetchWatcher {
+  /** Called when `bytes` more have become readable. */
+  bytesCommitted(bytes: number): void
+  /** Called when the partition has an error to report, such as a leader change. */
+  wake(): void
 }
 
-export class ParkedFetch implements Deadline {
+/** A partition, or a fetch session, at which fetches can be parked. */
+export interface ParkingPlace {
+  readonly parked: Set<FetchWatcher>
+}
+
+export class ParkedFetch implements Deadline, FetchWatcher {
   readonly atMs: number
   readonly places: readonly ParkingPlace[]
   #missingBytes: number

@@ -1,7 +1,12 @@
 import { fc } from '../support/properties.ts'
 import { expect, it } from 'vitest'
-import { ReplicaFetchResponse } from '../../protocol/gen/tidemark/v1/replica.ts'
-import { decodeReplicaFetchResponse, encodeReplicaFetchResponse } from '../../protocol/replica-codec.ts'
+import { ReplicaFetchRequest, ReplicaFetchResponse } from '../../protocol/gen/tidemark/v1/replica.ts'
+import {
+  decodeReplicaFetchRequest,
+  decodeReplicaFetchResponse,
+  encodeReplicaFetchRequest,
+  encodeReplicaFetchResponse,
+} from '../../protocol/replica-codec.ts'
 
 const uint53 = fc.maxSafeNat()
 const error = fc.option(
@@ -30,6 +35,50 @@ const response = fc.record({
     }),
     { maxLength: 4 },
   ),
+})
+
+const uint32 = fc.nat(2 ** 32 - 1)
+const topicId = fc.oneof(fc.constantFrom('a', 'b', 'ä'), fc.string({ maxLength: 300, size: 'max' }))
+const request = fc.record({
+  correlationId: uint53,
+  clusterId: topicId,
+  nodeId: fc.integer(),
+  nodeEpoch: uint53,
+  maxWaitMs: uint32,
+  minBytes: uint32,
+  maxBytes: uint32,
+  partitions: fc.array(
+    fc.record({
+      topicId,
+      partition: fc.integer(),
+      leaderEpoch: fc.integer(),
+      fetchOffset: uint53,
+      lastFetchedEpochPlusOne: fc.integer(),
+      flushedOffset: uint53,
+      logStartOffset: uint53,
+      maxBytes: uint32,
+      suspect: fc.boolean(),
+      throttledMaxBytes: fc.constantFrom(undefined, 0, 70_000),
+    }),
+  ),
+  sessionEpoch: uint53,
+  forgotten: fc.array(fc.record({ topicId, partition: fc.integer() })),
+})
+
+it('writes replica fetch requests that the generated code reads, and the other way round', () => {
+  fc.assert(
+    fc.property(request, (message) => {
+      expect(ReplicaFetchRequest.decode(encodeReplicaFetchRequest(message))).toEqual(message)
+      expect(decodeReplicaFetchRequest(Buffer.from(ReplicaFetchRequest.encode(message).finish()))).toEqual(message)
+    }),
+  )
+})
+
+it('skips the fields of a newer version, of every wire type', () => {
+  const unknown = 'a001ff01' + 'a1010102030405060708' + 'a201026162' + 'a50101020304'
+  const nested = `42${(unknown.length / 2 + 2).toString(16)}${unknown}1007`
+  const decoded = decodeReplicaFetchRequest(Buffer.from(`${unknown}${nested}4803`, 'hex'))
+  expect(decoded).toMatchObject({ partitions: [{ partition: 7 }], sessionEpoch: 3 })
 })
 
 /** Frames the result of a serialiser as grpc-js does. */
@@ -63,6 +112,9 @@ it.each([
   ['a length beyond the end', '1a0a0a0161'],
   ['a length of 4 GiB', '1affffffff0f'],
   ['half a number', '08ff'],
+  ['a number above 2^53', '08ffffffffffffffff7f'],
+  ['a number that continues beyond its nested message', '1a0220ff01'],
+  ['the field number 0', '0000'],
 ])('%s is refused', (_what, hex) => {
   expect(() => decodeReplicaFetchResponse(Buffer.from(hex, 'hex'))).toThrow()
 })

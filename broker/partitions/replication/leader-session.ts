@@ -177,7 +177,8 @@ export class LeaderSession {
     const entry = this.#byId.get(report)
     if (entry?.position.leaderEpoch !== report.leaderEpoch || entry.position.fetchOffset !== report.fetchOffset)
       throw new TidemarkError('INVALID_REQUEST', `the progress report of node ${this.nodeId} does not match its fetch session`)
-    entry.position = { ...entry.position, flushedOffset: report.flushedOffset, logStartOffset: report.logStartOffset }
+    entry.position.flushedOffset = report.flushedOffset
+    entry.position.logStartOffset = report.logStartOffset
     this.#noteProgress(entry)
   }
 
@@ -215,7 +216,7 @@ export class LeaderSession {
       // registered again, which tells the controller whether its disk was replaced, so the controller may already treat the replica as
       // incomplete.
       const isKnown = nodeEpoch === this.#source.view.image.nodes.get(nodeId)?.nodeEpoch
-      if (isKnown && partition.lacksCommitted(matchingProgress(partition, position, this)))
+      if (isKnown && partition.hasEligibleLeaderReplicas && partition.lacksCommitted(matchingProgress(partition, position, this)))
         this.#source.damage()?.lacksRecords(partition, nodeId)
       entry.diverging = noteProgress(partition, position, this)
       const lack = partition.lacksBeginning({ nodeId, logStartOffset: position.logStartOffset })

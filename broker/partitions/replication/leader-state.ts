@@ -114,6 +114,10 @@ export class LeaderState {
     return this.#partitionEpoch
   }
 
+  get hasEligibleLeaderReplicas(): boolean {
+    return this.#elr.length > 0
+  }
+
   get hasProposal(): boolean {
     return this.#proposal !== undefined
   }
@@ -168,23 +172,26 @@ export class LeaderState {
     const before = this.#progress.get(nodeId)
     const known = before?.nodeEpoch === nodeEpoch ? before : undefined
     const initialCaughtUpMs = this.#isr.includes(nodeId) ? this.#startedAtMs : Number.NEGATIVE_INFINITY
-    const progress: Progress = {
+    const progress: Progress = known ?? {
       nodeEpoch,
       fetchOffset,
       flushedOffset,
       logStartOffset,
-      caughtUpAtMs: known?.caughtUpAtMs ?? initialCaughtUpMs,
-      catchUpTarget: known?.catchUpTarget ?? { endOffset: leaderEndOffset, atMs: nowMs },
+      caughtUpAtMs: initialCaughtUpMs,
+      catchUpTarget: undefined,
     }
+    progress.fetchOffset = fetchOffset
+    progress.flushedOffset = flushedOffset
+    progress.logStartOffset = logStartOffset
     const offset = countsFlushed ? flushedOffset : fetchOffset
     if (offset >= leaderEndOffset) {
       progress.caughtUpAtMs = nowMs
       progress.catchUpTarget = undefined
-    } else if (progress.catchUpTarget !== undefined && offset >= progress.catchUpTarget.endOffset) {
-      progress.caughtUpAtMs = progress.catchUpTarget.atMs
+    } else if (progress.catchUpTarget === undefined || offset >= progress.catchUpTarget.endOffset) {
+      progress.caughtUpAtMs = progress.catchUpTarget?.atMs ?? progress.caughtUpAtMs
       progress.catchUpTarget = { endOffset: leaderEndOffset, atMs: nowMs }
     }
-    this.#progress.set(nodeId, progress)
+    if (known === undefined) this.#progress.set(nodeId, progress)
   }
 
   /**
@@ -220,14 +227,17 @@ export class LeaderState {
 
   /** The lowest reported flushed offset among all replicas, in the ISR or not. `ownOffset` is the leader's. */
   replicatedOffset(ownOffset: number): number {
-    const others = this.#replicas.filter((nodeId) => nodeId !== this.#nodeId)
-    return Math.min(ownOffset, ...others.map((nodeId) => this.#progress.get(nodeId)?.flushedOffset ?? 0))
+    let offset = ownOffset
+    for (const nodeId of this.#replicas)
+      if (nodeId !== this.#nodeId) offset = Math.min(offset, this.#progress.get(nodeId)?.flushedOffset ?? 0)
+    return offset
   }
 
   /** Returns a new ISR proposal and marks it as in flight. Returns undefined if no change is needed or a proposal is already in flight. */
   propose(highWatermark: number, leaderEndOffset: number, countsFlushed: boolean): IsrProposal | undefined {
     const nowMs = this.#rules.clock.monotonic()
     if (this.#proposal !== undefined || nowMs < this.#retryAtMs) return undefined
+    if (this.#isFullyInSync(nowMs)) return undefined
     const hasAll = (nodeId: number): boolean => nodeId === this.#nodeId || this.#durableOffset(nodeId, countsFlushed) >= leaderEndOffset
     const kept = this.#isr.filter((nodeId) => hasAll(nodeId) || !this.#isLagging(nodeId, nowMs))
     const added = this.#replicas.filter(
@@ -247,6 +257,13 @@ export class LeaderState {
     if (this.#proposal !== proposal) return
     this.#proposal = undefined
     this.#retryAtMs = this.#rules.clock.monotonic() + REJECTION_BACKOFF_MS
+  }
+
+  /** True if every replica is in the ISR and no follower is lagging. This is the usual case, and is checked for every progress report. */
+  #isFullyInSync(nowMs: number): boolean {
+    if (this.#isr.length !== this.#replicas.length) return false
+    for (const nodeId of this.#isr) if (nodeId !== this.#nodeId && this.#isLagging(nodeId, nowMs)) return false
+    return true
   }
 
   #isInMaximalIsr(nodeId: number): boolean {

@@ -334,8 +334,9 @@ export class ReplicaFetcher {
     switch (step.kind) {
       case 'append':
         followed.isSuspect = true
-        for (const batch of step.batches.flatMap(splitBatches))
-          log.appendAsFollower(batch, followed.leaderEpoch, result.sparseBelow, result.lateAppendMs)
+        for (const batches of step.batches)
+          for (const batch of splitBatches(batches))
+            log.appendAsFollower(batch, followed.leaderEpoch, result.sparseBelow, result.lateAppendMs)
         followed.isSuspect = false
         this.#session.touch(followed)
         this.#session.rotate(followed)

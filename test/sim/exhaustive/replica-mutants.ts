@@ -27,7 +27,7 @@ export const REPLICA_MUTANTS: readonly SearchMutant<ReplicaSearchName>[] = [
     id: 'parted',
     what: 'the leader records the progress of a follower whose log diverges',
     file: 'broker/partitions/replication/leader-rules.ts',
-    find: 'if (divergenceOf(partition, entry) !== undefined) return',
+    find: 'if (diverging !== undefined) return diverging',
     replace: '',
     search: 'divergent logs',
     rule: 'is in the ISR or ELR but lacks committed offset 0',
