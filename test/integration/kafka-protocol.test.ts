@@ -208,13 +208,6 @@ describe('Fetch', () => {
     expect(await fetched(partition, more)).toMatchObject({ errorCode, records: Buffer.alloc(0) })
   })
 
-  it('does not support fetch sessions, and returns a full response to a request that opens one', async () => {
-    const ask = (sessionId: number, sessionEpoch: number) => client.ask(FETCH, 12, fetchOf({}, { sessionId, sessionEpoch }))
-    expect(await ask(7, 1)).toMatchObject({ errorCode: 70, responses: [] })
-    for (const sessionEpoch of [0, -1])
-      expect(await ask(7, sessionEpoch)).toMatchObject({ errorCode: 0, sessionId: 0, responses: [{ topic: 't' }] })
-  })
-
   it('identifies topics by id in newer versions', async () => {
     await produce(batchOf('a'))
     const { topics } = await client.ask(METADATA, 12, { topics: [{ topicId: NO_ID, name: 't' }] })

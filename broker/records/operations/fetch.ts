@@ -18,11 +18,12 @@ import {
 import { readBatchSize, readLastOffset } from '../../../protocol/batch-header.ts'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { leadershipUnknown, replicaCorrupt } from '../../partitions/partition-errors.ts'
-import type { ParkedFetch } from '../../partitions/purgatory.ts'
+import type { ParkedFetch, ParkingPlace } from '../../partitions/purgatory.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 
 export type FetchDeps = Pick<
@@ -74,6 +75,15 @@ export interface FetchRequest {
   /** Maximum bytes in the response. 0 selects `DEFAULT_RESPONSE_BYTES`. */
   readonly maxBytes: number
   readonly partitions: readonly FetchPartition[]
+  /** The fetch session. If set, it selects the partitions for each read, and `partitions` is ignored. */
+  readonly session?: FetchSelection | undefined
+}
+
+/** Selects the partitions of a fetch session that may have something to return, and notifies parked fetches of changes to all of them. */
+export interface FetchSelection extends ParkingPlace {
+  /** True if a partition has changed since the last call of `select`. */
+  readonly isChanged: boolean
+  select(access: Access): readonly FetchPartition[]
 }
 
 export interface FetchResult {
@@ -133,6 +143,8 @@ class FetchOperation implements PendingFetch {
   readonly #deadlineMs: number
   readonly #maxBytes: number
   readonly #minBytes: number
+  /** The partitions of the current read. */
+  #partitions: readonly FetchPartition[]
   #parked: ParkedFetch | undefined
   /** Bytes that the caller's quota currently allows. At 0, not even a first batch is returned. */
   #quotaBytes = Number.POSITIVE_INFINITY
@@ -151,17 +163,18 @@ class FetchOperation implements PendingFetch {
     this.#memory = memory
     this.#request = request
     this.#done = done
+    this.#partitions = request.session === undefined ? request.partitions : []
     this.#maxBytes = Math.min(request.maxBytes || DEFAULT_RESPONSE_BYTES, limits.fetchBytesMax)
     this.#minBytes = Math.min(Math.max(1, request.minBytes), this.#maxBytes)
     this.#deadlineMs = broker.runtime.clock.monotonic() + Math.min(request.maxWaitMs, limits.fetchMaxWaitMs)
   }
 
   start(): void {
-    if (this.#request.partitions.length > FETCH_PARTITIONS_MAX) {
+    if (this.#partitions.length > FETCH_PARTITIONS_MAX) {
       this.#respondWithError(
         new TidemarkError(
           'LIMIT_EXCEEDED',
-          `${this.#request.partitions.length} partitions in one fetch, at most ${FETCH_PARTITIONS_MAX} are allowed`,
+          `${this.#partitions.length} partitions in one fetch, at most ${FETCH_PARTITIONS_MAX} are allowed`,
         ),
       )
       return
@@ -177,7 +190,9 @@ class FetchOperation implements PendingFetch {
 
   #readWhenMemoryAvailable(): void {
     this.#memory.whenRoom(() => {
-      if (!this.#isDone && !this.#waitForQuota()) this.#read(0, [], 0)
+      if (this.#isDone || this.#waitForQuota()) return
+      this.#partitions = this.#request.session?.select(this.#context.access) ?? this.#partitions
+      this.#read(0, [], 0)
     })
   }
 
@@ -200,7 +215,7 @@ class FetchOperation implements PendingFetch {
    * after a disk read.
    */
   #read(first: number, results: FetchResult[], bytesBefore: number): void {
-    const { partitions } = this.#request
+    const partitions = this.#partitions
     const maxBytes = Math.min(this.#maxBytes, this.#memory.responseBytesMax, this.#quotaBytes)
     let bytes = bytesBefore
     for (let index = first; index < partitions.length; index++) {
@@ -310,19 +325,23 @@ class FetchOperation implements PendingFetch {
       bytes >= this.#minBytes ||
       results.length === 0 ||
       results.some(({ error }) => error !== undefined) ||
-      (bytes > 0 && results.some((result, index) => isCutShort(result, this.#request.partitions[index] as FetchPartition)))
+      (bytes > 0 && results.some((result, index) => isCutShort(result, this.#partitions[index] as FetchPartition)))
     if (isDue || this.#broker.runtime.clock.monotonic() >= this.#deadlineMs || this.#broker.isStopping) {
       this.#respond(results, bytes)
       return
     }
     try {
-      const partitions = this.#request.partitions.map((entry) => this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId))
+      const partitions = this.#partitions.map((entry) => this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId))
       // Another partition may have committed new records during a disk read.
-      if (partitions.some((partition, index) => this.#endOffsetOf(partition) !== results[index]?.highWatermark)) {
+      const { session } = this.#request
+      if (
+        session?.isChanged === true ||
+        partitions.some((partition, index) => this.#endOffsetOf(partition) !== results[index]?.highWatermark)
+      ) {
         this.#readWhenMemoryAvailable()
         return
       }
-      this.#park(partitions, this.#minBytes - bytes, this.#deadlineMs)
+      this.#park(session === undefined ? partitions : [session], this.#minBytes - bytes, this.#deadlineMs)
     } catch (error) {
       this.#respondWithError(TidemarkError.from(error))
     }
@@ -332,8 +351,8 @@ class FetchOperation implements PendingFetch {
    * Parks the fetch until more records are committed or `untilMs` passes. This is a separate method because a closure created in `#finish`
    * would retain the read results while the fetch is parked.
    */
-  #park(partitions: readonly Partition[], missingBytes: number, untilMs: number): void {
-    this.#parked = this.#broker.purgatory.park(partitions, missingBytes, untilMs, () => {
+  #park(places: readonly ParkingPlace[], missingBytes: number, untilMs: number): void {
+    this.#parked = this.#broker.purgatory.park(places, missingBytes, untilMs, () => {
       this.#parked = undefined
       this.#readWhenMemoryAvailable()
     })
@@ -348,7 +367,7 @@ class FetchOperation implements PendingFetch {
   }
 
   #respondWithError(error: TidemarkError): void {
-    const [first] = this.#request.partitions
+    const [first] = this.#partitions
     this.#respond(first === undefined ? [] : [failedResult(first, error)], 0)
   }
 }

@@ -5,6 +5,7 @@ import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
 import type { ConnectionLogin } from './connection-login.ts'
+import type { FetchSessions } from './fetch-sessions.ts'
 
 /** Everything that a handler receives besides the request message. */
 export interface KafkaCall {
@@ -18,6 +19,7 @@ export interface KafkaCall {
   readonly log: Log
   /** The connection's memory budget for responses that carry records. */
   readonly memory: ResponseShare
+  readonly fetchSessions: FetchSessions
   /** Applies a quota. Returns the throttle time for the response in milliseconds, and stops reading the connection for that long. */
   readonly throttle: (key: QuotaKey) => number
 }

@@ -22,6 +22,7 @@ import type { ReceiveBudget, ReceiveShare } from '../receive-budget.ts'
 import { readReused } from '../reused-reads.ts'
 import type { Api } from './apis.ts'
 import { ConnectionLogin } from './connection-login.ts'
+import type { FetchSessions } from './fetch-sessions.ts'
 import { FrameReader, REQUEST_BYTES_MIN, SMALL_FRAME_BYTES } from './frames.ts'
 import { dispatch, isSaslApi, type KafkaRequest, parseRequest } from './request.ts'
 import { KafkaContext } from './request-context.ts'
@@ -44,6 +45,7 @@ export interface ConnectionOptions {
   readonly apis: ReadonlyMap<number, Api>
   /** The memory for large requests that are being received, shared by all Kafka connections. */
   readonly readBudget: ReceiveBudget
+  readonly fetchSessions: FetchSessions
 }
 
 interface ReceivedRequest {
@@ -58,6 +60,7 @@ export class KafkaConnection {
   readonly #socket: net.Socket
   readonly #number: number
   readonly #apis: ReadonlyMap<number, Api>
+  readonly #fetchSessions: FetchSessions
   readonly #reservations: FrameReservations
   readonly #frames: FrameReader
   readonly #responses: ResponseQueue
@@ -78,7 +81,7 @@ export class KafkaConnection {
   #isDraining = false
   #isClosed = false
 
-  constructor({ broker, log, socket, arrivedAt, number, apis, readBudget }: ConnectionOptions) {
+  constructor({ broker, log, socket, arrivedAt, number, apis, readBudget, fetchSessions }: ConnectionOptions) {
     const { limits } = broker.config
     const fail = (error: TidemarkError): void => this.#fail(error)
     this.#broker = broker
@@ -86,6 +89,7 @@ export class KafkaConnection {
     this.#socket = socket
     this.#number = number
     this.#apis = apis
+    this.#fetchSessions = fetchSessions
     this.#reservations = new FrameReservations(readBudget, { admitted: () => this.#processRequests(), evicted: fail })
     this.#frames = new FrameReader(
       () => this.#frameSizeLimits(),
@@ -208,6 +212,7 @@ export class KafkaConnection {
       connection: this.#number,
       log: this.#log,
       memory: this.#memory,
+      fetchSessions: this.#fetchSessions,
       throttle: this.#throttle,
     })
     const entry = this.#responses.add(request, pending)

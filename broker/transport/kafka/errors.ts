@@ -27,6 +27,7 @@ export const KAFKA_CODE = {
   storageError: 56,
   saslAuthenticationFailed: 58,
   fetchSessionIdNotFound: 70,
+  invalidFetchSessionEpoch: 71,
   memberIdRequired: 79,
   preferredLeaderNotAvailable: 80,
   unknownTopicId: 100,

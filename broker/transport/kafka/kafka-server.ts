@@ -6,11 +6,13 @@ import { OpenConnections } from '../open-connections.ts'
 import { ReceiveBudget } from '../receive-budget.ts'
 import { APIS_BY_KEY } from './apis.ts'
 import { KafkaConnection } from './connection.ts'
+import { FetchSessions } from './fetch-sessions.ts'
 
 export class KafkaServer {
   readonly #broker: Broker
   readonly #log: Log
   readonly #readBudget: ReceiveBudget
+  readonly #fetchSessions: FetchSessions
   readonly #connections: OpenConnections
   #injectedCount = 0
 
@@ -18,6 +20,7 @@ export class KafkaServer {
     const { config, runtime } = broker
     this.#broker = broker
     this.#log = log
+    this.#fetchSessions = new FetchSessions(broker)
     this.#connections = new OpenConnections(runtime.timers)
     this.#readBudget = new ReceiveBudget('bytes of Kafka requests being read', config.limits.produceInflightBytesMax, runtime)
   }
@@ -33,6 +36,7 @@ export class KafkaServer {
       number,
       apis: APIS_BY_KEY,
       readBudget: this.#readBudget,
+      fetchSessions: this.#fetchSessions,
     })
   }
 

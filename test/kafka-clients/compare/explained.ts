@@ -46,7 +46,6 @@ export const EXPLAINED: readonly Explained[] = [
     field: /topics\.__consumer_offsets$/,
     reason: 'A group takes part in a transaction itself, not through its partition of the offsets topic.',
   },
-  { api: 'Fetch', what: /session/, reason: 'Fetch sessions are not supported, so clients send all their partitions in each request.' },
 
   // Cluster metadata.
   { api: 'Metadata', what: /^neither name nor id$/, reason: 'Only that topic gets an error. Kafka fails the whole request.' },

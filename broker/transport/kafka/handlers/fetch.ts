@@ -1,7 +1,8 @@
 /**
  * Handles Fetch requests. Batches are written to the socket from the log's buffers, without copying.
  *
- * Fetch sessions are not supported: the session id is always 0, so clients send full fetch requests.
+ * Within a fetch session (`../fetch-sessions.ts`), a request lists only the partitions whose position changed, and a response only those
+ * with records, an error or new offsets.
  *
  * Both isolation levels get the batches as they are stored, including markers. A `read_committed` client filters out the aborted records
  * itself, using the list of aborted transactions in the response.
@@ -13,7 +14,8 @@ import { createDeferred } from '../../../../runtime/deferred.ts'
 import { type FetchPartition, type FetchResponse, type FetchResult, fetch, type PendingFetch } from '../../../records/operations/fetch.ts'
 import type { KafkaCall, PendingResponse } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
-import type { Draft, Message } from '../schema.ts'
+import type { OpenSession } from '../fetch-sessions.ts'
+import { type Draft, type Message, NO_ID } from '../schema.ts'
 import type { FETCH } from '../schemas/data.ts'
 import { endpointsOf, leaderOf } from './nodes.ts'
 
@@ -44,9 +46,11 @@ const RETRIED_CODES: ReadonlySet<number> = new Set([
 ])
 
 export function handleFetch(call: KafkaCall, request: Request): PendingResponse<Response> {
-  // Reject incremental fetch requests, because sessions are not supported. Session epochs -1 and 0 are full fetch requests.
-  if (request.sessionEpoch > 0) return { response: Promise.resolve({ errorCode: KAFKA_CODE.fetchSessionIdNotFound, responses: [] }) }
   const partitions = partitionsOf(call, request)
+  const { sessionId, sessionEpoch, forgottenTopicsData: forgotten } = request
+  const hasTopicIds = call.version >= TOPIC_IDS_SINCE
+  const session = call.fetchSessions.accept(call.context, { sessionId, sessionEpoch, hasTopicIds, partitions, forgotten })
+  if (typeof session === 'number') return { response: Promise.resolve({ errorCode: session, responses: [] }) }
   const response = createDeferred<Response>()
   let hasResponded = false
   let sent: FetchResponse = { results: [], bytes: 0 }
@@ -54,17 +58,31 @@ export function handleFetch(call: KafkaCall, request: Request): PendingResponse<
     const { results } = fetched
     hasResponded = true
     sent = fetched
-    response.resolve({ throttleTimeMs: call.throttle('consumer_byte_rate'), ...responseOf(call, request, partitions, results) })
+    const requested = session?.partitions.selected ?? partitions
+    // A fetch that is rejected as a whole has a single result.
+    const refusal = results.length < requested.length ? results[0]?.error : undefined
+    const all = refusal === undefined ? results : requested.map((entry) => failed(entry, refusal))
+    response.resolve({
+      throttleTimeMs: call.throttle('consumer_byte_rate'),
+      sessionId: session?.id ?? 0,
+      responses:
+        session === undefined ? fullResponses(call, request, requested, all) : sessionResponses(call, request, session, requested, all),
+      nodeEndpoints: endpointsOf(
+        call,
+        results.map(({ error }) => error),
+      ),
+    })
   }
   const start = (maxWaitMs: number): PendingFetch | undefined => {
     const { minBytes, maxBytes } = request
     const isolation = request.isolationLevel === READ_COMMITTED ? 'client-filtered' : 'uncommitted'
-    const operation = { isolation, maxWaitMs, minBytes, maxBytes: Math.max(1, maxBytes), partitions } as const
+    const operation = { isolation, maxWaitMs, minBytes, maxBytes: Math.max(1, maxBytes), partitions, session: session?.partitions } as const
     try {
       return fetch(call.context, call.broker, call.memory, operation, respond)
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      respond({ results: partitions.map((entry) => failed(entry, error)), bytes: 0 })
+      const requested = session?.partitions.select(call.context.access) ?? partitions
+      respond({ results: requested.map((entry) => failed(entry, error)), bytes: 0 })
       return undefined
     }
   }
@@ -112,46 +130,64 @@ function failed({ topic, partition }: FetchPartition, error: TidemarkError): Fet
   return { topic, partition, error, highWatermark: 0, logStartOffset: 0, batches: [] }
 }
 
-function responseOf(
+/** Mirrors the topics and partitions of the request. */
+function fullResponses(
   call: KafkaCall,
-  { topics, isolationLevel }: Request,
+  request: Request,
   requested: readonly FetchPartition[],
   results: readonly FetchResult[],
-): Response {
-  // A fetch that is rejected as a whole has a single result.
-  const refusal = results.length < requested.length ? results[0]?.error : undefined
-  let at = 0
-  return {
-    responses: topics.map(({ topic, topicId, partitions }) => ({
-      topic,
-      topicId,
-      partitions: partitions.map(({ partition }): PartitionResponse => {
-        const entry = requested[at] as FetchPartition
-        const result = refusal === undefined ? (results[at] as FetchResult) : failed(entry, refusal)
-        at++
-        const abortedTransactions = isolationLevel === READ_COMMITTED ? abortedIn(result) : null
-        return { partitionIndex: partition, abortedTransactions, ...partitionResponse(call, entry, result) }
-      }),
-    })),
-    nodeEndpoints: endpointsOf(
-      call,
-      results.map(({ error }) => error),
-    ),
-  }
+): Response['responses'] {
+  let next = 0
+  return request.topics.map(({ topic, topicId, partitions }) => ({
+    topic,
+    topicId,
+    partitions: partitions.map(() => {
+      const at = next++
+      return partitionResponse(call, request, requested[at] as FetchPartition, results[at] as FetchResult)
+    }),
+  }))
+}
+
+/** Omits the results that the consumer already has, and groups consecutive partitions of a topic. */
+function sessionResponses(
+  call: KafkaCall,
+  request: Request,
+  session: OpenSession,
+  requested: readonly FetchPartition[],
+  results: readonly FetchResult[],
+): Response['responses'] {
+  const responses: { topic: string; topicId: string; partitions: PartitionResponse[] }[] = []
+  requested.forEach((entry, at) => {
+    const result = results[at] as FetchResult
+    if (!session.partitions.settle(at, result)) return
+    const { topic, topicId = NO_ID } = entry
+    const last = responses.at(-1)
+    const partition = partitionResponse(call, request, entry, result)
+    if (last?.topic === topic && last.topicId === topicId) last.partitions.push(partition)
+    else responses.push({ topic, topicId, partitions: [partition] })
+  })
+  return responses
 }
 
 function abortedIn({ watermarks, batches, aborted = [] }: FetchResult): { producerId: number; firstOffset: number }[] {
   return watermarks === undefined ? [] : abortedForKafka({ batches: [...batches], aborted })
 }
 
-function partitionResponse(
-  call: KafkaCall,
-  entry: FetchPartition,
-  { error, highWatermark, watermarks, logStartOffset, batches }: FetchResult,
-): Omit<PartitionResponse, 'partitionIndex' | 'abortedTransactions'> {
+function partitionResponse(call: KafkaCall, { isolationLevel }: Request, entry: FetchPartition, result: FetchResult): PartitionResponse {
+  const { error, highWatermark, watermarks, logStartOffset, batches } = result
+  const partitionIndex = entry.partition
+  const abortedTransactions = isolationLevel === READ_COMMITTED ? abortedIn(result) : null
   if (error === undefined)
-    return { errorCode: KAFKA_CODE.none, highWatermark, lastStableOffset: highWatermark, ...watermarks, logStartOffset, records: batches }
-  const empty = { highWatermark: -1, lastStableOffset: -1, logStartOffset: -1, records: [] }
+    return {
+      partitionIndex,
+      errorCode: KAFKA_CODE.none,
+      highWatermark: watermarks?.highWatermark ?? highWatermark,
+      lastStableOffset: watermarks?.lastStableOffset ?? highWatermark,
+      logStartOffset,
+      abortedTransactions,
+      records: batches,
+    }
+  const empty = { partitionIndex, highWatermark: -1, lastStableOffset: -1, logStartOffset: -1, abortedTransactions, records: [] }
   if (error.code === 'LOG_TRUNCATED') return { ...empty, errorCode: KAFKA_CODE.none, ...divergenceOf(call, entry) }
   return { ...empty, errorCode: codeFor(call.version, error), currentLeader: leaderOf(error) }
 }

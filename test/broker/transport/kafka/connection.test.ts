@@ -10,6 +10,7 @@ import { ResponseMemory } from '../../../../broker/limits/response-memory.ts'
 import type { Api } from '../../../../broker/transport/kafka/apis.ts'
 import type { PendingResponse } from '../../../../broker/transport/kafka/call.ts'
 import { KafkaConnection } from '../../../../broker/transport/kafka/connection.ts'
+import { FetchSessions } from '../../../../broker/transport/kafka/fetch-sessions.ts'
 import { LAG_MAX_MS, ReceiveBudget, ReceiveShare } from '../../../../broker/transport/receive-budget.ts'
 import { silentLog } from '../../../../runtime/node.ts'
 import { VirtualTime } from '../../../sim/virtual-time.ts'
@@ -94,7 +95,7 @@ beforeEach(async () => {
   const apis = new Map([api(PIPELINED, true), api(PARKED), api(PLAIN)].map((one) => [one.schema.key, one]))
   server = net.createServer((socket) => {
     socket.on('error', () => {})
-    new KafkaConnection({ broker, log, socket, arrivedAt: 0, number: 1, apis, readBudget })
+    new KafkaConnection({ broker, log, socket, arrivedAt: 0, number: 1, apis, readBudget, fetchSessions: new FetchSessions(broker) })
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   client = await RawClient.connect((server.address() as net.AddressInfo).port)
