@@ -5,7 +5,8 @@ import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { type Browser, chromium } from 'playwright-core'
 
-const NAMES = ['chromium', 'chromium-browser', 'google-chrome', 'google-chrome-stable']
+/** In order of preference. The headless shell opens a page with a quarter of the CPU time, because it has no browser user interface. */
+const NAMES = ['chromium-headless-shell', 'chromium', 'chromium-browser', 'google-chrome', 'google-chrome-stable']
 
 /** Disables background network traffic, and resolves no host except 127.0.0.1. */
 const ARGUMENTS = [
@@ -45,7 +46,8 @@ function find(): string | undefined {
 function install(): string {
   const apt = 'apt-get -o DPkg::Lock::Timeout=60'
   const present = NAMES.map((name) => `command -v ${name}`).join(' || ')
-  const script = `${present} || { ${apt} update; ${apt} install -y --no-install-recommends chromium; }`
+  const add = `${apt} install -y --no-install-recommends`
+  const script = `${present} || { ${apt} update; ${add} chromium-headless-shell || ${add} chromium; }`
   const { error, stderr } = spawnSync('flock', [join(tmpdir(), 'tidemark-chromium.lock'), 'sh', '-c', script], {
     stdio: ['ignore', 'ignore', 'pipe'],
     encoding: 'utf8',
