@@ -1,10 +1,12 @@
 /** Earlier versions of tidemark, extracted from the git history, for tests that run them next to this version. */
 import { execFileSync, spawnSync } from 'node:child_process'
-import { mkdirSync, symlinkSync } from 'node:fs'
+import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TestContext } from 'vitest'
 
 const ROOT = join(import.meta.dirname, '../..')
+/** Ignored by git. It is below the project's root, so that the earlier versions find its packages. */
+const VERSIONS = join(ROOT, '.ci/results/versions')
 
 /** The commit that each version's folder was made from, and the last commit at feature level 3. */
 const COMMITS = {
@@ -15,15 +17,27 @@ const COMMITS = {
 
 const SOURCES = ['broker', 'cli', 'client', 'controller', 'log', 'protocol', 'runtime', 'package.json']
 
-/** Extracts a version below `directory` and returns its root. Skips the test if the history does not have the commit. */
-export function extractVersion({ skip }: Pick<TestContext, 'skip'>, version: keyof typeof COMMITS, directory: string): string {
+/**
+ * Extracts a version and returns its root. Skips the test if the history does not have the commit. Tests share the directory and must not
+ * modify it. Node's compile cache is keyed by path, so each version is then compiled only once.
+ */
+export function extractVersion({ skip }: Pick<TestContext, 'skip'>, version: keyof typeof COMMITS): string {
   const commit = COMMITS[version]
+  const root = join(VERSIONS, commit)
+  if (existsSync(root)) return root
   if (spawnSync('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: ROOT }).status !== 0)
     skip(`needs git and commit ${commit}, which a shallow clone or a source archive does not have`)
-  const root = join(directory, version)
-  mkdirSync(root)
-  execFileSync('git', ['archive', '--output', `${root}.tar`, commit, ...SOURCES], { cwd: ROOT })
-  execFileSync('tar', ['-xf', `${root}.tar`, '-C', root])
-  symlinkSync(join(ROOT, 'node_modules'), join(root, 'node_modules'), 'junction')
+  mkdirSync(VERSIONS, { recursive: true })
+  const draft = mkdtempSync(`${root}-`)
+  try {
+    execFileSync('git', ['archive', '--output', `${draft}.tar`, commit, ...SOURCES], { cwd: ROOT })
+    execFileSync('tar', ['-xf', `${draft}.tar`, '-C', draft])
+    renameSync(draft, root)
+  } catch (error) {
+    // The rename fails if another test file has extracted the version in the meantime.
+    if (!existsSync(root)) throw error
+  } finally {
+    for (const path of [draft, `${draft}.tar`]) rmSync(path, { recursive: true, force: true })
+  }
   return root
 }

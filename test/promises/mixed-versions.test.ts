@@ -71,7 +71,7 @@ it('refuses a feature of the next version until all nodes are upgraded, and this
 
 it('refuses features that would stop a node of version-1, and allows them once it is upgraded', async (context) => {
   const directory = await place.directory()
-  const first = extractVersion(context, 'version-1', directory)
+  const first = extractVersion(context, 'version-1')
   const controller = await startNode(directory, 1, ROOT)
   const broker = await startNode(directory, 2, first, controller)
   const tm = await place.connect(controller.address)

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { startTidemark, type TestTidemark } from '../../testing/index.ts'
+import { PROGRAM } from '../support/program.ts'
 import { type Surface, surfaceOf } from './surface.ts'
 
 const root = join(import.meta.dirname, '../..')
@@ -46,7 +47,7 @@ describe.each(versions)('what was written against %s', (version) => {
   it('runs with the command', { timeout: HANGS_MS }, async () => {
     await using fresh = await startTidemark()
     const command = join(directory, 'tidemark')
-    await writeFile(command, `#!/bin/sh\nexec '${process.execPath}' '${join(root, 'cli/tidemark.mjs')}' "$@"\n`)
+    await writeFile(command, `#!/bin/sh\nexec '${process.execPath}' '${PROGRAM}' "$@"\n`)
     await chmod(command, 0o755)
     const PATH = [directory, process.env['PATH']].join(delimiter)
     const { code, said } = await run('bash', ['-x', join(released, 'commands.sh')], {

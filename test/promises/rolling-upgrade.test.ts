@@ -149,7 +149,7 @@ async function expectNothingLost(upgrade: Upgrade): Promise<void> {
 
 it('upgrades three secured nodes from version-1-extended under load and loses nothing', { timeout: 600_000 }, async (context) => {
   const directory = await place.directory()
-  const previous = extractVersion(context, 'version-1-extended', directory)
+  const previous = extractVersion(context, 'version-1-extended')
   const oldLibrary: { connect: typeof connect } = await import(join(previous, 'client/index.ts'))
   const cluster = await startCluster(directory, previous)
   const libraries = { old: connectWith(oldLibrary.connect, cluster), new: connectWith(connect, cluster) }

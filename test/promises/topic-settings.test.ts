@@ -14,7 +14,7 @@ const configsOf = async ({ admin }: Tidemark): Promise<Record<string, object>> =
 
 it("earlier versions start with Kafka's topic settings, and refuse to start with a cluster-wide default", async (context) => {
   const directory = await place.directory()
-  const earlier = (['version-1-extended', 'version-1'] as const).map((version) => extractVersion(context, version, directory))
+  const earlier = (['version-1-extended', 'version-1'] as const).map((version) => extractVersion(context, version))
   const node = await place.node(join(directory, 'node'))
   const restart = async (sources: string): Promise<Tidemark> => {
     await node.stop()

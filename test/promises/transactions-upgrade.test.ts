@@ -55,7 +55,7 @@ async function expectDowngradeRefused(directory: string, node: NodeProcess, sour
 
 it('transactions wait for the last node of a rolling upgrade, and their first use rules out a downgrade', async (context) => {
   const directory = await place.directory()
-  const previous = extractVersion(context, 'level-3', directory)
+  const previous = extractVersion(context, 'level-3')
   const cluster = await ClusterProcess.prepare(directory, ['127.0.0.1', '127.0.0.1', '127.0.0.1'], {})
   place.after(() => cluster.stop('SIGKILL'))
   const [first, second, last] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]

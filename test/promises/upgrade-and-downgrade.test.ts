@@ -32,7 +32,7 @@ async function work(tm: Tidemark, failingKey: string, isDone: (values: Set<strin
 
 it('new features wait for the last node, older schedules are adopted, and a downgrade loses no schedule and no job', async (context) => {
   const directory = await place.directory()
-  const previous = extractVersion(context, 'version-1-extended', directory)
+  const previous = extractVersion(context, 'version-1-extended')
   const { adminPasswordFile, clusterSecretFile } = await writeSecrets(directory)
   const cluster = await ClusterProcess.prepare(directory, ['127.0.0.1', '127.0.0.1', '127.0.0.1'], {
     TIDEMARK_QUEUES_UNFINISHED: '20',

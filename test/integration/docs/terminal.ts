@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { expect } from 'vitest'
 import { type Finished, finished, NO_CONTEXTS, untilPrinted } from '../../cli/support.ts'
+import { PROGRAM } from '../../support/program.ts'
 
 export const ROOT = join(import.meta.dirname, '../../..')
 
@@ -25,7 +26,7 @@ export class Terminal {
   readonly #started = new Map<ChildProcess, Promise<Finished>>()
 
   constructor() {
-    const command = `#!/bin/sh\nexec '${process.execPath}' '${join(ROOT, 'cli/tidemark.mjs')}' "$@"\n`
+    const command = `#!/bin/sh\nexec '${process.execPath}' '${PROGRAM}' "$@"\n`
     writeFileSync(join(this.#directory, 'tidemark'), command, { mode: 0o755 })
     // An error response makes curl fail, which ends the script.
     writeFileSync(join(this.#directory, '.curlrc'), 'fail-with-body\nsilent\nshow-error\nwrite-out = "\\n"\n')

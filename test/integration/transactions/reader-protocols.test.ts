@@ -1,6 +1,4 @@
 /** Read-committed behaviour through the Kafka protocol, the command line, and the libraries of earlier versions. */
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { beforeAll, expect, it } from 'vitest'
 import { FETCH, LIST_OFFSETS } from '../../../broker/transport/kafka/schemas/data.ts'
@@ -91,9 +89,7 @@ it('group lag shows the records behind an open transaction separately from the l
 })
 
 it.for(['version-1', 'version-1-extended'] as const)('the library of %s reads only committed records', async (version, context) => {
-  const directory = mkdtempSync(join(tmpdir(), 'tidemark-reader-'))
-  context.onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
-  const library: { connect: typeof connect } = await import(join(extractVersion(context, version, directory), 'client/index.ts'))
+  const library: { connect: typeof connect } = await import(join(extractVersion(context, version), 'client/index.ts'))
   await using old = await library.connect(cluster.entry.address)
   const open = await mixedTopic(cluster, version)
   expect(await read(old, version)).toEqual(COMMITTED)
