@@ -3,6 +3,9 @@
  * bundle. Each consists of a few large files, because resolving and reading individual modules takes a third of the start-up time.
  *
  * The CLI is CommonJS, because only then can its compiled functions be cached between starts (`cli/kept-code.ts`).
+ *
+ * `--check` also checks the types, against the JavaScript library of the oldest supported Node.js. That takes most of the build time and does
+ * not change the output, so only `.ci/run` does it.
  */
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -42,7 +45,7 @@ const KEPT = /^(shared|command|node)-.{8}\.cjs$/
 const output = join(root, 'dist')
 const pieces = join(root, 'dist.pieces')
 rmSync(output, { recursive: true, force: true })
-const isCompiled = runTool('tsc', '-p', 'tsconfig.build.json')
+const isCompiled = runTool('tsc', '-p', 'tsconfig.build.json', ...(process.argv.includes('--check') ? [] : ['--noCheck']))
 if (isCompiled) await bundle()
 const hasConsole = runTool('scripts/console/build.ts', join(output, 'console'))
 if (!existsSync(join(root, COMMAND))) console.error(`build: ${COMMAND} is missing, so the package would have no command`)
