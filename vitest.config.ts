@@ -1,7 +1,7 @@
 /** The Vitest projects. `test/suites.ts` lists their files. */
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
-import { E2E, HEAVY, INTEGRATION, MOCKING, SEARCHES, SLOW_UNIT, SMOKE, UNIT } from './test/suites.ts'
+import { E2E, FEATURES, HEAVY, INTEGRATION, MOCKING, SEARCHES, SLOW_UNIT, SMOKE, UNIT } from './test/suites.ts'
 
 /** Files that take a minute or more. If they started last, one worker would run them while the others are idle. */
 const LONG = /(raft-search|replica-search|crash\/crash|chaos\/run|integration\/cluster|e2e\/\w+)\.test\.ts$/
@@ -27,6 +27,7 @@ export default defineConfig({
     // The oldest supported Node, on which the TLS tests run too, cannot strip types.
     experimental: { viteModuleRunner: !process.features.typescript, nodeLoader: false },
     execArgv: process.env['TIDEMARK_MUTANT'] === undefined ? [] : ['--import', new URL('test/sim/mutants/inject.ts', import.meta.url).href],
+    setupFiles: ['test/support/setup.ts'],
     // More workers than cores, because a third of the tests mostly wait for processes and timeouts.
     maxWorkers: 3,
     sequence: { sequencer: LongFirst },
@@ -39,9 +40,10 @@ export default defineConfig({
     projects: [
       // Without isolation, a worker loads the project's modules once instead of once per file.
       project('unit', { include: UNIT, exclude: [...SLOW_UNIT, ...SEARCHES], isolate: false }),
-      project('smoke', { include: SMOKE }),
+      project('smoke', { include: SMOKE, isolate: false }),
       project('slow-unit', { include: SLOW_UNIT, exclude: SEARCHES, isolate: false }),
-      project('integration', { include: INTEGRATION, exclude: [...SMOKE, ...HEAVY, ...MOCKING] }),
+      project('integration', { include: INTEGRATION, exclude: [...SMOKE, ...FEATURES, ...HEAVY, ...MOCKING] }),
+      project('features', { include: FEATURES, exclude: [...SMOKE, ...MOCKING], isolate: false }),
       project('mocking', { include: MOCKING, experimental: { viteModuleRunner: true } }),
       project('searches', { include: SEARCHES, testTimeout: 3_600_000 }),
       project('e2e', { include: E2E, testTimeout: 900_000, hookTimeout: 900_000 }),

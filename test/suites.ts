@@ -37,8 +37,14 @@ export const SLOW_UNIT = [
   'test/protocol/grpc-dial.test.ts',
 ]
 
-/** Tests that need a process of their own, because they start real servers or measure the process. */
+/** Tests that start real servers. Each file has a process of its own, unless it is in `SMOKE` or `FEATURES`. */
 export const INTEGRATION = ['test/{integration,faults,chaos,promises,fuzz}/**/*.test.ts']
+
+/**
+ * The integration tests that share worker processes, which saves loading and compiling the server for each file. They must not measure the
+ * process, and must restore whatever they replace in it.
+ */
+export const FEATURES = ['test/integration/{auth,dead-letters,forwarding,http,queues,schedules,transactions,webhooks}/*.test.ts']
 
 /** Tests that call `vi.mock`, which needs Vite's module runner. */
 export const MOCKING = ['test/integration/grpc-inside.test.ts', 'test/integration/auth/plaintext-passwords.test.ts']

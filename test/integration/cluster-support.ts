@@ -1,5 +1,4 @@
 /** Runs real nodes in one process, with real sockets and in-memory files. All nodes are stopped after each test. */
-import { afterEach } from 'vitest'
 import { defaultNodeConfig } from '../../broker/config/config.ts'
 import type { NodeConfig } from '../../broker/config/node-config.ts'
 import { memoryQuorum, type RaftStore, type RunningNode, startNode, type StartOptions } from '../../broker/node/server.ts'
@@ -8,6 +7,7 @@ import { nodeRuntime } from '../../runtime/node.ts'
 import type { Log, Timers } from '../../runtime/runtime.ts'
 import { freePort } from '../support/node-process.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
+import { afterEachInEveryFile } from '../support/shared-hooks.ts'
 
 const DISCARD_TIMEOUT_MS = 50
 
@@ -75,7 +75,7 @@ export class TestNode {
 export const nodes: TestNode[] = []
 export const clients: Tidemark[] = []
 
-afterEach(async () => {
+afterEachInEveryFile(async () => {
   await Promise.all(clients.splice(0).map((client) => client.close()))
   await Promise.all(nodes.splice(0).map((node) => node.discard()))
 })

@@ -1,12 +1,12 @@
 /** Helpers for group tests: a real in-process node with short group timeouts, and a recorder of member events. */
-import { afterEach } from 'vitest'
 import type { GroupConsumer } from '../../../client/group/group-consumer.ts'
 import type { GroupEvents } from '../../../client/group/events.ts'
 import type { Tidemark } from '../../../client/index.ts'
 import { startTidemark, type StartTidemarkOptions, type TestTidemark } from '../../../testing/index.ts'
+import { afterEachInEveryFile } from '../../support/shared-hooks.ts'
 
 const open: (() => Promise<void>)[] = []
-afterEach(async () => {
+afterEachInEveryFile(async () => {
   for (const close of open.splice(0).reverse()) await close()
 })
 

@@ -1,9 +1,10 @@
 /** Local HTTP receivers, and helpers that create webhooks which send to them. */
 import { createServer, type IncomingHttpHeaders, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { afterEach, expect } from 'vitest'
+import { expect } from 'vitest'
 import { type JsonResponse, call } from '../http/http-support.ts'
 import type { Deployment } from '../topologies.ts'
+import { afterEachInEveryFile } from '../../support/shared-hooks.ts'
 
 export interface Received {
   readonly path: string
@@ -83,7 +84,7 @@ export class Receiver {
 }
 
 const receivers: Receiver[] = []
-afterEach(() => {
+afterEachInEveryFile(() => {
   for (const receiver of receivers.splice(0)) receiver.close()
 })
 
