@@ -34,7 +34,7 @@ import { Traffic } from '../monitoring/traffic.ts'
 import { CompactionLoop } from '../partitions/compaction-loop.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { PartitionRegistry } from '../partitions/partition-registry.ts'
-import { GrpcReplicaChannel } from '../partitions/replication/grpc-channel.ts'
+import { NetworkReplicaChannel } from '../partitions/replication/replica-channel.ts'
 import { NodeReplication } from '../partitions/replication/node-replication.ts'
 import { RetentionLoop } from '../partitions/retention-loop.ts'
 import { ScrubLoop } from '../partitions/scrub-loop.ts'
@@ -407,10 +407,11 @@ class Node implements RunningNode {
       runtime: this.#runtime,
       view: cluster.view,
       controller: cluster.controller,
-      channel: new GrpcReplicaChannel(
-        (id) => cluster.registeredAddress(id),
-        () => cluster.loadChannels(),
-      ),
+      channel: new NetworkReplicaChannel({
+        addressOf: (id) => cluster.registeredAddress(id),
+        channels: () => cluster.loadChannels(),
+        credentials: this.#network.dial === undefined ? () => ({ proof: this.#secret?.proof, tls: this.#tls?.client }) : undefined,
+      }),
       replicaLagMaxMs,
       partitions: () => partitions,
       waiting,

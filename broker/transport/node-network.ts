@@ -49,7 +49,7 @@ export interface Listening {
 }
 
 export interface NodeNetwork {
-  /** Opens connections to other nodes. Defaults to the standard gRPC dialling. */
+  /** Opens connections to other nodes. Defaults to TCP, which also carries direct streams. */
   readonly dial?: Dial
   /** Opens all listeners. If one fails, none stays open, and the promise rejects with an error such as `ADDRESS_IN_USE`. */
   listen(node: ServedNode, config: NodeConfig, runtime: Runtime, tls: NodeTls | undefined): Promise<Listening>

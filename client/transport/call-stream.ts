@@ -9,7 +9,7 @@ import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { StreamedCall, StreamedResult } from '../../protocol/gen/tidemark/v1/log.ts'
 import type { Timer, Timers } from '../../runtime/runtime.ts'
-import type { DirectCodec } from './direct-stream.ts'
+import type { DirectCodec } from '../../protocol/direct-client.ts'
 import type { MessageStream, StreamEvents } from './transport.ts'
 
 export const CALL_STREAM_CODEC: DirectCodec<StreamedCall, StreamedResult> = {

@@ -21,7 +21,7 @@ import {
 import type { Clock, Timers } from '../../runtime/runtime.ts'
 import type { TlsClient } from '../../runtime/tls-client.ts'
 import { CALL_STREAM_CODEC, CallStream } from './call-stream.ts'
-import { type DirectCodec, DirectStream } from './direct-stream.ts'
+import { type DirectCodec, DirectStream } from '../../protocol/direct-client.ts'
 import { securityOf, tlsClientOf } from '../auth/tls.ts'
 import type { TlsOptions } from '../types.ts'
 import { isTlsError, unreachableText } from './unreachable.ts'

@@ -2,7 +2,7 @@
  * The interface between client logic and the network. `grpc-transport.ts` is the production implementation; simulations and tests provide
  * their own.
  */
-import type { TidemarkError } from '../../protocol/errors.ts'
+import type { MessageStream, StreamEvents } from '../../protocol/message-stream.ts'
 import type * as access from '../../protocol/gen/tidemark/v1/access.ts'
 import type * as cluster from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type * as letters from '../../protocol/gen/tidemark/v1/dead_letters.ts'
@@ -102,19 +102,7 @@ export interface CallOptions {
   readonly authorization?: string | undefined
 }
 
-/** The sending side of a stream. Responses are delivered to `StreamEvents`. */
-export interface MessageStream<Out> {
-  /** Sends a message. Does nothing once the stream has closed. */
-  send(message: Out): void
-  /** Closes the stream without calling `StreamEvents.closed`. */
-  close(): void
-}
-
-export interface StreamEvents<In> {
-  message(message: In): void
-  /** The node or the network ended the stream. Called once. */
-  closed(error: TidemarkError): void
-}
+export type { MessageStream, StreamEvents }
 
 /** The connection to one node. Connects on first use and reconnects as needed. */
 export interface Connection {

@@ -14,13 +14,13 @@ import { writeFrame } from '../../../protocol/grpc-frame.ts'
 import { logService } from '../../../protocol/log-codec.ts'
 import { MessageReader } from '../../../protocol/message-reader.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
-import { type Access, FULL_ACCESS } from '../../access/access.ts'
+import { type Access, FULL_ACCESS, NODE_ACCESS } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { FrameReservations } from '../frame-reservations.ts'
 import { FetchStream } from '../grpc/fetch-calls.ts'
 import { ProduceStream } from '../grpc/produce-calls.ts'
-import { decodeRequest } from '../grpc/requests.ts'
+import { decodeRequest, notFromNode } from '../grpc/requests.ts'
 import { peerOf } from '../port.ts'
 import type { ReceiveBudget } from '../receive-budget.ts'
 import { receiveTimeoutMs, STALL_MS } from '../receive-timeouts.ts'
@@ -33,7 +33,10 @@ const OPENING_BYTES_MAX = 16 * 1024
 
 type Method<Request, Response> = Pick<grpc.MethodDefinition<Request, Response>, 'path' | 'requestDeserialize' | 'responseSerialize'>
 
-const OPEN: Readonly<Record<DirectMethod, (broker: Broker, connection: DirectConnection) => void>> = {
+type Serve = (broker: Broker, connection: DirectConnection) => void
+
+/** The streams that clients may open. */
+const OPEN: Readonly<Record<Exclude<DirectMethod, 'ReplicaStream'>, Serve>> = {
   ProduceStream: (broker, connection) => new ProduceStream(broker, connection.callOf(logService.produceStream)).start(),
   FetchStream: (broker, connection) => new FetchStream(broker, connection.callOf(logService.fetchStream)).start(),
   CallStream: (broker, connection) => serveCalls(broker, connection.callOf(CALL_STREAM)),
@@ -52,6 +55,8 @@ export class DirectConnection {
   /** The deadline for receiving the opening message or a large request. */
   #receiveTimer: Timer | undefined
   #isPaused = false
+  /** A follower's requests need no memory reservation, so that producers cannot delay replication. */
+  #isFollower = false
   readonly #arrivedAt: number
 
   /**
@@ -78,7 +83,7 @@ export class DirectConnection {
       },
       message: (bytes) => this.#message(bytes),
       isPaused: () => this.#isPaused || this.#socket.destroyed,
-      hasRoom: (bytes) => this.#reserveMemory(bytes),
+      hasRoom: (bytes) => this.#isFollower || this.#reserveMemory(bytes),
       failed: (error) => this.#fail(TidemarkError.from(error)),
     })
     // Skip the preface. Protocol detection has read it and pushed it back into the socket.
@@ -121,26 +126,40 @@ export class DirectConnection {
 
   #open(bytes: Buffer): void {
     const opening = decodeRequest({ path: 'OpenStream', requestDeserialize: (encoded) => OpenStream.decode(encoded) }, bytes)
-    if (!Object.hasOwn(OPEN, opening.method))
-      throw new TidemarkError('UNSUPPORTED', `unknown direct stream method ${JSON.stringify(opening.method)}`)
-    const { guard } = this.#broker
-    if (guard === undefined) {
-      this.#begin(opening, FULL_ACCESS)
+    if (opening.method === 'ReplicaStream') {
+      this.#beginLater(opening, this.#admitFollower(opening))
       return
     }
-    // The client may have pipelined requests. Do not read them until it is authenticated.
+    if (!Object.hasOwn(OPEN, opening.method))
+      throw new TidemarkError('UNSUPPORTED', `unknown direct stream method ${JSON.stringify(opening.method)}`)
+    const serve = OPEN[opening.method as keyof typeof OPEN]
+    const admitted = this.#broker.guard?.admit(this.#peer, opening.authorization || undefined)
+    if (admitted === undefined) this.#begin(opening, FULL_ACCESS, serve)
+    else this.#beginLater(opening, admitted.then((access) => [access, serve]))
+  }
+
+  /** Authenticates another node by the same rules as its gRPC calls. A single node never loads the code that serves followers. */
+  async #admitFollower({ nodeProof }: OpenStream): Promise<readonly [Access, Serve]> {
+    const { guard } = this.#broker
+    if (guard?.control.isEnforced === true && !guard.isNode(nodeProof)) throw notFromNode('ReplicaStream')
+    const { REPLICA_FETCH, serveFollower } = await import('../grpc/replica-calls.ts')
+    this.#isFollower = true
+    return [NODE_ACCESS, (broker) => serveFollower(broker, this.callOf(REPLICA_FETCH))]
+  }
+
+  #beginLater(opening: OpenStream, admitted: Promise<readonly [Access, Serve]>): void {
+    // The peer may have pipelined requests. Do not read them until it is authenticated.
     this.#setReading(false)
-    guard
-      .admit(this.#peer, opening.authorization || undefined)
-      .then((access) => {
+    admitted
+      .then(([access, serve]) => {
         if (this.#socket.destroyed) return
-        this.#begin(opening, access)
+        this.#begin(opening, access, serve)
         this.#setReading(true)
       })
       .catch((error: unknown) => this.#fail(TidemarkError.from(error)))
   }
 
-  #begin({ method, clientId, address }: OpenStream, access: Access): void {
+  #begin({ clientId, address }: OpenStream, access: Access, serve: Serve): void {
     this.#broker.checkServing()
     this.#context = {
       peer: this.#peer,
@@ -155,7 +174,7 @@ export class DirectConnection {
       isForwarded: false,
     }
     this.#write(EMPTY_MESSAGE)
-    OPEN[method as DirectMethod](this.#broker, this)
+    serve(this.#broker, this)
   }
 
   #setReading(isReading: boolean): void {

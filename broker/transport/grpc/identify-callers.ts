@@ -13,7 +13,7 @@ import type { Guard } from '../../access/guard.ts'
 import { GRPC_PERMISSIONS } from '../../access/required-permissions.ts'
 import { setAccessOfCall } from './call-access.ts'
 import { grpcJs } from './grpc-js.ts'
-import { INTER_NODE_CALLS, UNAUTHENTICATED_CALLS } from './requests.ts'
+import { INTER_NODE_CALLS, notFromNode, UNAUTHENTICATED_CALLS } from './requests.ts'
 import { statusOf, stillStarting } from './status.ts'
 
 const PREFIX = '/tidemark.v1.'
@@ -47,12 +47,7 @@ async function authenticate(guard: Guard, path: string, peer: string, metadata: 
   }
   metadata.remove(CALLER_HEADER)
   if (guard.control.isEnforced) {
-    if (INTER_NODE_CALLS.test(path))
-      throw new TidemarkError(
-        'CLUSTER_AUTHORIZATION_FAILED',
-        `${path} may only be called by cluster nodes, which authenticate with the secret in auth.cluster_secret_file`,
-        { outcome: 'failed' },
-      )
+    if (INTER_NODE_CALLS.test(path)) throw notFromNode(path)
     metadata.remove(FORWARDED_HEADER)
   }
   // A starting node cannot authenticate clients yet. It returns a retriable error, because clients do not retry `UNAUTHENTICATED`.

@@ -87,3 +87,9 @@ export const refuseUndecodable: grpc.ServerInterceptor = (_method, call) =>
         },
       }),
   })
+
+/** The error for an inter-node call whose caller has not proved that it is a node. */
+export function notFromNode(call: string): TidemarkError {
+  const message = `${call} may only be called by cluster nodes, which authenticate with the secret in auth.cluster_secret_file`
+  return new TidemarkError('CLUSTER_AUTHORIZATION_FAILED', message, { outcome: 'failed' })
+}

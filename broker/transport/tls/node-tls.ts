@@ -3,7 +3,7 @@ import * as grpc from '@grpc/grpc-js'
 import { splitAddress } from '../../../protocol/addresses.ts'
 import { type Dial, dialSecurely, type Security } from '../../../protocol/grpc-dial.ts'
 import type { Log, Runtime } from '../../../runtime/runtime.ts'
-import { speaksNoTls } from '../../../runtime/tls-client.ts'
+import { speaksNoTls, type TlsClient } from '../../../runtime/tls-client.ts'
 import type { TlsSettings } from '../../config/node-config.ts'
 import { quietLog } from '../../limits/quiet-log.ts'
 import type { CertificateStatus } from '../../monitoring/node-status.ts'
@@ -43,6 +43,11 @@ export class NodeTls {
 
   get status(): CertificateStatus {
     return this.#certificates.status
+  }
+
+  /** The TLS client for connections to other nodes, with the current certificates. */
+  get client(): TlsClient {
+    return this.#certificates.client
   }
 
   /** Enables the warnings about a certificate that other nodes would reject. */

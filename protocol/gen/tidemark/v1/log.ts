@@ -54,7 +54,10 @@ export namespace OffsetPosition {
  * clients.
  */
 export interface OpenStream {
-  /** ProduceStream, FetchStream, or CallStream, which carries StreamedCall and StreamedResult messages. */
+  /**
+   * ProduceStream, FetchStream, or CallStream, which carries StreamedCall and StreamedResult messages. Nodes also open
+   * ReplicaStream, which carries the messages of Replica.Fetch.
+   */
   method: string;
   /** The application name, for logs. */
   clientId: string;
@@ -62,6 +65,8 @@ export interface OpenStream {
   address: string;
   /** The value that a gRPC call would send in its `authorization` header. Empty if there is none. */
   authorization: string;
+  /** For ReplicaStream only: the proof of the cluster secret that a node's gRPC calls carry in a header. */
+  nodeProof: string;
 }
 
 /** A unary call on a direct stream. Calls run concurrently, and their results may arrive out of order. */
@@ -368,7 +373,7 @@ export interface PartitionLogDescription {
 }
 
 function createBaseOpenStream(): OpenStream {
-  return { method: "", clientId: "", address: "", authorization: "" };
+  return { method: "", clientId: "", address: "", authorization: "", nodeProof: "" };
 }
 
 export const OpenStream: MessageFns<OpenStream> = {
@@ -384,6 +389,9 @@ export const OpenStream: MessageFns<OpenStream> = {
     }
     if (message.authorization !== "") {
       writer.uint32(34).string(message.authorization);
+    }
+    if (message.nodeProof !== "") {
+      writer.uint32(42).string(message.nodeProof);
     }
     return writer;
   },
@@ -433,6 +441,14 @@ export const OpenStream: MessageFns<OpenStream> = {
             message.authorization = reader.string();
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.nodeProof = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -454,6 +470,7 @@ export const OpenStream: MessageFns<OpenStream> = {
     message.clientId = object.clientId ?? "";
     message.address = object.address ?? "";
     message.authorization = object.authorization ?? "";
+    message.nodeProof = object.nodeProof ?? "";
     return message;
   },
 };

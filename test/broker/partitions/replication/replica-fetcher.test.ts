@@ -1,7 +1,7 @@
 /** The fetch requests of one follower to one leader, with stub partitions and a stub network. */
 import { expect, it } from 'vitest'
 import type { Partition } from '../../../../broker/partitions/partition.ts'
-import { GrpcReplicaChannel } from '../../../../broker/partitions/replication/grpc-channel.ts'
+import { NetworkReplicaChannel } from '../../../../broker/partitions/replication/replica-channel.ts'
 import {
   type FollowerNode,
   ReplicaFetcher,
@@ -120,10 +120,7 @@ it('a partition that finishes opening after its node has stopped following is no
 it('a stream opened after the node has closed its connections fails without affecting anything else', async () => {
   const channels = new PeerChannels(nodeRuntime().clock)
   channels.close()
-  const channel = new GrpcReplicaChannel(
-    () => ({ host: '127.0.0.1', port: 1 }),
-    async () => channels,
-  )
+  const channel = new NetworkReplicaChannel({ addressOf: () => ({ host: '127.0.0.1', port: 1 }), channels: async () => channels, credentials: undefined })
   const broken = new Promise((resolve) => channel.open(2, { received() {}, broken: resolve }))
   expect(await broken).toMatchObject({ code: 'SHUTTING_DOWN' })
 })

@@ -1,22 +1,22 @@
 /**
- * A direct stream carries the messages of one stream on a dedicated connection, without HTTP/2. The protocol is specified at
+ * The connecting side of a direct stream, which carries the messages of one stream on a dedicated connection, without HTTP/2. The protocol is specified at
  * `OpenStream` in the gRPC API.
  *
  * Messages are held back until the node accepts the handshake. If the node or a proxy does not support direct streams, the owner falls back
  * to gRPC.
  */
 import net from 'node:net'
-import { splitAddress } from '../../protocol/addresses.ts'
-import { watchConnection, type WatchRules } from '../../protocol/connection-watch.ts'
-import { DIRECT_PREFACE, EMPTY_MESSAGE, type DirectMethod, ENDS_WITH_ERROR, messageFrame } from '../../protocol/direct-stream.ts'
-import { decodeErrorDetail } from '../../protocol/error-wire.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
-import { OpenStream } from '../../protocol/gen/tidemark/v1/log.ts'
-import { writeFrame } from '../../protocol/grpc-frame.ts'
-import { MessageReader } from '../../protocol/message-reader.ts'
-import { readMemory } from '../../protocol/read-memory.ts'
-import type { TlsClient } from '../../runtime/tls-client.ts'
-import type { MessageStream, StreamEvents } from './transport.ts'
+import { splitAddress } from './addresses.ts'
+import { watchConnection, type WatchRules } from './connection-watch.ts'
+import { DIRECT_PREFACE, EMPTY_MESSAGE, type DirectMethod, ENDS_WITH_ERROR, messageFrame } from './direct-stream.ts'
+import { decodeErrorDetail } from './error-wire.ts'
+import { TidemarkError } from './errors.ts'
+import { OpenStream } from './gen/tidemark/v1/log.ts'
+import { writeFrame } from './grpc-frame.ts'
+import { MessageReader } from './message-reader.ts'
+import type { MessageStream, StreamEvents } from './message-stream.ts'
+import { readMemory } from './read-memory.ts'
+import type { TlsClient } from '../runtime/tls-client.ts'
 
 export interface DirectCodec<Out, In> {
   readonly requestSerialize: (message: Out) => Buffer
@@ -30,6 +30,8 @@ export interface DirectStreamOptions<Out, In> {
   readonly clientId: string
   /** The value of the `authorization` header, if any. */
   readonly authorization: string | undefined
+  /** The proof of the cluster secret, if a node opens the stream. */
+  readonly nodeProof?: string | undefined
   /** The TLS configuration. Undefined for a plaintext connection. */
   readonly tls: TlsClient | undefined
   readonly codec: DirectCodec<Out, In>
@@ -57,7 +59,7 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
 
   constructor(options: DirectStreamOptions<Out, In>) {
     this.#options = options
-    const { method, address, clientId, authorization = '', maxBytes } = options
+    const { method, address, clientId, authorization = '', nodeProof = '', maxBytes } = options
     this.#reader = new MessageReader({
       maxBytes,
       message: (bytes, flags) => this.#message(bytes, flags),
@@ -77,7 +79,7 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
       isAwaited: () => this.#unsent !== undefined || this.#pendingCount > 0,
       ping: () => this.#write(EMPTY_MESSAGE),
     })
-    const first = { method, clientId, address, authorization }
+    const first = { method, clientId, address, authorization, nodeProof }
     const opening = messageFrame((message: OpenStream) => OpenStream.encode(message).finish(), first)
     // Send the preface and the opening message in one write. A node without direct streams closes the connection after the preface, and
     // data that arrived after that would cause its response to be lost.
