@@ -3,7 +3,7 @@
  *
  * ```
  * 8 bytes   the file's salt
- * uint32    CRC-32C of the rest of the record
+ * uint32    CRC-32C of the next four fields and of the first 21 bytes of each batch, which include the batch's own checksum
  * uint32    data length
  * uint48    position of the data in the target file
  * uint16    target length
@@ -14,6 +14,7 @@
  * The salt is random, so record values cannot imitate a journal record. A reader can therefore skip damage by searching for the salt.
  * A reused file gets a new salt, which invalidates its old content.
  */
+import { AT, BATCH_HEADER_BYTES, isChecksumValid, readBatchSize } from '../protocol/batch-header.ts'
 import { crc32c } from '../protocol/crc32c.ts'
 
 export const JOURNAL_DIRECTORY = 'journal'
@@ -31,6 +32,7 @@ const TARGET_AT = TARGET_LENGTH_AT + 2
 export interface JournalRecord {
   readonly target: string
   readonly position: number
+  /** One batch per buffer. */
   readonly data: readonly Buffer[]
 }
 
@@ -55,10 +57,27 @@ export function encodeHeader(salt: Buffer, { target, position, data }: JournalRe
   header.writeUIntBE(position, POSITION_AT, POSITION_BYTES)
   header.writeUInt16BE(target.length, TARGET_LENGTH_AT)
   header.write(target, TARGET_AT, 'latin1')
-  let crc = crc32c(header, DATA_LENGTH_AT)
-  for (const buffer of data) crc = crc32c(buffer, 0, buffer.length, crc)
-  header.writeUInt32BE(crc, CRC_AT)
+  header.writeUInt32BE(checksumOf(header, data), CRC_AT)
   return header
+}
+
+/** A batch's own checksum covers everything from its attributes on, so that part is not checksummed again. */
+function checksumOf(header: Buffer, batches: readonly Buffer[]): number {
+  let crc = crc32c(header, DATA_LENGTH_AT)
+  for (const batch of batches) crc = crc32c(batch, 0, AT.attributes, crc)
+  return crc
+}
+
+/** Splits a range into batches. Returns undefined unless they are all complete and intact. */
+function batchesIn(content: Buffer, from: number, end: number): Buffer[] | undefined {
+  const batches: Buffer[] = []
+  for (let at = from; at < end; ) {
+    const size = end - at < BATCH_HEADER_BYTES ? 0 : readBatchSize(content, at)
+    if (size < BATCH_HEADER_BYTES || size > end - at || !isChecksumValid(content, at)) return undefined
+    batches.push(content.subarray(at, at + size))
+    at += size
+  }
+  return batches
 }
 
 /** Returns the intact records of a file, and the number of torn or corrupt bytes before the last of them. */
@@ -69,12 +88,13 @@ export function decodeRecords(content: Buffer, salt: Buffer): { readonly records
   for (let at = content.indexOf(salt); at >= 0 && at + TARGET_AT <= content.length; ) {
     const dataAt = at + TARGET_AT + content.readUInt16BE(at + TARGET_LENGTH_AT)
     const end = dataAt + content.readUInt32BE(at + DATA_LENGTH_AT)
-    const isIntact = end <= content.length && crc32c(content, at + DATA_LENGTH_AT, end) === content.readUInt32BE(at + CRC_AT)
+    const data = end <= content.length ? batchesIn(content, dataAt, end) : undefined
+    const isIntact = data !== undefined && checksumOf(content.subarray(at, dataAt), data) === content.readUInt32BE(at + CRC_AT)
     if (isIntact) {
       records.push({
         target: content.toString('latin1', at + TARGET_AT, dataAt),
         position: content.readUIntBE(at + POSITION_AT, POSITION_BYTES),
-        data: end > dataAt ? [content.subarray(dataAt, end)] : [],
+        data,
       })
       skippedBytes += at - expectedAt
       expectedAt = end

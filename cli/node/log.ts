@@ -1,4 +1,5 @@
 /** `tidemark log`: inspects log files offline, without a running node. */
+import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { plural } from '../terminal/arguments.ts'
@@ -54,6 +55,7 @@ async function dump(segment: string, options: GlobalOptions): Promise<void> {
     if (item.kind === 'damage' || !item.isChecksumRight) process.exitCode = EXIT.failed
   }
   await printRows(rows, options.output)
+  await noteJournal(resolve(segment, '../../..'))
 }
 
 async function verify(directory: string, options: GlobalOptions): Promise<void> {
@@ -78,7 +80,18 @@ async function verify(directory: string, options: GlobalOptions): Promise<void> 
   note(
     `${plural(partitions.length, 'partition')}, ${plural(batchCount, 'batch', 'batches')}: ${plural(damageCount, 'corruption')}, ${plural(findings.length - damageCount, 'problem')} that the next start repairs`,
   )
+  await noteJournal(isPartition ? resolve(directory, '../..') : directory)
   if (damageCount > 0) process.exitCode = EXIT.failed
+}
+
+/** Warns if the segments of a data directory may lack their newest records, as after a crash. */
+async function noteJournal(dataDir: string): Promise<void> {
+  const [{ journalFiles }, { nodeFiles }] = await Promise.all([
+    import('../../log/journal-replay.ts'),
+    import('../../runtime/node-files.ts'),
+  ])
+  if ((await journalFiles(nodeFiles, dataDir)).length > 0)
+    note('The newest records may be only in the journal, which this command does not read. The next start copies them to the segments.')
 }
 
 function missing(path: string): TidemarkError {

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import type { DataDir, DataDirOptions } from '../../log/data-dir.ts'
 import { parseJsonFile } from '../../log/data-dir-files.ts'
+import { decodeRecords } from '../../log/journal-format.ts'
 import { journalFiles } from '../../log/journal-replay.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
@@ -155,6 +156,7 @@ describe('journaled records of a log that is', () => {
     // The journal is off again, so this record takes the position of the truncated one without a journal entry.
     world.time.advance(2000)
     await put(truncated, 'replaces')
+    expect(await recovered(createWorld(files.copy()))).toEqual(['a', 'b', 'replaces'])
     const [{ path }] = (await journalFiles(files, DATA)) as [{ path: string; salt: Buffer }]
     for (const { flipped, place } of flipsOf(await readWhole(files, path))) {
       const copy = files.copy()
@@ -194,6 +196,15 @@ describe('the journal on a faulty disk', () => {
     const counts = await Promise.all(logs.map(async ({ partition }) => (await openLog(dir, partition)).logEndOffset))
     expect(counts).toEqual([2, 3, 3, 3])
     expect(after.lines.map(({ event }) => event)).toContain('journal.records-skipped')
+  })
+
+  it('never replays altered records, whichever bit is flipped', async () => {
+    const { files, log } = await started()
+    await put(log, 'c')
+    const [{ path, salt }] = (await journalFiles(files, DATA)) as [{ path: string; salt: Buffer }]
+    const content = await readWhole(files, path)
+    expect(decodeRecords(content, salt).records).toHaveLength(1)
+    for (const { flipped, place } of flipsOf(content)) expect(decodeRecords(flipped, salt).records, place).toEqual([])
   })
 
   it('does not replay appends that were rejected because the disk was full', async () => {

@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { type Checkpoint, parseCheckpoint, serializeCheckpoint } from '../../../log/checkpoint.ts'
 import { readIdentity, takeCleanShutdown, writeIdentity } from '../../../log/directory-owner.ts'
+import { decodeRecords, encodeHeader } from '../../../log/journal-format.ts'
 import { LeaderEpochs } from '../../../log/leader-epochs.ts'
 import { OffsetIndex } from '../../../log/offset-index.ts'
 import { readPartitionFile } from '../../../log/partition-directory.ts'
@@ -10,13 +11,23 @@ import { TimeIndex } from '../../../log/time-index.ts'
 import { patchBatch } from '../../../protocol/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
-import { DATA, overwrite } from '../../log/support.ts'
+import { batchOf, DATA, overwrite } from '../../log/support.ts'
 import { batchFrom, markerOf } from '../../log/transaction-support.ts'
 import { repairEpochs, repairJson, repairSnapshot } from '../checksums.ts'
 import { must, type Target } from '../target.ts'
 import { lieAbout } from './recovery.ts'
 
 const text = (...lines: readonly string[]): Buffer => Buffer.from(lines.join('\n'))
+
+const SALT = Buffer.from('8 random')
+
+function journalFile(): Buffer {
+  const records = [
+    { target: 'orders-0/00000000000000000000.log', position: 70, data: [batchOf(['a']), batchOf(['b', 'c'])] },
+    { target: 'orders-0', position: 0, data: [] },
+  ]
+  return Buffer.concat(records.flatMap((record) => [encodeHeader(SALT, record), ...record.data]))
+}
 
 function producerSnapshot(): Buffer {
   const state = new ProducerState()
@@ -113,6 +124,15 @@ export const fileTargets: readonly Target[] = [
       const again = ProducerState.parse(state.serialize(Number.MAX_SAFE_INTEGER))
       must(again !== undefined, 'what was taken can be written and taken again')
       must((state.transactions?.stableOffset(100) ?? 0) <= 100, 'the stable offset is not above the high watermark')
+    },
+  },
+  {
+    name: 'journal',
+    what: 'a journal file (decodeRecords); every record that is returned has the bytes that its encoding has',
+    seeds: () => [journalFile()],
+    run(input) {
+      for (const record of decodeRecords(input, SALT).records)
+        must(input.includes(Buffer.concat([encodeHeader(SALT, record), ...record.data])), 'a record that was written')
     },
   },
   {
