@@ -60,6 +60,7 @@ function opening(method: string): Buffer {
     clientId: '',
     address: '',
     authorization: '',
+    nodeProof: '',
   })
   return Buffer.concat([Buffer.from(DIRECT_PREFACE), ...frame])
 }

@@ -135,7 +135,11 @@ export class DirectConnection {
     const serve = OPEN[opening.method as keyof typeof OPEN]
     const admitted = this.#broker.guard?.admit(this.#peer, opening.authorization || undefined)
     if (admitted === undefined) this.#begin(opening, FULL_ACCESS, serve)
-    else this.#beginLater(opening, admitted.then((access) => [access, serve]))
+    else
+      this.#beginLater(
+        opening,
+        admitted.then((access) => [access, serve]),
+      )
   }
 
   /** Authenticates another node by the same rules as its gRPC calls. A single node never loads the code that serves followers. */

@@ -181,6 +181,7 @@ export const MUTANTS: readonly Mutant[] = [
     file: 'log/segment-writer.ts',
     find: '        await lease.handle.datasync()\n        health.recordSync',
     replace: '        await lease.handle.datasync().catch(() => lease.handle.datasync())\n        health.recordSync',
+    tests: ['test/log/faults.test.ts'],
   },
   {
     id: 'M23',

@@ -120,7 +120,11 @@ it('a partition that finishes opening after its node has stopped following is no
 it('a stream opened after the node has closed its connections fails without affecting anything else', async () => {
   const channels = new PeerChannels(nodeRuntime().clock)
   channels.close()
-  const channel = new NetworkReplicaChannel({ addressOf: () => ({ host: '127.0.0.1', port: 1 }), channels: async () => channels, credentials: undefined })
+  const channel = new NetworkReplicaChannel({
+    addressOf: () => ({ host: '127.0.0.1', port: 1 }),
+    channels: async () => channels,
+    credentials: undefined,
+  })
   const broken = new Promise((resolve) => channel.open(2, { received() {}, broken: resolve }))
   expect(await broken).toMatchObject({ code: 'SHUTTING_DOWN' })
 })
