@@ -55,10 +55,10 @@ async function stallMs(tm: Tidemark, cluster: ClusterProcess, { isActiveControll
   const { leaderId } = await tm.admin.cluster.describeQuorum()
   const node = cluster.nodes[(isActiveController ? leaderId - 1 : leaderId) % cluster.nodes.length] as NodeProcess
   const value = Buffer.alloc(1024)
-  let isWriting = true
+  const ended = new AbortController()
   let longestMs = 0
   const write = async (partition: number): Promise<void> => {
-    while (isWriting) {
+    while (!ended.signal.aborted) {
       longestMs = Math.max(longestMs, await timed(() => tm.producer().send(TOPIC, { value, partition })))
       await sleep(SEND_INTERVAL_MS)
     }
@@ -68,7 +68,7 @@ async function stallMs(tm: Tidemark, cluster: ClusterProcess, { isActiveControll
   longestMs = 0
   await inject(node)
   await sleep(4 * SEND_INTERVAL_MS)
-  isWriting = false
+  ended.abort()
   await writers
   await node.start()
   return longestMs

@@ -1,4 +1,5 @@
-/** Draws a line chart as SVG, with a logarithmic x axis. Zero is placed one decade below the smallest other value. */
+/** Draws line charts and bar charts as SVG. */
+import { show } from './report.ts'
 
 export interface Plot {
   readonly title: string
@@ -15,6 +16,7 @@ const TOP = 40
 const BOTTOM = 50
 const TICKS = 4
 
+/** Draws a line chart with a logarithmic x axis. Zero is placed one decade below the smallest other value. */
 export function svgOf({ title, x, y, points }: Plot): string {
   const placeOfZero = Math.min(...points.map((point) => point.x || Number.POSITIVE_INFINITY)) / 10
   const places = points.map((point) => point.x || placeOfZero)
@@ -23,8 +25,6 @@ export function svgOf({ title, x, y, points }: Plot): string {
   const top = niceAbove(Math.max(...points.map((point) => point.y)))
   const across = (value: number): number => LEFT + (Math.log((value || placeOfZero) / xMin) / span) * (WIDTH - LEFT - RIGHT)
   const up = (value: number): number => HEIGHT - BOTTOM - (value / top) * (HEIGHT - TOP - BOTTOM)
-  const text = (atX: number, atY: number, anchor: string, content: string): string =>
-    `<text x="${atX.toFixed(1)}" y="${atY.toFixed(1)}" text-anchor="${anchor}">${escape(content)}</text>`
   const parts = [text(WIDTH / 2, 20, 'middle', title), text(WIDTH / 2, HEIGHT - 10, 'middle', x), text(LEFT, TOP - 8, 'middle', y)]
   for (let tick = 0; tick <= TICKS; tick++) {
     const value = (top / TICKS) * tick
@@ -39,7 +39,40 @@ export function svgOf({ title, x, y, points }: Plot): string {
   }
   const line = points.map((point) => `${across(point.x).toFixed(1)},${up(point.y).toFixed(1)}`).join(' ')
   parts.push(`<polyline points="${line}" fill="none" stroke="#06c" stroke-width="2"/>`)
-  const head = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${WIDTH} ${HEIGHT}" font-family="sans-serif" font-size="12">`
+  return documentOf(WIDTH, HEIGHT, parts)
+}
+
+export interface BarPanel {
+  readonly title: string
+  readonly unit: string
+  /** One value per series. Undefined if the series was not measured. */
+  readonly values: readonly (number | undefined)[]
+}
+
+const PANEL = { columns: 2, width: 360, height: 100, barWidth: 260, barStep: 20, margin: 20, top: 40, legendWidth: 220 }
+
+/** Draws a legend and a grid of horizontal bar charts. Each panel has its own linear scale, which starts at zero. */
+export function barsOf(series: readonly { readonly label: string; readonly color: string }[], panels: readonly BarPanel[]): string {
+  const { columns, width, height, barWidth, barStep, margin, top, legendWidth } = PANEL
+  const bar = (x: number, y: number, length: number, color: string, label: string): string =>
+    `<rect x="${x}" y="${y}" width="${length.toFixed(1)}" height="14" fill="${color}"/>${text(x + length + 6, y + 11, 'start', label)}`
+  const parts = series.map(({ label, color }, at) => bar(margin + at * legendWidth, 12, 14, color, label))
+  for (const [at, { title, unit, values }] of panels.entries()) {
+    const [x, y] = [margin + (at % columns) * width, top + Math.floor(at / columns) * height]
+    const bars = series.flatMap(({ color }, index) => (values[index] === undefined ? [] : [{ color, value: values[index] }]))
+    const scale = barWidth / Math.max(...bars.map(({ value }) => value))
+    parts.push(`<g font-weight="bold">${text(x, y + 16, 'start', title)}</g>`)
+    parts.push(...bars.map(({ color, value }, row) => bar(x, y + 26 + row * barStep, value * scale, color, `${show(value)} ${unit}`)))
+  }
+  return documentOf(margin + columns * width, top + Math.ceil(panels.length / columns) * height, parts)
+}
+
+function text(x: number, y: number, anchor: string, content: string): string {
+  return `<text x="${x.toFixed(1)}" y="${y.toFixed(1)}" text-anchor="${anchor}">${escape(content)}</text>`
+}
+
+function documentOf(width: number, height: number, parts: readonly string[]): string {
+  const head = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${height}" font-family="sans-serif" font-size="12">`
   return `${head}\n<rect width="100%" height="100%" fill="#fff"/>\n${parts.join('\n')}\n</svg>\n`
 }
 
