@@ -7,6 +7,7 @@
  *
  * The partition is the hash without its sign bit, modulo the partition count.
  */
+import murmurHash3 from 'murmurhash3js'
 import { invariant } from '../runtime/invariant.ts'
 import type { PartitionerName } from './topic-config.ts'
 
@@ -19,32 +20,9 @@ export function partitionForKey(partitioner: PartitionerName, key: Buffer, parti
   return (hash & 0x7fffffff) % partitionCount
 }
 
-/**
- * The unsigned MurmurHash3 of a key. The tests compare it with the `murmurhash3js` package, which only accepts strings and is several times
- * slower.
- */
+/** The MurmurHash3 of a key. The hashing library takes a string and uses the low byte of each character, so the key is passed as latin1. */
 export function murmur3(key: Buffer): number {
-  const { length } = key
-  const wordsEnd = length & ~3
-  let hash = 0
-  for (let at = 0; at < wordsEnd; at += 4) {
-    const word = (key[at] as number) | ((key[at + 1] as number) << 8) | ((key[at + 2] as number) << 16) | ((key[at + 3] as number) << 24)
-    hash = (Math.imul(rotateLeft(hash ^ scramble(word), 13), 5) + 0xe6546b64) | 0
-  }
-  let tail = 0
-  for (let at = length - 1; at >= wordsEnd; at--) tail = (tail << 8) | (key[at] as number)
-  hash ^= scramble(tail) ^ length
-  hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b)
-  hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35)
-  return (hash ^ (hash >>> 16)) >>> 0
-}
-
-function scramble(word: number): number {
-  return Math.imul(rotateLeft(Math.imul(word, 0xcc9e2d51), 15), 0x1b873593)
-}
-
-function rotateLeft(word: number, bits: number): number {
-  return (word << bits) | (word >>> (32 - bits))
+  return murmurHash3.x86.hash32(key.toString('latin1'))
 }
 
 export function murmur2(key: Buffer): number {

@@ -12,7 +12,7 @@ interface Module {
 
 export const MODULES: Readonly<Record<string, Module>> = {
   runtime: { modules: [], packages: [] },
-  protocol: { modules: ['runtime'], packages: ['@bufbuild/protobuf', '@grpc/grpc-js', 'lz4js', 'snappyjs'] },
+  protocol: { modules: ['runtime'], packages: ['@bufbuild/protobuf', '@grpc/grpc-js', 'lz4js', 'murmurhash3js', 'snappyjs'] },
   log: { modules: ['protocol', 'runtime'], packages: [] },
   controller: { modules: ['protocol', 'runtime'], packages: ['@grpc/grpc-js', 'level'] },
   broker: {

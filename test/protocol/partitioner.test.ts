@@ -1,5 +1,4 @@
 import { fc } from '../support/properties.ts'
-import murmurHash3 from 'murmurhash3js'
 import { describe, expect, it } from 'vitest'
 import { murmur2, murmur3, partitionForKey } from '../../protocol/partitioner.ts'
 
@@ -24,7 +23,7 @@ describe('the partition of a key', () => {
     expect(murmur2(Buffer.from(text)) | 0).toBe(hash)
   })
 
-  it('is that of murmurhash3js for any bytes', () => {
+  it('is that of MurmurHash3 for any bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => murmur3(Buffer.from(bytes)) >>> 0 === referenceMurmur3(bytes)),
       { numRuns: 150_000 },
@@ -119,7 +118,22 @@ describe('the partition of a key', () => {
   })
 })
 
-/** The library takes a string and uses the low byte of each character. */
+/** A reference implementation of MurmurHash3 that follows the description of the algorithm, using `bigint` arithmetic. */
 function referenceMurmur3(bytes: Uint8Array): number {
-  return murmurHash3.x86.hash32(Buffer.from(bytes).toString('latin1'))
+  const mask = 0xffffffffn
+  const rotate = (value: bigint, bits: bigint): bigint => ((value << bits) | (value >> (32n - bits))) & mask
+  const mixed = (word: bigint): bigint => (rotate((word * 0xcc9e2d51n) & mask, 15n) * 0x1b873593n) & mask
+  let hash = 0n
+  const tailAt = bytes.length - (bytes.length % 4)
+  const wordAt = (at: number, count: number): bigint => {
+    let word = 0n
+    for (let index = 0; index < count; index++) word |= BigInt(bytes[at + index] as number) << BigInt(8 * index)
+    return word
+  }
+  for (let at = 0; at < tailAt; at += 4) hash = (rotate(hash ^ mixed(wordAt(at, 4)), 13n) * 5n + 0xe6546b64n) & mask
+  if (tailAt < bytes.length) hash ^= mixed(wordAt(tailAt, bytes.length - tailAt))
+  hash ^= BigInt(bytes.length)
+  hash = ((hash ^ (hash >> 16n)) * 0x85ebca6bn) & mask
+  hash = ((hash ^ (hash >> 13n)) * 0xc2b2ae35n) & mask
+  return Number(hash ^ (hash >> 16n))
 }
