@@ -165,7 +165,7 @@ export type EndPosition = 'never' | 'now' | { readonly offset: (topic: string, p
 export interface ReadingOptions {
   /** The maximum amount of prefetched data across all partitions. Default 16 MiB. */
   readonly prefetchBytes?: Size
-  /** The maximum size of a fetch response. Default 8 MiB, and at most 2 MiB per partition. */
+  /** The maximum size of a fetch response. Default 8 MiB, and at most 2 MiB per partition if the records are small. */
   readonly fetchBytes?: Size
   /** How long the node holds a fetch request while waiting for records (long poll). Default 60 s. */
   readonly maxWait?: Duration

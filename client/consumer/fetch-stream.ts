@@ -23,8 +23,8 @@ const REQUESTS_MAX = 500
 export interface FetchSettings {
   readonly prefetchBytes: number
   readonly fetchBytes: number
-  /** Limits a response to this many bytes for each requested partition. */
-  readonly partitionFetchBytes: number
+  /** Limits a response to this many bytes for each requested partition, if they all have small records. */
+  readonly smallRecordsFetchBytes: number
   readonly maxWaitMs: number
   readonly minBytes: number
   readonly isUncommitted?: boolean

@@ -9,7 +9,7 @@
  *   and cannot use any of the prefetched data.
  * - The data in flight from a node is limited to what the connection can transfer in one or two seconds.
  */
-import { readBaseOffset, readLastOffset, readLeaderEpoch } from '../../protocol/batch-header.ts'
+import { readBaseOffset, readLastOffset, readLeaderEpoch, readRecordCount } from '../../protocol/batch-header.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -21,6 +21,9 @@ import { inRequests } from '../transport/transport.ts'
 import { backoffMs } from '../../protocol/retry.ts'
 import { type FetchSettings, FetchStream } from './fetch-stream.ts'
 import type { PendingFetch, FetchedBatch, PartitionFetch } from './partition-fetch.ts'
+
+/** Records count as small if their batch stores them in fewer bytes than this, on average. */
+const SMALL_RECORD_BYTES = 400
 
 export interface FetcherEvents {
   /** Batches arrived, or a high watermark moved. */
@@ -155,7 +158,7 @@ export class Fetcher {
   }
 
   #sendFetches(): void {
-    const { prefetchBytes, fetchBytes, partitionFetchBytes } = this.#settings
+    const { prefetchBytes, fetchBytes, smallRecordsFetchBytes } = this.#settings
     const freeBytes = prefetchBytes - this.#bufferedBytes - this.#expectedBytes
     if (freeBytes <= 0 && !this.#isStarving) return
     const byNode = new Map<string, PendingFetch[]>()
@@ -182,7 +185,8 @@ export class Fetcher {
     })
     const shareMaxBytes = Math.min(fetchBytes, Math.max(freeBytes, prefetchBytes * BUDGET_FRACTION_MIN) / requests.length)
     for (const { address, part, linkBytes } of requests) {
-      const maxBytes = Math.ceil(Math.min(shareMaxBytes, linkBytes, part.length * partitionFetchBytes))
+      const decodableBytes = part.every(({ partition }) => partition.hasSmallRecords) ? part.length * smallRecordsFetchBytes : fetchBytes
+      const maxBytes = Math.ceil(Math.min(shareMaxBytes, linkBytes, decodableBytes))
       const lagging = part.filter(({ partition }) => partition.isBehind)
       for (const pending of lagging) this.#expect(pending, Math.ceil(maxBytes / lagging.length))
       this.#streamTo(address).fetch(part, maxBytes)
@@ -282,6 +286,7 @@ export class Fetcher {
     this.#bufferedBytes += buffer.length
     partition.fetchOffset = lastOffset + 1
     partition.lastEpoch = readLeaderEpoch(buffer)
+    partition.hasSmallRecords = buffer.length < readRecordCount(buffer) * SMALL_RECORD_BYTES
   }
 
   #onFetchError(pending: PendingFetch, error: TidemarkError): void {

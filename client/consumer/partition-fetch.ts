@@ -35,6 +35,8 @@ export class PartitionFetch {
   /** Reading stops before this offset. */
   endOffset = Number.POSITIVE_INFINITY
   highWatermark = 0
+  /** Whether the last fetched batch had small records, whose decoding limits the throughput. */
+  hasSmallRecords = false
   buffered: FetchedBatch[] = []
   bufferedBytes = 0
   /** The current fetch. Responses to earlier fetches are discarded. */

@@ -15,10 +15,10 @@ export interface ConsumerSettings extends FetchSettings {
 }
 
 /**
- * The fetch size per partition, unless the application sets `fetchBytes`. Larger responses cost more CPU time per byte, in page faults and
- * full garbage collections. They are faster only on links with a long round-trip time.
+ * The fetch size per partition with small records, unless the application sets `fetchBytes`. Larger responses outlive many collections of
+ * the young generation while they are decoded. They are faster only on links with a long round-trip time.
  */
-const PARTITION_FETCH_BYTES = 2 * 1024 * 1024
+const SMALL_RECORDS_FETCH_BYTES = 2 * 1024 * 1024
 
 /** The options that consumers with and without a group share. */
 export const KNOWN_READING: KnownOptions<ReadingOptions> = {
@@ -69,7 +69,7 @@ export function readingSettings(options: ReadingOptions, stallTimeoutDefault: Du
   return {
     prefetchBytes: parseSize(options.prefetchBytes ?? '16MiB', 'prefetchBytes'),
     fetchBytes: Math.min(parseSize(options.fetchBytes ?? '8MiB', 'fetchBytes'), UINT32_MAX),
-    partitionFetchBytes: options.fetchBytes === undefined ? Math.max(PARTITION_FETCH_BYTES, minBytes) : UINT32_MAX,
+    smallRecordsFetchBytes: options.fetchBytes === undefined ? Math.max(SMALL_RECORDS_FETCH_BYTES, minBytes) : UINT32_MAX,
     maxWaitMs: Math.min(parseDuration(options.maxWait ?? '60s', 'maxWait'), UINT32_MAX),
     minBytes,
     stallTimeoutMs: stallTimeout === false ? Number.POSITIVE_INFINITY : parseDuration(stallTimeout ?? stallTimeoutDefault, 'stallTimeout'),

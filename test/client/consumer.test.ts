@@ -356,12 +356,13 @@ describe('prefetching', () => {
   })
 
   it.each([
-    [{}, 2],
-    [{ fetchBytes: '3MiB' }, 3],
-    [{ minBytes: '3MiB' }, 3],
-  ])('with the options %j, requests at most %i MiB of a partition', async (options, limitMib) => {
-    const batch = await batchOf(['x'.repeat(500_000)])
-    for (let n = 0; n < 16; n++) broker.append('t', 0, batch)
+    [300, {}, 2],
+    [1000, { prefetchBytes: '64MiB' }, 8],
+    [300, { fetchBytes: '3MiB' }, 3],
+    [300, { minBytes: '3MiB' }, 3],
+  ])('with records of %i bytes and the options %j, requests up to %i MiB of a partition', async (recordBytes, options, limitMib) => {
+    const batch = await batchOf(Array.from({ length: Math.floor(500_000 / recordBytes) }, () => 'x'.repeat(recordBytes)))
+    for (let n = 0; n < 4 * limitMib + 8; n++) broker.append('t', 0, batch)
     // The fetch size adapts to the measured bandwidth. A slow clock keeps that high on a busy machine.
     await using client = clientOf(broker, { speed: 0.02 })
     await Array.fromAsync(client.consumer('t', { start: 'earliest', end: 'now', ...options }))
