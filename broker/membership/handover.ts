@@ -53,6 +53,8 @@ function successorsOf({ status }: RaftLog, parts: HandoverParts): number[] {
 
 /** Whether a majority of the voters may be running. A voter that does not respond may only be slow, and counts as running. */
 async function mayHaveQuorum({ nodeId, voters, probe }: HandoverParts): Promise<boolean> {
-  const results = await Promise.all(voters().map((voter) => (voter.nodeId === nodeId ? 'served' : probe(voter).catch(() => 'failed'))))
+  const results = await Promise.all(
+    voters().map(async (voter) => (voter.nodeId === nodeId ? 'served' : probe(voter).catch(() => 'failed'))),
+  )
   return results.filter((result) => result === 'served' || result === 'silent').length > results.length / 2
 }

@@ -131,18 +131,19 @@ export class Registration {
     this.#wantShutdown = true
     this.#isRejected = false
     const { clock, timers } = this.#parts.runtime
-    let isWaiting = true
+    const abandoned = new AbortController()
     const giveUp = (): void => {
-      isWaiting = false
+      abandoned.abort()
       this.#notify()
     }
     const deadline = timers.after(timeoutMs, giveUp)
     // Missing responses alone are no reason to give up, because an overloaded machine causes them too.
-    const check = timers.every(QUORUM_CHECK_INTERVAL_MS, async () => {
+    const checkQuorum = async (): Promise<void> => {
       if (clock.monotonic() - this.#lastResponseAtMs >= QUORUM_CHECK_INTERVAL_MS && !(await mayHaveQuorum())) giveUp()
-    })
+    }
+    const check = timers.every(QUORUM_CHECK_INTERVAL_MS, () => void checkQuorum())
     this.#heartbeatNow()
-    while (isWaiting && !this.#mayShutDown && !this.#isClosed && !this.#isRejected) await this.#changed.promise
+    while (!abandoned.signal.aborted && !this.#mayShutDown && !this.#isClosed && !this.#isRejected) await this.#changed.promise
     deadline.cancel()
     check.cancel()
     return this.#mayShutDown
