@@ -3,6 +3,7 @@
  * while the logs are idle.
  */
 import { TidemarkError } from '../protocol/errors.ts'
+import { sleep } from '../protocol/retry.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
 import { forEachConcurrently } from './data-dir-files.ts'
 import type { PartitionLog } from './partition-log.ts'
@@ -16,6 +17,13 @@ const FLUSH_AFTER_MS = 1000
  */
 const CHECKPOINT_EVERY_MS = 60_000
 
+/**
+ * If more logs than this are due, their checkpoints are spread over `CHECKPOINT_SPREAD_MS`. A checkpoint pauses its log for several fsyncs,
+ * so hundreds of them in a row would stall every request that spans many partitions.
+ */
+const CHECKPOINT_BURST_MAX = 16
+const CHECKPOINT_SPREAD_MS = 50_000
+
 /** Concurrent background fsyncs. Kept low so that they do not delay the fsyncs that producers are waiting for. */
 const CONCURRENCY = 4
 
@@ -26,7 +34,7 @@ export class BackgroundSync {
   #flushTimer: Timer | undefined
   #checkpointTimer: Timer | undefined
   #checkpointing: Promise<void> = Promise.resolve()
-  #isClosed = false
+  readonly #closed = new AbortController()
 
   constructor(runtime: Runtime) {
     this.#runtime = runtime
@@ -34,7 +42,7 @@ export class BackgroundSync {
 
   /** Schedules an fsync, if needed, and a checkpoint after a write. */
   readonly noteDirty = (log: PartitionLog): void => {
-    if (this.#isClosed) return
+    if (this.#closed.signal.aborted) return
     if (log.config.durability !== 'fsync') {
       this.#toFlush.add(log)
       this.#flushTimer ??= this.#runtime.timers.after(FLUSH_AFTER_MS, () => {
@@ -64,7 +72,7 @@ export class BackgroundSync {
 
   /** Stops the timers, and resolves once no checkpoint is in progress. */
   async close(): Promise<void> {
-    this.#isClosed = true
+    this.#closed.abort()
     this.#flushTimer?.cancel()
     this.#checkpointTimer?.cancel()
     await this.#checkpointing
@@ -73,11 +81,23 @@ export class BackgroundSync {
   #checkpointNow(): void {
     const due = [...this.#toCheckpoint]
     this.#toCheckpoint.clear()
-    this.#checkpointing = this.#checkpointing.then(() => forEachConcurrently(due, CONCURRENCY, (log) => this.#checkpoint(log)))
+    this.#checkpointing = this.#checkpointing.then(() => this.#checkpointAll(due))
+  }
+
+  #checkpointAll(logs: readonly PartitionLog[]): Promise<void> {
+    const { clock, timers } = this.#runtime
+    const startedMs = clock.monotonic()
+    const stepMs = logs.length > CHECKPOINT_BURST_MAX ? CHECKPOINT_SPREAD_MS / logs.length : 0
+    return forEachConcurrently([...logs.entries()], CONCURRENCY, async ([at, log]) => {
+      const waitMs = Math.ceil(startedMs + at * stepMs - clock.monotonic())
+      // The wait is rejected when the directory closes, which checkpoints every log itself.
+      if (waitMs > 0 && !this.#closed.signal.aborted) await sleep(waitMs, timers, this.#closed.signal).catch(() => {})
+      await this.#checkpoint(log)
+    })
   }
 
   async #checkpoint(log: PartitionLog): Promise<void> {
-    if (this.#isClosed || !log.isCheckpointDue) return
+    if (this.#closed.signal.aborted || !log.isCheckpointDue) return
     try {
       await log.checkpoint()
     } catch (error) {

@@ -275,6 +275,23 @@ describe('the logs of a data directory', () => {
     await expect(openOrders(dir)).rejects.toThrow('a log is not opened twice')
   })
 
+  it('are checkpointed over 50 s if many are due, and a shutdown does not wait for that', async () => {
+    const world = createWorld()
+    const dir = await openDir(world)
+    const open = (partition: number) => dir.openLog({ topic: 'orders', topicId: TOPIC_ID, partition, config: configOf() })
+    const logs = await Promise.all(Array.from({ length: 50 }, (_, partition) => open(partition)))
+    await Promise.all(logs.map((log) => put(log, 'a')))
+    const dueAfter = async (ms: number): Promise<number> => {
+      world.time.advance(ms)
+      for (let turn = 0; turn < 30; turn++) await new Promise(setImmediate)
+      return logs.filter((log) => log.isCheckpointDue).length
+    }
+    expect([await dueAfter(60_000), await dueAfter(10_000), await dueAfter(30_000)]).toEqual([49, 39, 9])
+    await dir.close()
+    expect(world.time.timerCount).toBe(0)
+    expect((await openDir(world)).owner.wasCleanShutdown).toBe(true)
+  })
+
   it('are renamed immediately and durably on deletion, and removed after the delay', async () => {
     const world = createWorld()
     const dir = await openDir(world)
