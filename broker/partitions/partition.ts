@@ -143,6 +143,11 @@ export class Partition implements LogListener, ParkingPlace {
     return this.#leader?.hasEligibleLeaderReplicas === true
   }
 
+  /** True if this node leads the partition, all replicas are in the ISR, and all records are committed. */
+  get isFullyReplicated(): boolean {
+    return this.#leader?.isr.length === this.#metadata.replicas.length && this.#highWatermark === this.#log.logEndOffset
+  }
+
   get isWaiting(): boolean {
     return this.#acks.size > 0
   }

@@ -21,6 +21,8 @@ const TOPIC_ID_LENGTH = 22
 /** The minimum time between sweeps. It is shortened to `SWEEP_LAG_FRACTION` of `replica_lag_max` if that is less. */
 const SWEEP_MS = 400
 const SWEEP_LAG_FRACTION = 0.25
+/** A partition that is idle and fully in sync needs its progress recorded only well within `replica_lag_max`: at this fraction of it. */
+const IDLE_SWEEP_LAG_FRACTION = 0.2
 /** A long poll ends this long after the last sweep at the latest, so that the follower's next fetch starts another one. */
 const SWEEP_MAX_MS = 500
 
@@ -64,6 +66,7 @@ export class LeaderSession {
   readonly #byId = new PartitionMap<SessionPartition>()
   readonly #sweepMs: number
   #sweptAtMs: number
+  #idleSweptAtMs: number
   /** When the offsets of all partitions were last compared with those that were sent. */
   #comparedAtMs: number
   #epoch = 0
@@ -76,6 +79,7 @@ export class LeaderSession {
     this.isRetained = isRetained
     this.#sweepMs = Math.min(SWEEP_MS, source.partitions.replicaLagMaxMs * SWEEP_LAG_FRACTION)
     this.#sweptAtMs = source.runtime.clock.monotonic()
+    this.#idleSweptAtMs = this.#sweptAtMs
     this.#comparedAtMs = this.#sweptAtMs
   }
 
@@ -105,8 +109,19 @@ export class LeaderSession {
     if (sessionEpoch <= 1) return
     const nowMs = this.#source.runtime.clock.monotonic()
     const isSweep = nowMs - this.#sweptAtMs >= this.#sweepMs
-    if (isSweep) this.#sweptAtMs = nowMs
-    for (const entry of isSweep ? this.#entries : this.pending) if (isSweep || entry.refused !== undefined) this.#noteProgress(entry)
+    if (isSweep) this.#sweep(nowMs)
+    else for (const entry of this.pending) if (entry.refused !== undefined) this.#noteProgress(entry)
+  }
+
+  #sweep(nowMs: number): void {
+    this.#sweptAtMs = nowMs
+    const includesIdle = nowMs - this.#idleSweptAtMs >= this.#source.partitions.replicaLagMaxMs * IDLE_SWEEP_LAG_FRACTION
+    if (includesIdle) this.#idleSweptAtMs = nowMs
+    for (const entry of this.#entries) if (includesIdle || !this.#isIdle(entry)) this.#noteProgress(entry)
+  }
+
+  #isIdle(entry: SessionPartition): boolean {
+    return entry.partition?.isFullyReplicated === true && !this.pending.has(entry)
   }
 
   attach(fetch: SessionFetch): void {

@@ -235,8 +235,8 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
     id: 'S30',
     what: 'the leader does not record the progress of the partitions that an incremental fetch omits',
     file: 'broker/partitions/replication/leader-session.ts',
-    find: 'const isSweep = nowMs - this.#sweptAtMs >= this.#sweepMs\n    if (isSweep) this',
-    replace: 'const isSweep = false\n    this',
+    find: 'if (includesIdle || !this.#isIdle(entry)) this.#noteProgress(entry)',
+    replace: 'if (entry.refused !== undefined) this.#noteProgress(entry)',
     tests: SESSIONS,
   },
   {
