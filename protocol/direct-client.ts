@@ -5,7 +5,6 @@
  * Messages are held back until the node accepts the handshake. If the node or a proxy does not support direct streams, the owner falls back
  * to gRPC.
  */
-import net from 'node:net'
 import { splitAddress } from './addresses.ts'
 import { watchConnection, type WatchRules } from './connection-watch.ts'
 import { DIRECT_PREFACE, EMPTY_MESSAGE, type DirectMethod, ENDS_WITH_ERROR, messageFrame } from './direct-stream.ts'
@@ -16,6 +15,7 @@ import { writeFrame } from './grpc-frame.ts'
 import { MessageReader } from './message-reader.ts'
 import type { MessageStream, StreamEvents } from './message-stream.ts'
 import { readMemory } from './read-memory.ts'
+import { type ClientSocket, connectSocket } from '../runtime/client-socket.ts'
 import type { TlsClient } from '../runtime/tls-client.ts'
 
 export interface DirectCodec<Out, In> {
@@ -46,7 +46,7 @@ export interface DirectStreamOptions<Out, In> {
 
 export class DirectStream<Out, In> implements MessageStream<Out> {
   readonly #options: DirectStreamOptions<Out, In>
-  readonly #socket: net.Socket
+  readonly #socket: ClientSocket
   readonly #reader: MessageReader
   /** Messages held back during the handshake. Undefined once the handshake has completed. */
   #unsent: Out[] | undefined = []
@@ -66,7 +66,8 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
       isPaused: () => this.#isClosed,
       failed: (error) => this.#socket.destroy(TidemarkError.from(error)),
     })
-    this.#socket = this.#connect()
+    const peer = splitAddress(address) ?? { host: address, port: 0 }
+    this.#socket = connectSocket({ ...peer, tls: options.tls, readBuffer: readMemory, received: (chunk) => this.#reader.push(chunk) })
     this.#socket.on(options.tls === undefined ? 'connect' : 'secureConnect', () => {
       this.#isConnected = true
     })
@@ -84,22 +85,6 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
     // Send the preface and the opening message in one write. A node without direct streams closes the connection after the preface, and
     // data that arrived after that would cause its response to be lost.
     this.#write([Buffer.concat([Buffer.from(DIRECT_PREFACE), ...opening])])
-  }
-
-  #connect(): net.Socket {
-    const { address, tls } = this.#options
-    const { host, port } = splitAddress(address) ?? { host: address, port: 0 }
-    // TLS sockets cannot read into a caller-provided buffer.
-    if (tls !== undefined) return tls.connect(host, port).on('data', (chunk: Buffer) => this.#reader.push(chunk))
-    const readBuffer = readMemory()
-    const onread = {
-      buffer: readBuffer,
-      callback: (bytes: number): boolean => {
-        this.#reader.push(readBuffer.subarray(0, bytes))
-        return true
-      },
-    }
-    return net.connect({ host, port, noDelay: true, onread })
   }
 
   send(message: Out): void {
