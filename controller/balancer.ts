@@ -69,11 +69,15 @@ export class Balancer {
 
   async #round(decide: (step: BalancingStep) => Promise<void>): Promise<void> {
     let expired: readonly number[] = []
+    let stopped: readonly number[] = []
     await decide((image) => {
       expired = this.#sessions.expired(image)
+      stopped = expired.filter((nodeId) => image.nodes.get(nodeId)?.shuttingDown)
       return fenceNodes(image, expired)
     })
-    if (expired.length > 0) this.#log.warn('nodes.fenced', { nodeIds: expired })
+    const silent = expired.filter((nodeId) => !stopped.includes(nodeId))
+    if (silent.length > 0) this.#log.warn('nodes.fenced', { nodeIds: silent, reason: 'session expired' })
+    if (stopped.length > 0) this.#log.info('nodes.fenced', { nodeIds: stopped, reason: 'shut down' })
     let isSettled = true
     let firstImage: MetadataImage | undefined
     for (const next of [preferLeaders, drainReplicas, (image: MetadataImage) => this.#fill(image)]) {

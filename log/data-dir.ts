@@ -167,12 +167,12 @@ export class DataDir {
     return this.#claimLog(options, this.#segmentParts())
   }
 
-  async #claimLog(options: LogOptions, segmentParts: SegmentParts): Promise<PartitionLog> {
+  async #claimLog(options: LogOptions, segmentParts: SegmentParts, isTruncated = false): Promise<PartitionLog> {
     const name = partitionDirectoryName(options.topic, options.partition)
     invariant(!this.#claimed.has(name), 'a log is not opened twice')
     this.#claimed.add(name)
     try {
-      const log = await withStorageErrors(this.#directoryOf(name), () => this.#openLog(options, segmentParts), this.#health)
+      const log = await withStorageErrors(this.#directoryOf(name), () => this.#openLog(options, segmentParts, isTruncated), this.#health)
       this.#logs.set(name, log)
       return log
     } catch (error) {
@@ -213,7 +213,7 @@ export class DataDir {
     }
     this.#logs.delete(name)
     this.#claimed.delete(name)
-    return { log: await this.#claimLog(log, segmentParts), failure }
+    return { log: await this.#claimLog(log, segmentParts, true), failure }
   }
 
   /** Deletes a partition's log, even one that could not be opened, and creates an empty log that starts at `offset`. */
@@ -226,7 +226,7 @@ export class DataDir {
     return { files: this.#runtime.files, pool: new LogFiles(this.#pool), indexes: this.#indexes }
   }
 
-  async #openLog(options: LogOptions, segmentParts: SegmentParts): Promise<PartitionLog> {
+  async #openLog(options: LogOptions, segmentParts: SegmentParts, isTruncated: boolean): Promise<PartitionLog> {
     const { topic, topicId, partition, config } = options
     const directory = await this.#names.use(topic, partition, async ({ path, owner }) => {
       const present = await owner()
@@ -238,7 +238,14 @@ export class DataDir {
     if (options.beginAt !== undefined) await beginAt(segmentParts, directory, options.beginAt)
     const isClean = this.owner.wasCleanShutdown
     const { indexIntervalBytes } = config
-    const recovered = await recoverLog(segmentParts, { directory, indexIntervalBytes, nowMs: this.#time.atMost(), log, isClean })
+    const recovered = await recoverLog(segmentParts, {
+      directory,
+      indexIntervalBytes,
+      nowMs: this.#time.atMost(),
+      log,
+      isClean,
+      isTruncated,
+    })
     for (const stray of recovered.strays) await this.#trash.removeNow(stray)
     // After an unclean shutdown, sync the directory: the previous process may have left entries that exist only in the page cache.
     if (!isClean) await files.syncDirectory(directory)

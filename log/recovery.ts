@@ -52,6 +52,8 @@ export interface RecoveryOptions {
   readonly log: Log
   /** Whether the previous process shut down cleanly. */
   readonly isClean: boolean
+  /** Whether the log was just truncated, which removes its saved state on purpose. */
+  readonly isTruncated?: boolean | undefined
 }
 
 export async function recoverLog(parts: SegmentParts, options: RecoveryOptions): Promise<RecoveredLog> {
@@ -70,7 +72,7 @@ export async function recoverLog(parts: SegmentParts, options: RecoveryOptions):
     ? new Replay(new LeaderEpochs(), new ProducerState(), nowMs)
     : new Replay(epochs ?? new LeaderEpochs(), snapshot ?? new ProducerState(), nowMs)
   if (isRebuilt) {
-    options.log.warn('partition.state-rebuilt', {
+    options.log[options.isTruncated === true ? 'debug' : 'warn']('partition.state-rebuilt', {
       directory,
       isEpochsMissing: epochs === undefined,
       isSnapshotMissing: snapshot === undefined,

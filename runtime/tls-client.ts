@@ -12,6 +12,13 @@ export interface TlsIdentity {
   readonly serverName?: string | undefined
 }
 
+class HandshakeInterrupted extends Error {}
+
+/** Whether `TlsClient.secure` failed without a verdict on the peer, because the connection was closed, for example after a timeout. */
+export function isInterrupted(error: unknown): boolean {
+  return error instanceof HandshakeInterrupted
+}
+
 export class TlsClient {
   readonly context: tls.SecureContext
   readonly #serverName: string | undefined
@@ -32,7 +39,7 @@ export class TlsClient {
     return new Promise((resolve, reject) => {
       const secureSocket = tls.connect({ ...this.#optionsFor(host), socket, ALPNProtocols: ['h2'] }, () => resolve(secureSocket))
       secureSocket.on('error', reject)
-      secureSocket.on('close', () => reject(new Error('the connection was closed during the TLS handshake')))
+      secureSocket.on('close', () => reject(new HandshakeInterrupted('the connection was closed during the TLS handshake')))
     })
   }
 

@@ -445,7 +445,7 @@ const ROWS = {
     field: 'limits.journalBytes',
     type: size(0, GIB / 8),
     defaultText: '64MiB',
-    text: 'Maximum size of the journal, which lets small appends to many partitions share one write and one fsync. 0 disables it.',
+    text: 'The journal lets small appends to many partitions share one write and one fsync. At this size, appends bypass it. 0 disables it.',
   },
   'limits.journal_min_partitions': {
     field: 'limits.journalPartitionsMin',

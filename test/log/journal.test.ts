@@ -153,6 +153,7 @@ describe('journaled records of a log that is', () => {
     const { world, files, dir, log } = await started()
     await put(log, 'diverged')
     const truncated = (await dir.truncateLog(log, 2)).log
+    expect(world.lines.filter(({ level }) => level === 'warn')).toEqual([])
     // The journal is off again, so this record takes the position of the truncated one without a journal entry.
     world.time.advance(2000)
     await put(truncated, 'replaces')

@@ -3,7 +3,7 @@ import * as grpc from '@grpc/grpc-js'
 import { splitAddress } from '../../../protocol/addresses.ts'
 import { type Dial, dialSecurely, type Security } from '../../../protocol/grpc-dial.ts'
 import type { Log, Runtime } from '../../../runtime/runtime.ts'
-import { speaksNoTls, type TlsClient } from '../../../runtime/tls-client.ts'
+import { isInterrupted, speaksNoTls, type TlsClient } from '../../../runtime/tls-client.ts'
 import type { TlsSettings } from '../../config/node-config.ts'
 import { quietLog } from '../../limits/quiet-log.ts'
 import type { CertificateStatus } from '../../monitoring/node-status.ts'
@@ -75,7 +75,8 @@ export class NodeTls {
       if (isPlain && !this.#settings.isRequired) {
         this.#plainUntilMs.set(address, clock.monotonic() + PLAINTEXT_FALLBACK_MS)
         this.#log.info('node.dialled-without-tls', { address })
-      } else this.#log.warn('node.not-trusted', { address, reason: isPlain ? 'it does not use TLS' : (error as Error).message })
+      } else if (isInterrupted(error)) this.#log.info('node.handshake-interrupted', { address })
+      else this.#log.warn('node.not-trusted', { address, reason: isPlain ? 'it does not use TLS' : (error as Error).message })
       throw error
     }
   }
