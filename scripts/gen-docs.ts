@@ -15,19 +15,16 @@ import { KEPT_SETTINGS } from '../protocol/kept-settings.ts'
 import { TOPIC_SETTINGS } from '../protocol/topic-config.ts'
 import { type Figures, type PublishedFigures, publishedFigures, sumOfFigures, textOfFigures } from '../test/support/figures.ts'
 import { CLIENTS } from '../test/kafka-clients/clients.ts'
-import { headline, nodeTable, publishedPeers, publishedQueues } from './performance-tables.ts'
+import { clusterChart } from './cluster-tables.ts'
+import { nodeTable, publishedCluster, publishedPeers, publishedQueues, readCluster } from './performance-tables.ts'
 
 const root = dirname(import.meta.dirname)
 const pages: Readonly<Record<string, string>> = {
-  'README.md': withBlock('README.md', 'figures', headline()),
   'docs/errors.md': errorsPage(),
   'docs/kafka.md': withBlock('docs/kafka.md', 'clients', clientList(), withBlock('docs/kafka.md', 'apis', kafkaTable())),
   'docs/configuration.md': configurationPage(),
-  'docs/performance.md': withBlock(
-    'docs/performance.md',
-    'figures',
-    `${nodeTable()}\n\n### Comparison with other servers\n\n${publishedPeers()}\n\n### Queue comparison\n\n${publishedQueues()}`,
-  ),
+  'docs/performance.md': performancePage(),
+  'docs/benchmarks/cluster.svg': clusterChart(readCluster()),
   'docs/security.md': withBlock('docs/security.md', 'permissions', permissionsTable()),
   'docs/reliability.md': withBlock('docs/reliability.md', 'figures', figuresOfLongRuns()),
 }
@@ -47,6 +44,12 @@ function withBlock(path: string, name: string, text: string, page = readFileSync
   const [from, to] = [page.indexOf(begin), page.indexOf(end)]
   if (from < 0 || to < from) throw new Error(`${path} has no block ${name}`)
   return `${page.slice(0, from + begin.length)}${text}\n${page.slice(to)}`
+}
+
+function performancePage(): string {
+  const path = 'docs/performance.md'
+  const blocks = { cluster: publishedCluster(), peers: publishedPeers(), queues: publishedQueues(), nodes: nodeTable() }
+  return Object.entries(blocks).reduce((page, [name, text]) => withBlock(path, name, text, page), readFileSync(join(root, path), 'utf8'))
 }
 
 function kafkaTable(): string {

@@ -1,8 +1,9 @@
-/** Generates the tables of docs/performance.md and README.md from the runs that `--publish` stores in docs/benchmarks/. */
+/** Generates the tables of docs/performance.md from the runs that `--publish` stores in docs/benchmarks/. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { median, type Result } from './bench/harness.ts'
 import { type Machine, markdown, type Report, readReport, show, textOfRange } from './bench/report.ts'
+import { type ClusterReport, clusterTable } from './cluster-tables.ts'
 
 const BENCHMARKS = join(import.meta.dirname, '../docs/benchmarks')
 
@@ -14,26 +15,19 @@ interface NodeRow {
   readonly baseline?: string
 }
 
-/** The results of nodes.json that docs/performance.md shows. */
+/** The results of nodes.json that docs/performance.md shows. Those that peers.json measures too are shown only from there. */
 const NODE_ROWS: readonly NodeRow[] = [
   {
-    name: 'produce fsync, 1 KiB records, 64 KiB batches',
-    label: 'Produce throughput, 64 KiB batches',
-    baseline: 'file writes with fsync',
+    name: 'send with keys, replicated, 100 B records, 12 partitions',
+    label: '`send` with keys, 100 B records, 12 partitions, no fsync',
+    baseline: '`enqueue` of the same records',
   },
   {
-    name: 'produce fsync, 1 KiB records, 1022 KiB batches',
-    label: 'Produce throughput, 1 MiB batches',
-    baseline: 'file writes with fsync',
+    name: 'CPU time of a send to 3 nodes beside 2000 idle partitions',
+    label: 'CPU time of three nodes per send, beside 2,000 idle partitions',
+    baseline: 'without them',
   },
-  {
-    name: '3 nodes, acks=all, fsync, 1 KiB records, 64 KiB batches',
-    label: 'Produce throughput, 3 replicas on one machine, 64 KiB batches',
-    baseline: 'single-node throughput ÷ 3',
-  },
-  { name: 'consume from the tail cache, 1 KiB records', label: 'Consume throughput, from memory', baseline: 'bare gRPC stream' },
   { name: 'consume, files on the disk, 1 KiB records', label: 'Consume throughput, from disk', baseline: 'file reads' },
-  { name: 'durable send of 1 KiB, p50', label: 'Produce latency, one record at a time, p50', baseline: 'fsync + gRPC round trip' },
   {
     name: 'end to end at 1,000 records/s of 1 KiB, p50',
     label: 'End-to-end latency at 1,000 records/s, p50',
@@ -49,17 +43,11 @@ const NODE_ROWS: readonly NodeRow[] = [
   { name: 'transactions in two partitions, 50 callers', label: 'Transaction throughput, two partitions, 50 callers' },
   { name: 'effectively-once run', label: 'Consumer group with `effectively-once` delivery', baseline: 'at-least-once with awaited sends' },
   {
-    name: 'process start → first acknowledged record, package',
-    label: 'Start-up to first acknowledged record',
-    baseline: 'empty Node.js process',
-  },
-  {
     name: 'ready after kill -9, 1024 MiB',
     label: 'Restart after `kill -9`, 1 GiB of data',
     baseline: 'restart after a clean shutdown',
   },
   { name: 'clean restart with 10,000 partitions', label: 'Restart with 10,000 partitions' },
-  { name: 'resident memory, idle, package', label: 'Idle resident memory', baseline: 'Node.js process with grpc-js loaded' },
 ]
 
 export function nodeTable(): string {
@@ -174,31 +162,13 @@ export function publishedQueues(): string {
   return `${runOf(report)}${loadWarning(report)}\n\n${queueTable(report)}`
 }
 
-/** The rows of peers.json that the README shows, with their labels and units. */
-const HEADLINE_ROWS = [
-  ['write 1 KiB, synced, batches of 64 KiB', 'Produce with fsync, 64 KiB batches', 'MB/s'],
-  ['write 1 KiB, as shipped, batches of 64 KiB', 'Produce without fsync, 64 KiB batches', 'MB/s'],
-  ['read 1 KiB', 'Consume', 'MB/s'],
-  ['one synced record of 1 KiB, ms', 'Latency of one send with fsync', 'ms'],
-  ['from its start to the first record, ms', 'Start-up to first record', 'ms'],
-  ['memory when idle, MiB', 'Idle memory', 'MiB'],
-] as const
+export function readCluster(): ClusterReport {
+  return JSON.parse(readFileSync(join(BENCHMARKS, 'cluster.json'), 'utf8')) as ClusterReport
+}
 
-/** Generates the README's performance table. It compares tidemark and Kafka with the same Java client, so that only the server differs. */
-export function headline(): string {
-  const { servers, figures } = readPeers()
-  const kafka = servers.find(({ column }) => column === 'Apache Kafka')
-  const cell = (row: string, column: string, unit: string): string => {
-    const figure = figures.find((one) => one.row === row && one.column === column)
-    if (figure === undefined) throw new Error(`docs/benchmarks/peers.json has no "${row}" for ${column}: publish a whole run`)
-    return `${show(median(figure.rounds))} ${unit}`
-  }
-  const rows = HEADLINE_ROWS.map(([row, label, unit]) => [
-    label,
-    cell(row, "tidemark, Kafka's client", unit),
-    cell(row, 'Apache Kafka', unit),
-  ])
-  return markdown(['', 'tidemark', `Apache Kafka ${kafka?.version}`], rows)
+export function publishedCluster(): string {
+  const report = readCluster()
+  return `${runOf(report)} Apache Kafka ${report.kafkaVersion}.\n\n${clusterTable(report)}`
 }
 
 function readPeers(): PeerReport {

@@ -100,7 +100,7 @@ export const idlePartitions: Case = {
       await tm.admin.createTopic(TOPIC, { partitions: 1, replicas: REPLICAS })
       // The first runs are a warm-up.
       await measured(3, cpuMsPerSend)
-      const baseline = (await measured(3, cpuMsPerSend)).ours
+      const baseline = (await measured(RUNS, cpuMsPerSend)).ours
       for (let at = 0; at < IDLE_PARTITIONS / IDLE_PARTITIONS_PER_TOPIC; at++) {
         await tm.admin.createTopic(`idle-${at}`, { partitions: IDLE_PARTITIONS_PER_TOPIC, replicas: REPLICAS })
         // An acknowledgement shows that the followers have started to open the topic's partitions.
@@ -110,7 +110,7 @@ export const idlePartitions: Case = {
       return [
         ratioResult({
           name: `CPU time of a send to ${REPLICAS} nodes beside ${IDLE_PARTITIONS} idle partitions`,
-          ...(await measured(3, cpuMsPerSend)),
+          ...(await measured(RUNS, cpuMsPerSend)),
           baseline,
           unit: 'ms',
           against: 'the same without them',

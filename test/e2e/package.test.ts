@@ -74,7 +74,7 @@ describe('the packed package', () => {
       expect(files).toContain(file)
     }
     const expected =
-      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png)|package\.json|dist\/.+\.(js|d\.ts|mjs|cjs)|dist\/cli\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.(br|gz)|protocol\/proto\/.+\.(proto|yaml))$/
+      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png|svg)|package\.json|dist\/.+\.(js|d\.ts|mjs|cjs)|dist\/cli\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.(br|gz)|protocol\/proto\/.+\.(proto|yaml))$/
     expect(files.filter((file) => !expected.test(file))).toEqual([])
     expect((await stat(tarball)).size).toBeLessThan(PACKED_MAX_BYTES)
   })
