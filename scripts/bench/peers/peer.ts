@@ -53,7 +53,9 @@ export class ServerProcess {
         this.#output = `${this.#output}${chunk.toString()}`.slice(-OUTPUT_CHARACTERS_MAX)
       })
     // Also kills the server after an uncaught exception.
-    process.once('exit', () => this.#child.kill('SIGKILL'))
+    const kill = (): void => void this.#child.kill('SIGKILL')
+    process.once('exit', kill)
+    this.#child.once('exit', () => process.off('exit', kill))
   }
 
   get pids(): number[] {
