@@ -91,7 +91,7 @@ export class BackgroundSync {
     return forEachConcurrently([...logs.entries()], CONCURRENCY, async ([at, log]) => {
       const waitMs = Math.ceil(startedMs + at * stepMs - clock.monotonic())
       // The wait is rejected when the directory closes, which checkpoints every log itself.
-      if (waitMs > 0 && !this.#closed.signal.aborted) await sleep(waitMs, timers, this.#closed.signal).catch(() => {})
+      if (waitMs > 0) await sleep(waitMs, timers, this.#closed.signal).catch(() => {})
       await this.#checkpoint(log)
     })
   }

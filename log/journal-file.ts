@@ -1,4 +1,5 @@
 /** Appends records to one journal file. As in `LogWriter`, one write and one fsync run at a time, and they overlap. */
+import { totalBytes } from '../protocol/buffers.ts'
 import type { FileHandle, Runtime } from '../runtime/runtime.ts'
 import { type DirectoryHealth, isDiskFull } from './directory-health.ts'
 import { encodeHeader, type JournalRecord } from './journal-format.ts'
@@ -79,7 +80,7 @@ export class JournalFile {
         for (const entry of entries) entry.failed(error)
         continue
       }
-      for (const buffer of buffers) this.#sizeBytes += buffer.length
+      this.#sizeBytes += totalBytes(buffers)
       for (const entry of entries) this.#unsynced.push(entry)
       for (const entry of entries) entry.written()
     }

@@ -15,6 +15,7 @@
  * A reused file gets a new salt, which invalidates its old content.
  */
 import { AT, BATCH_HEADER_BYTES, isChecksumValid, readBatchSize } from '../protocol/batch-header.ts'
+import { totalBytes } from '../protocol/buffers.ts'
 import { crc32c } from '../protocol/crc32c.ts'
 
 export const JOURNAL_DIRECTORY = 'journal'
@@ -50,10 +51,8 @@ export function saltOfName(name: string): Buffer | undefined {
 export function encodeHeader(salt: Buffer, { target, position, data }: JournalRecord): Buffer {
   // Partition directories and segment files have ASCII names.
   const header = Buffer.allocUnsafe(TARGET_AT + target.length)
-  let dataLength = 0
-  for (const buffer of data) dataLength += buffer.length
   header.set(salt)
-  header.writeUInt32BE(dataLength, DATA_LENGTH_AT)
+  header.writeUInt32BE(totalBytes(data), DATA_LENGTH_AT)
   header.writeUIntBE(position, POSITION_AT, POSITION_BYTES)
   header.writeUInt16BE(target.length, TARGET_LENGTH_AT)
   header.write(target, TARGET_AT, 'latin1')

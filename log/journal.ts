@@ -7,6 +7,7 @@
  *
  * The journal is only an optimization: whenever it is off, full or unavailable, logs write to their segments directly.
  */
+import { totalBytes } from '../protocol/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { createDeferred } from '../runtime/deferred.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
@@ -112,8 +113,7 @@ export class Journal {
   /** Appends an entry. The call must follow `accepts` synchronously. */
   append(source: JournalSource, entry: JournalEntry): void {
     const current = this.#current as Generation
-    let bytes = 0
-    for (const { length } of entry.data) bytes += length + BATCH_OVERHEAD_BYTES
+    const bytes = totalBytes(entry.data) + entry.data.length * BATCH_OVERHEAD_BYTES
     current.bytes += bytes
     this.#bytes += bytes
     current.sources.add(source)
