@@ -23,6 +23,8 @@ const COMMANDS: Readonly<Record<string, () => Promise<RegisterCommand>>> = {
   queue: async () => (await import('./queues/queue.ts')).addQueue,
   webhook: async () => (await import('./webhooks/webhook.ts')).addWebhook,
   push: async () => (await import('./webhooks/webhook.ts')).addPush,
+  route: async () => (await import('./routes/route.ts')).addRoute,
+  table: async () => (await import('./tables/table.ts')).addTable,
   delayed: async () => (await import('./schedules/delayed.ts')).addDelayed,
   schedule: async () => (await import('./schedules/schedule.ts')).addSchedule,
   transaction: async () => (await import('./transactions/transaction.ts')).addTransaction,

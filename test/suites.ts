@@ -44,7 +44,9 @@ export const INTEGRATION = ['test/{integration,faults,chaos,promises,fuzz}/**/*.
  * The integration tests that share worker processes, which saves loading and compiling the server for each file. They must not measure the
  * process, and must restore whatever they replace in it.
  */
-export const FEATURES = ['test/integration/{auth,dead-letters,forwarding,http,queues,schedules,transactions,webhooks}/*.test.ts']
+export const FEATURES = [
+  'test/integration/{auth,dead-letters,filters,forwarding,http,offset-stores,queues,routes,schedules,tables,tasks,transactions,webhooks}/*.test.ts',
+]
 
 /** Tests that call `vi.mock`, which needs Vite's module runner. */
 export const MOCKING = ['test/integration/grpc-inside.test.ts', 'test/integration/auth/plaintext-passwords.test.ts']

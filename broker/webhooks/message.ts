@@ -3,7 +3,7 @@ import { isUtf8 } from 'node:buffer'
 import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { KEPT_HEADERS, verifiedHistory } from '../../protocol/dead-letters.ts'
-import { isJson } from '../records/json-check.ts'
+import { isJson } from '../../protocol/json-check.ts'
 import { secondsOf, signaturesOf } from './signature.ts'
 
 /**

@@ -38,6 +38,9 @@ const FEATURES = {
   'produce-limits': { level: 3, title: 'limits on the age or the decompressed size of records' },
   'capped-min-isr': { level: 3, title: 'a min.insync.replicas above the replication factor' },
   transactions: { level: 4, title: 'transactions' },
+  routes: { level: 5, title: 'routes' },
+  'queue-policies': { level: 5, title: "filters, limits and ordering: 'latest' in queues" },
+  'job-results': { level: 5, title: 'the results, progress and cancellation of jobs' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

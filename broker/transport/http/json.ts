@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Duration, parseDuration } from '../../../protocol/units.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import { measureJson } from '../../records/json-source.ts'
+import { measureJson } from '../../../protocol/json-source.ts'
 
 /**
  * The maximum number of values in a JSON body. Two bytes of JSON can become an object of a hundred bytes, so the body size alone does not

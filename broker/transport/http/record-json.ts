@@ -6,7 +6,7 @@ import { type DueTime, dueTimeOf } from '../../../protocol/delays.ts'
 import { nearestName } from '../../../protocol/nearest-name.ts'
 import { parseTime } from '../../../protocol/times.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import { compactJson, elementSources, memberSources } from '../../records/json-source.ts'
+import { compactJson, elementSources, memberSources } from '../../../protocol/json-source.ts'
 import type { NewRecord } from '../../records/topic-writer.ts'
 import { isObject, type JsonObject, type ParsedJson, withoutNulls } from './json.ts'
 

@@ -5,7 +5,7 @@
 import { isUtf8 } from 'node:buffer'
 import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { recordJson } from '../../../protocol/record-json.ts'
-import { isJson, skipSpace } from '../../records/json-check.ts'
+import { isJson, skipSpace } from '../../../protocol/json-check.ts'
 import type { JsonObject } from './json.ts'
 
 /**

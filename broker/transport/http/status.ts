@@ -29,6 +29,8 @@ export function connectStatusOf(grpcStatus: number): readonly [connect: string, 
 const STATUS_OVERRIDES: Partial<Record<ErrorCode, number>> = {
   LIMIT_EXCEEDED: 413,
   RECORD_TOO_LARGE: 413,
+  RESULT_TOO_LARGE: 413,
+  RESULT_EXPIRED: 410,
   UNSUPPORTED: 404,
   DISK_FULL: 503,
 }

@@ -1,6 +1,6 @@
 /** Which records a webhook delivers. */
 import { expect, it } from 'vitest'
-import { Filter } from '../../../broker/webhooks/filter.ts'
+import { Filter } from '../../protocol/filter.ts'
 
 const record = (value: unknown, headers: Record<string, string> = {}, key: string | null = null) => ({
   key: key === null ? null : Buffer.from(key),

@@ -1,8 +1,8 @@
-/** Webhook filters: conditions on a record's key, headers and value that select the records to deliver. */
-import type { RecordView } from '../../protocol/batch-reader.ts'
-import { invalidRequest } from '../limits/request-checks.ts'
-import { isJson, scalarsAt } from '../records/json-check.ts'
-import { quoteNumbers } from '../records/json-source.ts'
+/** Record filters: conditions on a record's key, headers and value. Clients and nodes share this one implementation. */
+import type { RecordView } from './batch-reader.ts'
+import { TidemarkError } from './errors.ts'
+import { isJson, scalarsAt } from './json-check.ts'
+import { quoteNumbers } from './json-source.ts'
 import { canonicalDecimal } from './decimal.ts'
 
 const CONDITIONS_MAX = 50
@@ -36,6 +36,8 @@ interface Candidate {
 }
 
 export class Filter {
+  /** The conditions as they were given. */
+  readonly conditions: readonly string[]
   /** The conditions grouped by field. For every field, at least one condition must match. */
   readonly #fields: readonly (readonly [field: string, conditions: readonly Condition[]])[]
   readonly #readsJson: boolean
@@ -43,9 +45,18 @@ export class Filter {
   /** Parses the filter conditions. Throws `INVALID_REQUEST` if one is invalid or there are too many. */
   constructor(conditions: readonly string[]) {
     if (conditions.length > CONDITIONS_MAX)
-      throw invalidRequest(`the filter has ${conditions.length} conditions, at most ${CONDITIONS_MAX} are allowed`)
+      throw invalidFilter(`the filter has ${conditions.length} conditions, at most ${CONDITIONS_MAX} are allowed`)
+    this.conditions = conditions
     this.#fields = [...Map.groupBy(conditions.map(parseCondition), ({ field }) => field)]
     this.#readsJson = this.#fields.some(([field]) => field.startsWith('value.'))
+  }
+
+  /** Parses the `filter` option of the library: one condition, a list of conditions, or nothing. */
+  static from(option: string | readonly string[] | undefined): Filter {
+    const conditions: unknown = typeof option === 'string' ? [option] : (option ?? [])
+    if (!Array.isArray(conditions) || !conditions.every((condition) => typeof condition === 'string'))
+      throw invalidFilter('filter must be a string such as "header.type=order.*", or an array of such strings')
+    return new Filter(conditions)
   }
 
   get isEmpty(): boolean {
@@ -62,6 +73,10 @@ export class Filter {
   }
 }
 
+function invalidFilter(problem: string): TidemarkError {
+  return new TidemarkError('INVALID_REQUEST', problem, { outcome: 'failed' })
+}
+
 function satisfies({ text, decimal }: Candidate, condition: Condition): boolean {
   return (decimal !== undefined && decimal === condition.decimal) || matchesPattern(text, condition.pattern)
 }
@@ -69,13 +84,13 @@ function satisfies({ text, decimal }: Candidate, condition: Condition): boolean 
 function parseCondition(text: string): Condition {
   const separator = text.indexOf('=')
   const field = text.slice(0, separator)
-  if (text.length > LENGTH_MAX) throw invalidRequest(`a filter condition has ${text.length} characters, at most ${LENGTH_MAX} are allowed`)
+  if (text.length > LENGTH_MAX) throw invalidFilter(`a filter condition has ${text.length} characters, at most ${LENGTH_MAX} are allowed`)
   if (separator < 0 || !/^(key|value|header\..+|value\..+)$/s.test(field))
-    throw invalidRequest(
+    throw invalidFilter(
       `invalid filter condition ${JSON.stringify(text)}: expected header.NAME=…, key=…, value=… or value.FIELD=…, where * matches any text`,
     )
   if (/[\s!<>~]$/.test(field) || /^\s/.test(text.slice(separator + 1)))
-    throw invalidRequest(`invalid filter condition ${JSON.stringify(text)}: the only operator is =, without spaces around it`)
+    throw invalidFilter(`invalid filter condition ${JSON.stringify(text)}: the only operator is =, without spaces around it`)
   const operand = text.slice(separator + 1)
   return { field, pattern: operand.split('*'), decimal: decimalOf(operand) }
 }

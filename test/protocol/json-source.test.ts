@@ -1,7 +1,7 @@
 /** The JSON source scanner, checked against `JSON.parse` on generated documents. */
 import { expect, it } from 'vitest'
-import { compactJson, elementSources, measureJson, memberSources, quoteNumbers } from '../../../broker/records/json-source.ts'
-import { fc } from '../../support/properties.ts'
+import { compactJson, elementSources, measureJson, memberSources, quoteNumbers } from '../../protocol/json-source.ts'
+import { fc } from '../support/properties.ts'
 
 const RUNS = { seed: 1, numRuns: 500 }
 
