@@ -23,6 +23,7 @@ export const MODULES: Readonly<Record<string, Module>> = {
   cli: { modules: ['client', 'protocol', 'runtime', 'broker', 'log'], packages: ['*'] },
   console: { modules: ['protocol'], packages: ['preact', 'uplot', '@grpc/grpc-js'] },
   testing: { modules: ['broker', 'client', 'controller', 'protocol', 'runtime'], packages: [] },
+  examples: { modules: [], packages: ['tidemark'] },
   scripts: { modules: ['runtime', 'protocol', 'log', 'controller', 'broker', 'client', 'cli', 'testing', 'test'], packages: ['*'] },
   test: {
     modules: ['runtime', 'protocol', 'log', 'controller', 'broker', 'client', 'cli', 'console', 'testing', 'scripts'],

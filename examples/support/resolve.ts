@@ -1,0 +1,9 @@
+/** Resolves `tidemark` and `tidemark/testing` to the sources of this clone, so that the examples run without a build. */
+import { registerHooks } from 'node:module'
+
+const SOURCES = new Map([
+  ['tidemark', import.meta.resolve('../../client/index.ts')],
+  ['tidemark/testing', import.meta.resolve('../../testing/index.ts')],
+])
+
+registerHooks({ resolve: (specifier, context, next) => next(SOURCES.get(specifier) ?? specifier, context) })

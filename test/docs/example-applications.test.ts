@@ -1,0 +1,66 @@
+/** Runs each application in examples/ as `npm run example` does, and checks its output. */
+import { execFile } from 'node:child_process'
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { expect, it } from 'vitest'
+import { startTidemark } from '../../testing/index.ts'
+
+const directory = join(import.meta.dirname, '../../examples')
+
+/** The complete output of each example, line by line. */
+const OUTPUTS: Readonly<Record<string, readonly (string | RegExp)[]>> = {
+  search: [
+    'Published 5 reviews',
+    'Search results for "read":',
+    '  lamp - Bright enough for reading',
+    '  chair - I read in it for hours',
+    'Reviews per product:',
+    '  chair 1',
+    '  kettle 1',
+    '  lamp 3',
+  ],
+}
+
+async function run(name: string, bootstrap = ''): Promise<string[]> {
+  const env = { ...process.env, TIDEMARK_BOOTSTRAP: bootstrap, NO_COLOR: '1' }
+  const { stdout } = await promisify(execFile)(process.execPath, [join(directory, 'support/run.ts'), name], { env, timeout: 120_000 })
+  return stdout.trimEnd().split('\n')
+}
+
+function outputOf(name: string): unknown[] {
+  return (OUTPUTS[name] ?? []).map((line) => (typeof line === 'string' ? line : expect.stringMatching(line)))
+}
+
+it('every example has an expected output and is listed in the README', () => {
+  const files = readdirSync(directory).filter((file) => file.endsWith('.ts'))
+  expect(files.toSorted()).toEqual(
+    Object.keys(OUTPUTS)
+      .map((name) => `${name}.ts`)
+      .toSorted(),
+  )
+  for (const file of files) expect(readFileSync(join(directory, 'README.md'), 'utf8')).toContain(`](${file})`)
+})
+
+it.for(Object.keys(OUTPUTS))('npm run example -- %s', async (name) => {
+  expect(await run(name)).toEqual(outputOf(name))
+})
+
+it('an example on an existing cluster deletes its own topics and groups, and no others', async () => {
+  await using node = await startTidemark()
+  const { admin } = await node.connect()
+  await admin.createTopic('reviews')
+  expect(await run('search', node.address)).toEqual([
+    expect.stringContaining(`Using the cluster at ${node.address}`),
+    ...outputOf('search'),
+  ])
+  expect((await admin.listTopics()).map(({ name }) => name).filter((name) => !name.startsWith('__'))).toEqual(['reviews'])
+  expect(await admin.groups.list()).toEqual([])
+})
+
+it('an unknown example name is an error that lists the examples', async () => {
+  await expect(run('serach')).rejects.toMatchObject({
+    code: 2,
+    stderr: expect.stringMatching(/no example named "serach".*Examples: .*search/s),
+  })
+})
