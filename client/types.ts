@@ -163,6 +163,11 @@ export type EndPosition = 'never' | 'now' | { readonly offset: (topic: string, p
  * such as `'1MiB'`.
  */
 export interface ReadingOptions {
+  /**
+   * Delivers only the records that match these conditions, such as `header.type=order.*` or `value.city=Berlin`. Conditions on the same
+   * field are combined with OR, and different fields with AND. The other records are fetched but not decoded, and count as consumed.
+   */
+  readonly filter?: string | readonly string[]
   /** The maximum amount of prefetched data across all partitions. Default 16 MiB. */
   readonly prefetchBytes?: Size
   /** The maximum size of a fetch response. Default 8 MiB, and at most 2 MiB per partition if the records are small. */

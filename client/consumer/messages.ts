@@ -1,6 +1,7 @@
 /** Decodes record batches into messages for the application. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { Filter } from '../../protocol/filter.ts'
 import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
 import { recordJson } from '../../protocol/record-json.ts'
 import { RecordScanner } from '../../protocol/record-scanner.ts'
@@ -38,6 +39,7 @@ export interface DecodingOptions {
   readonly from: number
   readonly end: number
   readonly onDecodeError: OnDecodeError
+  readonly filter: Filter | undefined
 }
 
 /** Creates a scanner over the records of a batch. Throws `CORRUPT_BATCH` if the batch is invalid. */
@@ -46,12 +48,12 @@ export function scannerOf(buffer: Buffer, checkCrc: boolean): RecordScanner {
 }
 
 /**
- * Reads and converts the next records with offsets in `[from, end)`, up to `PART_BYTES`. `restOffset` is the offset of the first remaining
- * record, if any remain.
+ * Reads the next records with offsets in `[from, end)`, up to `PART_BYTES`, and converts those that match the filter. `restOffset` is the
+ * offset of the first remaining record, if any remain.
  */
 async function readPart<T>(
   scanner: RecordScanner,
-  { from, end }: DecodingOptions,
+  { from, end, filter }: DecodingOptions,
   convert: (record: RecordView) => T,
 ): Promise<{ records: T[]; restOffset?: number }> {
   const records: T[] = []
@@ -62,16 +64,17 @@ async function readPart<T>(
         lastScannedOffset = offset
         return offset < from ? 'skip' : offset < end ? 'take' : 'stop'
       },
-      admit: (bytes) => records.length === 0 || partBytes + bytes <= PART_BYTES,
+      admit: (bytes) => partBytes === 0 || partBytes + bytes <= PART_BYTES,
       accept: (record, bytes) => {
-        records.push(convert(record))
+        if (filter === undefined || filter.matches(record)) records.push(convert(record))
+        // Skipped records count too, because the others keep the decompressed data around them in memory.
         partBytes += bytes
       },
     })
     return isComplete || lastScannedOffset >= end ? { records } : { records, restOffset: lastScannedOffset }
   } catch (error) {
     // If a record is too large to decode, deliver the records before it first. The next call then throws the error.
-    if (scanner.oversizedOffset === undefined || records.length === 0) throw error
+    if (scanner.oversizedOffset === undefined || partBytes === 0) throw error
     return { records, restOffset: scanner.oversizedOffset }
   }
 }

@@ -25,7 +25,7 @@ export interface TakenBatch<K, V> {
   readonly generation: number
   readonly batch: MessageBatch<K, V>
   readonly undecodable: Decoded<K, V>['undecodable']
-  /** The offset at which the partition continues. After compaction, there can be a gap between the last record and this offset. */
+  /** The offset at which the partition continues. Compaction or a filter can leave a gap between the last message and this offset. */
   readonly nextOffset: number
   readonly leaderEpoch: number
   readonly raw: FetchedBatch
@@ -293,13 +293,14 @@ export class Reader<K, V> {
 
   /** Decodes the next part of a batch. */
   async #decode(partition: PartitionFetch, raw: FetchedBatch): Promise<Decoded<K, V>> {
-    const { checkCrc, onDecodeError } = this.#options.settings
+    const { checkCrc, onDecodeError, filter } = this.#options.settings
     const ref = this.#options.refOf(partition.topic)
     let scanner = this.#scanners.get(raw.buffer)
     this.#scanners.delete(raw.buffer)
     try {
       if (scanner?.isBefore(raw.from) !== true) scanner = scannerOf(raw.buffer, checkCrc)
-      const decoded = await decodeBatch(ref, partition.partition, scanner, { from: raw.from, end: partition.endOffset, onDecodeError })
+      const options = { from: raw.from, end: partition.endOffset, onDecodeError, filter }
+      const decoded = await decodeBatch(ref, partition.partition, scanner, options)
       if (decoded.restOffset !== undefined) this.#scanners.set(raw.buffer, scanner)
       return decoded
     } catch (error) {

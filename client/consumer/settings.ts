@@ -1,5 +1,6 @@
 /** Parses and validates consumer options. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { Filter } from '../../protocol/filter.ts'
 import { type Duration, parseDuration, parseSize, UINT32_MAX } from '../../protocol/units.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { ConsumerOptions, OnDecodeError, ReadingOptions, StartPosition } from '../types.ts'
@@ -8,6 +9,8 @@ import type { FetchSettings } from './fetch-stream.ts'
 export interface ConsumerSettings extends FetchSettings {
   /** How long the consumer may make no progress before it fails with `STALLED`. Infinity if stall detection is disabled. */
   readonly stallTimeoutMs: number
+  /** Undefined if all records are delivered. */
+  readonly filter: Filter | undefined
   readonly checkCrc: boolean
   readonly onOutOfRange: 'error' | 'earliest' | 'latest'
   /** What to do with an undecodable record. Mutable because `GroupConsumer.run` replaces it when `onFailure` is `dead-letter`. */
@@ -22,6 +25,7 @@ const SMALL_RECORDS_FETCH_BYTES = 2 * 1024 * 1024
 
 /** The options that consumers with and without a group share. */
 export const KNOWN_READING: KnownOptions<ReadingOptions> = {
+  filter: true,
   prefetchBytes: true,
   fetchBytes: true,
   maxWait: true,
@@ -60,13 +64,18 @@ export function checkStart(start: StartPosition | 'committed', others: readonly 
   if (typeof start !== 'object') checkChoice(start, ['earliest', 'latest', ...others], 'start')
 }
 
-/** Validates the options that consumers with and without a group share, and applies defaults. Throws `USAGE` for an invalid option. */
+/**
+ * Validates the options that consumers with and without a group share, and applies defaults. Throws `USAGE` for an invalid option, and
+ * `INVALID_REQUEST` for an invalid filter.
+ */
 export function readingSettings(options: ReadingOptions, stallTimeoutDefault: Duration): ConsumerSettings {
   const { stallTimeout, onOutOfRange = 'error', onDecodeError = 'fail' } = options
   checkChoice(onOutOfRange, ['error', 'earliest', 'latest'], 'onOutOfRange')
   if (typeof onDecodeError !== 'function') checkChoice(onDecodeError, ['fail', 'skip'], 'onDecodeError')
   const minBytes = Math.min(parseSize(options.minBytes ?? 1, 'minBytes'), UINT32_MAX)
+  const filter = Filter.from(options.filter)
   return {
+    filter: filter.isEmpty ? undefined : filter,
     prefetchBytes: parseSize(options.prefetchBytes ?? '16MiB', 'prefetchBytes'),
     fetchBytes: Math.min(parseSize(options.fetchBytes ?? '8MiB', 'fetchBytes'), UINT32_MAX),
     smallRecordsFetchBytes: options.fetchBytes === undefined ? Math.max(SMALL_RECORDS_FETCH_BYTES, minBytes) : UINT32_MAX,

@@ -49,7 +49,7 @@ export class PartitionState implements MemberPartition {
   startError: TidemarkError | undefined
   /** Tracks the offset below which all work is finished. That offset is -1 until reading starts, so that nothing is committed. */
   watermark: Watermark = new Watermark(-1)
-  /** With manual commits, the offset up to which the application has called `commit`. No higher offset is sent to the coordinator. */
+  /** With manual commits, the offset up to which the application has called `commit`. See also `manualLimit`. */
   manualOffset = -1
   /** The offset of the latest commit request, and the offset that the coordinator has confirmed. */
   requested = -1
@@ -66,6 +66,10 @@ export class PartitionState implements MemberPartition {
   #seekTarget = -1
   /** The highest end offset of finished work, even if earlier work is unfinished. */
   #doneOffset = -1
+  /** The offset after the last message that was taken for delivery, or the target of a later seek. -1 before the first message. */
+  #deliveredOffset = -1
+  /** The end offset of the last finished batch without messages, or -1 if there was none since the last seek. */
+  #skippedOffset = -1
   /** The committed offset and the monotonic time at the last watchdog check that found commits progressing normally. */
   lastHealthy: { readonly committed: number; readonly atMs: number } = { committed: -1, atMs: 0 }
   readonly #abort = new AbortController()
@@ -103,6 +107,8 @@ export class PartitionState implements MemberPartition {
     this.#seekCount++
     this.#seekTarget = offset
     this.#doneOffset = -1
+    this.#deliveredOffset = offset
+    this.#skippedOffset = -1
     // A backward seek lowers `manualOffset`. A forward seek does not raise it, because skipping records does not commit them.
     this.manualOffset = Math.min(this.manualOffset, offset)
     this.rewoundFrom = -1
@@ -153,19 +159,44 @@ export class PartitionState implements MemberPartition {
   /** The offset for the next automatic commit, or -1 if there is none. */
   offsetToCommit(isManual: boolean): number {
     const { low } = this.watermark
-    const offset = isManual ? Math.min(this.manualOffset, low) : low
+    const offset = isManual ? Math.min(this.manualLimit, low) : low
     // Do not commit a seek target past the log end: no member could start there.
     if (offset === this.#seekTarget && offset > (this.fetch?.highWatermark ?? offset)) return -1
     return offset > this.rewoundFrom ? offset : -1
   }
 
   /**
-   * Handles work that is never delivered, such as an undecodable record, which the application therefore cannot commit manually. If all
-   * earlier work is committed, this work counts as committed too.
+   * With manual commits, the highest offset that may be committed. Once the application has committed every message that it has received,
+   * this includes the later batches without messages, which it cannot commit itself.
+   */
+  get manualLimit(): number {
+    const isCaughtUp = Math.max(this.manualOffset, this.committed) >= this.#deliveredOffset
+    return isCaughtUp ? Math.max(this.manualOffset, this.#skippedOffset) : this.manualOffset
+  }
+
+  /** The end of the finished work if it ends with skipped records and the application is done with all earlier messages, otherwise -1. */
+  endOfSkipped(isManual: boolean): number {
+    const { low } = this.watermark
+    return low > this.#deliveredOffset && (!isManual || this.manualOffset >= this.#deliveredOffset) ? low : -1
+  }
+
+  /** Records that the application will receive messages up to and including `lastOffset`. */
+  onMessages(lastOffset: number): void {
+    this.#deliveredOffset = lastOffset + 1
+  }
+
+  /** Records a batch that has no messages, because of compaction, a transaction marker or the filter. */
+  onEmptyBatch(nextOffset: number): void {
+    this.#skippedOffset = nextOffset
+  }
+
+  /**
+   * Handles an undecodable record, which is never delivered, so that the application cannot commit it manually. If all earlier work is
+   * committed, this work counts as committed too.
    */
   skip(work: Work): void {
     const { first, low } = this.watermark
-    if (first === work && Math.max(this.manualOffset, this.committed) >= low) this.manualOffset = work.nextOffset
+    if (first === work && Math.max(this.manualLimit, this.committed) >= low) this.manualOffset = work.nextOffset
   }
 
   finish(work: Work): void {

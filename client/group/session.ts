@@ -23,6 +23,7 @@ import { Commits, isFencing, notAssignedError } from './commits.ts'
 import type { GroupEmitter } from './events.ts'
 import { Heartbeats } from './heartbeats.ts'
 import { OffsetEnlistment } from './offset-enlistment.ts'
+import { StoreProgress } from './store-progress.ts'
 import { type CommitSetting, type GroupSettings, transactionalUsageError } from './settings.ts'
 import { isAclChange, type Subscription } from './subscription.ts'
 import type { TransactionalCommits, TransactionalCommitsParts } from './transactional-commits.ts'
@@ -48,6 +49,7 @@ export class GroupSession<K, V> {
   readonly #heartbeats: Heartbeats
   readonly #commits: Commits
   readonly #assignment: Assignment<K, V>
+  readonly #storeProgress: StoreProgress | undefined
   readonly #inFlight = new Set<Work>()
   /**
    * The partition count of each topic when this member started, by topic id. A partition that was added later and has no committed offset
@@ -73,6 +75,7 @@ export class GroupSession<K, V> {
     this.#subscription = subscription
     this.#settings = settings
     this.#emitter = emitter
+    this.#storeProgress = StoreProgress.of(settings, (error) => this.#closing === undefined && this.fail(error))
     this.calls = new GroupCalls(client, settings.group)
     this.reader = new Reader(client, {
       refOf: subscription.refOf,
@@ -158,11 +161,12 @@ export class GroupSession<K, V> {
       if (taken === undefined) return undefined
       const assigned = this.#assignment.of(taken.partition)
       if (assigned === undefined || !this.isCurrent(taken)) continue
+      const last = taken.batch.messages.findLast((message) => !taken.undecodable.has(message))
+      if (last !== undefined) assigned.onMessages(Number(last.offset))
       if (taken.batch.messages.length > 0) return { taken, assigned }
-      // Compaction removed all records of the batch, so there is nothing to deliver.
       const work = assigned.plan(taken.nextOffset, taken.leaderEpoch)
       this.begin(work)
-      assigned.skip(work)
+      assigned.onEmptyBatch(taken.nextOffset)
       this.finish(work)
     }
   }
@@ -203,7 +207,7 @@ export class GroupSession<K, V> {
     this.abandon(work)
     if (!work.isFinished) return
     if (assigned.fetch !== undefined) assigned.fetch.progressMs = this.#client.runtime.clock.monotonic()
-    if (this.#style === 'handled' || (this.#style === 'manual' && assigned.manualOffset > assigned.requested))
+    if (this.#style === 'handled' || (this.#style === 'manual' && assigned.manualLimit > assigned.requested))
       void this.#commitFinished(assigned)
   }
 
@@ -222,7 +226,7 @@ export class GroupSession<K, V> {
     checkNotSuperseded(work)
     assigned.manualOffset = Math.max(assigned.manualOffset, work.nextOffset)
     if (!work.isFinished) assigned.finish(work)
-    const offset = Math.min(assigned.manualOffset, watermark.low)
+    const offset = Math.min(assigned.manualLimit, watermark.low)
     try {
       if (offset > assigned.committed || metadata !== '')
         await this.#commits.request(assigned, { offset, leaderEpoch: watermark.leaderEpoch, metadata, mayGoBack: false })
@@ -383,6 +387,7 @@ export class GroupSession<K, V> {
     if (this.#transactional !== undefined) await this.#transactional.whenCommitted(assigned, assigned.watermark.low)
     else if (this.#settings.delivery !== 'at-most-once') await this.#commitFinished(assigned)
     await this.#commits.settled(assigned)
+    await this.#storeProgress?.flush(assigned, this.#style === 'manual')
   }
 
   /** The periodic watchdog check. Fails the session if it has stalled. */
@@ -396,7 +401,17 @@ export class GroupSession<K, V> {
     }
     // Retry failed commits.
     if (this.#style === 'handled' || this.#commits.failingSinceMs !== undefined) this.#commitAllFinished()
+    this.#saveSkipped()
     void this.#refreshTopics()
+  }
+
+  /** Saves the progress over skipped records where no other commit does: after `tx.ack` of the last message, and in an offset store. */
+  #saveSkipped(): void {
+    const isManual = this.#style === 'manual'
+    for (const assigned of this.assigned) {
+      if (isManual && assigned.manualLimit > assigned.manualOffset) void this.#commitFinished(assigned)
+      void this.#storeProgress?.save(assigned, isManual)
+    }
   }
 
   #uncommitted(nowMs: number): TidemarkError | undefined {

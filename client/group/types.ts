@@ -45,6 +45,12 @@ export interface OffsetStore {
    * if there is none. After this call, the store must reject writes with a lower epoch.
    */
   load(partition: AssignedPartition): bigint | undefined | Promise<bigint | undefined>
+  /**
+   * Stores `offset` as the offset at which to resume, because the consumer's `filter` has skipped the records before it. Must do nothing if
+   * the stored epoch or offset is higher. Called at most every 10 s per partition, and when the partition is released. If it throws, the
+   * consumer fails. Without this method, a restart reads the skipped records again.
+   */
+  advance?(partition: AssignedPartition, offset: bigint): void | Promise<void>
 }
 
 interface GroupOptions extends ReadingOptions {
