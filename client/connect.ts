@@ -13,7 +13,9 @@ import { Producer } from './producer/producer.ts'
 import { Queue } from './queue/queue.ts'
 import type { QueueOptions } from './queue/types.ts'
 import { isTokenCallbackFailure } from './auth/token-callback.ts'
-import type { ReadTopic } from './topic.ts'
+import type { Table } from './table/table.ts'
+import type { TableOptions } from './table/types.ts'
+import type { ReadTopic, TopicRef } from './topic.ts'
 import { closeTransactionRunner, transactionRunner } from './transactions/lazy-runner.ts'
 import type { Transaction, TransactionOptions } from './transactions/types.ts'
 import { unreachableReason } from './transport/unreachable.ts'
@@ -44,6 +46,7 @@ export class Tidemark implements AsyncDisposable {
   readonly #members = new Set<{ close(): Promise<void> }>()
   #shared: Producer | undefined
   #isClosing = false
+  #isCloseRequested = false
 
   constructor(client: ClusterClient) {
     this.#client = client
@@ -104,6 +107,27 @@ export class Tidemark implements AsyncDisposable {
   }
 
   /**
+   * Loads a compacted topic into memory and keeps it up to date. Resolves when the table contains all records that were readable at the
+   * time of the call. Rejects with `UNKNOWN_TOPIC`, `TOPIC_NOT_COMPACTED` or `TABLE_TOO_LARGE`.
+   */
+  table<K, V, KeyWritten, ValueWritten>(
+    topic: TopicRef<K, V, KeyWritten, ValueWritten>,
+    options?: TableOptions<NoInfer<KeyWritten>>,
+  ): Promise<Table<K, V, KeyWritten, ValueWritten>>
+  /** Opens a table by topic name. Its keys and values are bytes, and strings are encoded as UTF-8. */
+  table(topic: string, options?: TableOptions<Buffer | string>): Promise<Table<Buffer, Buffer, Buffer | string, Buffer | string>>
+  async table(topic: TopicRef<unknown, unknown> | string, options: TableOptions = {}): Promise<Table<unknown, unknown>> {
+    const tables = await import('./table/table.ts')
+    if (this.#isCloseRequested) throw new TidemarkError('CLOSED', 'the client is closed')
+    const track = (table: { close(): Promise<void> }): (() => void) => {
+      this.#members.add(table)
+      return () => void this.#members.delete(table)
+    }
+    const host = { client: this.#client, admin: this.admin, producer: () => this.producer(), warn: emitWarning, track }
+    return tables.Table.open(host, topic, options)
+  }
+
+  /**
    * Calls `work`, and then commits everything that it has sent and acknowledged through `tx` atomically. Resolves with the result of `work`
    * once the commit is durable. `work` is called only once; if it throws, nothing takes effect and its error is rethrown.
    *
@@ -116,10 +140,11 @@ export class Tidemark implements AsyncDisposable {
   }
 
   /**
-   * Closes the consumers, waits up to 10 s for producers to flush and transactions to end, and closes the connections. Rejects with the
-   * first error from a consumer or producer.
+   * Closes the consumers and tables, waits up to 10 s for producers to flush and transactions to end, and closes the connections. Rejects
+   * with the first error from a consumer or producer.
    */
   async close(): Promise<void> {
+    this.#isCloseRequested = true
     // Wait for every consumer and queue worker to close even if one fails, because the others still need the connections.
     const members = await Promise.allSettled([...this.#members].map((member) => member.close()))
     this.#isClosing = true

@@ -80,7 +80,7 @@ export function json<T>(first?: StandardSchema<T> | JsonOptions, second?: JsonOp
   const options = (isSchema(first) ? second : (first ?? second)) ?? {}
   checkKnown<JsonOptions>(options, { lossless: true }, 'json()')
   const [parse, stringify] = options.lossless === true ? [parseLossless, stringifyLossless] : [JSON.parse, JSON.stringify]
-  return {
+  const codec: Codec<T, unknown> = {
     encode: (value) => {
       // Serialize first, because the application may modify the value during asynchronous validation.
       const bytes = Buffer.from(stringify(value))
@@ -92,6 +92,15 @@ export function json<T>(first?: StandardSchema<T> | JsonOptions, second?: JsonOp
       return schema === undefined ? (value as T) : check(schema, value)
     },
   }
+  jsonCodecs.add(codec)
+  return codec
+}
+
+const jsonCodecs = new WeakSet<object>()
+
+/** Whether `json` created this codec. Its decoded values never reference the bytes that they were decoded from. */
+export function isJsonCodec(codec: object): boolean {
+  return jsonCodecs.has(codec)
 }
 
 type CodecOption = Codec<unknown> | 'string' | 'bytes'

@@ -1,0 +1,170 @@
+/**
+ * The contents of a table: the latest record of each key in each partition.
+ *
+ * After partitions are added to a topic, a key can have records in several partitions. Compaction works on one partition at a time and
+ * eventually removes tombstones, so a rule gives the same result before and after compaction only if a tombstone has no effect outside its
+ * partition. Therefore:
+ *
+ * - each partition holds at most one *version* of a key: its latest record there, unless that is a tombstone;
+ * - the version with the highest timestamp wins, and the higher partition number breaks a tie.
+ *
+ * Winning versions are stored in parallel arrays instead of objects, which saves memory and garbage collection time.
+ */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { formatSize } from '../../protocol/units.ts'
+import { latin1Bytes } from './memory.ts'
+
+/** A `Map` has a power-of-two capacity, and uses this much for each unit of it. */
+const MAP_SLOT_BYTES = 28
+/** One element in each of the four arrays, which V8 allocates with up to 50% spare capacity. */
+const ARRAY_SLOT_BYTES = 48
+/** A `Version` object, with its share of the array and the map that hold it. */
+const SHADOWED_VERSION_BYTES = 200
+/** The capacity limit of a `Map` in V8. */
+const KEYS_MAX = 2 ** 24
+
+/** The stored value of a record that the table does not expose, because it does not match the filter or cannot be decoded. */
+export class Hidden {
+  /** Why the record cannot be decoded. Undefined if the filter excludes it. */
+  readonly problem: { readonly message: string; readonly offset: number } | undefined
+
+  constructor(problem?: Hidden['problem']) {
+    this.problem = problem
+  }
+}
+
+/** The stored value of a key that has no version, or whose record does not match the filter. */
+export const ABSENT = new Hidden()
+
+export interface Version {
+  readonly partition: number
+  readonly timestampMs: number
+  /** The stored value, or a `Hidden`. */
+  readonly value: unknown
+  /** The memory that the value occupies. */
+  readonly bytes: number
+}
+
+/** Keys are identified by their encoded bytes as a latin1 string, called the id. */
+export class Contents {
+  readonly #topic: string
+  readonly #maxBytes: number
+  /** Maps an id to the index of its winning version in the arrays. */
+  readonly #slots = new Map<string, number>()
+  readonly #values: unknown[] = []
+  readonly #partitions: number[] = []
+  readonly #timestampsMs: number[] = []
+  readonly #valueBytes: number[] = []
+  readonly #freeSlots: number[] = []
+  /** The other versions of the keys that have several, in order of precedence. */
+  readonly #shadowed = new Map<string, readonly Version[]>()
+  #hiddenCount = 0
+  /** The memory of the ids, the values and the shadowed versions. */
+  #dataBytes = 0
+
+  constructor(topic: string, maxBytes: number) {
+    this.#topic = topic
+    this.#maxBytes = maxBytes
+  }
+
+  /** The number of keys that are not hidden. */
+  get size(): number {
+    return this.#slots.size - this.#hiddenCount
+  }
+
+  get hasHiddenKeys(): boolean {
+    return this.#hiddenCount > 0
+  }
+
+  /** The estimated memory usage. */
+  get bytes(): number {
+    const slotCount = this.#values.length
+    return this.#dataBytes + slotCount * ARRAY_SLOT_BYTES + (1 << (32 - Math.clz32(slotCount))) * MAP_SLOT_BYTES
+  }
+
+  /** The ids of all keys, including hidden ones. */
+  ids(): MapIterator<string> {
+    return this.#slots.keys()
+  }
+
+  /** The stored value of the winning version, or `ABSENT`. */
+  get(id: string): unknown {
+    const slot = this.#slots.get(id)
+    return slot === undefined ? ABSENT : this.#values[slot]
+  }
+
+  /** All versions of a key, with the winning one first. */
+  versionsOf(id: string): Version[] {
+    const slot = this.#slots.get(id)
+    if (slot === undefined) return []
+    const winner = {
+      partition: this.#partitions[slot] as number,
+      timestampMs: this.#timestampsMs[slot] as number,
+      value: this.#values[slot],
+      bytes: this.#valueBytes[slot] as number,
+    }
+    return [winner, ...(this.#shadowed.get(id) ?? [])]
+  }
+
+  /** Stores the version of a key in one partition. Returns true if the winning version has changed. */
+  put(id: string, version: Version): boolean {
+    const slot = this.#slots.get(id)
+    if (slot === undefined) this.#write(this.#allocate(id), version)
+    else if (this.#partitions[slot] === version.partition && !this.#shadowed.has(id)) this.#write(slot, version)
+    else return this.#replaceVersion(id, slot, version.partition, version)
+    return true
+  }
+
+  /** Applies a tombstone in one partition. Returns true if the winning version has changed. */
+  remove(id: string, partition: number): boolean {
+    const slot = this.#slots.get(id)
+    return slot !== undefined && this.#replaceVersion(id, slot, partition, undefined)
+  }
+
+  /** Throws `TABLE_TOO_LARGE` if the contents exceed the memory limit or have no room for another key. */
+  checkLimits(): void {
+    const keyCount = this.#slots.size
+    if (this.bytes <= this.#maxBytes && keyCount < KEYS_MAX) return
+    const limit = keyCount < KEYS_MAX ? `maxBytes (${formatSize(this.#maxBytes)})` : 'the maximum number of keys'
+    throw new TidemarkError('TABLE_TOO_LARGE', `the table of topic ${this.#topic} exceeds ${limit} at ${keyCount} keys`)
+  }
+
+  #allocate(id: string): number {
+    const slot = this.#freeSlots.pop() ?? this.#values.length
+    this.#slots.set(id, slot)
+    this.#dataBytes += latin1Bytes(id.length)
+    this.#values[slot] = undefined
+    this.#valueBytes[slot] = 0
+    return slot
+  }
+
+  #write(slot: number, { partition, timestampMs, value, bytes }: Version): void {
+    this.#hiddenCount += Number(value instanceof Hidden) - Number(this.#values[slot] instanceof Hidden)
+    this.#dataBytes += bytes - (this.#valueBytes[slot] as number)
+    this.#values[slot] = value
+    this.#partitions[slot] = partition
+    this.#timestampsMs[slot] = timestampMs
+    this.#valueBytes[slot] = bytes
+  }
+
+  #replaceVersion(id: string, slot: number, partition: number, version: Version | undefined): boolean {
+    const before = this.versionsOf(id)
+    const after = before.filter((other) => other.partition !== partition)
+    if (version !== undefined) after.push(version)
+    const [winner, ...shadowed] = after.sort((a, b) => b.timestampMs - a.timestampMs || b.partition - a.partition)
+    this.#dataBytes += shadowedBytes(shadowed) - shadowedBytes(before.slice(1))
+    if (shadowed.length > 0) this.#shadowed.set(id, shadowed)
+    else this.#shadowed.delete(id)
+    this.#write(slot, winner ?? { partition, timestampMs: 0, value: undefined, bytes: 0 })
+    if (winner === undefined) {
+      this.#slots.delete(id)
+      this.#freeSlots.push(slot)
+      this.#dataBytes -= latin1Bytes(id.length)
+    }
+    return winner !== before[0]
+  }
+}
+
+function shadowedBytes(versions: readonly Version[]): number {
+  return versions.reduce((sum, { bytes }) => sum + SHADOWED_VERSION_BYTES + bytes, 0)
+}

@@ -1,0 +1,213 @@
+/** Keeps a table up to date: loads the topic, follows it, and loads it again whenever the reader becomes obsolete or fails. */
+import type { RecordView } from '../../protocol/batch-reader.ts'
+import { type ErrorCode, TidemarkError, withOutcome } from '../../protocol/errors.ts'
+import { backoffMs, cancelled, untilAborted, waitAtMost } from '../../protocol/retry.ts'
+import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
+import type { Admin } from '../admin/admin.ts'
+import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
+import type { Receipt } from '../types.ts'
+import { checkCompacted } from './compacted-topic.ts'
+import { LogReader, probeTopic } from './log-reader.ts'
+
+const RELOAD_BACKOFF_MAX_MS = 10_000
+/** The time allowed for a load if `delete.retention.ms` is lower. It doubles with each abandoned load, so that one eventually finishes. */
+const LOAD_TIME_MIN_MS = 1000
+
+/** Errors that another load would only repeat. */
+const FINAL_ERRORS: ReadonlySet<ErrorCode> = new Set(['TABLE_TOO_LARGE', 'USAGE'])
+
+/** The receiver of the records. See `TableView`. */
+export interface RecordSink {
+  startLoad(partitionCount: number): void
+  abandonLoad(): void
+  finishLoad(): void
+  apply(partition: number, record: RecordView): Promise<void> | undefined
+  undecodableError(): TidemarkError | undefined
+}
+
+export interface FollowerParts {
+  readonly client: ClusterClient
+  readonly admin: Admin
+  readonly topic: string
+  readonly sink: RecordSink
+  readonly report: (error: TidemarkError) => void
+}
+
+/** A write that waits until the table has applied its record. */
+interface Waiter {
+  readonly topicId: Buffer
+  readonly offset: number
+  settle(error?: TidemarkError): void
+}
+
+export class Follower {
+  readonly #parts: FollowerParts
+  readonly #stop = new AbortController()
+  /** The waiters of each partition, in offset order. */
+  readonly #waiters = new Map<number, Set<Waiter>>()
+  /** The reader of the visible contents. It is closed during a reload. */
+  #reader: LogReader | undefined
+  /** The non-retriable error that has interrupted reading. A successful load clears it. */
+  #failure: TidemarkError | undefined
+  /** Resolves when the next load has succeeded or failed. */
+  #nextLoad = createDeferred<void>()
+  #endBackoff: Deferred<void> | undefined
+  /** The number of consecutive loads that became obsolete before they finished. */
+  #abandonedCount = 0
+
+  constructor(parts: FollowerParts) {
+    this.#parts = parts
+  }
+
+  get isCurrent(): boolean {
+    return this.#reader?.isCurrent === true
+  }
+
+  /** The metadata of the topic at the last successful load. */
+  get info(): TopicInfo {
+    return (this.#reader as LogReader).info
+  }
+
+  /** Resolves when the first load has finished, and rejects if it fails. Reading continues until `stop`. */
+  start(): Promise<void> {
+    const opened = createDeferred<void>()
+    void this.#run(opened)
+    return opened.promise
+  }
+
+  /** Stops reading for good. Pending and future writes fail with `reason`. */
+  stop(reason: TidemarkError): void {
+    if (this.#stop.signal.aborted) return
+    this.#stop.abort(reason)
+    this.#fail(reason)
+    this.#endBackoff?.resolve()
+    this.#nextLoad.resolve()
+  }
+
+  /** If reading is interrupted, tries to resume it at once. Throws if that fails, because a write could not be read back. */
+  async checkReadable(signal: AbortSignal | undefined): Promise<void> {
+    if (this.#failure !== undefined && !this.#stop.signal.aborted) {
+      this.#endBackoff?.resolve()
+      await untilAborted(this.#nextLoad.promise, signal)
+    }
+    if (this.#failure !== undefined) throw withOutcome(this.#failure, 'failed')
+  }
+
+  /** Resolves when the table has applied a record that this client has just written. */
+  async readBack({ partition, offset }: Receipt, signal: AbortSignal | undefined): Promise<void> {
+    const { client, topic } = this.#parts
+    // The produce request may have revealed that the topic has grown or was recreated.
+    const info = client.lastKnownTopic(topic) ?? this.info
+    this.#reader?.checkMetadata(info)
+    if (this.#failure !== undefined) throw withOutcome(this.#failure, 'indeterminate')
+    if (signal?.aborted) throw cancelled(signal, 'indeterminate')
+    if (this.#reader?.hasPassed(partition, Number(offset))) return
+    const waiters = this.#waiters.get(partition) ?? new Set()
+    const { promise, resolve, reject } = createDeferred<void>()
+    const settle = (error?: TidemarkError): void => {
+      waiters.delete(waiter)
+      timer.cancel()
+      signal?.removeEventListener('abort', abort)
+      if (error === undefined) resolve()
+      else reject(withOutcome(error, 'indeterminate'))
+    }
+    const waiter = { topicId: info.topicId, offset: Number(offset), settle }
+    const abort = (): void => settle(cancelled(signal))
+    const timer = client.runtime.timers.after(client.requestTimeoutMs, () => {
+      const problem = `the record was written to ${topic}-${partition} at offset ${offset}, but the table could not read it`
+      settle(new TidemarkError('REQUEST_TIMED_OUT', `${problem} within ${client.requestTimeoutMs} ms; an open transaction may precede it`))
+    })
+    signal?.addEventListener('abort', abort, { once: true })
+    this.#waiters.set(partition, waiters.add(waiter))
+    return promise
+  }
+
+  async #run(opened: Deferred<void>): Promise<void> {
+    const { client, sink } = this.#parts
+    const { signal } = this.#stop
+    for (let attempt = 0; !signal.aborted; attempt++) {
+      let reader: LogReader | undefined
+      try {
+        reader = await this.#newReader()
+        if (await reader.load()) {
+          this.#onLoaded(reader)
+          opened.resolve()
+          attempt = 0
+          await reader.follow()
+        } else this.#abandonedCount++
+      } catch (caught) {
+        this.#onError(TidemarkError.from(caught))
+        this.#notifyLoadEnded()
+      } finally {
+        reader?.close()
+        sink.abandonLoad()
+      }
+      if (attempt === 0 || signal.aborted) continue
+      this.#endBackoff = createDeferred<void>()
+      await waitAtMost(client.runtime.timers, backoffMs(attempt, client.runtime.random, 0, RELOAD_BACKOFF_MAX_MS), this.#endBackoff.promise)
+    }
+    if (this.#reader === undefined) opened.reject(signal.reason)
+  }
+
+  async #newReader(): Promise<LogReader> {
+    const { client, admin, topic, sink } = this.#parts
+    const { signal } = this.#stop
+    const { deleteRetentionMs } = await checkCompacted(admin, topic, signal)
+    const probe = await probeTopic(client, topic, signal)
+    sink.startLoad(probe.ends.length)
+    const reader: LogReader = new LogReader(client, probe, {
+      signal,
+      gapsAllowedMs: Math.max(deleteRetentionMs, LOAD_TIME_MIN_MS * 2 ** this.#abandonedCount),
+      apply: (partition, record) => sink.apply(partition, record),
+      advanced: (partition) => {
+        if (reader === this.#reader) this.#settleWaiters(reader, partition)
+      },
+    })
+    return reader
+  }
+
+  #onLoaded(reader: LogReader): void {
+    const { client, topic, sink, report } = this.#parts
+    this.#reader = reader
+    this.#failure = undefined
+    this.#abandonedCount = 0
+    sink.finishLoad()
+    this.#notifyLoadEnded()
+    for (const [partition, waiters] of this.#waiters) {
+      for (const waiter of waiters)
+        if (!waiter.topicId.equals(reader.info.topicId))
+          waiter.settle(new TidemarkError('UNKNOWN_TOPIC_ID', `topic ${topic} was deleted and recreated during the write`))
+      this.#settleWaiters(reader, partition)
+    }
+    // Report in the next turn, so that the application can add its listener after it has opened the table.
+    const undecodable = sink.undecodableError()
+    if (undecodable !== undefined) client.runtime.timers.nextTurn(() => report(undecodable))
+  }
+
+  #onError(error: TidemarkError): void {
+    if (this.#stop.signal.aborted) return
+    const isOpen = this.#reader !== undefined
+    const isRepeated = this.#failure?.code === error.code
+    if (!isOpen || FINAL_ERRORS.has(error.code)) this.stop(error)
+    else if (error.retriable) return
+    else this.#fail(error)
+    if (isOpen && !isRepeated) this.#parts.report(error)
+  }
+
+  #fail(error: TidemarkError): void {
+    this.#failure = error
+    for (const waiters of this.#waiters.values()) for (const waiter of waiters) waiter.settle(error)
+  }
+
+  #notifyLoadEnded(): void {
+    this.#nextLoad.resolve()
+    this.#nextLoad = createDeferred<void>()
+  }
+
+  #settleWaiters(reader: LogReader, partition: number): void {
+    for (const waiter of this.#waiters.get(partition) ?? []) {
+      if (!reader.hasPassed(partition, waiter.offset)) return
+      waiter.settle()
+    }
+  }
+}

@@ -1,0 +1,95 @@
+/** Converts keys and values between the application's types, their encoded bytes, and the form in which a table stores them. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { decodeField, encodeField, isPassThrough } from '../serialization.ts'
+import { isJsonCodec, looseCodec, stringCodec, type TopicRef } from '../topic.ts'
+import { bufferBytes, latin1Bytes, stringBytes, ValueMeter } from './memory.ts'
+
+/** Binary values up to this size are stored as latin1 strings, which have a far smaller overhead than buffers. */
+const BYTES_AS_STRING_MAX = 1024
+
+const NOT_ASCII = /[\u0080-\uffff]/
+
+export class TableFormat<K, V, KeyWritten, ValueWritten> {
+  readonly topic: string
+  readonly #ref: TopicRef<K, V, KeyWritten, ValueWritten>
+  readonly #hasStringKeys: boolean
+  readonly #acceptsStringKeys: boolean
+  readonly #valueKind: 'bytes' | 'string' | 'json' | 'custom'
+  readonly #meter = new ValueMeter()
+
+  constructor(ref: TopicRef<K, V, KeyWritten, ValueWritten>) {
+    const [key, value]: unknown[] = [ref.key, ref.value]
+    this.topic = ref.name
+    this.#ref = ref
+    this.#hasStringKeys = key === stringCodec
+    this.#acceptsStringKeys = key === stringCodec || key === looseCodec
+    this.#valueKind = isPassThrough(value) ? 'bytes' : value === stringCodec ? 'string' : isJsonCodec(ref.value) ? 'json' : 'custom'
+  }
+
+  /** The id of a key: its encoded bytes as a latin1 string. */
+  idOf(key: KeyWritten): string {
+    if (this.#acceptsStringKeys && typeof key === 'string' && !NOT_ASCII.test(key)) return key
+    const bytes = encodeField(this.#ref.key, key, this.topic, 'key')
+    if (bytes === null) throw new TidemarkError('USAGE', `a key of table ${this.topic} cannot be ${String(key)}`, { outcome: 'failed' })
+    if (bytes instanceof Promise) throw this.#asynchronousKeyError()
+    return bytes.toString('latin1')
+  }
+
+  /** Decodes an id that has passed `checkKey`. */
+  keyOf(id: string): K {
+    return this.#hasStringKeys && !NOT_ASCII.test(id) ? (id as K) : (this.#ref.key.decode(bytesOfId(id)) as K)
+  }
+
+  /** Throws `SERIALIZATION_FAILED` if the key cannot be decoded, and `USAGE` if the key codec is asynchronous. */
+  checkKey(key: Buffer, partition: number, offset: number): void {
+    if (this.#hasStringKeys || isPassThrough(this.#ref.key)) return
+    if (decodeField(this.#ref.key, key, this.topic, partition, offset, 'key') instanceof Promise) throw this.#asynchronousKeyError()
+  }
+
+  /** Encodes a value to bytes that the application cannot modify. */
+  encodeValue(value: ValueWritten): Buffer | Promise<Buffer> {
+    const bytes = encodeField(this.#ref.value, value, this.topic, 'value')
+    if (bytes === null)
+      throw new TidemarkError('USAGE', `a value of table ${this.topic} cannot be ${String(value)}; use delete to remove a key`, {
+        outcome: 'failed',
+      })
+    return bytes instanceof Promise || !(value instanceof Uint8Array) ? bytes : Buffer.from(bytes)
+  }
+
+  /**
+   * Decodes a value to its stored form, or to a promise of it. The result does not reference `bytes`, which would keep the whole fetch
+   * response in memory. Fails with `SERIALIZATION_FAILED`.
+   */
+  toStored(bytes: Buffer, partition: number, offset: number): unknown {
+    if (this.#valueKind === 'bytes') return bytes.length <= BYTES_AS_STRING_MAX ? bytes.toString('latin1') : unpooledCopy(bytes)
+    const input = this.#valueKind === 'custom' ? unpooledCopy(bytes) : bytes
+    return decodeField(this.#ref.value, input, this.topic, partition, offset, 'value')
+  }
+
+  fromStored(stored: unknown): V {
+    return (this.#valueKind === 'bytes' && typeof stored === 'string' ? Buffer.from(stored, 'latin1') : stored) as V
+  }
+
+  /** The memory of a stored value that was decoded from `length` bytes. */
+  bytesOf(stored: unknown, length: number): number {
+    if (this.#valueKind === 'bytes') return typeof stored === 'string' ? latin1Bytes(length) : bufferBytes(length)
+    if (this.#valueKind === 'string') return stringBytes(stored as string)
+    // The result of a custom codec may also retain its input.
+    return this.#meter.measure(stored) + (this.#valueKind === 'custom' ? length : 0)
+  }
+
+  #asynchronousKeyError(): TidemarkError {
+    return new TidemarkError('USAGE', `the key codec of topic ${this.topic} is asynchronous; a table requires a synchronous one`)
+  }
+}
+
+export function bytesOfId(id: string): Buffer {
+  return Buffer.from(id, 'latin1')
+}
+
+/** Copies bytes outside Node's buffer pool, where one small buffer would keep a whole slab in memory. */
+function unpooledCopy(bytes: Buffer): Buffer {
+  const copy = Buffer.allocUnsafeSlow(bytes.length)
+  bytes.copy(copy)
+  return copy
+}

@@ -1,0 +1,294 @@
+/**
+ * Reads all partitions of a compacted topic once, from the start, and then follows them.
+ *
+ * The reader becomes *obsolete* when continuing could give other contents than a new load: the topic was recreated or has grown, a log was
+ * truncated at either end, or compaction may have removed a tombstone that the reader has not seen. It uses the `Fetcher` directly, because
+ * it needs the batch headers to track positions and to detect compaction.
+ */
+import { isControl, isTransactional, readAttributes, readBaseOffset, readLastOffset, readRecordCount } from '../../protocol/batch-header.ts'
+import type { RecordView } from '../../protocol/batch-reader.ts'
+import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import { RecordScanner } from '../../protocol/record-scanner.ts'
+import { cancelled, untilAborted } from '../../protocol/retry.ts'
+import { linkAbort, type LinkedAbort } from '../../runtime/abort.ts'
+import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
+import type { Timer } from '../../runtime/runtime.ts'
+import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
+import { Fetcher } from '../consumer/fetcher.ts'
+import { type FetchedBatch, PartitionFetch } from '../consumer/partition-fetch.ts'
+import { EARLIEST, LATEST, listOffsets } from '../consumer/positions.ts'
+import { readingSettings } from '../consumer/settings.ts'
+
+/** The interval between probes, which fetch the topic's metadata and offsets. */
+export const PROBE_INTERVAL_MS = 5000
+/** The delay of the next probe after a fetch error. */
+const PROBE_AFTER_ERROR_MS = 250
+/** How long a probe confirms that the reader is current. */
+export const CONFIRMATION_MS = 3 * PROBE_INTERVAL_MS
+/** The reader fails with `STALLED` if it receives no batch for this long although the leaders have some. */
+const STALL_TIMEOUT_MS = 120_000
+
+/** Fetch errors which mean that the positions do not apply to the current log. */
+const POSITION_ERRORS: ReadonlySet<ErrorCode> = new Set(['OFFSET_OUT_OF_RANGE', 'LOG_TRUNCATED', 'UNKNOWN_TOPIC_ID', 'UNKNOWN_PARTITION'])
+
+/** The state of a topic, as requested at the monotonic time `atMs`. The offsets are indexed by partition. */
+export interface Probe {
+  readonly atMs: number
+  readonly info: TopicInfo
+  readonly starts: readonly number[]
+  /** The last stable offsets. */
+  readonly ends: readonly number[]
+}
+
+export interface LogReaderOptions {
+  readonly signal: AbortSignal
+  /** For how long after the start gaps from compaction are harmless, because no tombstone of a record read since can have expired. */
+  readonly gapsAllowedMs: number
+  apply(partition: number, record: RecordView): Promise<void> | undefined
+  /** Called after the position of a partition has advanced. */
+  advanced(partition: number): void
+}
+
+export async function probeTopic(client: ClusterClient, topic: string, signal: AbortSignal): Promise<Probe> {
+  const atMs = client.runtime.clock.monotonic()
+  const info = await untilAborted(client.refresh(topic), signal)
+  const partitions = info.partitions.map((_, partition) => ({ topic, partition }))
+  const offsets = async (target: typeof LATEST): Promise<number[]> =>
+    (await listOffsets(client, partitions, target, signal)).map((offset) => offset ?? 0)
+  const [starts, ends] = await Promise.all([offsets(EARLIEST), offsets(LATEST)])
+  return { atMs, info, starts, ends }
+}
+
+export class LogReader {
+  readonly #client: ClusterClient
+  readonly #options: LogReaderOptions
+  readonly #initial: Probe
+  readonly #fetcher: Fetcher
+  readonly #partitions: readonly PartitionFetch[]
+  /** The partitions that have not yet been read up to their high watermark. */
+  readonly #loading: Set<PartitionFetch>
+  /** In wall-clock time, because the monotonic clock stops while the machine is suspended. */
+  readonly #gapsAllowedUntilMs: number
+  readonly #stop: LinkedAbort
+  #isLoaded = false
+  #isObsolete = false
+  #failure: TidemarkError | undefined
+  #arrival: Deferred<void> | undefined
+  /** The oldest probe whose end offsets have not been reached. */
+  #pendingProbe: Probe | undefined
+  /** The timer of the next probe. Undefined while a probe is running. */
+  #nextProbe: { readonly timer: Timer; readonly delayMs: number } | undefined
+  /** The monotonic time at which the last reached probe was requested. */
+  #confirmedMs = Number.NEGATIVE_INFINITY
+  #fetchErrorMs = Number.NEGATIVE_INFINITY
+  #progressMs: number
+
+  constructor(client: ClusterClient, initial: Probe, options: LogReaderOptions) {
+    const { clock } = client.runtime
+    this.#client = client
+    this.#options = options
+    this.#initial = this.#pendingProbe = initial
+    this.#progressMs = clock.monotonic()
+    this.#gapsAllowedUntilMs = clock.now() + options.gapsAllowedMs
+    this.#stop = linkAbort(options.signal)
+    this.#stop.signal.addEventListener('abort', () => this.#wake())
+    this.#fetcher = new Fetcher(client, readingSettings({}, STALL_TIMEOUT_MS), {
+      arrived: () => this.#wake(),
+      outOfRange: (partition, error) => this.#onPartitionFailed(partition, error),
+      failed: (partition, error) => this.#onPartitionFailed(partition, error),
+      isRetriable: (error) => {
+        this.#onFetchError()
+        return error.retriable
+      },
+    })
+    this.#partitions = initial.starts.map((start, number) => {
+      const partition = new PartitionFetch(initial.info.name, number, start, this.#progressMs)
+      partition.topicId = initial.info.topicId
+      this.#fetcher.add(partition)
+      return partition
+    })
+    this.#loading = new Set(this.#partitions.filter(({ partition, position }) => position < (initial.ends[partition] as number)))
+    this.#scheduleProbe(PROBE_INTERVAL_MS)
+  }
+
+  /** The metadata of the topic when reading started. */
+  get info(): TopicInfo {
+    return this.#initial.info
+  }
+
+  /** Whether the reader has reached the end offsets of a recent probe, and no fetch has failed since that probe. */
+  get isCurrent(): boolean {
+    const isRecent = this.#client.runtime.clock.monotonic() - this.#confirmedMs <= CONFIRMATION_MS
+    return isRecent && this.#confirmedMs >= this.#fetchErrorMs && !this.#isEnding
+  }
+
+  /** Whether the record at `offset` has been applied, or was skipped because it is no longer in the log. */
+  hasPassed(partition: number, offset: number): boolean {
+    return !this.#isEnding && offset < (this.#partitions[partition]?.position ?? 0)
+  }
+
+  /** Makes the reader obsolete if `info` shows that the topic was recreated or has grown. */
+  checkMetadata({ topicId, partitions }: TopicInfo): void {
+    if (!topicId.equals(this.info.topicId) || partitions.length > this.#partitions.length) this.#becomeObsolete()
+  }
+
+  /** Reads up to the initial end offsets. Returns false if the reader became obsolete first. */
+  async load(): Promise<boolean> {
+    await this.#readUntil(() => this.#pendingProbe !== this.#initial)
+    this.#isLoaded = !this.#isObsolete
+    return this.#isLoaded
+  }
+
+  /** Reads new records until the reader becomes obsolete. Retries transient errors without a time limit. */
+  follow(): Promise<void> {
+    return this.#readUntil(() => false)
+  }
+
+  close(): void {
+    this.#stop.abort()
+    this.#stop.release()
+    this.#nextProbe?.timer.cancel()
+    this.#fetcher.close()
+  }
+
+  get #isEnding(): boolean {
+    return this.#isObsolete || this.#failure !== undefined || this.#stop.signal.aborted
+  }
+
+  async #readUntil(isDone: () => boolean): Promise<void> {
+    for (;;) {
+      if (this.#stop.signal.aborted) throw cancelled(this.#stop.signal)
+      if (this.#failure !== undefined) throw this.#failure
+      this.#confirmIfReached()
+      if (this.#isObsolete || isDone()) return
+      const ready = this.#partitions.filter(({ buffered }) => buffered.length > 0)
+      if (ready.length === 0) {
+        this.#arrival = createDeferred<void>()
+        await this.#arrival.promise
+      }
+      for (const partition of ready) {
+        // Take only the batches that are already buffered, so that a busy partition cannot starve the others.
+        for (let count = partition.buffered.length; count > 0 && !this.#isEnding; count--) await this.#readBatch(partition)
+      }
+    }
+  }
+
+  async #readBatch(partition: PartitionFetch): Promise<void> {
+    const batch = partition.buffered.shift()
+    if (batch === undefined) return
+    this.#fetcher.release(batch, partition)
+    let scanner: RecordScanner
+    try {
+      scanner = new RecordScanner(batch.buffer)
+    } catch (error) {
+      this.#fetcher.refetchCorrupt(partition, batch.from, error)
+      return
+    }
+    const { clock } = this.#client.runtime
+    if (hasGap(batch) && !(this.#loading.has(partition) && clock.now() <= this.#gapsAllowedUntilMs)) {
+      this.#becomeObsolete()
+      return
+    }
+    await this.#applyRecords(scanner, partition.partition, batch.from)
+    partition.advancePast(readLastOffset(batch.buffer))
+    if (partition.position >= partition.highWatermark) this.#loading.delete(partition)
+    this.#progressMs = clock.monotonic()
+    this.#options.advanced(partition.partition)
+  }
+
+  async #applyRecords(scanner: RecordScanner, partition: number, from: number): Promise<void> {
+    const { signal } = this.#stop
+    const { apply } = this.#options
+    let applying: Promise<void> | undefined
+    const selector = {
+      select: (offset: number) => (applying !== undefined || signal.aborted ? 'stop' : offset < from ? 'skip' : 'take'),
+      accept: (record: RecordView) => {
+        applying = apply(partition, record)
+        // The scanner may wait for the decompressor before this promise is awaited. Avoid an unhandled rejection.
+        applying?.catch(() => {})
+      },
+    }
+    try {
+      for (let isComplete = false; !isComplete && !signal.aborted; applying = undefined) {
+        isComplete = await scanner.scan(selector)
+        if (applying !== undefined) await untilAborted(applying, signal)
+      }
+    } finally {
+      await scanner.close()
+    }
+  }
+
+  #confirmIfReached(): void {
+    const probe = this.#pendingProbe
+    if (probe === undefined || this.#partitions.some(({ partition, position }) => position < (probe.ends[partition] as number))) return
+    this.#pendingProbe = undefined
+    this.#confirmedMs = probe.atMs
+    // After a long load or outage, this probe is too old to confirm anything.
+    if (!this.isCurrent) this.#probeSoon()
+  }
+
+  #scheduleProbe(delayMs: number): void {
+    this.#nextProbe?.timer.cancel()
+    this.#nextProbe = { timer: this.#client.runtime.timers.after(delayMs, () => void this.#probe()), delayMs }
+  }
+
+  #probeSoon(): void {
+    if (this.#nextProbe?.delayMs === PROBE_INTERVAL_MS && !this.#isEnding) this.#scheduleProbe(PROBE_AFTER_ERROR_MS)
+  }
+
+  async #probe(): Promise<void> {
+    this.#nextProbe = undefined
+    let isAnswered = false
+    try {
+      this.#onProbe(await probeTopic(this.#client, this.info.name, this.#stop.signal))
+      isAnswered = true
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      if (!error.retriable || !this.#isLoaded) this.#failure ??= error
+    }
+    if (!this.#isEnding) this.#scheduleProbe(isAnswered ? PROBE_INTERVAL_MS : PROBE_AFTER_ERROR_MS)
+    this.#wake()
+  }
+
+  #onProbe(probe: Probe): void {
+    this.checkMetadata(probe.info)
+    // Retention or `deleteRecords` has removed records, so their keys must leave the table.
+    if (probe.starts.some((start, partition) => start > (this.#initial.starts[partition] ?? 0))) this.#becomeObsolete()
+    this.#fetcher.followLeaders()
+    this.#pendingProbe ??= probe
+    if (probe.atMs - Math.max(this.#pendingProbe.atMs, this.#progressMs) <= STALL_TIMEOUT_MS) return
+    const cause = this.#partitions.find(({ failureCount }) => failureCount > 0)?.lastError
+    const reason = cause === undefined ? '' : `; last error: ${cause.message} (${cause.code})`
+    this.#failure ??= new TidemarkError('STALLED', `no records of ${this.info.name} arrived for ${STALL_TIMEOUT_MS} ms${reason}`, { cause })
+  }
+
+  #onFetchError(): void {
+    this.#fetchErrorMs = this.#client.runtime.clock.monotonic()
+    this.#probeSoon()
+  }
+
+  #onPartitionFailed(partition: PartitionFetch, error: TidemarkError): void {
+    partition.isPaused = true
+    if (POSITION_ERRORS.has(error.code)) this.#isObsolete = true
+    else this.#failure ??= error
+    this.#wake()
+  }
+
+  #becomeObsolete(): void {
+    this.#isObsolete = true
+    this.#wake()
+  }
+
+  #wake(): void {
+    this.#arrival?.resolve()
+    this.#arrival = undefined
+  }
+}
+
+/** Whether compaction has removed records before or within this batch. Markers and aborted batches have no records, but are not gaps. */
+function hasGap({ buffer, from }: FetchedBatch): boolean {
+  const [baseOffset, attributes] = [readBaseOffset(buffer), readAttributes(buffer)]
+  if (baseOffset > from) return true
+  // Compaction clears the transactional flag of a committed batch before it removes any of its records.
+  return !isControl(attributes) && !isTransactional(attributes) && readRecordCount(buffer) <= readLastOffset(buffer) - baseOffset
+}

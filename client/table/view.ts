@@ -1,0 +1,166 @@
+/** Applies records to the contents of a table: filters and decodes them, and emits the changes. */
+import { isDeepStrictEqual } from 'node:util'
+import type { RecordView } from '../../protocol/batch-reader.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { Filter } from '../../protocol/filter.ts'
+import { parseSize } from '../../protocol/units.ts'
+import { placeOf } from '../serialization.ts'
+import { ABSENT, Contents, Hidden, type Version } from './contents.ts'
+import type { TableEmitter } from './events.ts'
+import type { TableFormat } from './format.ts'
+import { stringBytes } from './memory.ts'
+import type { TableOptions } from './types.ts'
+
+/** A `Hidden` and its `problem`, without the message. */
+const PROBLEM_BYTES = 128
+
+export class TableView<K, V, KeyWritten> {
+  readonly #format: TableFormat<K, V, KeyWritten, never>
+  readonly #events: TableEmitter<K, V>
+  readonly #maxBytes: number
+  readonly #ids: ReadonlySet<string> | undefined
+  /** The conditions on the key, which also apply to tombstones. */
+  readonly #keyFilter: Filter
+  /** The conditions on the value and the headers. */
+  readonly #contentFilter: Filter
+  /** The contents that the application reads. */
+  #contents: Contents
+  /** The contents that records are applied to. During a load, they are not yet visible. */
+  #target: Contents
+  #partitionCount = 1
+
+  constructor(format: TableFormat<K, V, KeyWritten, never>, events: TableEmitter<K, V>, options: TableOptions<KeyWritten>) {
+    const { keys } = options
+    const { conditions } = Filter.from(options.filter)
+    if (keys !== undefined && !Array.isArray(keys)) throw new TidemarkError('USAGE', `keys is ${typeof keys}, expected an array`)
+    this.#format = format
+    this.#events = events
+    this.#maxBytes = parseSize(options.maxBytes ?? '256MiB', 'maxBytes')
+    this.#ids = keys && new Set(keys.map((key: KeyWritten) => format.idOf(key)))
+    this.#keyFilter = new Filter(conditions.filter((condition) => condition.startsWith('key=')))
+    this.#contentFilter = new Filter(conditions.filter((condition) => !condition.startsWith('key=')))
+    this.#contents = this.#target = new Contents(format.topic, this.#maxBytes)
+  }
+
+  get contents(): Contents {
+    return this.#contents
+  }
+
+  /** Directs records to new, empty contents. The application reads the previous contents until `finishLoad`. */
+  startLoad(partitionCount: number): void {
+    this.#partitionCount = partitionCount
+    this.#target = new Contents(this.#format.topic, this.#maxBytes)
+  }
+
+  /** Discards the contents of an unfinished load. */
+  abandonLoad(): void {
+    this.#target = this.#contents
+  }
+
+  /** Makes the loaded contents visible, and emits their differences from the previous contents. */
+  finishLoad(): void {
+    const [before, after] = [this.#contents, this.#target]
+    this.#contents = after
+    if (!this.#events.hasChangeListeners) return
+    for (const id of before.ids()) if (after.get(id) instanceof Hidden) this.#emitChange(id, ABSENT, before.get(id))
+    for (const id of after.ids()) {
+      const [value, previous] = [after.get(id), before.get(id)]
+      if (!(value instanceof Hidden) && !isSameRecord(before.versionsOf(id)[0], after.versionsOf(id)[0]))
+        this.#emitChange(id, value, previous)
+    }
+  }
+
+  /** Returns one error for all keys whose latest record cannot be decoded, or undefined if there are none. */
+  undecodableError(): TidemarkError | undefined {
+    const contents = this.#contents
+    if (!contents.hasHiddenKeys) return undefined
+    let [first, count]: [Version | undefined, number] = [undefined, 0]
+    for (const id of contents.ids()) {
+      const value = contents.get(id)
+      if (!(value instanceof Hidden) || value.problem === undefined) continue
+      first ??= contents.versionsOf(id)[0]
+      count++
+    }
+    return first && this.#decodeError(first, count)
+  }
+
+  /** Applies one record. Returns a promise only if the value codec is asynchronous. Fails with `TABLE_TOO_LARGE`. */
+  apply(partition: number, record: RecordView): Promise<void> | undefined {
+    // A compacted topic rejects records without a key, but it can have some from before compaction was enabled.
+    if (record.key === null || !(this.#keyFilter.isEmpty || this.#keyFilter.matches(record))) return undefined
+    const id = record.key.toString('latin1')
+    if (this.#ids?.has(id) === false) return undefined
+    if (record.value === null) this.#update(id, partition, undefined)
+    else if (this.#contentFilter.isEmpty || this.#contentFilter.matches(record)) {
+      const stored = this.#decode(partition, record, record.key, record.value)
+      if (stored instanceof Promise) return this.#storeWhenDecoded(id, partition, record, stored)
+      this.#store(id, partition, record, stored)
+    }
+    // With several partitions, a record that does not match must be remembered, because it may supersede one in another partition.
+    else if (this.#partitionCount > 1) this.#store(id, partition, record, ABSENT)
+    else this.#update(id, partition, undefined)
+    return undefined
+  }
+
+  #decode(partition: number, { offset }: RecordView, key: Buffer, value: Buffer): unknown {
+    try {
+      this.#format.checkKey(key, partition, offset)
+      return this.#format.toStored(value, partition, offset)
+    } catch (error) {
+      return undecodable(error, offset)
+    }
+  }
+
+  async #storeWhenDecoded(id: string, partition: number, record: RecordView, decoding: Promise<unknown>): Promise<void> {
+    this.#store(id, partition, record, await decoding.catch((error: unknown) => undecodable(error, record.offset)))
+  }
+
+  #store(id: string, partition: number, record: RecordView, value: unknown): void {
+    const problem = value instanceof Hidden ? value.problem : undefined
+    let bytes = 0
+    if (problem !== undefined) bytes = PROBLEM_BYTES + stringBytes(problem.message)
+    else if (value !== ABSENT) bytes = this.#format.bytesOf(value, record.value?.length ?? 0)
+    const version = { partition, timestampMs: record.timestampMs, value, bytes }
+    this.#update(id, partition, version)
+    if (problem !== undefined && this.#target === this.#contents) this.#events.emitError(this.#decodeError(version, 1))
+    this.#target.checkLimits()
+  }
+
+  /** Replaces or removes the version of a key in one partition. */
+  #update(id: string, partition: number, version: Version | undefined): void {
+    const target = this.#target
+    const isObserved = target === this.#contents && this.#events.hasChangeListeners
+    const previous = isObserved ? target.get(id) : ABSENT
+    const isChanged = version === undefined ? target.remove(id, partition) : target.put(id, version)
+    if (isChanged && isObserved) this.#emitChange(id, target.get(id), previous)
+  }
+
+  #emitChange(id: string, value: unknown, previous: unknown): void {
+    if (value instanceof Hidden && previous instanceof Hidden) return
+    const format = this.#format
+    this.#events.emitChange({
+      key: format.keyOf(id),
+      value: value instanceof Hidden ? undefined : format.fromStored(value),
+      previous: previous instanceof Hidden ? undefined : format.fromStored(previous),
+    })
+  }
+
+  #decodeError({ partition, value }: Version, keyCount: number): TidemarkError {
+    const { message, offset } = (value as Hidden).problem as NonNullable<Hidden['problem']>
+    const omitted = keyCount === 1 ? 'this key' : `${keyCount} keys whose records cannot be decoded`
+    const record = placeOf(this.#format.topic, partition, offset)
+    return new TidemarkError('SERIALIZATION_FAILED', `${message}; the table omits ${omitted}`, { record })
+  }
+}
+
+/** Converts a decoding error to a stored value. Rethrows other errors. */
+function undecodable(caught: unknown, offset: number): Hidden {
+  const error = TidemarkError.from(caught)
+  if (error.code !== 'SERIALIZATION_FAILED') throw error
+  return new Hidden({ message: error.message, offset })
+}
+
+/** Compares the timestamps as well, because the values of a custom codec can differ in fields that are not visible. */
+function isSameRecord(a: Version | undefined, b: Version | undefined): boolean {
+  return a?.timestampMs === b?.timestampMs && isDeepStrictEqual(a?.value, b?.value)
+}
