@@ -42,6 +42,8 @@ import { OffsetLookups } from './records/offset-lookups.ts'
 import { ProducerPool } from './records/producer-pool.ts'
 import type { RemoteNode } from './records/remote-node.ts'
 import { Router, type RouterParts } from './records/router.ts'
+import type { Routes } from './routes/routes.ts'
+import type { RemoteRoutes } from './routes/services.ts'
 import type { RemoteSchedules, Schedules } from './schedules/schedules.ts'
 import type { RemoteTransactionAdmin } from './transactions/operations/admin.ts'
 import type { GroupParticipant, QueueParticipant } from './transactions/participants.ts'
@@ -61,6 +63,7 @@ export type RemoteBroker = RemoteNode &
   RemotePeek &
   RemoteOriginals &
   RemoteDeadLetters &
+  RemoteRoutes &
   RemoteSchedules &
   RemoteWebhooks
 
@@ -125,6 +128,10 @@ export class Broker implements PartitionServices {
   readonly lazyWebhooks: LazyCoordinator<Webhooks> = new LazyCoordinator(async () => {
     const [{ Webhooks }] = await Promise.all([import('./webhooks/webhooks.ts'), this.lazyQueues.load()])
     return new Webhooks(this)
+  })
+  readonly lazyRoutes: LazyCoordinator<Routes> = new LazyCoordinator(async () => {
+    const [{ Routes }] = await Promise.all([import('./routes/routes.ts'), this.lazyGroups.load(), this.lazyTransactions.load()])
+    return new Routes(this)
   })
   readonly router: Router<RemoteBroker>
   readonly purgatory: Purgatory
@@ -237,7 +244,7 @@ export class Broker implements PartitionServices {
       coordinator.load().catch((error: unknown) => this.runtime.log.error(event, { error: TidemarkError.from(error) }))
     }
     const loadCoordinators = (): void => {
-      const { topics, pushes, featureLevel } = this.view.image
+      const { topics, pushes, routes, featureLevel } = this.view.image
       // Coordinators must run even without requests: sessions, leases and offsets expire, and `/metrics` reports lag.
       load(topics.has(CONSUMER_OFFSETS_TOPIC), 'groups.not-loaded', this.lazyGroups)
       load(topics.has(QUEUE_STATE_TOPIC), 'queues.not-loaded', this.lazyQueues)
@@ -245,6 +252,7 @@ export class Broker implements PartitionServices {
       // From this feature level on, partitions accept transactional batches, and must resolve those that stay open.
       load(featureLevel >= levelOf('transactions'), 'transactions.not-loaded', this.lazyTransactions)
       load(pushes.size > 0, 'push.not-loaded', this.lazyWebhooks)
+      load(routes.size > 0, 'routes.not-loaded', this.lazyRoutes)
     }
     this.view.subscribe(loadCoordinators)
     loadCoordinators()
@@ -261,6 +269,7 @@ export class Broker implements PartitionServices {
     this.lazySchedules.close(reason)
     this.lazyTransactions.close(reason)
     this.lazyWebhooks.close(reason)
+    this.lazyRoutes.close(reason)
     this.lazyShares.close(reason)
     for (const drain of [...this.#drains]) drain()
   }

@@ -24,6 +24,7 @@ import { raiseFeatureLevel } from './metadata/feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './metadata/image.ts'
 import { fenceNodes } from './metadata/node-states.ts'
 import { allocateProducerIds, heartbeat, isCurrentIncarnation, assignClusterId, registerNode } from './metadata/nodes.ts'
+import { alterRoute } from './metadata/routes.ts'
 import { alterPush } from './metadata/webhooks.ts'
 import { listReassignments, reassign } from './metadata/reassign.ts'
 import { type CreateContext, createTopics, deleteTopics, growTopics } from './metadata/topics.ts'
@@ -148,6 +149,10 @@ export class Controller implements requests.ControllerCalls {
 
   alterPush(request: requests.AlterPushRequest, signal?: AbortSignal): Promise<requests.Empty> {
     return this.#decideForClient((image) => alterPush(image, request), signal)
+  }
+
+  alterRoute(request: requests.AlterRouteRequest, signal?: AbortSignal): Promise<requests.Empty> {
+    return this.#decideForClient((image) => alterRoute(image, request), signal)
   }
 
   raiseFeatureLevel({ level }: { readonly level: number }, signal?: AbortSignal): Promise<requests.Empty> {

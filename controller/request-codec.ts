@@ -88,6 +88,7 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
     encodeResponse: () => ({ error: undefined }),
     decodeResponse: throwIfError,
   },
+  alterRoute: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: () => ({}) },
   raiseFeatureLevel: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: () => ({}) },
   readMetadataVersion: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: same },
 

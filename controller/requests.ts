@@ -5,7 +5,7 @@
  * response. Responses list entries in request order.
  */
 import type { TidemarkError } from '../protocol/errors.ts'
-import type { AccessRecord, PartitionRecord, StoredSubscription } from '../protocol/gen/tidemark/v1/metadata.ts'
+import type { AccessRecord, PartitionRecord, StoredRoute, StoredSubscription } from '../protocol/gen/tidemark/v1/metadata.ts'
 
 export interface ControllerCalls {
   /** Registers a starting node and returns its new node epoch. */
@@ -27,6 +27,8 @@ export interface ControllerCalls {
   alterAccess(request: AlterAccessRequest, signal?: AbortSignal): Promise<Empty>
   /** Creates, updates or deletes a webhook. */
   alterPush(request: AlterPushRequest, signal?: AbortSignal): Promise<Empty>
+  /** Creates, updates or deletes a route. */
+  alterRoute(request: AlterRouteRequest, signal?: AbortSignal): Promise<Empty>
   /** Raises the feature level of the cluster, if every registered node supports the level. */
   raiseFeatureLevel(request: { readonly level: number }, signal?: AbortSignal): Promise<Empty>
   createTopics(request: CreateTopicsRequest, signal?: AbortSignal): Promise<CreateTopicsResponse>
@@ -214,6 +216,14 @@ export interface AlterPushRequest {
   readonly before: StoredSubscription | undefined
   /** The new state, or undefined to delete the webhook. */
   readonly after: StoredSubscription | undefined
+}
+
+export interface AlterRouteRequest {
+  readonly name: string
+  /** The expected current state, or undefined if the route must not exist yet. */
+  readonly before: StoredRoute | undefined
+  /** The new state, or undefined to delete the route. */
+  readonly after: StoredRoute | undefined
 }
 
 // Topics and their settings.

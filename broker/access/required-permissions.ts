@@ -95,6 +95,13 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'Push/ResumeSubscription': [group('read'), topic('read')],
   'Push/TestSubscription': [group('read'), topic('read')],
   'Push/DeleteSubscription': [group('read'), topic('read')],
+  // In the `Routes` methods, the topic permission `read` refers to the source, and `write` to the target.
+  'Routes/CreateRoute': [group('read'), topic('read'), topic('write')],
+  'Routes/UpdateRoute': [group('read'), topic('read'), topic('write')],
+  'Routes/ListRoutes': [group('describe'), topic('describe')],
+  'Routes/PauseRoute': [group('read'), topic('read')],
+  'Routes/ResumeRoute': [group('read'), topic('read'), topic('write')],
+  'Routes/DeleteRoute': [group('read'), topic('read')],
   'Schedules/DelayRecords': [topic('write')],
   'Schedules/CreateSchedule': [topic('write')],
   'Schedules/ListSchedules': [topic('describe')],

@@ -267,7 +267,9 @@ export class GroupCoordinator {
   async #expireOffsets(): Promise<void> {
     if (this.#isExpiring || this.#isClosed) return
     this.#isExpiring = true
-    const { runtime, time, offsetsRetentionMs } = this.#parts
+    const { runtime, time, view, offsetsRetentionMs } = this.#parts
+    // The position of a route never expires, however long the route is idle or paused.
+    const retentionOf = (group: string): number => (view.image.routes.has(group) ? Number.POSITIVE_INFINITY : offsetsRetentionMs)
     const { timers, log } = runtime
     try {
       for (const shard of this.shards()) {
@@ -279,7 +281,7 @@ export class GroupCoordinator {
             classic.members.size > 0 && state.classic === undefined
               ? []
               : // While the cluster time is unknown, only the offsets of deleted topics expire.
-                expireOffsets(state, offsetsRetentionMs, { nowMs: time.atLeast() ?? 0, topics: this.topics }),
+                expireOffsets(state, retentionOf(id), { nowMs: time.atLeast() ?? 0, topics: this.topics }),
           )
           await new Promise<void>((resolve) => timers.nextTurn(resolve))
         }

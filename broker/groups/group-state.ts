@@ -255,10 +255,10 @@ export function ownersOf(members: Iterable<Member>): Map<PartitionKey, string> {
 export function offsetRecord(
   group: string,
   key: PartitionKey,
-  { topic, offset }: Pick<StoredOffset, 'topic' | 'offset'>,
+  { topic, offset, metadata = '' }: Pick<StoredOffset, 'topic' | 'offset'> & { readonly metadata?: string },
   nowMs: number,
   metadataVersion: number,
 ): GroupRecord {
-  const value = { offset, leaderEpoch: -1, metadata: '', commitTimeMs: nowMs, progressTimeMs: nowMs, metadataVersion, topic }
+  const value = { offset, leaderEpoch: -1, metadata, commitTimeMs: nowMs, progressTimeMs: nowMs, metadataVersion, topic }
   return { kind: 'offset', group, topicId: topicIdOf(key), partition: partitionOf(key), value }
 }

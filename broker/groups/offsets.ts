@@ -139,7 +139,7 @@ export function fetchOffset(
  */
 export function resetOffsets(
   state: GroupState,
-  offsets: ReadonlyMap<PartitionKey, { readonly topic: string; readonly offset: number }>,
+  offsets: ReadonlyMap<PartitionKey, { readonly topic: string; readonly offset: number; readonly metadata?: string }>,
   { nowMs, topics }: Pick<OffsetsContext, 'nowMs' | 'topics'>,
 ): GroupRecord[] {
   const draft = new MembersDraft(state)

@@ -50,6 +50,9 @@ const CALL_GRACE_MS = 2000
 /** Grace period for in-flight webhook requests at shutdown. */
 const PUSH_GRACE_MS = 5000
 
+/** How long a node that is shutting down waits for the transactions of its routes to end. */
+const ROUTE_GRACE_MS = 2000
+
 /** Time allowed for writing pending audit records at shutdown. */
 const AUDIT_GRACE_MS = 2000
 
@@ -440,6 +443,7 @@ class Node implements RunningNode {
   }
 
   async #stop(): Promise<void> {
+    await this.#broker?.lazyRoutes.present?.finish(ROUTE_GRACE_MS)
     await this.#cluster?.leave()
     await this.#broker?.lazyWebhooks.present?.finish(PUSH_GRACE_MS)
     this.#listening?.stop()

@@ -4,10 +4,10 @@
  *
  * The queue provides at-least-once delivery, per-key order, retries and dead letters. `CircuitBreaker` decides when to back off.
  */
-import { deletedOwnerOf, type StoredSubscription } from '../../controller/metadata/webhooks.ts'
+import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Access } from '../access/access.ts'
-import { ownerAccess } from '../access/owner-access.ts'
+import { accessOfOwner, isOwnerDeleted } from '../access/owner-access.ts'
 import { groupConfigOf, setPaused } from '../groups/group-config.ts'
 import { ReadLease } from '../limits/read-memory.ts'
 import type { PartitionServices } from '../partitions/services.ts'
@@ -141,7 +141,7 @@ export class Delivery {
     this.#memory = new ReadLease(broker.readMemory)
     this.#filter = new Filter(filter)
     this.#worker = { topic, group: name, worker: `push-${broker.config.nodeId}-${broker.runtime.random.bytes(6).toString('hex')}` }
-    this.#access = ownerAccess(broker.guard, deletedOwnerOf(webhook) ?? webhook.owner, webhook.ownerHost)
+    this.#access = accessOfOwner(broker.guard, webhook)
     this.#ownerDeleted = ownerDeletedError(broker, webhook)
     if (this.#ownerDeleted !== undefined)
       broker.runtime.log.warn('push.blocked', { subscription: name, reason: this.#ownerDeleted.message })
@@ -434,10 +434,10 @@ function sizeOf({ key, value, headers }: ReceivedJob['record']): number {
   return headers.reduce((sum, [name, data]) => sum + name.length + (data?.length ?? 0), (key?.length ?? 0) + (value?.length ?? 0))
 }
 
-/** Returns the error that blocks a webhook whose owner was deleted. Superusers are defined in the configuration, so they are exempt. */
+/** Returns the error that blocks a webhook whose owner was deleted. */
 function ownerDeletedError({ guard }: DeliveryDeps, webhook: StoredSubscription): TidemarkError | undefined {
-  const owner = deletedOwnerOf(webhook)
-  if (owner === undefined || guard?.control.isEnforced !== true || guard.control.isAdmin(owner)) return undefined
+  if (!isOwnerDeleted(guard, webhook)) return undefined
+  const owner = accessOfOwner(guard, webhook).principal
   const remedy = `\`tidemark webhook update ${webhook.name}\` makes the caller the owner`
   return new TidemarkError('UNAUTHENTICATED', `its owner ${owner} was deleted; ${remedy}`)
 }

@@ -22,6 +22,7 @@ import { PushAdmin } from './webhook-admin.ts'
 import { QuotaAdmin } from './quota-admin.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import { RuleAdmin } from './acl-admin.ts'
+import { RouteAdmin } from './route-admin.ts'
 import { ScheduleAdmin } from './schedule-admin.ts'
 import { changeTopic, type CreatedTopic, type CreateTopicOptions, createTopic, deleteTopic, growTopic } from './topic-changes.ts'
 import { nameOf, type TopicName } from '../topic.ts'
@@ -167,6 +168,8 @@ export class Admin {
   readonly schedules: ScheduleAdmin
   /** Manages webhooks. */
   readonly push: PushAdmin
+  /** Manages routes, which copy matching records to another topic. */
+  readonly routes: RouteAdmin
   /** Lists and aborts transactions. */
   readonly transactions: TransactionAdmin
 
@@ -181,6 +184,7 @@ export class Admin {
     this.delayed = new DelayedAdmin(client)
     this.schedules = new ScheduleAdmin(client)
     this.push = new PushAdmin(client)
+    this.routes = new RouteAdmin(client)
     this.transactions = new TransactionAdmin(client)
   }
 

@@ -63,8 +63,8 @@ const CALLS = { ...ClusterService, ...GroupsService, ...QueuesService, ...Quotas
 >
 
 /**
- * Adds the services that few applications use to `CALLS`: authentication, ACLs, dead letters, delayed records, schedules and webhooks.
- * Transactions are loaded separately, so that authenticating does not load them.
+ * Adds the services that few applications use to `CALLS`: authentication, ACLs, dead letters, delayed records, routes, schedules and
+ * webhooks. Transactions are loaded separately, so that authenticating does not load them.
  */
 async function loadRareCalls(name: keyof UnaryCalls): Promise<void> {
   const services = name.includes('Transaction')
@@ -76,6 +76,7 @@ async function loadRareCalls(name: keyof UnaryCalls): Promise<void> {
         import('../../protocol/gen/tidemark/v1/access.ts').then((module) => module.AccessService),
         import('../../protocol/gen/tidemark/v1/dead_letters.ts').then((module) => module.DeadLettersService),
         import('../../protocol/gen/tidemark/v1/push.ts').then((module) => module.PushService),
+        import('../../protocol/gen/tidemark/v1/routes.ts').then((module) => module.RoutesService),
         import('../../protocol/gen/tidemark/v1/schedules.ts').then((module) => module.SchedulesService),
       ]
   Object.assign(CALLS, ...(await Promise.all(services)))

@@ -11,6 +11,7 @@ import type * as log from '../../protocol/gen/tidemark/v1/log.ts'
 import type * as quotas from '../../protocol/gen/tidemark/v1/quotas.ts'
 import type * as push from '../../protocol/gen/tidemark/v1/push.ts'
 import type * as queues from '../../protocol/gen/tidemark/v1/queues.ts'
+import type * as routes from '../../protocol/gen/tidemark/v1/routes.ts'
 import type * as schedules from '../../protocol/gen/tidemark/v1/schedules.ts'
 import type * as transactionAdmin from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import type * as transactions from '../../protocol/gen/tidemark/v1/transactions.ts'
@@ -72,6 +73,12 @@ export interface UnaryCalls {
   resumeSubscription: [push.ResumeSubscriptionRequest, push.ResumeSubscriptionResponse]
   testSubscription: [push.TestSubscriptionRequest, push.TestSubscriptionResponse]
   deleteSubscription: [push.DeleteSubscriptionRequest, push.DeleteSubscriptionResponse]
+  createRoute: [routes.CreateRouteRequest, routes.CreateRouteResponse]
+  updateRoute: [routes.UpdateRouteRequest, routes.UpdateRouteResponse]
+  listRoutes: [routes.ListRoutesRequest, routes.ListRoutesResponse]
+  pauseRoute: [routes.PauseRouteRequest, routes.PauseRouteResponse]
+  resumeRoute: [routes.ResumeRouteRequest, routes.ResumeRouteResponse]
+  deleteRoute: [routes.DeleteRouteRequest, routes.DeleteRouteResponse]
   delayRecords: [schedules.DelayRecordsRequest, schedules.DelayRecordsResponse]
   createSchedule: [schedules.CreateScheduleRequest, schedules.CreateScheduleResponse]
   listSchedules: [schedules.ListSchedulesRequest, schedules.ListSchedulesResponse]

@@ -5,7 +5,9 @@ import type { AlterAccessRequest } from '../requests.ts'
 import type { AccessChange, AccessEntry } from './access-entry.ts'
 import type { Decision } from './decision.ts'
 import type { MetadataImage } from './image.ts'
-import { markOwners } from './webhooks.ts'
+import { markOwners } from './owners.ts'
+import { routeRecord } from './routes.ts'
+import { webhookRecord } from './webhooks.ts'
 
 export { AccessRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 export type { AccessToken, Acl, Quota, ScramCredential } from '../../protocol/gen/tidemark/v1/metadata.ts'
@@ -45,8 +47,16 @@ export function alterAccess(image: MetadataImage, { records, removedUsers }: Alt
   const grownBy = records.filter(({ entry, removed }) => !removed && entry !== undefined && !image.access.has(accessKey(entry))).length
   if (grownBy > 0 && image.access.size + grownBy > ACCESS_ENTRIES_MAX)
     throw new TidemarkError('LIMIT_EXCEEDED', `the cluster stores at most ${ACCESS_ENTRIES_MAX} credentials, ACLs and quotas`)
-  const marks = image.pushes.size === 0 ? [] : markOwners(image.pushes, deletedUsers(image, changes, deleted))
+  const marks = image.pushes.size + image.routes.size === 0 ? [] : ownerMarks(image, deletedUsers(image, changes, deleted))
   return { records: [...changes.map((value): MetadataRecord => ({ record: { $case: 'access', value } })), ...marks], response: {} }
+}
+
+/** Returns the records that mark the owners of webhooks and routes as deleted, or remove the mark. */
+function ownerMarks({ pushes, routes }: MetadataImage, isDeleted: ReadonlyMap<string, boolean>): MetadataRecord[] {
+  return [
+    ...markOwners(pushes.values(), isDeleted).map((webhook) => webhookRecord(webhook.name, webhook)),
+    ...markOwners(routes.values(), isDeleted).map((route) => routeRecord(route.name, route)),
+  ]
 }
 
 /**

@@ -20,6 +20,8 @@ import type {
   PushRecord,
   RegisterNodeRecord,
   RemoveTopicRecord,
+  RouteRecord,
+  StoredRoute,
   StoredSubscription,
   TopicConfigRecord,
   TopicRecord,
@@ -70,6 +72,8 @@ class ImageDraft {
   readonly #access = new Map<string, AccessEntry | undefined>()
   /** A modified copy of the webhook definitions, by name. Undefined until a record changes a webhook. */
   #pushes: Map<string, StoredSubscription> | undefined
+  /** Like `#pushes`, for routes. */
+  #routes: Map<string, StoredRoute> | undefined
   /** Changed group settings, by group name. */
   readonly #groupConfigs = new Map<string, Readonly<Record<string, string>>>()
   #clusterConfigs: MetadataImage['clusterConfigs']
@@ -124,6 +128,8 @@ class ImageDraft {
         return this.#setNodeConfig(record.value, version)
       case 'push':
         return this.#setPush(record.value)
+      case 'route':
+        return this.#setRoute(record.value)
       default:
         unreachable(record)
     }
@@ -164,6 +170,7 @@ class ImageDraft {
       clusterConfigsVersion: this.#clusterConfigsVersion,
       nodeConfigs: this.#nodeConfigs,
       pushes: this.#pushes ?? this.#base.pushes,
+      routes: this.#routes ?? this.#base.routes,
     }
     const changedPartitions = changed.flatMap(({ draft, topic }) => [...draft.changedPartitions].map((partition) => ({ topic, partition })))
     const changedNodes = [...this.#changedNodes].flatMap((nodeId) => nodes.get(nodeId) ?? [])
@@ -311,6 +318,12 @@ class ImageDraft {
     this.#pushes ??= new Map(this.#base.pushes)
     if (subscription === undefined) this.#pushes.delete(name)
     else this.#pushes.set(name, subscription)
+  }
+
+  #setRoute({ name, route }: RouteRecord): void {
+    this.#routes ??= new Map(this.#base.routes)
+    if (route === undefined) this.#routes.delete(name)
+    else this.#routes.set(name, route)
   }
 
   #topicOfId(topicId: string): TopicDraft {

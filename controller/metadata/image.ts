@@ -4,7 +4,7 @@
  * The same records produce the same image on every node. Applying records creates a new image that shares its unchanged parts with the old
  * one.
  */
-import type { PartitionRecord, StoredSubscription } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import type { PartitionRecord, StoredRoute, StoredSubscription } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import type { AccessChange, AccessEntry } from './access-entry.ts'
 import { NOTHING_REMOVED, type RemovedTopics } from './removed-topics.ts'
@@ -119,6 +119,8 @@ export interface MetadataImage {
   readonly nodeConfigs: ReadonlyMap<number, Readonly<Record<string, string>>>
   /** Webhooks, keyed by name. */
   readonly pushes: ReadonlyMap<string, StoredSubscription>
+  /** Routes, keyed by name. */
+  readonly routes: ReadonlyMap<string, StoredRoute>
 }
 
 export interface PartitionChange {
@@ -165,6 +167,7 @@ export const EMPTY_IMAGE: MetadataImage = Object.freeze({
   clusterConfigsVersion: 0,
   nodeConfigs: new Map(),
   pushes: new Map(),
+  routes: new Map(),
 })
 
 /** A partition's state in a record. `changedVersion` is implied by the record's position in the log, so only snapshots store it. */

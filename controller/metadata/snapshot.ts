@@ -5,6 +5,7 @@ import { applyBatch } from './apply.ts'
 import { configRecord, implicitMinIsrRecord } from './config-records.ts'
 import { EMPTY_IMAGE, type MetadataDelta, type MetadataImage, type NodeMetadata, partitionRecord, type TopicMetadata } from './image.ts'
 import { nodeConfigRecords } from './node-configs.ts'
+import { routeRecords } from './routes.ts'
 import { webhookRecords } from './webhooks.ts'
 
 export function imageToSnapshot(image: MetadataImage): MetadataSnapshot {
@@ -20,7 +21,7 @@ export function imageToSnapshot(image: MetadataImage): MetadataSnapshot {
   for (const [group, configs] of [...image.groupConfigs].sort(([a], [b]) => (a < b ? -1 : 1)))
     for (const [key, value] of Object.entries(configs).sort(([a], [b]) => (a < b ? -1 : 1)))
       records.push({ record: { $case: 'groupConfig', value: { group, key, value } } })
-  records.push(...webhookRecords(image.pushes), ...nodeConfigRecords(image))
+  records.push(...webhookRecords(image.pushes), ...routeRecords(image.routes), ...nodeConfigRecords(image))
   const { forgottenVersion, versions } = image.removedTopics
   const topics = [...versions].map(([name, removed]) => ({ name, version: removed }))
   return { version, records, removedTopics: { forgottenVersion, topics }, clusterConfigsVersion: image.clusterConfigsVersion || undefined }

@@ -14,35 +14,19 @@ export const WEBHOOKS_MAX = 10_000
  * Creates, updates or deletes a webhook. Throws `INVALID_UPDATE_VERSION` if its current state is not `before`, or `LIMIT_EXCEEDED` if the
  * cluster has too many webhooks.
  */
-export function alterPush({ pushes }: MetadataImage, { name, before, after }: AlterPushRequest): Decision<Record<string, never>> {
+export function alterPush({ pushes, routes }: MetadataImage, { name, before, after }: AlterPushRequest): Decision<Record<string, never>> {
   const current = pushes.get(name)
   // The change has already been applied, so this is a retry.
   if (isSame(current, after)) return { records: [], response: {} }
   if (!isSame(current, before)) throw new TidemarkError('INVALID_UPDATE_VERSION', `webhook ${name} was changed by a concurrent request`)
+  if (routes.has(name)) throw new TidemarkError('INVALID_REQUEST', `cannot create webhook ${name}: a route has this name`)
   if (current === undefined && after !== undefined && pushes.size >= WEBHOOKS_MAX)
     throw new TidemarkError('LIMIT_EXCEEDED', `the cluster has reached its limit of ${pushes.size} webhooks`)
-  return { records: [{ record: { $case: 'push', value: { name, subscription: after } } }], response: {} }
+  return { records: [webhookRecord(name, after)], response: {} }
 }
 
-/**
- * Prefix added to a webhook's `owner` when that user is deleted. A separate field would not work, because older versions drop unknown
- * fields.
- */
-const DELETED = 'Deleted:'
-
-/** Returns the principal of the webhook's owner if that user is deleted. */
-export function deletedOwnerOf({ owner }: StoredSubscription): string | undefined {
-  return owner.startsWith(DELETED) ? owner.slice(DELETED.length) : undefined
-}
-
-/** Marks webhook owners as deleted (true) or removes the mark (false). `isDeleted` is keyed by principal. */
-export function markOwners(pushes: MetadataImage['pushes'], isDeleted: ReadonlyMap<string, boolean>): MetadataRecord[] {
-  return [...pushes].flatMap(([name, subscription]): MetadataRecord[] => {
-    const principal = deletedOwnerOf(subscription) ?? subscription.owner
-    const owner = isDeleted.get(principal) ? `${DELETED}${principal}` : principal
-    if (!isDeleted.has(principal) || owner === subscription.owner) return []
-    return [{ record: { $case: 'push', value: { name, subscription: { ...subscription, owner } } } }]
-  })
+export function webhookRecord(name: string, subscription: StoredSubscription | undefined): MetadataRecord {
+  return { record: { $case: 'push', value: { name, subscription } } }
 }
 
 function isSame(one: StoredSubscription | undefined, other: StoredSubscription | undefined): boolean {
@@ -53,5 +37,5 @@ function isSame(one: StoredSubscription | undefined, other: StoredSubscription |
 /** Returns all webhooks as snapshot records, sorted by name. */
 export function webhookRecords(pushes: MetadataImage['pushes']): MetadataRecord[] {
   const sorted = [...pushes].sort(([a], [b]) => (a < b ? -1 : 1))
-  return sorted.map(([name, subscription]) => ({ record: { $case: 'push', value: { name, subscription } } }))
+  return sorted.map(([name, subscription]) => webhookRecord(name, subscription))
 }

@@ -46,6 +46,7 @@ export const BROKER_LAYERS: readonly string[] = [
   'queues',
   'schedules',
   'webhooks',
+  'routes',
   'monitoring',
   'broker.ts',
   'transport',

@@ -5,7 +5,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { ActiveController, SendOptions } from '../../../controller/active-controller.ts'
 import type { AccessRecord, Acl } from '../../../controller/metadata/access.ts'
 import type { StoredSubscription } from '../../../controller/metadata/webhooks.ts'
-import type { AlterPushRequest, ControllerCall, RequestOf, ResponseOf } from '../../../controller/requests.ts'
+import type { AlterPushRequest, AlterRouteRequest, ControllerCall, RequestOf, ResponseOf } from '../../../controller/requests.ts'
 import { clusterSetting } from '../../../protocol/cluster-config.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { GROUP_SETTINGS } from '../../../protocol/group-config.ts'
@@ -58,6 +58,7 @@ const CHANGES: { readonly [Call in ControllerCall]?: ChangesOf<Call> } = {
     ...records.map(changeOfAccess),
   ],
   alterPush: (request) => [changeOfWebhook(request)],
+  alterRoute: (request) => [changeOfRoute(request)],
   electLeaders: ({ type }) => [{ action: 'elect-leaders', type: 'cluster', name: '', details: type }],
 }
 
@@ -141,6 +142,15 @@ function changeOfWebhook({ name, before, after }: AlterPushRequest): Change | un
   if (before.resumedMs !== after.resumedMs) return undefined
   const changed = WEBHOOK_SETTINGS.filter((key) => !isDeepStrictEqual(before[key], after[key]))
   return { action: 'alter', type: 'push', name, details: `${route}; changed: ${changed.join(', ') || 'nothing'}` }
+}
+
+/** Describes the creation, update or deletion of a route. Its filter is omitted, because a condition can contain personal data. */
+function changeOfRoute({ name, before, after }: AlterRouteRequest): Change {
+  if (after === undefined) return { action: 'delete', type: 'route', name }
+  const topics = `${after.source} to ${after.target}`
+  if (before === undefined) return { action: 'create', type: 'route', name, details: topics }
+  const changed = (['filter', 'owner'] as const).filter((key) => !isDeepStrictEqual(before[key], after[key]))
+  return { action: 'alter', type: 'route', name, details: `${topics}; changed: ${changed.join(', ') || 'nothing'}` }
 }
 
 /** Describes a change of a credential, ACL or quota. Secrets are omitted. */

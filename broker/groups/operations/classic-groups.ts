@@ -6,6 +6,7 @@ import type { PendingResponse } from '../classic-group.ts'
 import type { ClassicCaller, JoinResponse, SyncResponse } from '../classic-membership.ts'
 import type { ClassicProtocol } from '../classic-state.ts'
 import type { GroupShard } from '../coordinator.ts'
+import { checkNotRouteGroup } from '../route-groups.ts'
 import { checkGroupLimit } from './group-limit.ts'
 import type { HeartbeatDeps } from './heartbeat.ts'
 
@@ -49,6 +50,7 @@ export interface SyncGroupRequest extends ClassicCaller {
 export async function joinGroup(context: RequestContext, broker: HeartbeatDeps, request: JoinGroupRequest): Promise<JoinGroupResult> {
   const { group, sessionTimeoutMs } = request
   const shard = await shardOf(context, broker, group)
+  checkNotRouteGroup(broker.view.image, group)
   checkSessionTimeout(broker, sessionTimeoutMs)
   checkMetadataSize(request)
   const { clientId = '', peer, signal } = context

@@ -34,6 +34,7 @@ import {
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
 import { dropPendingOffsets, hasPendingOffset, unstableOffsetError } from '../pending-offsets.ts'
 import { readersOf } from '../readers.ts'
+import { checkNotRouteGroup } from '../route-groups.ts'
 import type { TopicView } from '../topic-view.ts'
 import { checkGroupLimit } from './group-limit.ts'
 import type { HeartbeatDeps } from './heartbeat.ts'
@@ -218,6 +219,7 @@ export async function authorizeCommit(
   broker.checkServing()
   access.check('read', 'group', group)
   validateGroupId(group)
+  checkNotRouteGroup(broker.view.image, group)
   checkCount('partitions', partitions.length, PARTITIONS_PER_REQUEST_MAX)
   await refreshMetadataFor(broker, access, 'read', partitions)
   return (commit) => topicAuthorizationError(access, 'read', commit, broker.groups.topics)
@@ -404,6 +406,7 @@ const deleteOneGroup = audited(
   async (context: RequestContext, broker: GroupsDeps, { group, asOfVersion }: GroupDeletion): Promise<void> => {
     context.access.check('delete', 'group', group)
     validateGroupId(group)
+    checkNotRouteGroup(broker.view.image, group)
     const shard = broker.groups.existingShardOf(group)
     shard.checkActive()
     checkKnown(shard.entities.get(group), group)
@@ -432,6 +435,7 @@ async function deleteSelectedOffsets(
   access.check('delete', 'group', group)
   validateGroupId(group)
   await broker.catchUp.requireSync()
+  checkNotRouteGroup(broker.view.image, group)
   const shard = broker.groups.existingShardOf(group)
   return shard.change(group, (live) => {
     live.checkUnchanged(asOfVersion)

@@ -8,6 +8,7 @@ import type { GroupCoordinator, GroupShard } from '../coordinator.ts'
 import type { GroupRecord } from '../group-state.ts'
 import type { LiveGroup } from '../live-group.ts'
 import type { Heartbeat } from '../member-changes.ts'
+import { checkNotRouteGroup } from '../route-groups.ts'
 import { checkGroupLimit } from './group-limit.ts'
 import { type HeartbeatRequest, parseHeartbeat } from './heartbeat-request.ts'
 import { type HeartbeatResult, heartbeatResponse } from './heartbeat-response.ts'
@@ -48,7 +49,7 @@ export function authorizeMember(
  * pattern is invalid.
  */
 export async function prepareHeartbeat(
-  { groups, catchUp }: HeartbeatDeps,
+  { groups, catchUp, view }: HeartbeatDeps,
   group: string,
   { memberEpoch, intent, topicPattern = '' }: Pick<Heartbeat, 'memberEpoch' | 'intent'> & { readonly topicPattern: string | undefined },
 ): Promise<GroupShard> {
@@ -59,6 +60,7 @@ export async function prepareHeartbeat(
   // Refresh the metadata before a join. Otherwise an existing partition could appear later, be mistaken for a new one, and be read from
   // its start.
   if (memberEpoch === 0 && intent === 'stay') await catchUp.sync()
+  if (intent === 'stay') checkNotRouteGroup(view.image, group)
   return groups.shardOf(group)
 }
 

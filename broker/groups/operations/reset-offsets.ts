@@ -14,6 +14,7 @@ import type { GroupState } from '../group-state.ts'
 import { resetOffsets as decideReset } from '../offsets.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
 import { holdersOf } from '../readers.ts'
+import { checkRouteReset } from '../route-groups.ts'
 import { filteredTopics, type TopicView } from '../topic-view.ts'
 import { partitionsOf } from './group-lag.ts'
 import { checkGroupLimit } from './group-limit.ts'
@@ -107,12 +108,15 @@ export async function resetOffsets(
     const { state } = live
     if (state.epoch === 0) checkGroupLimit(broker)
     live.checkMayReset()
+    if (!request.isDryRun) checkRouteReset(broker.view.image, context.access, group)
     const owners = holdersOf(state, broker.groups.topics)
     const results = toReset.map((partitionInfo, index) => resultOf(partitionInfo, positions[index], target, state, owners))
     const offsets = new Map(
       toReset.flatMap(({ topic, key }, index) => {
         const offset = results[index]?.offset
-        return offset === undefined ? [] : [[key, { topic, offset }] as const]
+        // A route keeps its counters in the metadata.
+        const metadata = broker.view.image.routes.has(group) ? (state.offsets.get(key)?.metadata ?? '') : ''
+        return offset === undefined ? [] : [[key, { topic, offset, metadata }] as const]
       }),
     )
     const now = { nowMs: broker.time.atMost(), topics: broker.groups.topics }

@@ -10,14 +10,14 @@ import type { NewRecord, TopicWriter, WriteOptions, WrittenRecord } from '../../
 import { checkParticipantCount } from '../decisions.ts'
 import type { ProducerEpoch } from '../markers.ts'
 import { NodeProducers, type ReturnedProducer } from '../node-producers.ts'
-import { type Participant, type PartitionParticipant, participantKey, type QueueParticipant } from '../participants.ts'
+import { type Participant, participantKey } from '../participants.ts'
 import type { Transactions } from '../transactions.ts'
 import { endTransaction, heartbeatTransaction, initTransactions, type LibraryTransactionsDeps } from './library-transactions.ts'
 
 export interface NodeTransaction {
   readonly producer: ProducerEpoch
   /** Adds a participant. Must be called before writing to it. Throws `LIMIT_EXCEEDED` if there are too many. */
-  include(participant: PartitionParticipant | QueueParticipant): void
+  include(participant: Participant): void
 }
 
 /** Starts writes of a transaction, and returns their promises. A step starts when all writes of the previous one have succeeded. */
@@ -112,9 +112,9 @@ class RequestTransaction implements NodeTransaction {
     this.#broker = broker
   }
 
-  include(participant: PartitionParticipant | QueueParticipant): void {
+  include(participant: Participant): void {
     // The topic id is empty if this node does not know the topic yet, so the key needs the name too.
-    const key = `${participant.topic} ${participantKey(participant)}`
+    const key = `${participant.kind === 'group' ? '' : participant.topic} ${participantKey(participant)}`
     if (!this.#participants.has(key)) checkParticipantCount(this.#participants.size + 1)
     this.#participants.set(key, participant)
   }

@@ -23,6 +23,10 @@ export function createControllerService({ controllerNode, isRefusedBy }: Cluster
       toWireHandler('alterAccess', async (request) => existing().controller.alterAccess(request)),
       () => existing().controller.image.version,
     ),
+    alterRoute: unary(
+      toWireHandler('alterRoute', async (request) => existing().controller.alterRoute(request)),
+      () => existing().controller.image.version,
+    ),
     alterPush: unary(
       toWireHandler('alterPush', async (request) => existing().controller.alterPush(request)),
       () => existing().controller.image.version,

@@ -16,6 +16,7 @@ const HIDDEN: ReadonlySet<string> = new Set([
   'tidemark.v1.Quorum',
   'tidemark.v1.Redrive',
   'tidemark.v1.Replica',
+  'tidemark.v1.RouteCoordinator',
   'tidemark.v1.TransactionCoordinator',
 ])
 

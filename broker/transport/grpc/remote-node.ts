@@ -5,6 +5,12 @@ import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type {
+  ClearRoutePositionsResponse,
+  CommitRoutePositionsRequest,
+  ReportRoutesRequest,
+  ReportRoutesResponse,
+} from '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
+import type {
   CancelDelayedRecordsRequest,
   CancelDelayedRecordsResponse,
   CountDelayedRecordsRequest,
@@ -126,6 +132,21 @@ export class GrpcRemoteNode implements RemoteBroker {
       import('./webhook-codec.ts'),
     ])
     return decodeWebhooks(await this.#call(PushService.listSubscriptions, { name }))
+  }
+
+  async commitRoutePositions(request: CommitRoutePositionsRequest): Promise<void> {
+    const { RouteCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/route_coordinator.ts')
+    await this.#call(RouteCoordinatorService.commitRoutePositions, request)
+  }
+
+  async clearRoutePositions(name: string): Promise<ClearRoutePositionsResponse> {
+    const { RouteCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/route_coordinator.ts')
+    return this.#call(RouteCoordinatorService.clearRoutePositions, { name })
+  }
+
+  async reportRoutes(request: ReportRoutesRequest): Promise<ReportRoutesResponse> {
+    const { RouteCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/route_coordinator.ts')
+    return this.#call(RouteCoordinatorService.reportRoutes, request)
   }
 
   async listSchedules(): Promise<readonly ScheduleDescription[]> {

@@ -25,7 +25,8 @@ const CARRY_DATA: ReadonlySet<string> = new Set([
 export const UNAUTHENTICATED_CALLS: RegExp = /^\/(?:grpc\.(?:health|reflection)\.|tidemark\.v1\.Access\/Authenticate$)/
 
 /** Calls that only other nodes make. */
-export const INTER_NODE_CALLS: RegExp = /^\/tidemark\.v1\.(?:Quorum|Controller|QueueCoordinator|TransactionCoordinator|Redrive|Replica)\//
+export const INTER_NODE_CALLS: RegExp =
+  /^\/tidemark\.v1\.(?:Quorum|Controller|QueueCoordinator|RouteCoordinator|TransactionCoordinator|Redrive|Replica)\//
 
 /** The size limit of a method's requests. Infinity if only `limits.request_bytes` applies. */
 export function requestBytesMaxOf(path: string): number {

@@ -22,6 +22,7 @@ import { DEAD_LETTERS, REDRIVE } from './lazy-dead-letter-services.ts'
 import { GROUPS } from './lazy-groups-service.ts'
 import { QUEUE_COORDINATOR, QUEUES } from './lazy-queue-services.ts'
 import { QUOTAS } from './lazy-quotas-service.ts'
+import { ROUTE_COORDINATOR, ROUTES } from './lazy-route-services.ts'
 import { SCHEDULES } from './lazy-schedules-service.ts'
 import { addLazyService, type LoadedService } from './lazy-service.ts'
 import { TRANSACTION_ADMIN, TRANSACTION_COORDINATOR, TRANSACTIONS } from './lazy-transaction-services.ts'
@@ -46,6 +47,8 @@ const LAZY_SERVICES = [
   REDRIVE,
   SCHEDULES,
   WEBHOOKS,
+  ROUTES,
+  ROUTE_COORDINATOR,
   TRANSACTIONS,
   TRANSACTION_ADMIN,
   TRANSACTION_COORDINATOR,

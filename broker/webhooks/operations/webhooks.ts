@@ -3,12 +3,13 @@ import type { StoredSubscription } from '../../../controller/metadata/webhooks.t
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
-import { hostOf } from '../../access/access.ts'
+import { ownerOf } from '../../access/owner-access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { groupConfigOf, setPaused } from '../../groups/group-config.ts'
 import { checkRange, invalidRequest } from '../../limits/request-checks.ts'
+import { retryOnConflict } from '../../membership/retry-on-conflict.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { JobsDeps } from '../../queues/operations/jobs.ts'
 import { beginAtEnd, retryNow } from '../../queues/operations/jobs.ts'
@@ -53,9 +54,6 @@ const SECRET_BYTES = 32
 const WORKER = 'push-begins'
 
 const PROGRESS_TIMEOUT_MS = 5000
-
-/** The maximum number of attempts at a change that conflicts with concurrent changes. */
-const CHANGE_ATTEMPTS_MAX = 5
 
 export interface WebhookSettings {
   /** The webhook's name, which is also the group id of its queue. */
@@ -141,6 +139,7 @@ export async function createWebhook(
       return { subscription: redact(existing), secret: given?.equals(existing.secret) ? formatSecret(given) : '' }
     throw new TidemarkError('SUBSCRIPTION_ALREADY_EXISTS', `webhook ${name} already exists with different settings`, { outcome: 'failed' })
   }
+  if (broker.view.image.routes.has(name)) throw invalidRequest(`cannot create webhook ${name}: a route has this name`)
   // Start the webhook's queue at the end of the log. If the group already has a queue on this topic, that queue keeps its position.
   if (!fromStart) await beginAtEnd(context, broker, { topic, group: name, worker: WORKER })
   const created = {
@@ -264,16 +263,12 @@ async function change(
   name: string,
   changed: (before: StoredSubscription) => StoredSubscription | undefined,
 ): Promise<StoredSubscription> {
-  for (let tries = 1; ; tries++) {
+  return retryOnConflict(async () => {
     const before = await authorizedWebhook(context, broker, name)
     const after = changed(before)
-    try {
-      await broker.controller.send('alterPush', { name, before, after }, context)
-      return after ?? before
-    } catch (error) {
-      if (tries === CHANGE_ATTEMPTS_MAX || !TidemarkError.is(error) || error.code !== 'INVALID_UPDATE_VERSION') throw error
-    }
-  }
+    await broker.controller.send('alterPush', { name, before, after }, context)
+    return after ?? before
+  })
 }
 
 /** Returns the webhook if it exists and the caller may change it, and throws otherwise. */
@@ -318,10 +313,6 @@ async function findWebhook(broker: WebhookOperationDeps, name: string): Promise<
 function checkPermissions({ access }: RequestContext, { name, topic }: { readonly name: string; readonly topic: string }): void {
   access.check('read', 'group', name)
   access.check('read', 'topic', topic)
-}
-
-function ownerOf({ access, peer }: RequestContext): Pick<StoredSubscription, 'owner' | 'ownerHost'> {
-  return { owner: access.principal, ownerHost: hostOf(peer) }
 }
 
 /** Validates the settings now, because during delivery there is no caller to report an error to. */

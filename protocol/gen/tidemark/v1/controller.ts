@@ -5,7 +5,14 @@
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
 import { ErrorDetail } from "./errors.ts";
-import { AccessRecord, MetadataBatch, MetadataSnapshot, PartitionRecord, StoredSubscription } from "./metadata.ts";
+import {
+  AccessRecord,
+  MetadataBatch,
+  MetadataSnapshot,
+  PartitionRecord,
+  StoredRoute,
+  StoredSubscription,
+} from "./metadata.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -267,6 +274,21 @@ export interface AlterPushRequest {
 /** The result of AlterPush. */
 export interface AlterPushResponse {
   error: ErrorDetail | undefined;
+}
+
+/** A route's state before and after the change. */
+export interface AlterRouteRequest {
+  name: string;
+  /** The expected current state, or unset if the route must not exist yet. A mismatch fails with INVALID_UPDATE_VERSION. */
+  before:
+    | StoredRoute
+    | undefined;
+  /** The new state, or unset to delete the route. */
+  after: StoredRoute | undefined;
+}
+
+/** The result of AlterRoute. */
+export interface AlterRouteResponse {
 }
 
 /** Requests the metadata log from an offset. */
@@ -2443,6 +2465,132 @@ export const AlterPushResponse: MessageFns<AlterPushResponse> = {
   },
 };
 
+function createBaseAlterRouteRequest(): AlterRouteRequest {
+  return { name: "", before: undefined, after: undefined };
+}
+
+export const AlterRouteRequest: MessageFns<AlterRouteRequest> = {
+  encode(message: AlterRouteRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.before !== undefined) {
+      StoredRoute.encode(message.before, writer.uint32(18).fork()).join();
+    }
+    if (message.after !== undefined) {
+      StoredRoute.encode(message.after, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AlterRouteRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAlterRouteRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.before = StoredRoute.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.after = StoredRoute.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<AlterRouteRequest>, I>>(base?: I): AlterRouteRequest {
+    return AlterRouteRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<AlterRouteRequest>, I>>(object: I): AlterRouteRequest {
+    const message = createBaseAlterRouteRequest();
+    message.name = object.name ?? "";
+    message.before = (object.before !== undefined && object.before !== null)
+      ? StoredRoute.fromPartial(object.before)
+      : undefined;
+    message.after = (object.after !== undefined && object.after !== null)
+      ? StoredRoute.fromPartial(object.after)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseAlterRouteResponse(): AlterRouteResponse {
+  return {};
+}
+
+export const AlterRouteResponse: MessageFns<AlterRouteResponse> = {
+  encode(_: AlterRouteResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AlterRouteResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAlterRouteResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<AlterRouteResponse>, I>>(base?: I): AlterRouteResponse {
+    return AlterRouteResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<AlterRouteResponse>, I>>(_: I): AlterRouteResponse {
+    const message = createBaseAlterRouteResponse();
+    return message;
+  },
+};
+
 function createBaseFetchMetadataRequest(): FetchMetadataRequest {
   return { clusterId: "", nodeId: 0, fromOffset: 0, maxWaitMs: 0 };
 }
@@ -2840,6 +2988,16 @@ export const ControllerService = {
     responseSerialize: (value: AlterPushResponse): Buffer => Buffer.from(AlterPushResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AlterPushResponse => AlterPushResponse.decode(value),
   },
+  /** Creates, updates or deletes a route. */
+  alterRoute: {
+    path: "/tidemark.v1.Controller/AlterRoute" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: AlterRouteRequest): Buffer => Buffer.from(AlterRouteRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): AlterRouteRequest => AlterRouteRequest.decode(value),
+    responseSerialize: (value: AlterRouteResponse): Buffer => Buffer.from(AlterRouteResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): AlterRouteResponse => AlterRouteResponse.decode(value),
+  },
   /** Raises the feature level of the cluster. Fails with UPGRADE_REQUIRED unless every registered node supports the level. */
   raiseFeatureLevel: {
     path: "/tidemark.v1.Controller/RaiseFeatureLevel" as const,
@@ -2892,6 +3050,8 @@ export interface ControllerServer extends UntypedServiceImplementation {
   alterAccess: handleUnaryCall<AlterAccessRequest, AlterAccessResponse>;
   /** Creates, updates or deletes a webhook. */
   alterPush: handleUnaryCall<AlterPushRequest, AlterPushResponse>;
+  /** Creates, updates or deletes a route. */
+  alterRoute: handleUnaryCall<AlterRouteRequest, AlterRouteResponse>;
   /** Raises the feature level of the cluster. Fails with UPGRADE_REQUIRED unless every registered node supports the level. */
   raiseFeatureLevel: handleUnaryCall<RaiseFeatureLevelRequest, RaiseFeatureLevelResponse>;
   /** Reads the committed metadata log from an offset. Long polls at the end of the log. */

@@ -28,6 +28,7 @@ export interface MetadataRecord {
     | { $case: "push"; value: PushRecord }
     | { $case: "featureLevel"; value: FeatureLevelRecord }
     | { $case: "nodeConfig"; value: NodeConfigRecord }
+    | { $case: "route"; value: RouteRecord }
     | undefined;
 }
 
@@ -268,6 +269,29 @@ export interface StoredSubscription_HeadersEntry {
   value: string;
 }
 
+/** Creates, updates or deletes a route. */
+export interface RouteRecord {
+  name: string;
+  /** Unset to delete the route. */
+  route: StoredRoute | undefined;
+}
+
+/** A stored route. Its position is stored in the consumer group with the same name. */
+export interface StoredRoute {
+  name: string;
+  /** Distinguishes the route from a deleted one with the same name. */
+  routeId: string;
+  source: string;
+  target: string;
+  filter: string[];
+  /** The principal whose permissions are used to copy records, and that principal's client address. */
+  owner: string;
+  ownerHost: string;
+  /** The id of the source topic when the route was created, and the offset at which the route starts in each of its partitions. */
+  sourceId: string;
+  startOffsets: number[];
+}
+
 /** Allocates a block of producer ids. All ids below next_producer_id are then in use. */
 export interface ProducerIdBlockRecord {
   /** The node that assigns the ids in the block. */
@@ -396,6 +420,9 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
         break;
       case "nodeConfig":
         NodeConfigRecord.encode(message.record.value, writer.uint32(114).fork()).join();
+        break;
+      case "route":
+        RouteRecord.encode(message.record.value, writer.uint32(122).fork()).join();
         break;
     }
     return writer;
@@ -526,6 +553,14 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
             message.record = { $case: "nodeConfig", value: NodeConfigRecord.decode(reader, reader.uint32()) };
             continue;
           }
+          case 15: {
+            if (tag !== 122) {
+              break;
+            }
+
+            message.record = { $case: "route", value: RouteRecord.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -625,6 +660,12 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
       case "nodeConfig": {
         if (object.record?.value !== undefined && object.record?.value !== null) {
           message.record = { $case: "nodeConfig", value: NodeConfigRecord.fromPartial(object.record.value) };
+        }
+        break;
+      }
+      case "route": {
+        if (object.record?.value !== undefined && object.record?.value !== null) {
+          message.record = { $case: "route", value: RouteRecord.fromPartial(object.record.value) };
         }
         break;
       }
@@ -2572,6 +2613,250 @@ export const StoredSubscription_HeadersEntry: MessageFns<StoredSubscription_Head
     const message = createBaseStoredSubscription_HeadersEntry();
     message.key = object.key ?? "";
     message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseRouteRecord(): RouteRecord {
+  return { name: "", route: undefined };
+}
+
+export const RouteRecord: MessageFns<RouteRecord> = {
+  encode(message: RouteRecord, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.route !== undefined) {
+      StoredRoute.encode(message.route, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RouteRecord {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRouteRecord();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.route = StoredRoute.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RouteRecord>, I>>(base?: I): RouteRecord {
+    return RouteRecord.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RouteRecord>, I>>(object: I): RouteRecord {
+    const message = createBaseRouteRecord();
+    message.name = object.name ?? "";
+    message.route = (object.route !== undefined && object.route !== null)
+      ? StoredRoute.fromPartial(object.route)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseStoredRoute(): StoredRoute {
+  return {
+    name: "",
+    routeId: "",
+    source: "",
+    target: "",
+    filter: [],
+    owner: "",
+    ownerHost: "",
+    sourceId: "",
+    startOffsets: [],
+  };
+}
+
+export const StoredRoute: MessageFns<StoredRoute> = {
+  encode(message: StoredRoute, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.routeId !== "") {
+      writer.uint32(18).string(message.routeId);
+    }
+    if (message.source !== "") {
+      writer.uint32(26).string(message.source);
+    }
+    if (message.target !== "") {
+      writer.uint32(34).string(message.target);
+    }
+    for (const v of message.filter) {
+      writer.uint32(42).string(v!);
+    }
+    if (message.owner !== "") {
+      writer.uint32(50).string(message.owner);
+    }
+    if (message.ownerHost !== "") {
+      writer.uint32(58).string(message.ownerHost);
+    }
+    if (message.sourceId !== "") {
+      writer.uint32(66).string(message.sourceId);
+    }
+    if (message.startOffsets.length !== 0) {
+      writer.uint32(74).fork();
+      for (const v of message.startOffsets) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): StoredRoute {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStoredRoute();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.routeId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.source = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.target = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.filter.push(reader.string());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.owner = reader.string();
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.ownerHost = reader.string();
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.sourceId = reader.string();
+            continue;
+          }
+          case 9: {
+            if (tag === 72) {
+              message.startOffsets.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 74) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.startOffsets.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<StoredRoute>, I>>(base?: I): StoredRoute {
+    return StoredRoute.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<StoredRoute>, I>>(object: I): StoredRoute {
+    const message = createBaseStoredRoute();
+    message.name = object.name ?? "";
+    message.routeId = object.routeId ?? "";
+    message.source = object.source ?? "";
+    message.target = object.target ?? "";
+    message.filter = object.filter?.map((e) => e) || [];
+    message.owner = object.owner ?? "";
+    message.ownerHost = object.ownerHost ?? "";
+    message.sourceId = object.sourceId ?? "";
+    message.startOffsets = object.startOffsets?.map((e) => e) || [];
     return message;
   },
 };

@@ -1,0 +1,61 @@
+/** Collects the state of routes from all nodes: positions from the coordinators, and errors from the leaders of the source partitions. */
+import type { CoordinatedRoute, ReportRoutesRequest, ReportRoutesResponse } from '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import { partitionOf, topicIdOf } from '../../groups/partition-keys.ts'
+import { THIS_NODE } from '../../records/router.ts'
+import type { Routes } from '../routes.ts'
+import type { RouteServices } from '../services.ts'
+
+export type ReportDeps = RouteServices & { readonly lazyRoutes: LazyCoordinator<Routes> }
+
+/** How long a node waits for its metadata, and then for stopped copiers. */
+const WAIT_MS = 2000
+const TIMEOUT_MS = 5000
+
+/** Returns the reports of the nodes that respond, for the route `name` or, if it is empty, for all routes. */
+export async function collectReports(broker: ReportDeps, name: string, awaitsStopped = false): Promise<ReportRoutesResponse[]> {
+  const { image } = broker.view
+  const request = { name, metadataVersion: image.version, awaitsStopped }
+  const brokers = [...image.nodes.values()].filter(({ fenced, roles }) => !fenced && roles.includes('broker'))
+  const responses = await Promise.allSettled(
+    brokers.map(({ nodeId }) =>
+      broker.router.toNode(THIS_NODE, nodeId, {
+        kind: 'read',
+        timeoutMs: TIMEOUT_MS,
+        local: () => reportRoutes(broker, request),
+        remote: (node) => node.reportRoutes(request),
+      }),
+    ),
+  )
+  return responses.flatMap((response) => (response.status === 'fulfilled' ? [response.value] : []))
+}
+
+/** Resolves when every node that responds has applied the latest change to the route, and no longer copies with its earlier settings. */
+export async function awaitApplied(broker: ReportDeps, name: string): Promise<void> {
+  await collectReports(broker, name, true)
+}
+
+export async function reportRoutes(broker: ReportDeps, request: ReportRoutesRequest): Promise<ReportRoutesResponse> {
+  const { view, lazyRoutes } = broker
+  broker.checkServing()
+  await view.waitForVersion(request.metadataVersion - 1, { timeoutMs: WAIT_MS })
+  if (request.awaitsStopped) await lazyRoutes.present?.awaitStopped(WAIT_MS, request.name)
+  const names = request.name === '' ? [...view.image.routes.keys()] : [request.name]
+  return {
+    coordinated: names.flatMap((name) => coordinatedRoute(broker, name) ?? []),
+    errors: names.flatMap((name) => lazyRoutes.present?.errorsOf(name) ?? []),
+  }
+}
+
+/** Returns the route's committed offsets, or undefined unless this node is its coordinator and has loaded it. */
+function coordinatedRoute({ groups, view: { image } }: ReportDeps, name: string): CoordinatedRoute | undefined {
+  const number = groups.topic.partitionOf(name)?.number
+  const shard = groups.shards().find(({ partition }) => partition === number)
+  if (shard === undefined) return undefined
+  const sourceId = image.topics.get(image.routes.get(name)?.source ?? '')?.topicId
+  const offsets = [...(shard.entities.get(name)?.state.offsets ?? [])].filter(([key]) => topicIdOf(key) === sourceId)
+  return {
+    name,
+    offsets: offsets.map(([key, { offset, leaderEpoch, metadata }]) => ({ partition: partitionOf(key), offset, leaderEpoch, metadata })),
+  }
+}

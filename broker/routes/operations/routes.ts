@@ -1,0 +1,170 @@
+/** Route administration: create, update, pause, resume and delete. `../copier.ts` copies the records. */
+import { isDeepStrictEqual } from 'node:util'
+import { enableFeature } from '../../../controller/enable-feature.ts'
+import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import { checkNewRoute, describeHop, type Hop, type StoredRoute } from '../../../controller/metadata/routes.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { Filter } from '../../../protocol/filter.ts'
+import type { CreateRouteRequest, UpdateRouteRequest } from '../../../protocol/gen/tidemark/v1/routes.ts'
+import { isInternalTopic, QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { validateGroupId, validateTopicName } from '../../../protocol/names.ts'
+import { type Access, authorize } from '../../access/access.ts'
+import { ownerOf } from '../../access/owner-access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { checkIndirect } from '../../access/topic-visibility.ts'
+import { groupConfigOf, setPaused } from '../../groups/group-config.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import { retryOnConflict } from '../../membership/retry-on-conflict.ts'
+import type { ListQueuesDeps } from '../../queues/list-queues.ts'
+import { lookUpPositions } from '../../records/log-positions.ts'
+import { TopicWriter } from '../../records/topic-writer.ts'
+import { mayDescribe, routePermissions } from '../permissions.ts'
+import { clearPositions } from '../position-store.ts'
+import { awaitApplied, type ReportDeps } from './reports.ts'
+
+export type RouteOperationDeps = ReportDeps & ListQueuesDeps & { readonly lazyQueues: { load(): Promise<unknown> } }
+
+const ROUTE_ID_BYTES = 8
+
+/** Creates a route, and resolves when it is durable. Resolves with false if an identical route exists. */
+export async function createRoute(context: RequestContext, broker: RouteOperationDeps, request: CreateRouteRequest): Promise<boolean> {
+  const { name, source, target, filter } = request
+  const { access } = context
+  broker.checkServing()
+  authorize(access, routePermissions(request))
+  validateGroupId(name)
+  for (const topic of [source, target]) {
+    validateTopicName(topic)
+    if (isInternalTopic(topic)) throw invalidRequest(`cannot create a route from or to the internal topic ${topic}`)
+  }
+  Filter.from(filter)
+  const isCreated = await retryOnConflict(async () => {
+    await broker.catchUp.requireSync()
+    const { image } = broker.view
+    const existing = image.routes.get(name)
+    if (existing !== undefined) {
+      if (existing.source === source && existing.target === target && isDeepStrictEqual(existing.filter, filter)) return false
+      throw invalidRequest(`route ${name} already exists with different settings`, 'ROUTE_ALREADY_EXISTS')
+    }
+    checkAllNodesSupport(image, 'routes')
+    // The controller repeats this check atomically. Its error would name routes that the caller may not describe.
+    checkNewRoute(image, request, (hop) => (isVisible(access, broker, hop) ? describeHop(hop) : 'a route that you may not describe'))
+    const start = await startOf(context, broker, request)
+    await claimName(broker, name)
+    // Like a producer, the route creates its target if `auto_create_topics` allows it.
+    await TopicWriter.open(context, broker, target, () => Promise.resolve([]))
+    await enableFeature(broker, 'routes', context.signal)
+    const routeId = broker.runtime.random.bytes(ROUTE_ID_BYTES).toString('hex')
+    const after = { name, routeId, source, target, filter, ...start, ...ownerOf(context) }
+    await broker.controller.send('alterRoute', { name, before: undefined, after }, context).catch(recheckLoop)
+    return true
+  })
+  await awaitApplied(broker, name)
+  return isCreated
+}
+
+/** Turns a loop that a concurrent request has caused into a conflict, so that the next attempt reports it with the caller's permissions. */
+function recheckLoop(error: unknown): never {
+  if (TidemarkError.from(error).code !== 'ROUTE_LOOP') throw error
+  throw invalidRequest('a concurrent request has created a route', 'INVALID_UPDATE_VERSION')
+}
+
+function isVisible(access: Access, { view }: RouteOperationDeps, { from, to, route: name }: Hop): boolean {
+  const route = name === undefined ? undefined : view.image.routes.get(name)
+  return route === undefined ? [from, to].every((topic) => access.allows('describe', 'topic', topic)) : mayDescribe(access, route)
+}
+
+/** Looks up the offsets at which a new route starts. */
+async function startOf(
+  context: RequestContext,
+  broker: RouteOperationDeps,
+  { source: topic, fromStart }: CreateRouteRequest,
+): Promise<Pick<StoredRoute, 'sourceId' | 'startOffsets'>> {
+  return broker.router.retry(context, broker.router.failoverMs, async () => {
+    const source = broker.view.image.topics.get(topic)
+    if (source === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic)}`, 'UNKNOWN_TOPIC')
+    const logs = await lookUpPositions(
+      broker,
+      source.partitions.map((_, partition) => ({ topic, partition, target: { kind: 'latest' } })),
+    )
+    const startOffsets = logs.map((log) => {
+      if (TidemarkError.is(log)) throw log
+      return fromStart ? log.logStartOffset : log.stableOffset
+    })
+    return { sourceId: source.topicId, startOffsets }
+  })
+}
+
+/** Throws if a queue or a consumer group has the name. Removes what an earlier route with the name has left behind. */
+async function claimName(broker: RouteOperationDeps, name: string): Promise<void> {
+  const inUse = (what: string): TidemarkError => invalidRequest(`cannot create route ${name}: ${what} has this name`)
+  if (broker.view.image.topics.has(QUEUE_STATE_TOPIC)) {
+    const [{ listQueues }] = await Promise.all([import('../../queues/list-queues.ts'), broker.lazyQueues.load()])
+    if ((await listQueues(broker, { group: name }, broker.router.failoverMs)).length > 0) throw inUse('a queue')
+  }
+  if ((await clearPositions(broker, name)).isConsumerGroup) throw inUse('a consumer group')
+  const { image } = broker.view
+  if (groupConfigOf(image, name).paused && !image.routes.has(name)) await setPaused(broker, name, false)
+}
+
+export async function updateRoute(context: RequestContext, broker: RouteOperationDeps, request: UpdateRouteRequest): Promise<void> {
+  const { name, filter, takeOwnership } = request
+  await retryOnConflict(async () => {
+    const before = await authorizedRoute(context, broker, name, 'copy')
+    Filter.from(filter?.conditions)
+    const after = { ...before, filter: filter?.conditions ?? before.filter, ...(takeOwnership && ownerOf(context)) }
+    await broker.controller.send('alterRoute', { name, before, after }, context)
+  })
+  await awaitApplied(broker, name)
+}
+
+export async function pauseRoute(context: RequestContext, broker: RouteOperationDeps, name: string): Promise<void> {
+  await authorizedRoute(context, broker, name, 'stop')
+  await setPaused(broker, name, true)
+  await awaitApplied(broker, name)
+}
+
+export async function resumeRoute(context: RequestContext, broker: RouteOperationDeps, name: string): Promise<void> {
+  await authorizedRoute(context, broker, name, 'copy')
+  await setPaused(broker, name, false)
+}
+
+export async function deleteRoute(context: RequestContext, broker: RouteOperationDeps, name: string): Promise<void> {
+  await retryOnConflict(async () => {
+    const before = await authorizedRoute(context, broker, name, 'stop')
+    await broker.controller.send('alterRoute', { name, before, after: undefined }, context)
+  })
+  await awaitApplied(broker, name)
+  try {
+    await clearPositions(broker, name)
+    if (groupConfigOf(broker.view.image, name).paused) await setPaused(broker, name, false)
+  } catch (error) {
+    // The route is deleted. Its offsets expire like those of any unused group, and a new route with the name removes them.
+    broker.runtime.log.warn('route.group-not-deleted', { route: name, error: TidemarkError.from(error).message })
+  }
+}
+
+/** Returns the route if the caller may change it. A change that makes it `copy` records also requires `write` on the target. */
+async function authorizedRoute(
+  { access }: RequestContext,
+  broker: RouteOperationDeps,
+  name: string,
+  effect: 'copy' | 'stop',
+): Promise<StoredRoute> {
+  broker.checkServing()
+  access.check('read', 'group', name)
+  await broker.catchUp.requireSync()
+  const route = broker.view.image.routes.get(name)
+  if (route === undefined) throw unknownRoute(name)
+  checkIndirect(access, 'read', route.source, topicAlias('source', name))
+  if (effect === 'copy') checkIndirect(access, 'write', route.target, topicAlias('target', name))
+  return route
+}
+
+export function topicAlias(side: 'source' | 'target', name: string): string {
+  return `the ${side} of route ${JSON.stringify(name)}`
+}
+
+export function unknownRoute(name: string): TidemarkError {
+  return invalidRequest(`no route named ${JSON.stringify(name.slice(0, 300))}`, 'UNKNOWN_ROUTE')
+}

@@ -1,0 +1,131 @@
+/**
+ * Loads and commits the positions of routes at the coordinators of their groups.
+ *
+ * Every commit is a compare-and-set, and a partition has at most one pending position. Of several nodes that copy the same records, as a
+ * deposed leader and its successor do, only one can therefore commit.
+ */
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { ClearRoutePositionsResponse, CommitRoutePositionsRequest } from '../../protocol/gen/tidemark/v1/route_coordinator.ts'
+import { groupConfigOf } from '../groups/group-config.ts'
+import type { GroupState } from '../groups/group-state.ts'
+import type { LiveGroup } from '../groups/live-group.ts'
+import { type CommitResult, commitOffsets, deleteGroup } from '../groups/offsets.ts'
+import { checkGroupLimit } from '../groups/operations/group-limit.ts'
+import {
+  type CommittedOffset,
+  fetchOffsets,
+  offsetsContext,
+  type RemoteGroups,
+  waitForPendingOffsets,
+} from '../groups/operations/groups.ts'
+import { decideStaging } from '../groups/operations/stage-offsets.ts'
+import { partitionKey } from '../groups/partition-keys.ts'
+import { hasPendingOffset } from '../groups/pending-offsets.ts'
+import { nodeContext } from '../records/node-context.ts'
+import { type RoutedCall, THIS_NODE } from '../records/router.ts'
+import { isRouteMetadata } from './position.ts'
+import type { RemoteRoutes, RouteServices } from './services.ts'
+
+const TIMEOUT_MS = 15_000
+
+/** The name of the routes' produce budget. */
+export const PURPOSE = 'routes'
+
+/** Returns the committed offsets of a route in one topic, by partition. A result that is out of date makes the next commit fail. */
+export async function loadOffsets(broker: RouteServices, name: string, topicId: string): Promise<Map<number, CommittedOffset | undefined>> {
+  const request = { group: name, memberId: undefined, partitions: [] }
+  const { partitions } = await toCoordinator(broker, name, 0, {
+    kind: 'read',
+    local: () => fetchOffsets(nodeContext(broker, PURPOSE), broker, request),
+    remote: (node) => node.fetchOffsets(request),
+  })
+  return new Map(partitions.filter((one) => one.topicId === topicId).map(({ partition, committed }) => [partition, committed]))
+}
+
+/** Commits positions, or stages them in a transaction, in one attempt. */
+export function commitPositions(broker: RouteServices, request: CommitRoutePositionsRequest): Promise<void> {
+  return toCoordinator(broker, request.name, 0, {
+    kind: 'idempotent',
+    local: () => commitAtCoordinator(broker, request),
+    remote: (node) => node.commitRoutePositions(request),
+  })
+}
+
+/** Deletes the group that a deleted route has left behind, if any. */
+export function clearPositions(broker: RouteServices, name: string): Promise<ClearRoutePositionsResponse> {
+  return toCoordinator(broker, name, broker.router.failoverMs, {
+    kind: 'idempotent',
+    local: () => clearAtCoordinator(broker, name),
+    remote: (node) => node.clearRoutePositions(name),
+  })
+}
+
+export async function commitAtCoordinator(broker: RouteServices, request: CommitRoutePositionsRequest): Promise<void> {
+  const { name, topicId, transaction } = request
+  broker.checkServing()
+  const transactions = await broker.groups.transactions.load()
+  const shard = await broker.groups.shardOf(name)
+  // The producer's previous transaction may have committed, so its positions must not be replaced before its marker arrives.
+  const isBlocked = ({ state }: LiveGroup): boolean =>
+    (transaction !== undefined && (state.pending.get(transaction.producerId)?.epoch ?? transaction.epoch) < transaction.epoch) ||
+    request.partitions.some(({ partition }) => hasPendingOffset(state, partitionKey(topicId, partition), transaction?.producerId))
+  await waitForPendingOffsets(broker, shard.entities.get(name), isBlocked)
+  await shard.change(name, (live) => {
+    const { state } = live
+    const { image } = broker.view
+    const route = image.routes.get(name)
+    if (route?.routeId !== request.routeId || groupConfigOf(image, name).paused) throw conflict(`route ${name} is paused or deleted`)
+    if (isBlocked(live))
+      throw new TidemarkError('CONCURRENT_TRANSACTIONS', `an earlier transaction of route ${name} is still open`, { outcome: 'failed' })
+    checkExpectedOffsets(state, request)
+    const partitions = request.partitions.map((change) => ({ ...change, topic: route.source, topicId, assignedEpoch: 0 }))
+    const commit = { memberId: '', instanceId: '', isUnfenced: true, partitions }
+    if (transaction === undefined) {
+      if (state.epoch === 0) checkGroupLimit(broker)
+      return decisionOf(commitOffsets(state, { ...commit, mayGoBack: true }, offsetsContext(broker, state)))
+    }
+    const staged = { ...transaction, number: undefined }
+    transactions.fences.of(name, transaction.producerId).checkOpen(staged, state.pending.get(transaction.producerId))
+    return decisionOf(decideStaging(broker, { transactions, shard, live }, { ...commit, transaction: staged, isAllOrNone: true }))
+  })
+}
+
+function checkExpectedOffsets({ offsets }: GroupState, { name, topicId, partitions }: CommitRoutePositionsRequest): void {
+  for (const { partition, expectedOffset } of partitions)
+    if (offsets.get(partitionKey(topicId, partition))?.offset !== expectedOffset)
+      throw conflict(`the position of route ${name} in partition ${partition} has changed`)
+}
+
+function decisionOf<Records>({ records, results }: { readonly records: Records; readonly results: readonly CommitResult[] }) {
+  for (const { error } of results) if (error !== undefined) throw error
+  return { records, respond: () => undefined, isProgress: true }
+}
+
+export async function clearAtCoordinator(broker: RouteServices, name: string): Promise<ClearRoutePositionsResponse> {
+  broker.checkServing()
+  await broker.catchUp.requireSync()
+  const shard = await broker.groups.shardOf(name)
+  let isConsumerGroup = false
+  await shard.changeInPieces(name, ({ state, classic, isGone }) => {
+    if (isGone || broker.view.image.routes.has(name)) return []
+    const hasConsumerOffsets = state.offsets.size > 0 && ![...state.offsets.values()].some(({ metadata }) => isRouteMetadata(metadata))
+    isConsumerGroup = hasConsumerOffsets || state.members.size + classic.members.size > 0
+    return isConsumerGroup ? [] : deleteGroup(state)
+  })
+  return { isConsumerGroup }
+}
+
+async function toCoordinator<Result>(
+  { groups: { topic }, router }: RouteServices,
+  name: string,
+  retryMs: number,
+  call: Omit<RoutedCall<Result, RemoteRoutes & RemoteGroups>, 'timeoutMs'>,
+): Promise<Result> {
+  await topic.ensure()
+  const coordinator = { topic: topic.name, partition: topic.partitionOf(name)?.number ?? 0 }
+  return router.toLeader(THIS_NODE, coordinator, { ...call, timeoutMs: TIMEOUT_MS, retryMs })
+}
+
+function conflict(message: string): TidemarkError {
+  return new TidemarkError('INVALID_UPDATE_VERSION', message, { outcome: 'failed' })
+}

@@ -1,0 +1,77 @@
+/** Route definitions in the cluster metadata. Pure. */
+import { isDeepStrictEqual } from 'node:util'
+import { deadLetterSources } from '../../protocol/dead-letters.ts'
+import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import type { MetadataRecord, StoredRoute } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import type { AlterRouteRequest } from '../requests.ts'
+import type { Decision } from './decision.ts'
+import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
+import type { MetadataImage } from './image.ts'
+
+export type { StoredRoute } from '../../protocol/gen/tidemark/v1/metadata.ts'
+
+/** Maximum number of routes. Each can have a transaction in progress on every node. */
+export const ROUTES_MAX = 1000
+
+/** A path that records take between two topics. Without a route, `to` is a dead-letter topic of `from`. */
+export interface Hop {
+  readonly from: string
+  readonly to: string
+  readonly route?: string
+}
+
+/** Creates, updates or deletes a route. Throws `INVALID_UPDATE_VERSION` if its current state is not `before`. */
+export function alterRoute(image: MetadataImage, { name, before, after }: AlterRouteRequest): Decision<Record<string, never>> {
+  const current = image.routes.get(name)
+  // The change has already been applied, so this is a retry.
+  if (isDeepStrictEqual(current, after)) return { records: [], response: {} }
+  if (!isDeepStrictEqual(current, before)) throw refusal('INVALID_UPDATE_VERSION', `route ${name} was changed by a concurrent request`)
+  if (current === undefined && after !== undefined) checkNewRoute(image, after)
+  return { records: [...raiseFeatureLevel(image, levelOf('routes')).records, routeRecord(name, after)], response: {} }
+}
+
+/** Throws if the route cannot be added. A `ROUTE_LOOP` error describes each hop of the cycle with `describe`. */
+export function checkNewRoute(
+  { routes, pushes }: MetadataImage,
+  { name, source, target }: Pick<StoredRoute, 'name' | 'source' | 'target'>,
+  describe: (hop: Hop) => string = describeHop,
+): void {
+  if (pushes.has(name)) throw refusal('INVALID_REQUEST', `cannot create route ${name}: a webhook has this name`)
+  if (routes.size >= ROUTES_MAX) throw refusal('LIMIT_EXCEEDED', `the cluster has reached its limit of ${ROUTES_MAX} routes`)
+  const path = findPath(routes.values(), target, source)
+  if (path === undefined) return
+  const cycle = [describeHop({ from: source, to: target, route: name }), ...path.map(describe)]
+  throw refusal('ROUTE_LOOP', `route ${name} would close a loop: ${cycle.join(', ')}`)
+}
+
+export function describeHop({ from, to, route }: Hop): string {
+  return `${route === undefined ? 'dead letters' : `route ${route}`} (${from} -> ${to})`
+}
+
+/** Returns the shortest path from one topic to another, if any. Searches backwards, because a dead-letter topic names its source. */
+function findPath(routes: Iterable<StoredRoute>, start: string, end: string): Hop[] | undefined {
+  const byTarget = Map.groupBy(routes, ({ target }) => target)
+  const nextHops = new Map<string, Hop | undefined>([[end, undefined]])
+  for (const to of nextHops.keys()) {
+    const routed = (byTarget.get(to) ?? []).map(({ name, source }) => ({ from: source, to, route: name }))
+    for (const hop of [...routed, ...deadLetterSources(to).map((from) => ({ from, to }))])
+      if (!nextHops.has(hop.from)) nextHops.set(hop.from, hop)
+  }
+  if (!nextHops.has(start)) return undefined
+  const path: Hop[] = []
+  for (let hop = nextHops.get(start); hop !== undefined; hop = nextHops.get(hop.to)) path.push(hop)
+  return path
+}
+
+export function routeRecord(name: string, route: StoredRoute | undefined): MetadataRecord {
+  return { record: { $case: 'route', value: { name, route } } }
+}
+
+/** Returns all routes as snapshot records, sorted by name. */
+export function routeRecords(routes: MetadataImage['routes']): MetadataRecord[] {
+  return [...routes].sort(([a], [b]) => (a < b ? -1 : 1)).map(([name, route]) => routeRecord(name, route))
+}
+
+function refusal(code: ErrorCode, message: string): TidemarkError {
+  return new TidemarkError(code, message, { outcome: 'failed' })
+}
