@@ -60,6 +60,14 @@ export type {
   DelayedListOptions,
   DelayedRecord,
 } from './admin/delayed-admin.ts'
+export type {
+  CreateRouteOptions,
+  RouteAdmin,
+  RouteDescription,
+  RoutePartition,
+  RouteProgress,
+  UpdateRouteOptions,
+} from './admin/route-admin.ts'
 export type { ScheduleAdmin, ScheduleDescription, ScheduleOptions } from './admin/schedule-admin.ts'
 export type { QuotaAdmin, QuotaDescription, QuotaLimits, QuotaSubject } from './admin/quota-admin.ts'
 export type { Rule, RuleAdmin, RuleFilter, RuleOperation, RuleResource, Verdict } from './admin/acl-admin.ts'
@@ -85,6 +93,8 @@ export type {
   TransactionalJobHandler,
   WorkOptions,
 } from './queue/types.ts'
+export type { Table } from './table/table.ts'
+export type { TableChange, TableEvents, TableListener, TableOptions, TableWriteOptions } from './table/types.ts'
 export {
   bytesCodec,
   type Codec,
