@@ -32,6 +32,7 @@ async function existingCluster(address: string): Promise<ExampleCluster> {
       await tm.close()
       await using cleaner = await connect(address)
       const { admin } = cleaner
+      for (const { name } of await admin.routes.list()) if (name.startsWith(prefix)) await admin.routes.delete(name)
       for (const { group } of await admin.groups.list()) if (group.startsWith(prefix)) await admin.groups.delete(group)
       for (const { name } of await admin.listTopics()) if (name.startsWith(prefix)) await admin.deleteTopic(name)
     },

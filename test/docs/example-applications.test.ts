@@ -20,6 +20,23 @@ const OUTPUTS: Readonly<Record<string, readonly (string | RegExp)[]>> = {
     '  kettle 1',
     '  lamp 3',
   ],
+  flags: [
+    'web-1: serves the old checkout',
+    'operator: turns new-checkout on',
+    'web-1: new-checkout is now on',
+    'web-1: serves the new checkout',
+    'operator: starts a second server',
+    'web-2: serves the new checkout',
+    'operator: broadcasts an announcement',
+    /^web-[12]: shows the banner "Maintenance at 22:00"$/,
+    /^web-[12]: shows the banner "Maintenance at 22:00"$/,
+  ],
+  alerts: [
+    'Created a route for value.level=error or value.level=fatal',
+    'Wrote 6 log entries',
+    'ALERT error in payments: the card processor timed out',
+    'ALERT fatal in search: out of disk space',
+  ],
 }
 
 async function run(name: string, bootstrap = ''): Promise<string[]> {
@@ -46,16 +63,16 @@ it.for(Object.keys(OUTPUTS))('npm run example -- %s', async (name) => {
   expect(await run(name)).toEqual(outputOf(name))
 })
 
-it('an example on an existing cluster deletes its own topics and groups, and no others', async () => {
+it('an example on an existing cluster deletes its own topics, groups and routes, and no others', async () => {
   await using node = await startTidemark()
   const { admin } = await node.connect()
-  await admin.createTopic('reviews')
-  expect(await run('search', node.address)).toEqual([
+  await admin.createTopic('logs')
+  expect(await run('alerts', node.address)).toEqual([
     expect.stringContaining(`Using the cluster at ${node.address}`),
-    ...outputOf('search'),
+    ...outputOf('alerts'),
   ])
-  expect((await admin.listTopics()).map(({ name }) => name).filter((name) => !name.startsWith('__'))).toEqual(['reviews'])
-  expect(await admin.groups.list()).toEqual([])
+  expect((await admin.listTopics()).map(({ name }) => name).filter((name) => !name.startsWith('__'))).toEqual(['logs'])
+  expect([await admin.groups.list(), await admin.routes.list()]).toEqual([[], []])
 })
 
 it('an unknown example name is an error that lists the examples', async () => {
