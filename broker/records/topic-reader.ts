@@ -56,6 +56,8 @@ export class TopicReader {
   readonly #followsGrowth: boolean
   readonly #isolation: Isolation
   readonly #positions: Map<number, number>
+  /** The end of each partition's readable range, as of its last successful fetch. */
+  readonly #endOffsets = new Map<number, number>()
   readonly #memory: ResponseShare
   #heldBytes = 0
   /** Fetched records that were not returned yet. */
@@ -83,6 +85,16 @@ export class TopicReader {
     return this.#positions
   }
 
+  /** Whether the last fetches have shown records beyond `positions`. */
+  get hasBacklog(): boolean {
+    return this.#positions.entries().some(([partition, offset]) => offset < (this.#endOffsets.get(partition) ?? 0))
+  }
+
+  /** Whether every partition was read to its end. False while a leader has not responded. */
+  get isAtEnd(): boolean {
+    return this.#endOffsets.size === this.#positions.size && !this.hasBacklog
+  }
+
   /**
    * Returns up to `max` records, ordered by offset within a partition and by timestamp across partitions. Waits up to `maxWaitMs` for the
    * first record, or longer during a failover or while waiting for memory. The records are charged to `lease` until the next call or
@@ -103,6 +115,7 @@ export class TopicReader {
       const results = await this.#fetch(stepBytes, isIdle ? Math.ceil(Math.max(0, startedMs + maxWaitMs - runtime.clock.monotonic())) : 0)
       const error = firstError(results)
       if (error?.retriable === false) throw error
+      for (const result of results) if (result.error === undefined) this.#endOffsets.set(result.partition, result.highWatermark)
       const fetched = results
         .filter(({ batches }) => batches.length > 0)
         .map(({ partition, batches }) => ({ partition, from: this.#offsetOf(partition), batches: batches.flatMap(splitBatches) }))

@@ -1,12 +1,14 @@
 /**
  * Streams records as server-sent events (SSE). The id of an event is the cursor after its record, so a client that reconnects with
- * `Last-Event-ID` neither misses nor repeats a record.
+ * `Last-Event-ID` neither misses nor repeats a record. After records that a filter has skipped, an event with only an id moves the
+ * client's cursor past them.
  *
  * This does not use an SSE library: the framing is two lines per event, and a large record has to be written in chunks, under backpressure
  * and the read memory budget, instead of as one string.
  */
 import type http from 'node:http'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { FilteredReader } from '../../records/filtered-reader.ts'
 import type { ReadRecord } from '../../records/record-merge.ts'
 import type { TopicReader } from '../../records/topic-reader.ts'
 import { interruptionOf } from './long-request.ts'
@@ -28,7 +30,7 @@ export function wantsEvents({ method, headers }: http.IncomingMessage): boolean 
 /** Sends the records of `reader` as server-sent events, until `signal` aborts or reading fails with an error that is not retriable. */
 export async function streamEvents(
   response: http.ServerResponse,
-  reader: TopicReader,
+  reader: TopicReader | FilteredReader,
   textOf: (record: ReadRecord) => Text,
   signal: AbortSignal,
 ): Promise<void> {
@@ -40,6 +42,8 @@ export async function streamEvents(
     const cursor = new Map(reader.positions)
     const records = await reader.next(EVENTS_MAX, KEEP_ALIVE_MS).catch(waitOutRetriable)
     await output.write(records.length === 0 ? [': alive\n\n'] : eventsOf(records, cursor, textOf))
+    const id = reader instanceof FilteredReader ? formatCursor(reader.positions) : undefined
+    if (id !== undefined && id !== formatCursor(cursor)) await output.write([`id: ${id}\n\n`])
     await output.flush()
   }
   let failure: TidemarkError | undefined

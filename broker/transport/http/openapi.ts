@@ -159,6 +159,14 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
       partition: described(text, 'One partition, several such as 0,2, or all, which includes partitions that are added later.'),
       limit: { type: 'integer', minimum: 1, maximum: 10_000, default: 100 },
       wait: described(text, 'How long to wait if no records are available, such as 20s.'),
+      filter: described(
+        { ...list(text), maxItems: 50 },
+        'Returns only matching records. Each condition is key=…, header.NAME=…, value=… or value.FIELD=…, where * matches any text. Conditions on the same field are combined with OR, and different fields with AND.',
+      ),
+      scan: described(
+        { type: 'integer', minimum: 1, maximum: 100_000 },
+        'With a filter, the maximum number of records to examine. Default: 100000. A long poll continues beyond it until a record matches.',
+      ),
       uncommitted: described(
         { type: 'boolean', default: false },
         'Also returns the records of open and aborted transactions. By default, a read ends at the first open transaction and skips aborted records.',
@@ -170,7 +178,16 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
     },
     headers: { 'last-event-id': described(text, 'The id of the last event received. The stream resumes after it.') },
     // The event stream is not listed, because generated clients could not distinguish it from the JSON response.
-    response: json(object({ records: list(ref('StoredRecord')), next: described(text, 'The URL of the next page.') })),
+    response: json(
+      object(
+        {
+          records: list(ref('StoredRecord')),
+          next: described(text, 'The URL of the next page.'),
+          hasMore: described({ type: 'boolean' }, 'Present with a filter. False if the read has reached the end of every partition.'),
+        },
+        ['records', 'next'],
+      ),
+    ),
   },
   'POST /queues/{topic}/receive': {
     summary: 'Leases jobs. No other worker of the group receives them until their leases end.',

@@ -2,23 +2,41 @@
 import type http from 'node:http'
 import { invalidRequest } from '../../limits/request-checks.ts'
 
-/** Returns the query parameters of a request. Throws `INVALID_REQUEST` for a parameter that is not in `known` or is repeated. */
-export function queryOf<Name extends string>({ url = '' }: http.IncomingMessage, known: readonly Name[]): Partial<Record<Name, string>> {
-  const given = new URLSearchParams(url.split('?').slice(1).join('?'))
+/**
+ * Returns the query parameters of a request. Throws `INVALID_REQUEST` for a parameter that is not in `known` or is repeated. Parameters in
+ * `repeatable` are accepted but not returned: read them with `valuesOf`.
+ */
+export function queryOf<Name extends string>(
+  request: http.IncomingMessage,
+  known: readonly Name[],
+  repeatable: readonly string[] = [],
+): Partial<Record<Name, string>> {
   const values: Partial<Record<Name, string>> = {}
-  for (const [name, value] of given) {
+  for (const [name, value] of parametersOf(request)) {
+    if (repeatable.includes(name)) continue
     const found = known.find((one) => one === name)
-    if (found === undefined)
-      throw invalidRequest(`unknown query parameter ${JSON.stringify(name.slice(0, 80))}, expected one of ${known.join(', ')}`)
+    if (found === undefined) {
+      const expected = [...known, ...repeatable].join(', ')
+      throw invalidRequest(`unknown query parameter ${JSON.stringify(name.slice(0, 80))}, expected one of ${expected}`)
+    }
     if (values[found] !== undefined) throw invalidRequest(`the query parameter ${name} is repeated`)
     values[found] = value
   }
   return values
 }
 
+/** Returns all values of a repeatable query parameter. */
+export function valuesOf(request: http.IncomingMessage, name: string): string[] {
+  return parametersOf(request).getAll(name)
+}
+
+function parametersOf({ url = '' }: http.IncomingMessage): URLSearchParams {
+  return new URLSearchParams(url.split('?').slice(1).join('?'))
+}
+
 /** Rejects a query parameter such as `?delay=1h` that is named like a body field, because it would have no effect. Others are ignored. */
-export function checkNotInQuery({ url = '' }: http.IncomingMessage, fields: readonly string[]): void {
-  const name = [...new URLSearchParams(url.split('?').slice(1).join('?')).keys()].find((key) => fields.includes(key))
+export function checkNotInQuery(request: http.IncomingMessage, fields: readonly string[]): void {
+  const name = [...parametersOf(request).keys()].find((key) => fields.includes(key))
   if (name !== undefined) throw invalidRequest(`the query parameter ${JSON.stringify(name)} is not allowed: it is a field of the body`)
 }
 

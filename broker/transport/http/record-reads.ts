@@ -1,16 +1,18 @@
 /** `GET /topics/NAME/records`: a page of records with the URL of the next one, a stream of events, or the value of one record. */
 import { once } from 'node:events'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { Filter } from '../../../protocol/filter.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
+import { FilteredReader, SCAN_RECORDS_MAX } from '../../records/filtered-reader.ts'
 import type { ReadRecord } from '../../records/record-merge.ts'
 import { TopicReader } from '../../records/topic-reader.ts'
 import { streamEvents, wantsEvents } from './event-stream.ts'
 import { type Exchange, pathOf, reply } from './exchange.ts'
 import { durationOf } from './json.ts'
 import { interruptionOf, runLongRequest, throwIfRevoked } from './long-request.ts'
-import { numberOf, queryOf } from './query.ts'
+import { numberOf, queryOf, valuesOf } from './query.ts'
 import { ALL_PARTITIONS, formatCursor, resolveStart } from './read-position.ts'
 import { replyRecords } from './record-output.ts'
 import { characterStart, quotedRecordText, recordText, type Text } from './record-text.ts'
@@ -23,7 +25,8 @@ const PREVIEW_MAX = 1024 ** 3
 
 export async function readRecords(exchange: Exchange, broker: Broker, caller: RequestContext, topic: string): Promise<void> {
   const { request, response } = exchange
-  const params = queryOf(request, ['partition', 'from', 'limit', 'wait', 'preview', 'uncommitted'])
+  const params = queryOf(request, ['partition', 'from', 'limit', 'wait', 'preview', 'uncommitted', 'scan'], ['filter'])
+  const filter = Filter.from(valuesOf(request, 'filter'))
   const { uncommitted = 'false' } = params
   if (uncommitted !== 'true' && uncommitted !== 'false')
     throw invalidRequest(`uncommitted is ${JSON.stringify(uncommitted.slice(0, 80))}, expected true or false`)
@@ -33,6 +36,10 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
     throw invalidRequest(
       'application/octet-stream returns the value of a single record: specify its partition and offset, as in ?partition=0&from=17',
     )
+  if (isRawValue && !filter.isEmpty)
+    throw invalidRequest('filter cannot be combined with application/octet-stream, which selects one record')
+  if (params.scan !== undefined && (filter.isEmpty || isStream)) throw invalidRequest('scan applies only to a paginated read with a filter')
+  const scanLimit = numberOf(params.scan, 'scan', 1, SCAN_RECORDS_MAX) ?? SCAN_RECORDS_MAX
   const limit = numberOf(params.limit, 'limit', 1, LIMIT_MAX) ?? LIMIT_DEFAULT
   const preview = numberOf(params.preview, 'preview', 0, PREVIEW_MAX)
   const textOf = (record: ReadRecord): Text => (preview === undefined ? recordLine(record) : previewLine(record, preview))
@@ -43,17 +50,22 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
     const { signal } = context
     const position = { partition: params.partition, from, lastEventId, isUncommitted: uncommitted === 'true' }
     const start = await resolveStart(context, broker, topic, position)
-    const reader = new TopicReader(context, broker, start, isStream)
+    const reader = new TopicReader(context, broker, start, isStream || !filter.isEmpty)
+    const filtered = filter.isEmpty ? undefined : new FilteredReader(reader, filter, broker.runtime, signal)
     try {
-      if (isStream) await streamEvents(response, reader, textOf, signal)
+      if (isStream) await streamEvents(response, filtered ?? reader, textOf, signal)
       else if (isRawValue) await replyValue(exchange, reader, Number(from), signal)
       else {
-        const items = await reader.next(limit, waitMs)
+        const page = await filtered?.page({ limit, scanLimit, waitMs })
+        const items = page?.records ?? (await reader.next(limit, waitMs))
         throwIfRevoked(signal)
         const { from: _, ...others } = params
-        const query = new URLSearchParams({ ...others, ...(start.followsGrowth && { partition: ALL_PARTITIONS }), from: '' })
-        const next = `${pathOf(request)}?${query.toString()}${formatCursor(reader.positions)}`
-        await replyRecords(exchange, reader.lease, { before: '{"records":[', items, textOf, after: `],"next":${JSON.stringify(next)}}\n` })
+        const query = new URLSearchParams({ ...others, ...(start.followsGrowth && { partition: ALL_PARTITIONS }) })
+        for (const condition of filter.conditions) query.append('filter', condition)
+        query.append('from', '')
+        const next = `${pathOf(request)}?${query.toString()}${formatCursor((filtered ?? reader).positions)}`
+        const after = `],"next":${JSON.stringify(next)}${page === undefined ? '' : `,"hasMore":${page.hasMore}`}}\n`
+        await replyRecords(exchange, reader.lease, { before: '{"records":[', items, textOf, after })
       }
     } finally {
       reader.close()
