@@ -8,6 +8,7 @@ export interface GroupConsumeOptions {
   readonly group: string
   readonly topics: readonly string[] | RegExp
   readonly start: StartPosition | 'committed'
+  readonly filter: readonly string[]
   /** Stop after this many records. */
   readonly most: number
   readonly signal: AbortSignal
@@ -17,11 +18,11 @@ export interface GroupConsumeOptions {
 }
 
 export async function consumeAsMember(tm: Tidemark, options: GroupConsumeOptions): Promise<void> {
-  const { group, topics, start, most, signal, isQuiet, print } = options
+  const { group, topics, start, filter, most, signal, isQuiet, print } = options
   let left = most
   if (left === 0) return
   // A batch counts as handled when the next one is requested. Commits run concurrently with reading.
-  await using member = tm.consumer<Buffer, Buffer>(topics, { group, start, signal, commit: 'handled' })
+  await using member = tm.consumer<Buffer, Buffer>(topics, { group, start, filter, signal, commit: 'handled' })
   member.on('lost', ({ partitions }) => reportLostPartitions(partitions))
   if (!isQuiet) {
     reportFirstIdle(member, group)

@@ -2,7 +2,8 @@
 import type { Command } from 'commander'
 import type { Consumer, ConsumerOptions, Message, PartitionOffsets, StartPosition, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { wholeNumber } from '../terminal/arguments.ts'
+import { Filter } from '../../protocol/filter.ts'
+import { collect, wholeNumber } from '../terminal/arguments.ts'
 import { consumeAsMember } from './consume-group.ts'
 import { parseConsumeFormat } from './consume-format.ts'
 import { type OffsetBound, type OffsetRange, parseOffsetRange, describeTimes } from './consume-offset.ts'
@@ -12,6 +13,7 @@ import { note, write } from '../terminal/output.ts'
 interface ConsumeFlags {
   readonly offset?: string
   readonly partitions?: string
+  readonly filter?: readonly string[]
   readonly format?: string
   readonly json?: boolean
   readonly regex?: boolean
@@ -37,11 +39,16 @@ export function addConsume(program: Command): void {
     .option('-r, --regex', 'treat the topic arguments as regular expressions')
     .option('-p, --partitions <numbers>', 'read only these partitions, separated by commas')
     .option(
+      '--filter <condition>',
+      'print only matching records, such as header.type=order.*, key=c1 or value.country=DE; may be repeated',
+      collect,
+    )
+    .option(
       '-f, --format <format>',
       "output format, such as '%t %p %o %k %v\\n' (topic, partition, offset, key, value); also %T timestamp, %h headers",
     )
     .option('-J, --json', 'print one JSON object per record')
-    .option('-n, --num <count>', 'exit after this many records')
+    .option('-n, --num <count>', 'exit after printing this many records')
     .option('-e, --exit-at-end', 'exit at the current end of the partitions')
     .option('-g, --group <group>', 'join this consumer group, start at its committed offsets and commit the printed records')
     .option('--uncommitted', 'also print the records of open and aborted transactions')
@@ -54,6 +61,8 @@ function consume(names: readonly string[], flags: ConsumeFlags, options: GlobalO
   if (flags.exitAtEnd && flags.follow) throw new TidemarkError('USAGE', '--exit-at-end and --follow cannot be combined')
   if (flags.json && flags.format !== undefined) throw new TidemarkError('USAGE', '--json and --format cannot be combined')
   const topics = topicsOf(names, flags.regex ?? false)
+  // Report an invalid filter before connecting.
+  Filter.from(flags.filter)
   if (flags.group !== undefined) return consumeInGroup(flags.group, topics, flags, options)
   const range = parseOffsetRange(flags.offset ?? (flags.exitAtEnd ? 'start' : 'end'), Date.now())
   const partitions = flags.partitions?.split(',').map((text) => wholeNumber(text.trim(), '--partitions'))
@@ -64,7 +73,7 @@ function consume(names: readonly string[], flags: ConsumeFlags, options: GlobalO
     const signal = interruptSignal()
     const target = { topics: await resolveTopics(tm, topics, signal), partitions, uncommitted: flags.uncommitted ?? false, signal }
     if (target.topics.length === 0) throw new TidemarkError('UNKNOWN_TOPIC', `no topic matches ${names.join(' ')}`)
-    const consumer = await openConsumer(tm, target, range, flags.exitAtEnd ?? false)
+    const consumer = await openConsumer(tm, target, range, flags)
     await print(consumer, maxRecords, render)
   })
 }
@@ -89,7 +98,16 @@ function consumeInGroup(group: string, topics: Topics, flags: ConsumeFlags, opti
     const target = { topics: await resolveTopics(tm, topics, signal), signal }
     const start = range === undefined ? 'committed' : { offset: await resolve(tm, target, range.from, true) }
     const print = (messages: readonly Bytes[]): Promise<void> => write(Buffer.concat(messages.map(render)))
-    await consumeAsMember(tm, { group, topics, start, most: maxRecords, signal, isQuiet: isQuiet(flags, options), print })
+    await consumeAsMember(tm, {
+      group,
+      topics,
+      start,
+      filter: flags.filter ?? [],
+      most: maxRecords,
+      signal,
+      isQuiet: isQuiet(flags, options),
+      print,
+    })
   })
 }
 
@@ -171,11 +189,12 @@ function optionsOf({
   return { ...(partitions !== undefined && { partitions }), uncommitted, signal }
 }
 
-async function openConsumer(tm: Tidemark, target: ReadTarget, range: OffsetRange, exitAtEnd: boolean): Promise<Consumer<Buffer, Buffer>> {
+async function openConsumer(tm: Tidemark, target: ReadTarget, range: OffsetRange, flags: ConsumeFlags): Promise<Consumer<Buffer, Buffer>> {
+  const { exitAtEnd = false, filter = [] } = flags
   const to = range.to ?? (exitAtEnd ? ({ kind: 'end' } as const) : undefined)
   const start = await startOf(tm, target, range.from)
   const end = to === undefined ? undefined : to.kind === 'end' ? 'now' : { offset: await resolve(tm, target, to, exitAtEnd) }
-  return tm.consumer<Buffer, Buffer>(target.topics, { ...optionsOf(target), start, ...(end !== undefined && { end }) })
+  return tm.consumer<Buffer, Buffer>(target.topics, { ...optionsOf(target), start, filter, ...(end !== undefined && { end }) })
 }
 
 /**
