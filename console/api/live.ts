@@ -23,6 +23,7 @@ export interface LiveSource {
   readonly followsGrowth: boolean
   /** Maximum number of bytes read from each value. */
   readonly valueBytes: number
+  readonly filter: readonly string[]
 }
 
 export interface LiveListener extends Retries {
@@ -41,7 +42,7 @@ export async function followRecords(source: LiveSource, listener: LiveListener):
     try {
       // A retry does not wait for records, so that the error disappears as soon as the cluster has recovered.
       const { messages, cursor } = await withRetries(listener, (limited, isRetry) =>
-        readPage(source.topic, queryOf(source, isBehind, !isBehind && !isRetry), limited),
+        readPage(source.topic, queryOf(source, isBehind, !isBehind && !isRetry), limited, source.filter),
       )
       if (signal.aborted) return
       for (const [partition, offset] of cursor) source.cursor.set(partition, offset)

@@ -4,7 +4,7 @@
  */
 import { call, checked } from './call.ts'
 import { isOutOfRange, type Retries, withRetries } from './failures.ts'
-import { type Message, offsetsAt, readRecords } from './records.ts'
+import { type Message, offsetsAt, readPage, readRecords } from './records.ts'
 
 /** The offsets to read from a partition: `from` is inclusive, `to` is exclusive. */
 export interface Range {
@@ -17,39 +17,62 @@ export interface ReadingOptions {
   readonly isBackwards: boolean
   /** Maximum number of bytes read from each value. */
   readonly valueBytes: number
+  /** The conditions that the node applies. */
+  readonly filter: readonly string[]
   readonly retries: Retries
 }
 
 const CHUNK_OFFSETS = 100
+/** With a filter, chunks grow while few records match. These limits bound a chunk in which every record matches. */
+const FILTERED_CHUNK_OFFSETS_MAX = 10_000
+const FILTERED_CHUNK_BYTES_MAX = 8 * 1024 * 1024
+
+/**
+ * Marks how far a partition was scanned with a filter. It takes part in the merge like a message, so that the matches of other partitions
+ * can be listed before this partition has a match.
+ */
+interface ScanMark {
+  readonly timestampMs: number
+  readonly scannedCount: number
+}
 
 interface Source {
   readonly partition: number
   from: number
   to: number
   /** Messages that were read but not yet returned, in list order. */
-  buffered: readonly Message[]
+  buffered: readonly (Message | ScanMark)[]
+  chunkOffsets: number
 }
 
 export class Reading {
   readonly #topic: string
   readonly #isBackwards: boolean
   readonly #valueBytes: number
+  readonly #filter: readonly string[]
   readonly #retries: Retries
   #sources: Source[]
+  #scannedCount = 0
 
-  constructor(topic: string, ranges: readonly Range[], { isBackwards, valueBytes, retries }: ReadingOptions) {
+  constructor(topic: string, ranges: readonly Range[], { isBackwards, valueBytes, filter, retries }: ReadingOptions) {
     this.#topic = topic
     this.#isBackwards = isBackwards
     this.#valueBytes = valueBytes
+    this.#filter = filter
     this.#retries = retries
-    this.#sources = ranges.map((range) => ({ ...range, buffered: [] }))
+    this.#sources = ranges.map((range) => ({ ...range, buffered: [], chunkOffsets: CHUNK_OFFSETS }))
   }
 
   get isDone(): boolean {
     return this.#sources.every(isEmpty)
   }
 
-  /** The next `count` messages, or fewer at the end. */
+  /** The number of messages passed so far, including those that the filter has skipped. */
+  get scannedCount(): number {
+    return this.#scannedCount
+  }
+
+  /** The next `count` messages. Returns fewer at the end, and with a filter also at the end of each chunk. */
   async next(count: number): Promise<readonly Message[]> {
     const taken: Message[] = []
     while (taken.length < count) {
@@ -57,25 +80,31 @@ export class Reading {
       this.#sources = this.#sources.filter((source) => !isEmpty(source))
       if (this.#sources.length === 0) break
       // The next message of the merged list is only known while every partition has a buffered message.
-      while (taken.length < count && this.#sources.every(({ buffered }) => buffered.length > 0)) taken.push(this.#takeFirst())
+      while (taken.length < count && this.#sources.every(({ buffered }) => buffered.length > 0)) {
+        const first = this.#takeFirst()
+        this.#scannedCount += 'scannedCount' in first ? first.scannedCount : 1
+        if ('scannedCount' in first) return taken
+        taken.push(first)
+      }
     }
     return taken
   }
 
-  #takeFirst(): Message {
+  #takeFirst(): Message | ScanMark {
     const sign = this.#isBackwards ? -1 : 1
     const first = this.#sources.reduce((a, b) => (sign * (timeOf(a) - timeOf(b)) <= 0 ? a : b))
     const [message, ...others] = first.buffered
     first.buffered = others
-    return message as Message
+    return message as Message | ScanMark
   }
 
   /** Reads chunks of a partition until a message is buffered or its offset range ends. In a compacted topic, a whole chunk may be empty. */
   async #fill(source: Source): Promise<void> {
     while (source.buffered.length === 0 && source.from < source.to) {
-      const from = this.#isBackwards ? Math.max(source.from, source.to - CHUNK_OFFSETS) : source.from
-      const to = Math.min(source.to, from + CHUNK_OFFSETS)
-      const messages = await this.#read(source.partition, from, to).catch((error: unknown) => this.#skipDeleted(source, from, error))
+      const from = this.#isBackwards ? Math.max(source.from, source.to - source.chunkOffsets) : source.from
+      const to = Math.min(source.to, from + source.chunkOffsets)
+      const chunk = this.#filter.length === 0 ? this.#read(source.partition, from, to) : this.#scan(source, from, to)
+      const messages = await chunk.catch((error: unknown) => this.#skipDeleted(source, from, error))
       if (messages === undefined) continue
       if (this.#isBackwards) source.to = from
       else source.from = to
@@ -118,6 +147,33 @@ export class Reading {
       if (read.length === 0) break
       found.push(...read)
       next = (read.at(-1)?.offset ?? to) + 1
+    }
+    return found
+  }
+
+  /** Reads the matching records between two offsets, with a mark at the end that the list reaches last. Empty if there are no records. */
+  async #scan(source: Source, from: number, to: number): Promise<readonly (Message | ScanMark)[]> {
+    const { partition } = source
+    const edge = { partition, from: this.#isBackwards ? from : to - 1, limit: 1, valueBytes: 0 }
+    const [atEdge] = await withRetries(this.#retries, (signal) => readRecords(this.#topic, edge, signal))
+    if (this.#isBackwards && (atEdge === undefined || atEdge.offset >= to)) return []
+    const found = await this.#readMatching(partition, from, to)
+    const offsetsMax = Math.min(FILTERED_CHUNK_OFFSETS_MAX, Math.floor(FILTERED_CHUNK_BYTES_MAX / this.#valueBytes))
+    source.chunkOffsets = Math.max(CHUNK_OFFSETS, found.length < CHUNK_OFFSETS / 2 ? Math.min(offsetsMax, source.chunkOffsets * 4) : 0)
+    const mark = { timestampMs: atEdge?.timestampMs ?? 0, scannedCount: to - from - found.length }
+    return this.#isBackwards ? [mark, ...found] : [...found, mark]
+  }
+
+  async #readMatching(partition: number, from: number, to: number): Promise<readonly Message[]> {
+    const found: Message[] = []
+    for (let next = from; next < to; ) {
+      const count = String(to - next)
+      const query = { partition: String(partition), from: String(next), limit: count, scan: count, preview: String(this.#valueBytes) }
+      const { messages, cursor } = await withRetries(this.#retries, (signal) => readPage(this.#topic, query, signal, this.#filter))
+      found.push(...messages.filter(({ offset }) => offset < to))
+      const reached = cursor.get(partition) ?? to
+      if (reached === next) break
+      next = reached
     }
     return found
   }

@@ -96,9 +96,16 @@ export interface Page {
   readonly cursor: ReadonlyMap<number, number>
 }
 
-export async function readPage(topic: string, query: Record<string, string>, signal: AbortSignal | undefined): Promise<Page> {
+export async function readPage(
+  topic: string,
+  query: Record<string, string>,
+  signal: AbortSignal | undefined,
+  filter: readonly string[] = [],
+): Promise<Page> {
+  const parameters = new URLSearchParams(query)
+  for (const condition of filter) parameters.append('filter', condition)
   const init = { headers: { accept: 'application/json' }, ...(signal && { signal }) }
-  const response = await httpRequest(`${recordsOf(topic)}?${new URLSearchParams(query)}`, init)
+  const response = await httpRequest(`${recordsOf(topic)}?${parameters}`, init)
   const { records, next }: { readonly records: readonly RecordJson[]; readonly next: string } = await response.json()
   const positions = new URLSearchParams(next.split('?')[1]).get('from')?.split(',') ?? []
   return { messages: records.map(messageOf), cursor: new Map(positions.map((one) => one.split(':').map(Number) as [number, number])) }

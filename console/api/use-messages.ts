@@ -7,7 +7,7 @@ import { numberOf } from '../parts/format.ts'
 import { isDenied, type Retries, withRetries } from './failures.ts'
 import { followRecords } from './live.ts'
 import { type Range, Reading } from './reading.ts'
-import { type Message, offsetsAt } from './records.ts'
+import { type Message, offsetsAt, readPage } from './records.ts'
 import { type Partition, type Topic, topicNamed } from './topics.ts'
 
 /** Number of messages added to the list at a time. */
@@ -16,6 +16,8 @@ const PAGE_MESSAGES = 50
 const KEPT_MAX = 500
 /** A search pauses after scanning this many messages, until the user continues it. */
 const SCANNED_MAX = 20_000
+/** The same limit with a filter, which the node applies without sending the other messages. */
+const FILTERED_MAX = 200_000
 /** Number of bytes searched in each value. */
 const SEARCHED_BYTES = 64 * 1024
 /** The maximum number of partitions read together. To see another partition, the user selects it. */
@@ -27,6 +29,7 @@ export interface MessageQuery {
   readonly partition: string
   readonly from: string
   readonly searchText: string
+  readonly filter: readonly string[]
   readonly isLive: boolean
   /** Number of value bytes needed to display a row. */
   readonly lineBytes: number
@@ -67,7 +70,7 @@ export interface List extends ListState {
 const EMPTY: ListState = { messages: [], scannedCount: 0, isReading: true, isDone: false, skips: [] }
 
 export function useMessages(topic: Topic, query: MessageQuery): List {
-  const { partition, from, searchText, isLive, lineBytes, isMatch } = query
+  const { partition, from, searchText, filter, isLive, lineBytes } = query
   const { name, topicId } = topic.about
   const [list, setList] = useState(EMPTY)
   const [restarts, setRestarts] = useState(0)
@@ -80,8 +83,8 @@ export function useMessages(topic: Topic, query: MessageQuery): List {
     update(signal, ({ messages }) => ({ messages: isDenied(error) ? [] : messages, isReading: false, isDone: true, error }))
   const read = async ({ reading, signal }: Snapshot): Promise<void> => {
     update(signal, () => ({ isReading: true }))
-    await search(reading, { isMatch, chunkSize: searchText === '' ? PAGE_MESSAGES : 10 * PAGE_MESSAGES }, signal, (found, scanned) =>
-      update(signal, (last) => ({ messages: [...last.messages, ...found], scannedCount: last.scannedCount + scanned })),
+    await search(reading, query, signal, (found) =>
+      update(signal, (last) => ({ messages: [...last.messages, ...found], scannedCount: reading.scannedCount })),
     )
     update(signal, () => ({ isReading: false, isDone: reading.isDone }))
   }
@@ -99,7 +102,7 @@ export function useMessages(topic: Topic, query: MessageQuery): List {
     begin(isFirst.current).catch(fail(signal))
     isFirst.current = false
     return () => abort.abort()
-  }, [topicId, partition, from, searchText, topic.partitions.length > PARTITIONS_MAX, restarts])
+  }, [topicId, partition, from, searchText, JSON.stringify(filter), topic.partitions.length > PARTITIONS_MAX, restarts])
   // Reload the list when a partition that was unavailable has become available, because its messages belong between those already listed.
   useEffect(() => {
     if (snapshot?.unavailable.some((number) => topic.partitions[number]?.log !== undefined)) setRestarts((last) => last + 1)
@@ -109,7 +112,7 @@ export function useMessages(topic: Topic, query: MessageQuery): List {
     const abort = new AbortController()
     const signal = AbortSignal.any([abort.signal, snapshot.signal])
     followRecords(
-      { topic: name, cursor: snapshot.cursor, followsGrowth: snapshot.followsGrowth, valueBytes: lineBytes },
+      { topic: name, cursor: snapshot.cursor, followsGrowth: snapshot.followsGrowth, valueBytes: lineBytes, filter },
       {
         signal,
         onRetry: (retriedLive) => update(signal, () => ({ retriedLive })),
@@ -125,12 +128,18 @@ export function useMessages(topic: Topic, query: MessageQuery): List {
   return { ...list, more: () => void (snapshot && read(snapshot).catch(fail(snapshot.signal))) }
 }
 
-async function snapshotOf(topic: Topic, { partition, from, searchText, lineBytes }: MessageQuery, retries: Retries): Promise<Snapshot> {
+async function snapshotOf(topic: Topic, query: MessageQuery, retries: Retries): Promise<Snapshot> {
+  const { partition, from, searchText, filter, lineBytes } = query
   const { name } = topic.about
   const selected = topic.partitions.filter(({ about }) => partition === '' || String(about.partition) === partition)
   const ranges = rangesIn(selected)
   const filled = ranges.filter((range) => range.from < range.to)
-  const options = { isBackwards: from === '', valueBytes: searchText === '' ? lineBytes : SEARCHED_BYTES, retries }
+  const options = { isBackwards: from === '', valueBytes: searchText === '' ? lineBytes : SEARCHED_BYTES, filter, retries }
+  // Let the node validate the filter, even if there are no messages to read.
+  if (filter.length > 0 && ranges[0] !== undefined) {
+    const probe = { partition: String(ranges[0].partition), from: 'latest', scan: '1', preview: '0' }
+    await withRetries(retries, (signal) => readPage(name, probe, signal, filter))
+  }
   return {
     reading: new Reading(name, await startingAt(name, filled, from, retries), options),
     cursor: new Map(ranges.map((range) => [range.partition, range.to])),
@@ -171,16 +180,16 @@ async function startingAt(topic: string, ranges: readonly Range[], from: string,
 /** Calls `found` with the matching messages of each chunk, until a page is full or the scan limit is reached. */
 async function search(
   reading: Reading,
-  { isMatch, chunkSize }: { readonly isMatch: (message: Message) => boolean; readonly chunkSize: number },
+  { isMatch, searchText, filter }: MessageQuery,
   signal: AbortSignal,
-  found: (messages: readonly Message[], scannedCount: number) => void,
+  found: (messages: readonly Message[]) => void,
 ): Promise<void> {
-  for (let [count, scannedCount] = [0, 0]; count < PAGE_MESSAGES && scannedCount < SCANNED_MAX && !reading.isDone; ) {
-    const messages = await reading.next(chunkSize)
+  const scanEnd = reading.scannedCount + (filter.length > 0 && searchText === '' ? FILTERED_MAX : SCANNED_MAX)
+  for (let count = 0; count < PAGE_MESSAGES && reading.scannedCount < scanEnd && !reading.isDone; ) {
+    const messages = await reading.next(searchText === '' ? PAGE_MESSAGES - count : 10 * PAGE_MESSAGES)
     if (signal.aborted) return
     const matching = messages.filter(isMatch)
-    found(matching, messages.length)
+    found(matching)
     count += matching.length
-    scannedCount += messages.length
   }
 }

@@ -1,4 +1,4 @@
-/** The messages of a topic: newest first with live updates, or from a start position, with text search. */
+/** The messages of a topic: newest first with live updates, or from a start position, with a filter and text search. */
 import { useEffect, useState } from 'preact/hooks'
 import { isDenied } from '../api/failures.ts'
 import { LINE_BYTES, type Message } from '../api/records.ts'
@@ -9,6 +9,7 @@ import { Filter, matches } from '../parts/filter.tsx'
 import { count, localDateTime, partitionList, timeZone } from '../parts/format.ts'
 import { MessageHeadings, MessageRow } from '../parts/message.tsx'
 import { Problem } from '../parts/notices.tsx'
+import { RecordFilter } from '../parts/record-filter.tsx'
 import { type Route, setQuery } from '../parts/route.ts'
 import { contains } from '../parts/content.ts'
 import { WriteDialog } from './write-dialog.tsx'
@@ -37,10 +38,11 @@ interface MessagesProps {
 export function Messages({ topic, route: { query }, recordFormat, onDenied }: MessagesProps) {
   const { name } = topic.about
   const [partition, from, searchText] = [query.get('partition') ?? '', query.get('from') ?? '', query.get('q') ?? '']
+  const filter = query.getAll('filter')
   const isLive = from === '' && searchText === '' && query.get('live') !== 'off'
   const isMatch = (message: Message): boolean =>
     searchText === '' || contains(message, searchText) || (recordFormat !== undefined && matches(recordFormat.lineOf(message), searchText))
-  const list = useMessages(topic, { partition, from, searchText, isLive, lineBytes: recordFormat?.bytes ?? LINE_BYTES, isMatch })
+  const list = useMessages(topic, { partition, from, searchText, filter, isLive, lineBytes: recordFormat?.bytes ?? LINE_BYTES, isMatch })
   useEffect(() => {
     if (isDenied(list.error)) onDenied()
   }, [list.error])
@@ -77,6 +79,7 @@ export function Messages({ topic, route: { query }, recordFormat, onDenied }: Me
           </button>
         )}
       </div>
+      <RecordFilter conditions={filter} />
       <ListNotices list={list} />
       {partition === '' && topic.partitions.length > PARTITIONS_MAX && (
         <p class="hint">
@@ -97,7 +100,7 @@ export function Messages({ topic, route: { query }, recordFormat, onDenied }: Me
           />
         ))}
       </ol>
-      <ListEnd list={list} searchText={searchText} />
+      <ListEnd list={list} searchText={searchText} isFiltered={filter.length > 0} />
       {isWriting && <WriteDialog topic={name} onClose={() => setWriting(false)} />}
     </>
   )
@@ -120,21 +123,27 @@ function ListNotices({ list: { error, retriedRead, retriedLive, snapshot, skips 
   )
 }
 
-function ListEnd({ list, searchText }: { readonly list: List; readonly searchText: string }) {
+function ListEnd({ list, searchText, isFiltered }: { readonly list: List; readonly searchText: string; readonly isFiltered: boolean }) {
+  const isSearch = searchText !== '' || isFiltered
   const isEmpty = list.messages.length === 0 && list.error === undefined && list.snapshot?.unavailable.length === 0
   return (
     <p class="more" role="status">
       {list.isReading ? (
-        <>Loading … {searchText !== '' && `${count(list.scannedCount)} scanned`}</>
+        <>Loading … {isSearch && `${count(list.scannedCount)} scanned`}</>
       ) : list.isDone ? (
-        isEmpty && (searchText === '' ? 'No messages yet.' : `No message contains “${searchText}”.`)
+        isEmpty && emptyListText(searchText, isFiltered)
       ) : (
         <button type="button" onClick={list.more}>
-          {searchText === '' ? 'Load more' : `Continue search (${count(list.scannedCount)} scanned)`}
+          {isSearch ? `Continue search (${count(list.scannedCount)} scanned)` : 'Load more'}
         </button>
       )}
     </p>
   )
+}
+
+function emptyListText(searchText: string, isFiltered: boolean): string {
+  if (searchText === '') return isFiltered ? 'No message matches the filter.' : 'No messages yet.'
+  return `No message ${isFiltered ? 'matches the filter and ' : ''}contains “${searchText}”.`
 }
 
 /** Selects the start position of the list. */

@@ -9,10 +9,13 @@ export interface Route {
   readonly query: URLSearchParams
 }
 
-export type Query = Readonly<Record<string, string | number | undefined>>
+/** Query parameters. A list becomes a repeated parameter, and empty values are omitted. */
+export type Query = Readonly<Record<string, string | number | readonly string[] | undefined>>
 
 export function hrefOf(path: readonly string[], query: Query = {}): string {
-  const entries = Object.entries(query).flatMap(([key, value]) => (value === undefined || value === '' ? [] : [[key, String(value)]]))
+  const entries = Object.entries(query).flatMap(([key, value]) =>
+    [value].flat().flatMap((one) => (one === undefined || one === '' ? [] : [[key, String(one)]])),
+  )
   const search = new URLSearchParams(entries).toString()
   return `#/${path.map(encodeURIComponent).join('/')}${search === '' ? '' : `?${search}`}`
 }
@@ -48,5 +51,6 @@ export function go(href: string): void {
 /** Updates query parameters of the current page without adding a history entry. */
 export function setQuery(changes: Query): void {
   const { path, query } = parseRoute(location.hash)
-  location.replace(hrefOf(path, { ...Object.fromEntries(query), ...changes }))
+  const current = Object.fromEntries([...query.keys()].map((key) => [key, query.getAll(key)]))
+  location.replace(hrefOf(path, { ...current, ...changes }))
 }
