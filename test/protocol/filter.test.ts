@@ -1,6 +1,7 @@
-/** Which records a webhook delivers. */
+/** The filter language. */
 import { expect, it } from 'vitest'
 import { Filter } from '../../protocol/filter.ts'
+import { FILTER_CASES, INVALID_FILTERS, RECORD_NAMES, RECORDS } from '../support/filter-cases.ts'
 
 const record = (value: unknown, headers: Record<string, string> = {}, key: string | null = null) => ({
   key: key === null ? null : Buffer.from(key),
@@ -84,10 +85,26 @@ it('finds a number next to deeply nested JSON, and under __proto__', () => {
   expect(matches(['value.__proto__.n=1'], '{"__proto__":{"n":1.0}}')).toBe(true)
 })
 
-it('an invalid condition is rejected with a syntax hint', () => {
-  expect(() => new Filter(['type=a'])).toThrow('invalid filter condition "type=a": expected header.NAME=…, key=…')
-  expect(() => new Filter(['key'])).toThrow('invalid filter condition "key": expected')
-  for (const text of ['value.city!=Berlin', 'value.city = Berlin', 'key= c1'])
-    expect(() => new Filter([text])).toThrow('the only operator is =, without spaces')
-  expect(() => new Filter(Array.from({ length: 51 }, () => 'key=a'))).toThrow('at most 50')
+it.for(FILTER_CASES)('$filter matches $matches', ({ filter, matches: expected }) => {
+  const parsed = Filter.from(filter)
+  expect(RECORD_NAMES.filter((name) => parsed.matches(RECORDS[name]))).toEqual(expected)
+})
+
+it('an invalid filter is rejected with a syntax hint, but a stored filter of an earlier version still parses', () => {
+  for (const { filter, error, wasValid } of INVALID_FILTERS) {
+    expect(() => Filter.from(filter), filter[0]).toThrow(error)
+    if (wasValid) expect(new Filter(filter).conditions).toEqual(filter)
+    else expect(() => new Filter(filter), filter[0]).toThrow(error)
+  }
+  expect(matches(['key==c1'], 'x', {}, '=c1')).toBe(true)
+})
+
+it('accepts text that only resembles a mistake', () => {
+  const conditions = ['value=*=SUM(*', 'value=<html>*', 'key="c1"', 'key=YQ==', 'value=*&key=1*', 'value=* and *', 'value.first name=a b']
+  expect(Filter.from(conditions).conditions).toEqual(conditions)
+})
+
+it('the filter option is a string or an array of strings', () => {
+  expect([Filter.from(undefined).isEmpty, Filter.from([]).isEmpty, Filter.from('key=a').conditions]).toEqual([true, true, ['key=a']])
+  for (const option of [() => true, { key: 'a' }, [1]]) expect(() => Filter.from(option as never)).toThrow('filter must be a string')
 })

@@ -9,7 +9,7 @@ const filter = 'key=y'
 async function send({ cluster, outside }: World, ...batches: string[]): Promise<void> {
   const producer = outside.tm.producer()
   for (const keys of batches) {
-    const records = [...keys].map((key) => ({ key, value: key === 'y' ? '1' : 'not JSON' }))
+    const records = Array.from(keys, (key) => ({ key, value: key === 'y' ? '1' : 'not JSON' }))
     await cluster.run(producer.send('orders', records))
   }
   await cluster.advance(2000)

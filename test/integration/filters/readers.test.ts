@@ -1,0 +1,154 @@
+/** Runs the shared filter cases against every way of reading a topic. The console runs them in `../console/filters.test.ts`. */
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { NO_CONTEXTS, runCli } from '../../cli/support.ts'
+import { FILTER_CASES, INVALID_FILTERS, RECORD_NAMES } from '../../support/filter-cases.ts'
+import { call } from '../http/http-support.ts'
+import { authority } from '../tls-support.ts'
+import { type Deployment, TOPOLOGIES } from '../topologies.ts'
+import { ALLOW_RECEIVERS, Receiver } from '../webhooks/push-support.ts'
+import {
+  createCasesTopic,
+  END_OFFSET,
+  eventsAt,
+  LARGE_RECORDS,
+  namesAt,
+  placeOf,
+  pagesFrom,
+  type Place,
+  recordsPath,
+  recordsUntil,
+  TOPIC,
+} from './filter-support.ts'
+
+interface Reader {
+  readonly name: string
+  /** Reads the whole topic with the filter. `id` is unique, for use as the name of a group or another resource. */
+  readonly read: (cluster: Deployment, filter: readonly string[], id: string) => Promise<readonly Place[]>
+  /** True if each read starts a process, so that only a few cases are run. */
+  readonly isExpensive?: boolean
+  /** True if the reader still accepts the invalid filters that earlier versions accepted. */
+  readonly isLenient?: boolean
+}
+
+const READERS: readonly Reader[] = [
+  { name: 'a consumer', read: async ({ tm }, filter) => Array.fromAsync(tm.consumer(TOPIC, { start: 'earliest', end: 'now', filter })) },
+  { name: 'a group consumer', read: readInGroup },
+  {
+    name: 'a paginated HTTP read',
+    read: async (cluster, filter) =>
+      (await pagesFrom(cluster, recordsPath(TOPIC, filter, { limit: '3', preview: '0' }))).flatMap(({ records }) => records),
+  },
+  {
+    name: 'an event stream',
+    read: (cluster, filter) =>
+      recordsUntil(eventsAt(cluster, recordsPath(TOPIC, filter, { from: 'earliest', preview: '0' })), `0:${END_OFFSET},1:${END_OFFSET}`),
+  },
+  { name: 'a webhook', read: readWithWebhook, isLenient: true },
+  { name: 'a route', read: readWithRoute },
+  { name: 'tidemark consume', read: (cluster, filter) => consume(cluster, filter, '-e'), isExpensive: true },
+]
+
+function eventually(check: () => Promise<void>): Promise<void> {
+  return vi.waitFor(check, { interval: 100, timeout: 50_000 })
+}
+
+async function committedOffsets({ tm }: Deployment, group: string): Promise<number[]> {
+  return (await tm.admin.groups.offsets(group)).map(({ offset }) => Number(offset))
+}
+
+async function readInGroup(cluster: Deployment, filter: readonly string[], group: string): Promise<Place[]> {
+  const places: Place[] = []
+  const member = cluster.tm.consumer(TOPIC, { group, start: 'earliest', filter })
+  const run = member.run((message) => void places.push(message))
+  await eventually(async () => expect(await committedOffsets(cluster, group)).toEqual([END_OFFSET, END_OFFSET]))
+  await Promise.all([member.close(), run])
+  return places
+}
+
+async function readWithWebhook(cluster: Deployment, filter: readonly string[], name: string): Promise<Place[]> {
+  const receiver = await Receiver.start()
+  const subscription = { name, topic: TOPIC, url: receiver.url, filter }
+  const { status, body } = await call(cluster, 'Push/CreateSubscription', { subscription, fromStart: true })
+  if (status !== 200) throw (body as { details: { debug: unknown }[] }).details[0]?.debug
+  await untilQueueIsDone(cluster, name)
+  // Delivery is at least once, so drop duplicates as a receiver would.
+  const unique = new Map(receiver.received.map(({ headers }) => [headers['webhook-id'], headers]))
+  return Array.from(unique.values(), (headers) => ({
+    partition: Number(headers['tidemark-partition']),
+    offset: Number(headers['tidemark-offset']),
+  }))
+}
+
+function untilQueueIsDone({ tm }: Deployment, group: string): Promise<void> {
+  return eventually(async () => {
+    const partitions = await tm.admin.queues.describe({ topic: TOPIC, group })
+    expect(partitions.map(({ startOffset }) => Number(startOffset))).toEqual([END_OFFSET, END_OFFSET])
+  })
+}
+
+async function readWithRoute({ tm }: Deployment, filter: readonly string[], name: string): Promise<Place[]> {
+  const { admin } = tm
+  await admin.createTopic(name, { partitions: 1, configs: LARGE_RECORDS })
+  await admin.routes.create(name, { from: TOPIC, to: name, filter, start: 'earliest' })
+  await eventually(async () => {
+    const { copied, filtered } = await admin.routes.describe(name)
+    expect(copied + filtered).toBe(RECORD_NAMES.length)
+  })
+  // A copy has a new offset, so it is identified by its key and value.
+  const copies: Place[] = []
+  await eventually(async () => {
+    copies.length = 0
+    for await (const { key, value } of tm.consumer(name, { start: 'earliest', end: 'now' })) copies.push(placeOf(key, value))
+    expect(copies).toHaveLength((await admin.routes.describe(name)).copied)
+  })
+  await admin.routes.delete(name)
+  return copies
+}
+
+async function consume(cluster: Deployment, filter: readonly string[], ...flags: string[]): Promise<Place[]> {
+  const directory = mkdtempSync(join(tmpdir(), 'tidemark-filters-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const ca = join(directory, 'ca.pem')
+  writeFileSync(ca, authority.cert)
+  const env = { ...NO_CONTEXTS, TIDEMARK_BOOTSTRAP: cluster.entry.address, ...(cluster.user && { TIDEMARK_TOKEN: cluster.user.token }) }
+  const conditions = filter.flatMap((condition) => ['--filter', condition])
+  const args = ['consume', TOPIC, '-f', '%p %o\\n', ...conditions, ...flags, ...(cluster.isSecured ? ['--tls-ca', ca] : [])]
+  const { code, stdout, stderr } = await runCli(args, { env })
+  if (code !== 0) throw Object.assign(new Error(stderr), { code: /\[([A-Z_]+)\]/.exec(stderr)?.[1] })
+  return [...stdout.matchAll(/(\d+) (\d+)\n/g)].map(([, partition, offset]) => ({ partition: Number(partition), offset: Number(offset) }))
+}
+
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  let cluster: Deployment
+  let lastId = 0
+  beforeAll(async () => {
+    cluster = await deploy({ shared: true, settings: ALLOW_RECEIVERS })
+    await createCasesTopic(cluster)
+    return () => cluster.close()
+  })
+
+  it.for(READERS)('$name selects the matching records', async ({ read, isExpensive }) => {
+    const cases = FILTER_CASES.filter(({ isFragile }) => isFragile || !isExpensive)
+    const results = cases.map(async ({ filter }) => ({ filter, matches: namesAt(await read(cluster, filter, `reader-${++lastId}`)) }))
+    expect(await Promise.all(results)).toEqual(cases.map(({ filter, matches }) => ({ filter, matches })))
+  })
+
+  it.for(READERS)('$name rejects invalid filters', async ({ read, isExpensive, isLenient }) => {
+    const cases = isExpensive ? INVALID_FILTERS.slice(-1) : INVALID_FILTERS.filter(({ wasValid }) => !(wasValid && isLenient))
+    for (const { filter, error } of cases)
+      await expect(read(cluster, filter, `reader-${++lastId}`), filter[0]).rejects.toMatchObject({
+        code: 'INVALID_REQUEST',
+        message: expect.stringContaining(error),
+      })
+  })
+
+  it('tidemark consume -n counts matching records, and with a group commits no match that it has not printed', async () => {
+    const filter = ['header.type=order.*']
+    const flags = ['-g', 'printers', '--offset', 'start', '-n']
+    const printed = [...(await consume(cluster, filter, ...flags, '2')), ...(await consume(cluster, filter, ...flags, '1'))]
+    expect(namesAt(printed)).toEqual(['berlin', 'vienna', 'repeated'])
+  })
+})
