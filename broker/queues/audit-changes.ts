@@ -3,7 +3,7 @@ import type { TidemarkError } from '../../protocol/errors.ts'
 import { afterFailure, type Change, type ChangeDescriber } from '../access/audit/audited.ts'
 import type { Page, PageRequest } from './dead-letters/page.ts'
 import type { PurgeResult } from './operations/describe-queues.ts'
-import type { PartitionOutcome, QueueName, ResetQueueRequest, TopicPositions } from './operations/reset-queues.ts'
+import type { PartitionOutcome, QueueName, ResetQueueRequest, SetFilterRequest, TopicPositions } from './operations/reset-queues.ts'
 
 export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly topic: string }, readonly PurgeResult[]> = {
   requested: ({ group, topic }) => ({ action: 'purge', type: 'group', name: group, details: `of ${topic}` }),
@@ -32,6 +32,14 @@ export const QUEUE_RESET: ChangeDescriber<ResetQueueRequest, unknown> = {
     const where = partitions.length === 0 ? '' : `, partitions ${partitions.join(', ')}`
     const details = `of ${topic}${where} to ${Object.values(target).join(' ')}`
     return isDryRun ? undefined : { action: 'reset-queue', type: 'group', name: group, details }
+  },
+}
+
+/** The conditions are not recorded, because they can contain a record key. */
+export const QUEUE_FILTER_CHANGE: ChangeDescriber<SetFilterRequest, void> = {
+  requested: ({ group, topic, filter }) => {
+    const details = `of ${topic}: ${filter.length === 0 ? 'no filter' : 'new filter'}, position unchanged`
+    return { action: 'reset-queue', type: 'group', name: group, details }
   },
 }
 

@@ -62,11 +62,19 @@ export interface QueueSummary
     Pick<QueueProgress, 'startOffset' | 'nextOffset' | 'initialPartitionCount' | 'fromEnd'> {
   readonly totals: QueueTotals
   readonly warnings: readonly QueueWarning[]
+  readonly hasBacklogs?: boolean | undefined
+  /** The conditions of the queue's filter, if it has one. Only `listQueues` sets it, because another coordinator may store the filter. */
+  readonly filter?: readonly string[] | undefined
+}
+
+export interface ListedFilter extends Omit<QueueId, 'partition'> {
+  readonly conditions: readonly string[]
 }
 
 /** The queues that one node coordinates. */
 export interface QueueListing {
   readonly queues: readonly QueueSummary[]
+  readonly filters: readonly ListedFilter[]
   /** The partitions of `__queue_state` that the listing covers. Undefined if the responding node runs an earlier version. */
   readonly loadedShards: readonly number[] | undefined
 }
@@ -173,7 +181,10 @@ export class QueueCoordinator {
     const { state, results } = await this.#change(shard, key, (queue, nowMs) => {
       if (queue.isGone) this.#checkQueueLimit()
       if (request.hasMixedOrdering === true) queue.mixedOrderingUntilMs = nowMs + MIXED_ORDERING_WINDOW_MS
-      const result = decideRound(queue.state, { ...request, calls }, { ...limits, partitionCount, nowMs })
+      // A new partition leader does not know yet that the workers disagree, so it could request to supersede jobs.
+      const isMixed = request.policy?.ordering === 'latest' && nowMs < queue.mixedOrderingUntilMs
+      const policy = isMixed ? { ...request.policy, ordering: 'key' as const } : request.policy
+      const result = decideRound(queue.state, { ...request, calls, policy }, { ...limits, partitionCount, nowMs })
       return { records: result.records, respond: () => ({ state: queue.state, results: result.results }) }
     })
     const nowMs = this.#nowMs(shard)
@@ -205,18 +216,24 @@ export class QueueCoordinator {
     // Check leadership first, because a partition whose log was opened after the last metadata change has no shard yet.
     this.#shards.review()
     const shards = this.shards()
+    const filters: ListedFilter[] = []
     const queues = shards.flatMap((shard) =>
       [...shard.entities.values()].flatMap((queue): QueueSummary[] => {
         const { queueId, counts, progress } = queue.state
         const isMatch = (group ?? queueId.group) === queueId.group && (topicId ?? queueId.topicId) === queueId.topicId
         if (!isMatch || progress === undefined) return []
-        const { startOffset, nextOffset, initialPartitionCount, fromEnd, totals, backlogs } = progress
+        const { startOffset, nextOffset, initialPartitionCount, fromEnd, totals, backlogs, shared } = progress
+        if (shared !== undefined) {
+          filters.push({ ...queueId, conditions: shared.filter })
+          return []
+        }
+        const hasBacklogs = backlogs.length > 0
         const ready = backlogs.reduce((sum, { count }) => sum + count, counts.ready)
         const warnings = warningsOf(queue, view.image.topicNamesById.get(queueId.topicId) ?? '', settings, this.#nowMs(shard))
-        return [{ ...queueId, ...counts, ready, startOffset, nextOffset, initialPartitionCount, fromEnd, totals, warnings }]
+        return [{ ...queueId, ...counts, ready, startOffset, nextOffset, initialPartitionCount, fromEnd, totals, warnings, hasBacklogs }]
       }),
     )
-    return { queues, loadedShards: shards.map(({ partition }) => partition) }
+    return { queues, filters, loadedShards: shards.map(({ partition }) => partition) }
   }
 
   /** Returns up to `max` of the queue's oldest unfinished jobs, without leasing them. */
@@ -464,5 +481,6 @@ function queueStatus(state: QueueState, nowMs: number, { leases: leasesMax, unfi
     nextChangeMs: pollMs === undefined ? waitMs : Math.min(pollMs, waitMs ?? pollMs),
     hasBacklogs: (progress?.backlogs.length ?? 0) > 0,
     rescanOffset: rescanOffset(state, unfinished),
+    isRechecking: progress?.recheck && true,
   }
 }

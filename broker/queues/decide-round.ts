@@ -7,6 +7,8 @@ import { Draft } from './draft.ts'
 import { admit, expire, type IntakeLimits, refill } from './intake.ts'
 import { type GrantedLease, grantedLeaseOf, type LeaseContext, leaseJobs } from './lease-jobs.ts'
 import { acknowledgesInTransaction, leadershipProof } from './pending-acks.ts'
+import { applyKeying, recheck } from './policies/keying.ts'
+import { restoreSuperseded, supersedeReturned } from './policies/latest.ts'
 import type { QueueRecord, QueueState, Round, RoundAnswer } from './queue-state.ts'
 import type { LeaderInfo, RoundRequest, WorkerCall } from './round.ts'
 import { blockedError, endBackoffs, expireDueJobs, leaseLostError, settle } from './settle-jobs.ts'
@@ -47,16 +49,43 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
     settlements.map((settlement) => settle(draft, worker, settlement, request.logStartOffset, context.nowMs)),
   )
   if (request.calls.some(({ retryNow }) => retryNow)) endBackoffs(draft)
-  if (isLogContinuous) {
-    expire(draft, request.logStartOffset, context.nowMs)
-    if (request.rescanned !== undefined) refill(draft, request.rescanned, context.unfinishedMax)
-    admit(draft, request.scanned, context)
-  }
-  const leased = isLogContinuous ? leaseJobs(state, draft, request.calls, context) : []
+  if (request.policy !== undefined) applyKeying(draft, request.policy)
+  supersedeReturned(draft)
+  if (isLogContinuous) takeIn(draft, request, context)
+  const mayLease = isLogContinuous && isUpToDate(state, draft, request, context)
+  const leased = mayLease ? leaseJobs(state, draft, request.calls, context, request.policy?.startsMax) : []
   const results = request.calls.map((_, at) => ({ errors: errors[at] ?? [], leased: leased[at] ?? [] }))
   draft.round = round === undefined ? undefined : { id: round, answers: results.map(toStoredResult) }
   const records = draft.records()
   return { records: records.length === 0 && request.calls.some(acknowledgesInTransaction) ? leadershipProof(state) : records, results }
+}
+
+/** Updates the jobs from the records that the leader has scanned. */
+function takeIn(draft: Draft, { scanned, rescanned, logStartOffset }: RoundRequest, context: RoundContext): void {
+  expire(draft, logStartOffset, context.nowMs)
+  if (draft.recheck !== undefined) {
+    if (rescanned !== undefined) recheck(draft, rescanned, logStartOffset)
+    return
+  }
+  if (rescanned !== undefined) refill(draft, rescanned, context.unfinishedMax)
+  admit(draft, scanned, context)
+}
+
+/** Whether the queue knows enough about its keys to lease jobs. If not, the leader follows up with another round. */
+function isUpToDate(
+  state: QueueState,
+  draft: Draft,
+  { policy, scanned, rescanned }: RoundRequest,
+  { unfinishedMax }: RoundContext,
+): boolean {
+  const before = state.progress
+  if (draft.recheck !== undefined || before?.recheck !== undefined) return false
+  if ((draft.keying?.perKey ?? 0) !== (before?.keying?.perKey ?? 0)) return false
+  if (draft.keying?.isLatest !== true || policy?.scanTarget === undefined) return true
+  // Newer records may supersede the waiting jobs, so first admit as many as the limit allows.
+  const isRefilling = rescanned !== undefined && draft.totals.superseded > (before?.totals.superseded ?? 0) && draft.backlogs.size > 0
+  const isAtLimit = draft.trackedCount >= unfinishedMax && draft.nextOffset < scanned.upTo
+  return !isRefilling && (isAtLimit || draft.nextOffset >= policy.scanTarget)
 }
 
 /** Expires the leases and backoffs that are due, without waiting for a worker request. */
@@ -64,6 +93,7 @@ export function applyTimeouts(state: QueueState, nowMs: number): readonly QueueR
   if ((state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) return []
   const draft = new Draft(state)
   expireDueJobs(state, draft, nowMs)
+  supersedeReturned(draft)
   return draft.records()
 }
 
@@ -105,6 +135,7 @@ function acceptLeader(draft: Draft, { epoch, inherited }: LeaderInfo): boolean {
       outcome: 'failed',
     })
   if (inherited?.epoch !== leaderEpoch) return false
+  if (inherited.upTo < draft.nextOffset) restoreSuperseded(draft, inherited.upTo)
   draft.truncate(inherited.upTo, epoch)
   return true
 }

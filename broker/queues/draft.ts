@@ -6,12 +6,15 @@ import {
   isUnfinished,
   type Job,
   type KeyBacklog,
+  type Keying,
   NO_TOTALS,
   type QueueProgress,
   type QueueRecord,
   type QueueState,
   type QueueTotals,
+  type Recheck,
   type Round,
+  rankOf,
 } from './queue-state.ts'
 
 /** The initial position of a queue. Used only if the queue does not exist yet. */
@@ -28,6 +31,8 @@ export class Draft {
   readonly #fresh = new Set<number>()
   /** For each key hash, the net number of unfinished jobs that this draft has added. Negative if it has removed jobs. */
   readonly #keyChanges = new Map<number, number>()
+  /** For each key digest, the offsets at which this draft has set a job. */
+  #digestChanges: Map<string, number[]> | undefined
   readonly #epoch: number | undefined
   readonly #initialPartitionCount: number | undefined
   readonly #fromEnd: boolean | undefined
@@ -38,6 +43,8 @@ export class Draft {
   /** The stored result of the last round (batch of worker requests) that changed the state. */
   round: Round | undefined
   intent: Buffer | undefined
+  keying: Keying | undefined
+  recheck: Recheck | undefined
   readonly totals: { -readonly [Name in keyof QueueTotals]: number }
   /** The backlog of each key that has more jobs than the queue tracks individually, by key hash. See `intake.ts`. */
   readonly backlogs: Map<number, KeyBacklog>
@@ -55,6 +62,8 @@ export class Draft {
     this.#trackedCount = state.trackedCount
     this.round = progress?.round
     this.intent = progress?.intent
+    this.keying = progress?.keying
+    this.recheck = progress?.recheck
     this.totals = { ...(progress?.totals ?? NO_TOTALS) }
     this.backlogs = new Map(progress?.backlogs.map((backlog) => [backlog.key, backlog]))
   }
@@ -81,6 +90,21 @@ export class Draft {
     return this.#state.trackedCountOf(key) + (this.#keyChanges.get(key) ?? 0)
   }
 
+  get changedBlockCount(): number {
+    return this.#blocks.size
+  }
+
+  /** The offsets of the unfinished jobs with this key digest, oldest first. Omits jobs whose records are lost. */
+  offsetsOfDigest(digest: string): number[] {
+    const offsets = new Set([...this.#state.offsetsOfDigest(digest), ...(this.#digestChanges?.get(digest) ?? [])])
+    return [...offsets].filter((offset) => this.job(offset)?.latest?.digest === digest && !this.isLost(offset)).sort((a, b) => a - b)
+  }
+
+  /** The key digests of the jobs that this draft has set. */
+  changedDigests(): string[] {
+    return [...(this.#digestChanges?.keys() ?? [])]
+  }
+
   job(offset: number): Job | undefined {
     return this.#block(blockOf(offset))[offset % BLOCK_OFFSETS]
   }
@@ -101,6 +125,13 @@ export class Draft {
     }
     if (isAvailable(job)) this.#fresh.add(offset)
     else this.#fresh.delete(offset)
+    if (job?.latest !== undefined) this.#addDigest(job.latest.digest, offset)
+  }
+
+  /** Removes a job, and counts it in the total of its outcome. */
+  finish(offset: number, outcome: 'superseded'): void {
+    this.set(offset, undefined)
+    this.totals[outcome]++
   }
 
   /** Iterates over the jobs in a range of offsets, in offset order. The caller may change jobs during the iteration. */
@@ -136,15 +167,20 @@ export class Draft {
     for (const [at, job] of this.jobs(offset)) if (job.state !== 'leased') this.set(at, undefined)
     for (const backlog of this.backlogs.values()) if (backlog.offset >= offset) this.backlogs.delete(backlog.key)
     this.#next = offset
-    this.#start = Math.min(this.#start, offset)
+    this.#start = Math.min(this.#start, offset, this.recheck?.offset ?? offset)
   }
 
   /** The offsets of at most `max` jobs that can be leased, the oldest first. */
   available(max: number): number[] {
     const known = this.#state.available(max).filter((offset) => isAvailable(this.job(offset)))
     const keys = new Set<number>()
-    const fresh = [...this.#fresh].sort((a, b) => a - b).filter((offset) => this.#isOldest(offset, keys))
-    return [...new Set([...known, ...fresh])].sort((a, b) => a - b).slice(0, max)
+    const isWithinLimit = this.#state.keyLimits?.selector()
+    const fresh = [...this.#fresh].sort((a, b) => a - b).filter((offset) => isWithinLimit !== undefined || this.#isOldest(offset, keys))
+    const offsets = [...new Set([...known, ...fresh])].sort((a, b) => a - b)
+    if (isWithinLimit !== undefined) return offsets.filter((offset) => isWithinLimit(this.job(offset)?.key ?? 0)).slice(0, max)
+    if (this.keying?.isLatest !== true) return offsets.slice(0, max)
+    offsets.sort((a, b) => rankOf(a, this.job(a)) - rankOf(b, this.job(b)))
+    return offsets.slice(0, max).sort((a, b) => a - b)
   }
 
   records(): QueueRecord[] {
@@ -160,6 +196,8 @@ export class Draft {
       fromEnd: this.#fromEnd,
       totals: this.totals,
       backlogs,
+      keying: this.keying,
+      recheck: this.recheck,
     }
     const isSame = progress !== undefined && isSameProgress(progress, value)
     if (this.#blocks.size === 0 && isSame) return []
@@ -193,18 +231,26 @@ export class Draft {
     return first?.[0] ?? limit
   }
 
+  #addDigest(digest: string, offset: number): void {
+    this.#digestChanges ??= new Map()
+    const others = this.#digestChanges.get(digest)?.filter((other) => other !== offset && this.job(other) !== undefined) ?? []
+    this.#digestChanges.set(digest, [...others, offset])
+  }
+
   #countKey(job: Job | undefined, by: number): void {
     if (job !== undefined && job.key !== 0) this.#keyChanges.set(job.key, (this.#keyChanges.get(job.key) ?? 0) + by)
   }
 
   /**
    * Whether the job is the oldest unfinished one with its key. Call it in offset order: `keys` accumulates the keys of the jobs checked so
-   * far. If a job's predecessor was finished in this draft, the job becomes available only after the draft is applied.
+   * far. If a job's predecessor was finished in this draft, the job becomes available only after the draft is applied. With
+   * `ordering: 'latest'` it is available at once, because the next draft could supersede it in turn.
    */
   #isOldest(offset: number, keys: Set<number>): boolean {
     const key = this.job(offset)?.key ?? 0
     if (key === 0) return true
-    const oldest = this.#state.oldestOfKey(key)
+    const known = this.#state.offsetsOfKey(key)
+    const oldest = this.keying?.isLatest === true ? known.find((other) => this.job(other) !== undefined) : known[0]
     if (oldest !== undefined) return oldest === offset
     const isFirst = !keys.has(key)
     keys.add(key)
@@ -223,6 +269,8 @@ function isSameProgress(a: QueueProgress, b: QueueProgress): boolean {
     a.nextOffset === b.nextOffset &&
     a.leaderEpoch === b.leaderEpoch &&
     a.intent === b.intent &&
+    a.keying === b.keying &&
+    a.recheck === b.recheck &&
     (Object.keys(NO_TOTALS) as (keyof QueueTotals)[]).every((name) => a.totals[name] === b.totals[name]) &&
     a.backlogs.length === b.backlogs.length &&
     a.backlogs.every((backlog, at) => backlog === b.backlogs[at])

@@ -7,6 +7,7 @@
  * again from that offset.
  */
 import type { Draft } from './draft.ts'
+import { latestKeyOf, replacesJob, SUPERSEDING_BLOCKS_MAX, supersede } from './policies/latest.ts'
 import { type KeyBacklog, NEW_JOB, type QueueState } from './queue-state.ts'
 
 /**
@@ -15,12 +16,21 @@ import { type KeyBacklog, NEW_JOB, type QueueState } from './queue-state.ts'
  */
 export const KEY_BACKLOGS_MAX = 250
 
+export interface ScannedJob {
+  readonly offset: number
+  readonly key: number
+  /** The digest of the key. Set for `ordering: 'latest'` and for a recheck, unless the record has no key. */
+  readonly digest?: string | undefined
+}
+
 /** The records of a range of the log. Offsets that are not listed have no record. */
 export interface ScannedRange {
   readonly from: number
   /** The end offset of the range (exclusive). */
   readonly upTo: number
-  readonly jobs: readonly { readonly offset: number; readonly key: number }[]
+  readonly jobs: readonly ScannedJob[]
+  /** The runs of records that do not match the queue's filter, as pairs of a start offset and an end offset (exclusive). */
+  readonly filtered?: readonly number[] | undefined
 }
 
 export interface IntakeLimits {
@@ -33,35 +43,62 @@ export interface IntakeLimits {
 }
 
 /** Turns the records that follow `nextOffset` into jobs, as far as the limit allows. */
-export function admit(draft: Draft, { from, upTo, jobs }: ScannedRange, limits: IntakeLimits): void {
-  let next = draft.nextOffset
+export function admit(draft: Draft, { from, upTo, jobs, filtered = [] }: ScannedRange, limits: IntakeLimits): void {
+  const start = draft.nextOffset
+  const blocksMax = draft.changedBlockCount + SUPERSEDING_BLOCKS_MAX
+  let next = start
   if (from > next || upTo <= next) return
   let end = upTo
   let missingCount = 0
-  for (const { offset, key } of jobs) {
+  for (const job of jobs) {
+    const { offset } = job
     if (offset < next) continue
-    if (!admitOne(draft, offset, key, limits)) {
+    if ((job.digest !== undefined && draft.changedBlockCount >= blocksMax) || !admitOne(draft, job, limits)) {
       end = offset
       break
     }
     missingCount += offset - next
     next = offset + 1
   }
-  if (limits.isCompacted) draft.totals.compacted += missingCount + end - next
+  const filteredCount = skipFiltered(draft, filtered, start, end)
+  if (limits.isCompacted) draft.totals.compacted += missingCount + end - next - filteredCount
   draft.advanceTo(end)
+}
+
+/** Counts the records between `start` and `end` that do not match the filter, and returns their number. */
+function skipFiltered(draft: Draft, runs: readonly number[], start: number, end: number): number {
+  let count = 0
+  for (let at = 0; at < runs.length; at += 2) {
+    const [from, upTo] = [Math.max(start, runs[at] as number), Math.min(end, runs[at + 1] as number)]
+    if (from >= upTo) continue
+    count += upTo - from
+    // An entry here is either a record that was finished and counted before it was scanned, or a lease on a lost record.
+    for (const [offset, { state }] of draft.jobs(from, upTo)) {
+      draft.set(offset, undefined)
+      if (state === 'finished') draft.totals.filtered--
+    }
+  }
+  draft.totals.filtered += count
+  return count
 }
 
 /**
  * Adds one scanned record to the queue, as a tracked job or to its key's backlog. Returns false if the limit of tracked jobs is reached.
  */
-function admitOne(draft: Draft, offset: number, key: number, { unfinishedMax, allowsBacklogs }: IntakeLimits): boolean {
+function admitOne(draft: Draft, job: ScannedJob, { unfinishedMax, allowsBacklogs }: IntakeLimits): boolean {
+  const { offset, key } = job
   const present = draft.job(offset)
+  const isReplacement = replacesJob(draft, digestOf(draft, job))
   const backlog = draft.backlogs.get(key)
   if (present?.state === 'finished') draft.set(offset, undefined)
   else if (backlog !== undefined) draft.backlogs.set(key, { ...backlog, count: backlog.count + 1 })
-  else if (allowsBacklogs && needsBacklog(draft, key, unfinishedMax)) draft.backlogs.set(key, { key, offset, count: 1, isTrimmed: false })
-  else if (draft.trackedCount < unfinishedMax) track(draft, offset, key)
-  else return false
+  else if (allowsBacklogs && !isReplacement && needsBacklog(draft, key, unfinishedMax))
+    draft.backlogs.set(key, { key, offset, count: 1, isTrimmed: false })
+  else if (draft.trackedCount < unfinishedMax || isReplacement) {
+    // A job at `nextOffset` or beyond counts as lost, and would not supersede others.
+    if (job.digest !== undefined) draft.advanceTo(offset + 1)
+    track(draft, job)
+  } else return false
   return true
 }
 
@@ -86,9 +123,18 @@ function keyShare(unfinishedMax: number): number {
  * Creates a job for the record. If the offset already has a job, that job's record was lost in an unclean leader election. The new job then
  * continues its attempt count: see `Draft.truncate`.
  */
-function track(draft: Draft, offset: number, key: number): void {
+function track(draft: Draft, job: ScannedJob): void {
+  const { offset, key } = job
   const attempts = draft.job(offset)?.attempts ?? 0
-  draft.set(offset, attempts === 0 && key === 0 ? NEW_JOB : { ...NEW_JOB, attempts, key })
+  const digest = digestOf(draft, job)
+  const latest = digest === undefined ? undefined : latestKeyOf(digest, offset)
+  draft.set(offset, attempts === 0 && key === 0 ? NEW_JOB : { ...NEW_JOB, attempts, key, latest })
+  if (digest !== undefined) supersede(draft, digest)
+}
+
+/** The digest under which the record supersedes older jobs. Undefined if it supersedes none. */
+function digestOf({ keying }: Draft, { digest }: ScannedJob): string | undefined {
+  return keying?.isLatest === true ? digest : undefined
 }
 
 /**
@@ -96,6 +142,7 @@ function track(draft: Draft, offset: number, key: number): void {
  * is needed.
  */
 export function rescanOffset(state: QueueState, unfinishedMax: number): number | undefined {
+  if (state.progress?.recheck !== undefined) return state.progress.recheck.offset
   const backlogs = state.progress?.backlogs ?? []
   if (backlogs.length === 0 || state.trackedCount >= unfinishedMax) return undefined
   const low = backlogs.filter(({ key }) => state.trackedCountOf(key) <= keyShare(unfinishedMax) / 2)
@@ -113,10 +160,14 @@ export function refill(draft: Draft, range: ScannedRange, unfinishedMax: number)
   for (const backlog of within.sort((a, b) => draft.trackedCountOf(a.key) - draft.trackedCountOf(b.key))) {
     const { key } = backlog
     const jobs = (byKey.get(key) ?? []).filter(({ offset }) => offset >= backlog.offset && offset < upTo)
-    const room = Math.max(0, Math.min(keyShare(unfinishedMax) - draft.trackedCountOf(key), unfinishedMax - draft.trackedCount))
-    const taken = jobs.slice(0, room)
-    for (const { offset } of taken) track(draft, offset, key)
-    moveBacklog(draft, { ...backlog, offset: jobs[room]?.offset ?? upTo, count: backlog.count - taken.length })
+    let takenCount = 0
+    for (const job of jobs) {
+      const hasRoom = draft.trackedCountOf(key) < keyShare(unfinishedMax) && draft.trackedCount < unfinishedMax
+      if (!hasRoom && !replacesJob(draft, digestOf(draft, job))) break
+      track(draft, job)
+      takenCount++
+    }
+    moveBacklog(draft, { ...backlog, offset: jobs[takenCount]?.offset ?? upTo, count: backlog.count - takenCount })
   }
 }
 
@@ -137,7 +188,8 @@ function moveBacklog(draft: Draft, backlog: KeyBacklog): void {
  * acknowledge it. A dead job is kept, because its copy to the dead-letter topic may be in progress.
  */
 export function expire(draft: Draft, logStartOffset: number, nowMs: number): void {
-  if (logStartOffset <= draft.startOffset) return
+  // A restored job may be below the log start offset until the recheck has moved it.
+  if (logStartOffset <= draft.startOffset || draft.recheck?.isAfterLoss === true) return
   const before = draft.totals.expired
   for (const [offset, job] of draft.jobs(draft.startOffset, logStartOffset)) {
     if (job.state === 'ready') draft.totals.expired++

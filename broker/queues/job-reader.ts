@@ -2,15 +2,20 @@
  * The log reads for a round (a batch of worker requests): scans for new jobs before the coordinator is called, and reads the records of
  * leased jobs afterwards.
  */
+import { hash } from 'node:crypto'
+import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { Filter } from '../../protocol/filter.ts'
 import { murmur2 } from '../../protocol/partitioner.ts'
+import type { Timers } from '../../runtime/runtime.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { BatchReader } from './batch-reader.ts'
-import type { ScannedRange } from './intake.ts'
+import type { ScannedJob, ScannedRange } from './intake.ts'
 import type { JobRequest } from './job-request.ts'
+import { scanFiltered } from './policies/filtered-scan.ts'
 import { type FoundRecords, RecordReader } from './record-reader.ts'
-import type { QueueStatus, WorkerResponse } from './round.ts'
+import type { QueueStatus, RoundPolicy, WorkerResponse } from './round.ts'
 
 /**
  * The minimum number of records per scan when jobs are ordered by key. Many records may be blocked by an unfinished job with the same key,
@@ -18,11 +23,18 @@ import type { QueueStatus, WorkerResponse } from './round.ts'
  */
 const ORDERED_SCAN_RECORDS = 1000
 
+/** The number of records per scan with `ordering: 'latest'` while the queue is at its limit of unfinished jobs, and admits few of them. */
+const AT_LIMIT_SCAN_RECORDS = 100
+
 export interface ScanDemand {
   readonly requests: readonly JobRequest[]
   /** The number of jobs to lease, over all requests. */
   readonly wantedCount: number
   readonly hasMixedOrdering: boolean
+  readonly policy: RoundPolicy | undefined
+  readonly filter: Filter | undefined
+  /** True if the ready jobs were too few in the last round, because their keys are at their limit. */
+  readonly isShortOfJobs: boolean
 }
 
 export interface LeasedRecords {
@@ -38,9 +50,13 @@ export class JobReader {
   /** A separate reader for rescanning the backlogs of keys. Those records are at lower offsets than the ones that `#records` has cached. */
   readonly #rescanner: RecordReader
   readonly #batches: BatchReader
+  readonly #timers: Pick<Timers, 'nextTurn'>
   #isShortOfMemory = false
+  /** The end of the last scan for new jobs. */
+  #scannedUpTo = 0
 
-  constructor(partition: Partition, memory: ReadMemory, mayWaitForMemory: () => boolean) {
+  constructor(partition: Partition, memory: ReadMemory, mayWaitForMemory: () => boolean, timers: Pick<Timers, 'nextTurn'>) {
+    this.#timers = timers
     this.#partition = partition
     this.#mayWaitForMemory = mayWaitForMemory
     this.#records = new RecordReader(partition, memory)
@@ -54,31 +70,58 @@ export class JobReader {
   }
 
   /** Scans the log for new jobs: as many as the requests want, minus the jobs that the coordinator already has ready. */
-  async scan(status: QueueStatus, { requests, wantedCount, hasMixedOrdering }: ScanDemand): Promise<ScannedRange> {
-    const { nextOffset, hasMore, isFull, readyCount, hasBacklogs } = status
-    const from = Math.max(nextOffset, this.#partition.log.logStartOffset)
-    const isOrdered = hasBacklogs || hasMixedOrdering || requests.some((request) => request.isOrdered)
-    const missingCount = hasMore
-      ? wantedCount - readyCount
-      : isOrdered && wantedCount > 0
-        ? Math.max(ORDERED_SCAN_RECORDS, wantedCount)
-        : wantedCount
-    if (missingCount <= 0 || isFull) return { from, upTo: from, jobs: [] }
-    if (!isOrdered && requests.every(({ takesBatches, wanted }) => takesBatches === true || wanted.max === 0)) {
+  async scan(status: QueueStatus, demand: ScanDemand): Promise<ScannedRange> {
+    const { requests, hasMixedOrdering, policy, filter } = demand
+    const from = Math.max(status.nextOffset, this.#partition.log.logStartOffset)
+    const isOrdered = status.hasBacklogs || hasMixedOrdering || (policy?.perKey ?? 0) > 0 || requests.some((request) => request.isOrdered)
+    const isLatest = policy?.ordering === 'latest'
+    const missingCount = this.#missingCount(status, demand, isOrdered)
+    if (missingCount <= 0) return { from, upTo: from, jobs: [] }
+    if (!isOrdered && filter === undefined && requests.every(({ takesBatches, wanted }) => takesBatches === true || wanted.max === 0)) {
       const { upTo, offsets } = await this.#batches.ahead(from, missingCount)
       return { from, upTo, jobs: offsets.map((offset) => ({ offset, key: 0 })) }
     }
-    const { upTo, records } = await this.#records.ahead(from, missingCount, this.#mayWaitForMemory())
-    return { from, upTo, jobs: records.map(({ offset, key }) => ({ offset, key: isOrdered ? hashOf(key) : 0 })) }
+    const range = await this.#scanRecords(
+      this.#records,
+      from,
+      missingCount,
+      filter,
+      isLatest ? withDigest : isOrdered ? withKey : withoutKey,
+    )
+    this.#scannedUpTo = range.upTo
+    return range
   }
 
-  /** Scans the records that the coordinator needs to refill the backlog of a key. */
-  async rescan(offset: number): Promise<ScannedRange> {
+  #missingCount(status: QueueStatus, { wantedCount, policy, isShortOfJobs }: ScanDemand, isOrdered: boolean): number {
+    if (wantedCount === 0 || status.isFull || status.isRechecking === true) return 0
+    if (policy?.ordering === 'latest') return status.nextOffset < this.#scannedUpTo ? AT_LIMIT_SCAN_RECORDS : ORDERED_SCAN_RECORDS
+    if (status.hasMore && !isShortOfJobs) return wantedCount - status.readyCount
+    return isOrdered ? Math.max(ORDERED_SCAN_RECORDS, wantedCount) : wantedCount
+  }
+
+  /** Scans the records that the coordinator needs to refill the backlog of a key, or for a recheck. */
+  async rescan(offset: number, filter: Filter | undefined, needsDigests: boolean): Promise<ScannedRange> {
     const start = Math.max(offset, this.#partition.log.logStartOffset)
-    const { from, upTo, records } = await this.#rescanner.ahead(start, ORDERED_SCAN_RECORDS, this.#mayWaitForMemory())
+    const range = await this.#scanRecords(this.#rescanner, start, ORDERED_SCAN_RECORDS, filter, needsDigests ? withDigest : withKey)
     // Allow the rescanner's cache to be evicted, because `#records` may be waiting for that memory.
     this.#rescanner.idle()
-    return { from, upTo, jobs: records.map((record) => ({ offset: record.offset, key: hashOf(record.key) })) }
+    return range
+  }
+
+  async #scanRecords(
+    reader: RecordReader,
+    from: number,
+    count: number,
+    filter: Filter | undefined,
+    convert: (record: RecordView) => ScannedJob,
+  ): Promise<ScannedRange> {
+    if (filter === undefined) {
+      const { upTo, records } = await reader.ahead(from, count, this.#mayWaitForMemory())
+      return { from, upTo, jobs: records.map(convert) }
+    }
+    const scan = { filter, from, count, convert, mayContinue: this.#mayWaitForMemory, timers: this.#timers }
+    const { upTo, matches, filtered } = await scanFiltered(reader, scan)
+    return { from, upTo, jobs: matches, filtered }
   }
 
   /** Reads the records of the leased jobs. `responses` has one entry for each request. */
@@ -124,6 +167,19 @@ export class JobReader {
     const message = `cannot deliver job ${offset} of ${name} yet: the last stable offset on this node is ${stableOffset}`
     throw new TidemarkError('OFFSET_NOT_AVAILABLE', message, { retryAfterMs: 100 })
   }
+}
+
+function withoutKey({ offset }: RecordView): ScannedJob {
+  return { offset, key: 0 }
+}
+
+function withKey({ offset, key }: RecordView): ScannedJob {
+  return { offset, key: hashOf(key) }
+}
+
+/** The digest is the first 132 bits of the key's SHA-256 hash, so nobody can construct a key that supersedes another. */
+function withDigest({ offset, key }: RecordView): ScannedJob {
+  return { offset, key: hashOf(key), digest: key === null ? undefined : hash('sha256', key, 'base64').slice(0, 22) }
 }
 
 /** Hashes a record key for ordering by key. 0 is reserved for records without a key, which are not ordered. */

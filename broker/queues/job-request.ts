@@ -1,5 +1,6 @@
 /** A worker's request to the queue of one partition, and the response to it. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
+import type { WorkerPolicy } from '../../protocol/queue-policy.ts'
 import type { DecidedLease, Settlement, WorkerCall } from './round.ts'
 
 export interface JobRequest extends WorkerCall {
@@ -8,6 +9,7 @@ export interface JobRequest extends WorkerCall {
   /** The deadline (monotonic) of the long poll. */
   readonly deadlineMs: number
   readonly isOrdered: boolean
+  readonly policy?: WorkerPolicy | undefined
   /** If true and this request creates the queue, the queue starts at the end of the log and skips the existing records. */
   readonly fromEnd: boolean
   /**

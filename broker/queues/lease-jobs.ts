@@ -28,9 +28,10 @@ export function leaseJobs(
   draft: Draft,
   calls: readonly WorkerCall[],
   { nowMs, leasesMax }: LeaseContext,
+  startsMax = Number.POSITIVE_INFINITY,
 ): GrantedLease[][] {
   const wantedCount = calls.reduce((sum, { wanted }) => sum + wanted.max, 0)
-  const max = Math.min(wantedCount, leasesMax - state.counts.leased)
+  const max = Math.min(wantedCount, startsMax, leasesMax - state.counts.leased)
   const offsets = max > 0 ? draft.available(max) : []
   let at = 0
   return calls.map(({ worker, wanted }) => {
@@ -53,6 +54,7 @@ export function leaseJobs(
         attemptsMax,
         excusedCount: job.excusedCount,
         isSuspect: job.isSuspect,
+        latest: job.latest,
       }
       draft.set(offset, held)
       leased.push(grantedLeaseOf(offset, held))

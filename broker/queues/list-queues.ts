@@ -33,7 +33,7 @@ async function listOnce({ router, queues: { coordinator } }: ListQueuesDeps, { g
   const shards = coordinator.topic.metadata?.partitions.map((_, partition) => ({ topic, partition })) ?? []
   const lists = [...router.byLeader(shards)].map(async ([nodeId, led]) => {
     if (nodeId < 0) throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'cannot list queues: some have no coordinator at the moment')
-    const { queues, loadedShards } = await router.toNode<QueueListing>(THIS_NODE, nodeId, {
+    const { queues, filters, loadedShards } = await router.toNode<QueueListing>(THIS_NODE, nodeId, {
       kind: 'read',
       timeoutMs: TIMEOUT_MS,
       local: () => coordinator.list(group, topicId),
@@ -44,7 +44,10 @@ async function listOnce({ router, queues: { coordinator } }: ListQueuesDeps, { g
       throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `node ${nodeId} is still loading the queues that it coordinates`, {
         retryAfterMs: 50,
       })
-    return queues
+    return { queues, filters }
   })
-  return (await Promise.all(lists)).flat()
+  const listings = await Promise.all(lists)
+  const queues = listings.flatMap((listing) => listing.queues)
+  const filters = new Map(listings.flatMap((listing) => listing.filters).map((one) => [`${one.topicId} ${one.group}`, one.conditions]))
+  return filters.size === 0 ? queues : queues.map((queue) => ({ ...queue, filter: filters.get(`${queue.topicId} ${queue.group}`) }))
 }

@@ -20,7 +20,8 @@ import { changesQueue, type JobRequest, type JobResponse } from './job-request.t
 import { OrderingMonitor } from './ordering-monitor.ts'
 import { packBatches, packRecords } from './pack-jobs.ts'
 import { PendingCall, type ResponseCallback } from './pending-call.ts'
-import type { LeaseRequest, RoundRequest, RoundResponse, Settlement, WorkerResponse } from './round.ts'
+import { LeaderPolicies, orderingOf, type SharedQueue } from './policies/leader-policies.ts'
+import type { LeaseRequest, RoundPolicy, RoundRequest, RoundResponse, Settlement, WorkerResponse } from './round.ts'
 
 /**
  * Maximum number of settlements, and of requested jobs, in one round (a batch of worker requests). The last request that is added may
@@ -51,6 +52,9 @@ const RETRIED_CODES: ReadonlySet<string> = new Set([
   'UNAVAILABLE',
 ])
 
+/** How long a request that does not long-poll stays pending while a queue with a policy looks for its next job. */
+const SEARCH_MS = 1000
+
 const EMPTY_RESPONSE: JobResponse = { jobs: [], bytes: 0, lost: [], waitedMs: 0 }
 const NO_JOBS: LeaseRequest = { max: 0, leaseMs: 0, attemptsMax: 0 }
 
@@ -68,6 +72,7 @@ export interface PartitionQueueParts {
   readonly decide: (request: RoundRequest) => Promise<RoundResponse>
   /** Whether the queue is new and its partition was added after the group started. */
   readonly isAddedLater: () => Promise<boolean>
+  readonly shared: SharedQueue
   /** The warning for workers that disagree on ordering. */
   readonly mixedOrdering: string
   readonly log: Pick<Log, 'warn'>
@@ -78,6 +83,7 @@ export class PartitionQueue {
   readonly #view: CoordinatorView
   readonly #reader: JobReader
   readonly #ordering: OrderingMonitor
+  readonly #policies: LeaderPolicies
   /** The pending worker requests, in order of arrival. */
   #calls: PendingCall[] = []
   /** The average size of the records in the last response that had any. */
@@ -95,7 +101,8 @@ export class PartitionQueue {
     this.#parts = parts
     this.#isPaused = parts.isPaused
     this.#view = new CoordinatorView(parts.partition, parts.clock)
-    this.#reader = new JobReader(parts.partition, parts.readMemory, () => this.#mayWaitForMemory)
+    this.#reader = new JobReader(parts.partition, parts.readMemory, () => this.#mayWaitForMemory, parts.timers)
+    this.#policies = new LeaderPolicies(parts.shared, parts.clock)
     this.#ordering = new OrderingMonitor(parts.clock)
     this.usedMs = parts.clock.monotonic()
   }
@@ -106,15 +113,21 @@ export class PartitionQueue {
 
   /** Whether jobs may be available now. If false, a request for jobs would have to wait. */
   get mayHaveJobs(): boolean {
-    return this.#view.mayHaveJobs(this.#isPaused)
+    return this.#view.mayHaveJobs(this.#isPaused) && this.#policies.slot.beginsAtMs === undefined
+  }
+
+  /** Whether the queue has reserved a time slot under its rate limit, which dropping the queue would waste. */
+  get hasRateSlot(): boolean {
+    return this.#policies.slot.isReserved
   }
 
   /** Queues a worker's request. Calls `onResponse` once, unless the request is cancelled first. */
   submit(request: JobRequest, onResponse: ResponseCallback): { cancel(): void } {
     const { clock, deadlines, log, mixedOrdering } = this.#parts
     this.usedMs = clock.monotonic()
-    if (request.wanted.max > 0 && this.#ordering.record(request.isOrdered, this.usedMs))
+    if (request.wanted.max > 0 && this.#ordering.record(orderingOf(request), this.usedMs))
       log.warn('queue.ordering-mismatch', { hint: mixedOrdering })
+    this.#policies.record(request)
     if (request.isLeaving === true)
       for (const other of this.#calls)
         if (other.request.worker === request.worker && !changesQueue(other.request)) other.complete(EMPTY_RESPONSE)
@@ -219,7 +232,10 @@ export class PartitionQueue {
 
   #needsRound(): boolean {
     const mayLease = this.mayHaveJobs
-    return this.#calls.some(({ isDone, request }) => !isDone && (changesQueue(request) || (mayLease && request.wanted.max > 0)))
+    return this.#calls.some(
+      ({ isDone, request }) =>
+        !isDone && (changesQueue(request) || (mayLease && request.wanted.max > 0) || this.#policies.hasOtherFilter(request)),
+    )
   }
 
   async #runRounds(): Promise<void> {
@@ -244,20 +260,25 @@ export class PartitionQueue {
     const { partition, random } = this.#parts
     if (!this.#view.isCurrentEpoch) {
       this.#view.beginEpoch()
+      this.#policies.reset()
       // Drop the cached records, because the log may have been truncated while another node was the leader.
       this.#reader.clear()
     }
-    const calls = this.#selectCalls()
+    let calls = this.#selectCalls()
     if (calls.length === 0) return
-    const requests = calls.map(({ request }) => request)
     this.#view.beginRound()
     try {
       const leader = this.#view.leaderInfo()
       partition.checkLeadership(leader.epoch)
       partition.checkWatermarkKnown()
-      const { isLeaderAccepted } = this.#view
-      const rescanned = await this.#rescan()
-      const scanned = await this.#scan(requests)
+      if (this.#policies.concerns(calls)) calls = await this.#policies.accept(calls)
+      if (calls.length === 0) return this.#sweep()
+      const requests = calls.map(({ request }) => request)
+      const { isLeaderAccepted, status } = this.#view
+      let policy = this.#policies.policyOf(requests, this.#ordering.isMixed, partition.stableOffset)
+      const rescanned = await this.#rescan(requests, policy)
+      const scanned = await this.#scan(requests, policy)
+      if (policy !== undefined && this.#policies.hasRate) policy = { ...policy, startsMax: await this.#policies.allowedStarts(status) }
       // Check leadership again, because the leader epoch may have changed while the records were being read.
       partition.checkLeadership(leader.epoch)
       const { response, sentMs } = await this.#callCoordinator(calls, {
@@ -266,6 +287,7 @@ export class PartitionQueue {
         rescanned,
         fromEnd: requests.some(({ fromEnd }) => fromEnd),
         hasMixedOrdering: this.#ordering.isMixed,
+        policy,
         logStartOffset: partition.log.logStartOffset,
         leader,
         round: Math.floor(random.float() * ROUND_IDS),
@@ -273,14 +295,29 @@ export class PartitionQueue {
       this.#view.update(response, scanned)
       // Until the coordinator has accepted this leader's epoch, it leases no jobs and only reports the queue's position. Such a round does
       // not count as a try.
-      if (isLeaderAccepted) for (const call of calls) call.isTried = true
-      await this.#deliver(calls, response.answers, sentMs)
+      if (isLeaderAccepted) for (const call of calls) call.isTried = !this.#keepsSearching(call, policy)
+      const isInTime = this.#policies.complete(policy, requests, response)
+      await this.#deliver(calls, isInTime ? response.answers : this.#releaseAll(requests, response.answers), sentMs)
     } catch (caught) {
       const error = TidemarkError.from(caught)
       for (const call of calls) call.complete(error)
     }
     this.#releaseMemory()
     this.#sweep()
+  }
+
+  /** Whether a call stays pending although its round leased no job to it. A filter, a limit or `latest` can take several rounds to find one. */
+  #keepsSearching({ arrivedMs }: PendingCall, policy: RoundPolicy | undefined): boolean {
+    if (policy === undefined) return false
+    const hasPolicy =
+      this.#policies.filter !== undefined || policy.ordering === 'latest' || policy.perKey > 0 || policy.startsMax !== undefined
+    return hasPolicy && this.#parts.clock.monotonic() - arrivedMs < SEARCH_MS
+  }
+
+  /** Releases the jobs of a round, and returns its responses without them. */
+  #releaseAll(requests: readonly JobRequest[], responses: readonly WorkerResponse[]): WorkerResponse[] {
+    requests.forEach(({ worker }, at) => this.release(worker, responses[at]?.leased ?? []))
+    return responses.map((response) => ({ ...response, leased: [] }))
   }
 
   /** Selects the calls for the next coordinator request. Calls with settlements do not queue behind calls that only request jobs. */
@@ -293,7 +330,8 @@ export class PartitionQueue {
     for (const call of this.#calls) {
       const { settlements, wanted } = call.request
       const isPoll = !changesQueue(call.request)
-      if (isPoll ? !mayLease || wantedCount >= ROUND_MAX : settledCount >= ROUND_MAX) continue
+      if (isPoll ? !(mayLease || this.#policies.hasOtherFilter(call.request)) || wantedCount >= ROUND_MAX : settledCount >= ROUND_MAX)
+        continue
       if (!this.#authorize(call)) continue
       settledCount += settlements.length
       wantedCount += wanted.max
@@ -314,16 +352,19 @@ export class PartitionQueue {
     }
   }
 
-  async #rescan(): Promise<ScannedRange | undefined> {
-    const offset = this.#view.status?.rescanOffset
-    return offset === undefined || !this.#view.isLeaderAccepted ? undefined : this.#reader.rescan(offset)
+  async #rescan(requests: readonly JobRequest[], policy: RoundPolicy | undefined): Promise<ScannedRange | undefined> {
+    const { status, isLeaderAccepted } = this.#view
+    // The filter and the ordering are known only in a round that requests jobs.
+    if (status?.rescanOffset === undefined || !isLeaderAccepted || requests.every(({ wanted }) => wanted.max === 0)) return undefined
+    return this.#reader.rescan(status.rescanOffset, this.#policies.filter, status.isRechecking === true || policy?.ordering === 'latest')
   }
 
-  #scan(requests: readonly JobRequest[]): Promise<ScannedRange> {
+  #scan(requests: readonly JobRequest[], policy: RoundPolicy | undefined): Promise<ScannedRange> {
     const { status } = this.#view
     if (status === undefined) return this.#initialRange(requests)
     const wantedCount = requests.reduce((sum, request) => sum + this.#leaseRequestOf(request).max, 0)
-    return this.#reader.scan(status, { requests, wantedCount, hasMixedOrdering: this.#ordering.isMixed })
+    const { filter, isShortOfJobs } = this.#policies
+    return this.#reader.scan(status, { requests, wantedCount, hasMixedOrdering: this.#ordering.isMixed, policy, filter, isShortOfJobs })
   }
 
   /**
@@ -409,7 +450,7 @@ export class PartitionQueue {
     try {
       records = await this.#reader.read(requests, responses)
     } catch (error) {
-      requests.forEach(({ worker }, at) => this.release(worker, responses[at]?.leased ?? []))
+      this.#releaseAll(requests, responses)
       throw error
     }
     const nowMs = this.#parts.clock.monotonic()
@@ -448,7 +489,8 @@ export class PartitionQueue {
         this.#parked = undefined
         this.#onWakeUp()
       })
-      const waitMs = this.#view.staleAtMs - clock.monotonic()
+      // A time slot of the rate limit may have begun since the last check for a round.
+      const waitMs = (this.#policies.slot.beginsAtMs ?? (this.#needsRound() ? 0 : this.#view.staleAtMs)) - clock.monotonic()
       if (Number.isFinite(waitMs) && !this.#isPaused) this.#timer = timers.after(Math.max(1, waitMs), () => this.#onWakeUp())
     } catch (error) {
       this.#failAll(TidemarkError.from(error))

@@ -3,6 +3,7 @@ import { asBuffer } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {
   type QueueBlockExtras,
+  type QueueBlockLatest,
   QueueBlockValue,
   type QueuePendingAcks,
   QueueProgressValue,
@@ -78,7 +79,7 @@ function valueOf(record: QueueRecord): Buffer | null {
  * Converts a queue's progress to its stored form. The stored `nextOffset` is lowered to the start of the oldest key backlog, and the real
  * value goes into `scannedOffset`. An older version that ignores backlogs then redelivers some jobs, but loses none.
  */
-function valueOfProgress({ round, backlogs, nextOffset, ...progress }: QueueProgress): QueueProgressValue {
+function valueOfProgress({ round, backlogs, nextOffset, keying, recheck, shared, ...progress }: QueueProgress): QueueProgressValue {
   const answers =
     round?.answers.map(({ lost, blocked = [], leased }) => ({ lost: [...lost], blocked: [...blocked], leased: [...leased] })) ?? []
   return {
@@ -86,6 +87,9 @@ function valueOfProgress({ round, backlogs, nextOffset, ...progress }: QueueProg
     nextOffset: Math.min(nextOffset, ...backlogs.map(({ offset }) => offset)),
     scannedOffset: backlogs.length === 0 ? undefined : nextOffset,
     backlogs: [...backlogs],
+    keying,
+    recheck,
+    shared: shared && { ...shared, filter: [...shared.filter] },
     round: round && { id: round.id, answers },
   }
 }
@@ -111,9 +115,31 @@ function valueOfBlock(block: Block): QueueBlockValue {
     value.leasesMs.push(job.leaseMs)
   }
   if (block.some(needsExtras)) value.extras = extrasOf(block)
+  if (block.some((job) => job?.latest !== undefined)) value.latest = latestOf(block)
   if (value.keys.every((key) => key === 0)) value.keys = []
   if (value.leasesMs.every((leaseMs) => leaseMs === 0)) value.leasesMs = []
   return value
+}
+
+function latestOf(block: Block): QueueBlockLatest {
+  const value: QueueBlockLatest = { offsets: [], digests: [], firstOffsets: [], ranks: [] }
+  for (const [offset, job] of block.entries()) {
+    if (job?.latest === undefined) continue
+    value.offsets.push(offset)
+    value.digests.push(job.latest.digest)
+    value.firstOffsets.push(job.latest.firstOffset)
+    value.ranks.push(job.latest.rank)
+  }
+  return value
+}
+
+function addLatest(block: (Job | undefined)[], { offsets, digests, firstOffsets, ranks }: QueueBlockLatest): void {
+  for (const [index, offset] of offsets.entries()) {
+    const [job, digest, firstOffset, rank] = [block[offset], digests[index], firstOffsets[index], ranks[index]]
+    if (job === undefined || digest === undefined || firstOffset === undefined || rank === undefined)
+      throw new TidemarkError('CORRUPT_LOG', `entry ${offset} has an incomplete key digest`)
+    block[offset] = { ...job, latest: { digest, firstOffset, rank } }
+  }
 }
 
 function needsExtras(job: Job | undefined): boolean {
@@ -164,6 +190,7 @@ function blockOfValue(value: QueueBlockValue): Block {
       isolation: flags & ISOLATION_BITS.alone ? 'alone' : flags & ISOLATION_BITS.pending ? 'pending' : 'shared',
     }
   }
+  if (value.latest !== undefined) addLatest(block, value.latest)
   for (const offset of value.extras?.finished ?? []) if (offset < BLOCK_OFFSETS) block[offset] = FINISHED_JOB
   for (const { offsets, ...transaction } of value.extras?.pendingAcks ?? [])
     for (const offset of offsets) {

@@ -11,6 +11,7 @@
  * without unfinished jobs is deleted, so the size of the state depends on the unfinished jobs and not on the length of the partition.
  */
 import type { ProducerEpoch } from '../transactions/markers.ts'
+import { KeyLimits } from './policies/key-limits.ts'
 import { TimeQueue } from './time-queue.ts'
 
 /**
@@ -65,6 +66,41 @@ export interface Job {
   readonly isolation: 'shared' | 'pending' | 'alone'
   /** The transaction in which the worker has acknowledged this leased job. The lease cannot end before it does: see `pending-acks.ts`. */
   readonly transaction?: ProducerEpoch | undefined
+  /** Set if the job has a key and was tracked with `ordering: 'latest'`. */
+  readonly latest?: LatestKey | undefined
+}
+
+/** See `policies/latest.ts`. */
+export interface LatestKey {
+  /** A collision-resistant hash of the record key. */
+  readonly digest: string
+  /** The offset of the oldest job that this job has superseded, directly or indirectly, or else its own offset. */
+  readonly firstOffset: number
+  /** The offset that determines the job's place in the order of delivery. */
+  readonly rank: number
+}
+
+/** How a queue uses the keys of its jobs: see `policies/keying.ts`. */
+export interface Keying {
+  readonly isLatest: boolean
+  /** If above 0, keys do not order the jobs, and at most this many jobs of a key are leased. */
+  readonly perKey: number
+}
+
+/** The progress of a recheck: see `policies/keying.ts`. */
+export interface Recheck {
+  readonly offset: number
+  /** True if superseded jobs were restored because the partition lost records. */
+  readonly isAfterLoss: boolean
+}
+
+/** See `policies/shared-state.ts`. */
+export interface SharedState {
+  readonly filter: readonly string[]
+  /** The end of the last time slot that was reserved under the rate limit, in milliseconds since 1970. */
+  readonly nextStartMs: number
+  /** The time between job starts in that slot. */
+  readonly intervalMs: number
 }
 
 /** The jobs that are acknowledged in one transaction whose outcome has not arrived. */
@@ -85,7 +121,7 @@ export const NO_LEASE = {
   isolation: 'shared',
 } as const satisfies Partial<Job>
 
-export const NEW_JOB: Job = { ...NO_LEASE, attempts: 0, key: 0, attemptsMax: 0, excusedCount: 0, isSuspect: false }
+export const NEW_JOB: Job = { ...NO_LEASE, attempts: 0, key: 0, attemptsMax: 0, excusedCount: 0, isSuspect: false, latest: undefined }
 
 export const FINISHED_JOB: Job = { ...NEW_JOB, state: 'finished' }
 
@@ -106,8 +142,8 @@ export interface KeyBacklog {
 }
 
 /**
- * Lifetime counters of a queue. Every finished job is counted once, as completed, dead-lettered, expired, compacted or purged. The times
- * are in milliseconds since 1970, or 0 if the event has never occurred.
+ * Lifetime counters of a queue. Every finished job is counted once, as completed, dead-lettered, expired, compacted, purged, filtered or
+ * superseded. The times are in milliseconds since 1970, or 0 if the event has never occurred.
  */
 export interface QueueTotals {
   readonly completed: number
@@ -115,6 +151,8 @@ export interface QueueTotals {
   readonly expired: number
   readonly compacted: number
   readonly purged: number
+  readonly filtered: number
+  readonly superseded: number
   /** The number of failed attempts. One job can be counted several times. */
   readonly failed: number
   readonly lastCompletedMs: number
@@ -128,6 +166,8 @@ export const NO_TOTALS: QueueTotals = {
   expired: 0,
   compacted: 0,
   purged: 0,
+  filtered: 0,
+  superseded: 0,
   failed: 0,
   lastCompletedMs: 0,
   lastDeadLetterMs: 0,
@@ -165,6 +205,10 @@ export interface QueueProgress {
   readonly intent?: Buffer | undefined
   readonly totals: QueueTotals
   readonly backlogs: readonly KeyBacklog[]
+  readonly keying?: Keying | undefined
+  readonly recheck?: Recheck | undefined
+  /** Set only in `SHARED_PARTITION`. */
+  readonly shared?: SharedState | undefined
 }
 
 /** The stored result of a round (a batch of worker requests). The response to a retry is rebuilt from it. */
@@ -202,11 +246,13 @@ export class QueueState {
   readonly queueId: QueueId
   #progress: QueueProgress | undefined
   readonly #blocks = new Map<number, Block>()
-  /** `#ready` orders the deliverable jobs by offset. `#timed` orders leased and delayed jobs by their expiry time. */
+  /** `#ready` orders the deliverable jobs by rank. `#timed` orders leased and delayed jobs by their expiry time. */
   readonly #ready = new TimeQueue()
   readonly #timed = new TimeQueue()
   /** The offsets of the unfinished jobs of each key, oldest first. */
   readonly #offsetsByKey = new Map<number, number[]>()
+  #offsetsByDigest: Map<string, readonly number[]> | undefined
+  #keyLimits: KeyLimits | undefined
   readonly #dead = new Set<number>()
   #pendingAcks: Map<string, PendingAcks> | undefined
   #readyCount = 0
@@ -272,9 +318,19 @@ export class QueueState {
     return this.#blocks.get(blockOf(offset))?.[offset % BLOCK_OFFSETS]
   }
 
-  /** The offset of the oldest unfinished job with this key hash. */
-  oldestOfKey(key: number): number | undefined {
-    return this.#offsetsByKey.get(key)?.[0]
+  /** The offsets of the unfinished jobs with this key hash, oldest first. */
+  offsetsOfKey(key: number): readonly number[] {
+    return this.#offsetsByKey.get(key) ?? []
+  }
+
+  /** The offsets of the unfinished jobs with this key digest, in any order. */
+  offsetsOfDigest(digest: string): readonly number[] {
+    return this.#offsetsByDigest?.get(digest) ?? []
+  }
+
+  /** Undefined unless the queue limits the leases per key. */
+  get keyLimits(): KeyLimits | undefined {
+    return this.#keyLimits
   }
 
   block(number: number): Block {
@@ -287,7 +343,7 @@ export class QueueState {
   }
 
   apply(record: QueueRecord): void {
-    if (record.kind === 'progress') this.#progress = record.value ?? undefined
+    if (record.kind === 'progress') this.#setProgress(record.value ?? undefined)
     else this.#setBlock(record.block, record.value ?? EMPTY_BLOCK)
   }
 
@@ -297,12 +353,17 @@ export class QueueState {
    */
   available(max: number): number[] {
     const offsets: number[] = []
+    const isWithinLimit = this.#keyLimits?.selector()
     this.#ready.take(
       () => offsets.length < max,
-      (offset) => {
+      (offset, rank) => {
         const job = this.job(offset)
-        if (job?.state !== 'ready' || job.timeMs > 0) return 'forget'
-        if (job.key !== 0 && this.#offsetsByKey.get(job.key)?.[0] !== offset) return 'forget'
+        if (job?.state !== 'ready' || job.timeMs > 0 || rank !== rankOf(offset, job)) return 'forget'
+        if (isWithinLimit === undefined && job.key !== 0 && this.#offsetsByKey.get(job.key)?.[0] !== offset) return 'forget'
+        if (isWithinLimit?.(job.key) === false) {
+          this.#keyLimits?.park(job.key, offset)
+          return 'forget'
+        }
         offsets.push(offset)
         return 'keep'
       },
@@ -346,6 +407,24 @@ export class QueueState {
     return job?.timeMs === timeMs && job.state !== 'dead' && job.transaction === undefined
   }
 
+  #setProgress(progress: QueueProgress | undefined): void {
+    this.#progress = progress
+    const perKey = progress?.keying?.perKey ?? 0
+    if (perKey === (this.#keyLimits?.perKey ?? 0)) return
+    // The limit has changed, so any ready job may be deliverable now.
+    this.#keyLimits = perKey === 0 ? undefined : new KeyLimits(perKey)
+    for (const [number, block] of this.#blocks)
+      for (const [index, job] of block.entries()) {
+        this.#keyLimits?.changed(number * BLOCK_OFFSETS + index, undefined, job)
+        if (job?.state === 'ready') this.#offer(number * BLOCK_OFFSETS + index)
+      }
+  }
+
+  /** Makes `available` consider the job. */
+  #offer(offset: number): void {
+    this.#ready.add(offset, rankOf(offset, this.job(offset)))
+  }
+
   #setBlock(number: number, block: Block): void {
     const before = this.#blocks.get(number) ?? EMPTY_BLOCK
     const isEmpty = block.every((job) => job === undefined)
@@ -367,10 +446,23 @@ export class QueueState {
     const key = after?.key ?? 0
     if (oldKey !== key && oldKey !== 0) this.#removeFromKey(oldKey, offset)
     if (oldKey !== key && key !== 0) this.#addToKey(key, offset)
+    if (previous?.latest?.digest !== after?.latest?.digest) this.#moveDigest(offset, previous?.latest?.digest, after?.latest?.digest)
+    const unparked = this.#keyLimits?.changed(offset, previous, after)
+    if (unparked !== undefined) this.#offer(unparked)
     if (previous?.transaction !== after?.transaction) this.#movePendingAck(offset, previous?.transaction, after?.transaction)
     if (after === undefined || after.transaction !== undefined) return
     if (after.state !== 'dead' && after.timeMs > 0) this.#timed.add(offset, after.timeMs)
-    if (after.state === 'ready' && after.timeMs === 0) this.#ready.add(offset, offset)
+    if (after.state === 'ready' && after.timeMs === 0) this.#ready.add(offset, rankOf(offset, after))
+  }
+
+  #moveDigest(offset: number, from: string | undefined, to: string | undefined): void {
+    this.#offsetsByDigest ??= new Map()
+    if (from !== undefined) {
+      const others = this.offsetsOfDigest(from).filter((other) => other !== offset)
+      if (others.length === 0) this.#offsetsByDigest.delete(from)
+      else this.#offsetsByDigest.set(from, others)
+    }
+    if (to !== undefined) this.#offsetsByDigest.set(to, [...this.offsetsOfDigest(to), offset])
   }
 
   #movePendingAck(offset: number, from: ProducerEpoch | undefined, to: ProducerEpoch | undefined): void {
@@ -409,8 +501,13 @@ export class QueueState {
     if (at >= 0) offsets.splice(at, 1)
     const [next] = offsets
     if (next === undefined) this.#offsetsByKey.delete(key)
-    else if (at === 0) this.#ready.add(next, next)
+    else if (at === 0) this.#offer(next)
   }
+}
+
+/** Jobs are delivered in the order of this number. */
+export function rankOf(offset: number, job: Job | undefined): number {
+  return job?.latest?.rank ?? offset
 }
 
 export function blockOf(offset: number): number {

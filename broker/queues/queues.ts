@@ -20,6 +20,7 @@ import { type PeekResult, QueueCoordinator } from './coordinator.ts'
 import type { DeadLettersDeps } from './dead-letters.ts'
 import { DeadLetterWriter } from './dead-letters.ts'
 import { PartitionQueue } from './partition-queue.ts'
+import { sharedQueue } from './policies/shared-calls.ts'
 import { queueKey } from './queue-records.ts'
 import type { QueueId } from './queue-state.ts'
 import type { RemoteQueues } from './remote-queues.ts'
@@ -84,7 +85,7 @@ export class Queues {
     const known = this.#queues.get(key)
     if (known?.partition === partition) return known.queue
     known?.queue.dropRecords()
-    const { runtime, purgatory, view, readMemory } = this.#broker
+    const { runtime, purgatory, view, readMemory, router, catchUp, controller } = this.#broker
     const queue = new PartitionQueue({
       partition,
       clock: runtime.clock,
@@ -96,6 +97,10 @@ export class Queues {
       isPaused: groupConfigOf(view.image, group).paused,
       decide: (request) => this.#decide(partition.topic, queueId, request),
       isAddedLater: () => this.#isAddedLater(queueId),
+      shared: sharedQueue(
+        { router, view, catchUp, controller, queues: this },
+        { group, topic: partition.topic, topicId: partition.topicId },
+      ),
       mixedOrdering: mixedOrderingMessage({ group, partition: partition.name }),
       log: runtime.log,
     })
@@ -198,7 +203,7 @@ export class Queues {
   #dropIdle(): void {
     const nowMs = this.#broker.runtime.clock.monotonic()
     for (const [key, { queue }] of this.#queues) {
-      if (queue.waitingCount > 0 || nowMs - queue.usedMs <= IDLE_MS) continue
+      if (queue.waitingCount > 0 || queue.hasRateSlot || nowMs - queue.usedMs <= IDLE_MS) continue
       queue.dropRecords()
       this.#queues.delete(key)
     }

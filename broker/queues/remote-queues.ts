@@ -1,5 +1,6 @@
 /** The queue coordinator operations of another node. */
 import type { PeekResult, QueueListing, RetentionReport } from './coordinator.ts'
+import type { SharedId, SharedRequest, SharedResponse } from './policies/shared-state.ts'
 import type { QueueId } from './queue-state.ts'
 import type { RoundRequest, RoundResponse } from './round.ts'
 
@@ -19,6 +20,7 @@ export interface RemoteQueues {
    * coordinator: see `Queues.refresh`.
    */
   refreshQueue(topic: string, queueId: QueueId, keepsPosition?: boolean): Promise<number>
+  changeSharedQueue(id: SharedId, request: SharedRequest): Promise<SharedResponse>
   reportRetention(queueId: QueueId, report: RetentionReport): Promise<void>
   peekQueue(queueId: QueueId, max: number): Promise<PeekResult>
   purgeQueue(topic: string, queueId: QueueId, range: PurgedRange): Promise<number>

@@ -1,4 +1,5 @@
 /** The messages of a round: the worker requests that a partition leader sends to the coordinator together, and the coordinator's response. */
+import type { Ordering } from '../../protocol/queue-policy.ts'
 import type { ProducerEpoch } from '../transactions/markers.ts'
 import type { ScannedRange } from './intake.ts'
 
@@ -58,6 +59,17 @@ export interface LeaderInfo {
   readonly inherited?: { readonly epoch: number; readonly upTo: number } | undefined
 }
 
+/** The ordering and the limits that apply to a round. */
+export interface RoundPolicy {
+  readonly ordering: Ordering
+  /** Maximum number of leased jobs per key. 0: no limit. */
+  readonly perKey: number
+  /** With `ordering: 'latest'`, no job is leased until the records below this offset are admitted, because they may supersede it. */
+  readonly scanTarget?: number | undefined
+  /** The number of jobs that the rate limit allows to lease. Undefined: no limit. */
+  readonly startsMax?: number | undefined
+}
+
 /** Concurrent worker requests, which are decided together and share one commit. */
 export interface RoundRequest {
   /**
@@ -71,6 +83,8 @@ export interface RoundRequest {
   readonly rescanned?: ScannedRange | undefined
   /** The workers of the queue disagree on whether jobs are ordered by key. */
   readonly hasMixedOrdering?: boolean
+  /** Undefined if no worker requests jobs, or if the sender runs an earlier version. */
+  readonly policy?: RoundPolicy | undefined
   /** True if a worker asked to start at the latest offset. The value is stored if this request creates the queue. */
   readonly fromEnd?: boolean | undefined
   readonly logStartOffset: number
@@ -122,6 +136,8 @@ export interface QueueStatus {
    * no rescan is needed.
    */
   readonly rescanOffset?: number | undefined
+  /** True if the rescan is for a recheck (see `policies/keying.ts`), which needs the digest of every key. */
+  readonly isRechecking?: boolean | undefined
 }
 
 export interface RoundResponse extends QueueStatus {

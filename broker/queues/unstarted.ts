@@ -25,7 +25,7 @@ const EMPTY = { ready: 0, delayed: 0, leased: 0, dead: 0, startOffset: 0, nextOf
  */
 export function unstartedPartitions(image: MetadataImage, queues: readonly QueueSummary[]): PartitionSummary[] {
   return [...Map.groupBy(queues, ({ topicId, group }) => `${topicId} ${group}`).values()].flatMap((started) => {
-    const { group, topicId } = started[0] as QueueSummary
+    const { group, topicId, filter } = started[0] as QueueSummary
     const partitions = topicById(image, topicId)?.partitions ?? []
     if (started.length >= partitions.length) return []
     const present = new Set(started.map(({ partition }) => partition))
@@ -34,7 +34,7 @@ export function unstartedPartitions(image: MetadataImage, queues: readonly Queue
     return [...partitions.keys()].flatMap((partition): PartitionSummary[] => {
       const isAdded = partition >= initialCount
       if (present.has(partition) || (!isAdded && fromEnd === true)) return []
-      return [{ ...EMPTY, group, topicId, partition, unstarted: isAdded ? 'added' : fromEnd === false ? 'earliest' : 'unknown' }]
+      return [{ ...EMPTY, group, topicId, partition, filter, unstarted: isAdded ? 'added' : fromEnd === false ? 'earliest' : 'unknown' }]
     })
   })
 }

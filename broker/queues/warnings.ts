@@ -9,7 +9,7 @@ import type { LiveQueue } from './live-queue.ts'
 const EXPIRED_WARNING_MS = 24 * 3_600_000
 
 /**
- * Workers count as disagreeing on ordering if both ordered and unordered requests arrive within this time. It is longer than the client
+ * Workers count as disagreeing on ordering if requests with different orderings arrive within this time. It is longer than the client
  * library's long poll.
  */
 export const MIXED_ORDERING_WINDOW_MS = 60_000

@@ -1,4 +1,4 @@
-/** `tidemark queue reset` and `tidemark queue delete`. */
+/** `tidemark queue reset`, `tidemark queue set-filter` and `tidemark queue delete`. */
 import type { Command } from 'commander'
 import type { QueueName, QueueResetTarget } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -15,6 +15,12 @@ interface ResetFlags {
   readonly dryRun?: boolean
 }
 
+interface FilterFlags {
+  readonly group: string
+  readonly filter: readonly string[]
+  readonly none?: boolean
+}
+
 export function addQueueReset(queue: Command): void {
   queue
     .command('reset <topic>')
@@ -24,6 +30,13 @@ export function addQueueReset(queue: Command): void {
     .option('-p, --partition <number>', 'only this partition; may be repeated', collect, [] as readonly string[])
     .option('--dry-run', 'show the new offsets and change nothing')
     .action((topic: string, flags: ResetFlags, command: Command) => reset(topic, flags, command.optsWithGlobals()))
+  queue
+    .command('set-filter <topic>')
+    .description('replace the filter of a queue, keeping its position; stop its workers first')
+    .requiredOption('-g, --group <group>', 'the worker group (required)')
+    .option('--filter <condition>', 'a condition such as header.type=order.*; may be repeated', collect, [] as readonly string[])
+    .option('--none', 'remove the filter')
+    .action((topic: string, flags: FilterFlags, command: Command) => setFilter(topic, flags, command.optsWithGlobals()))
   queue
     .command('delete <topic>')
     .description('delete the state of a queue, keeping its records and dead letters')
@@ -56,6 +69,16 @@ function parseTarget(text: string, nowMs: number): QueueResetTarget {
   const range = text.startsWith('@') ? parseOffsetRange(text, nowMs) : undefined
   if (range?.from.kind === 'time' && range.to === undefined) return { at: range.from.timestampMs }
   throw new TidemarkError('USAGE', `--to is ${JSON.stringify(text)}, expected earliest, latest, @time or an offset`)
+}
+
+async function setFilter(topic: string, { group, filter, none = false }: FilterFlags, options: GlobalOptions): Promise<void> {
+  if (none === filter.length > 0) throw new TidemarkError('USAGE', 'use either --filter or --none')
+  await withClient(options, async ({ admin }) => {
+    // Warn that the queue is new, because the group or topic name may be mistyped.
+    if ((await admin.queues.describe({ topic, group })).length === 0) note(`group ${group} has no queue on ${topic} yet`)
+    await admin.queues.setFilter({ topic, group }, filter)
+  })
+  note(none ? 'filter removed' : 'filter set')
 }
 
 async function remove(name: QueueName, options: GlobalOptions): Promise<void> {

@@ -5,7 +5,7 @@
 import type { Command } from 'commander'
 import type { JobHandler, Queue, WorkOptions } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { durationOf, plural, wholeNumber } from '../terminal/arguments.ts'
+import { collect, durationOf, plural, wholeNumber } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { onInterrupt } from '../terminal/interrupts.ts'
 import { JobCommands } from './job-commands.ts'
@@ -24,6 +24,10 @@ interface WorkFlags {
   readonly backoff: string
   readonly lease: string
   readonly byKey?: boolean
+  readonly latest?: boolean
+  readonly filter: readonly string[]
+  readonly perKey?: string
+  readonly rate?: string
   readonly num?: string
 }
 
@@ -39,6 +43,15 @@ export function addQueueWork(queue: Command): void {
     .option('--backoff <duration>', 'delay before the first retry; doubles with each attempt', '10s')
     .option('--lease <duration>', 'time until the jobs of an unresponsive worker are redelivered', '30s')
     .option('--by-key', 'process jobs with the same key one at a time, in order')
+    .option('--latest', 'process jobs with the same key one at a time, and only the newest of those that wait')
+    .option(
+      '--filter <condition>',
+      'only matching records become jobs, such as header.type=order.*; may be repeated',
+      collect,
+      [] as readonly string[],
+    )
+    .option('--per-key <count>', 'maximum number of running jobs with the same key, across all workers')
+    .option('--rate <rate>', 'maximum rate of job starts across all workers, such as 60/m')
     .option('-n, --num <count>', 'run the command this many times, then exit; retries count too')
     .action((topic: string, program: readonly string[], flags: WorkFlags, command: Command) =>
       work(topic, program, flags, command.optsWithGlobals()),
@@ -46,11 +59,17 @@ export function addQueueWork(queue: Command): void {
 }
 
 async function work(topic: string, program: readonly string[], flags: WorkFlags, options: GlobalOptions): Promise<void> {
+  if ([flags.byKey, flags.latest, flags.perKey].filter((flag) => flag !== undefined).length > 1)
+    throw new TidemarkError('USAGE', 'use only one of --by-key, --latest and --per-key')
   const workOptions = {
     concurrency: wholeNumber(flags.concurrency, '--concurrency'),
     retry: { attempts: wholeNumber(flags.attempts, '--attempts'), backoff: durationOf(flags.backoff, '--backoff') },
     lease: durationOf(flags.lease, '--lease'),
-    ordering: flags.byKey ? ('key' as const) : ('none' as const),
+    ordering: flags.latest ? ('latest' as const) : flags.byKey ? ('key' as const) : ('none' as const),
+    limits: {
+      ...(flags.perKey !== undefined && { perKey: wholeNumber(flags.perKey, '--per-key') }),
+      ...(flags.rate !== undefined && { rate: flags.rate }),
+    },
   }
   const limit = flags.num === undefined ? undefined : wholeNumber(flags.num, '--num')
   if (workOptions.concurrency === 0) throw new TidemarkError('USAGE', '--concurrency must be at least 1')
@@ -82,7 +101,7 @@ async function work(topic: string, program: readonly string[], flags: WorkFlags,
       signal: stop.signal,
       onError: (error, { partition, offset, attempt }) => note(failureMessage(error, partition, offset, attempt)),
     }
-    const queue = tm.queue(topic, { group: flags.group })
+    const queue = tm.queue(topic, { group: flags.group, filter: flags.filter })
     await (limit === undefined ? queue.work(handler, settings) : workLimited(queue, handler, settings, limit))
     if (startError !== undefined) throw startError
   })

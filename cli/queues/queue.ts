@@ -60,7 +60,7 @@ function list(options: GlobalOptions): Promise<void> {
         topic: partitions[0]?.topic,
         group: partitions[0]?.group,
         partitions: partitions.length,
-        ...countsOf(partitions, options),
+        ...countsOf(partitions, all, options),
       })),
       options.output,
     )
@@ -75,7 +75,7 @@ function stats(topic: string, group: string, options: GlobalOptions): Promise<vo
     await printRows(
       partitions.map((one) => ({
         partition: one.partition,
-        ...countsOf([one], options),
+        ...countsOf([one], partitions, options),
         ...(partitions.some(({ error }) => error !== undefined) && { error: one.error?.code }),
       })),
       options.output,
@@ -86,17 +86,27 @@ function stats(topic: string, group: string, options: GlobalOptions): Promise<vo
   })
 }
 
-/** Prints warnings below a table. The other output formats include them in the rows. */
+/** Prints filters and warnings below a table. The other output formats include them in the rows. */
 function noteWarnings(partitions: readonly QueueDescription[], { output }: GlobalOptions): void {
-  if (output === 'table') for (const { message } of partitions.flatMap(({ warnings }) => warnings)) note(`warning: ${message}`)
+  if (output !== 'table') return
+  for (const own of Map.groupBy(partitions, ({ topic, group }) => `${topic} ${group}`).values()) {
+    const { topic, group, filter } = own[0] as QueueDescription
+    const unchecked = own.reduce((sum, one) => sum + one.unchecked, 0)
+    const caveat = unchecked === 0 ? '' : `; ready includes ${plural(unchecked, 'record')} not yet tested against it`
+    if (filter.length > 0) note(`group ${group} on ${topic} has the filter ${JSON.stringify(filter)}${caveat}`)
+  }
+  for (const { message } of partitions.flatMap(({ warnings }) => warnings)) note(`warning: ${message}`)
 }
 
 function noQueueMessage(topic: string, group: string): string {
   return `group ${group} has no queue on topic ${topic}: it was deleted, or no worker has requested a job yet`
 }
 
-/** Sums the partitions into one row: formatted for a table, or as raw numbers for the other formats. */
-function countsOf(partitions: readonly QueueDescription[], { output }: GlobalOptions): Row {
+/**
+ * Sums the partitions into one row: formatted for a table, or as raw numbers for the other formats. `all` has the partitions of all rows,
+ * and decides which optional columns a table has.
+ */
+function countsOf(partitions: readonly QueueDescription[], all: readonly QueueDescription[], { output }: GlobalOptions): Row {
   const sum = (of: (one: QueueDescription) => number): number => partitions.reduce((total, one) => total + of(one), 0)
   const oldestMs = Math.max(0, ...partitions.map((one) => one.oldestMs))
   const isPaused = partitions.some(({ paused }) => paused)
@@ -110,7 +120,11 @@ function countsOf(partitions: readonly QueueDescription[], { output }: GlobalOpt
     failed: sum(({ failed }) => failed),
     [output === 'table' ? 'dead-lettered' : 'deadLettered']: sum(({ deadLettered }) => deadLettered),
     expired: sum(({ expired }) => expired),
+    ...((output !== 'table' || all.some(({ filtered }) => filtered > 0)) && { filtered: sum(({ filtered }) => filtered) }),
+    ...((output !== 'table' || all.some(({ superseded }) => superseded > 0)) && { superseded: sum(({ superseded }) => superseded) }),
     ...(output !== 'table' && {
+      filter: partitions[0]?.filter,
+      unchecked: sum(({ unchecked }) => unchecked),
       compacted: sum(({ compacted }) => compacted),
       purged: sum(({ purged }) => purged),
       warnings: partitions.flatMap(({ warnings }) => warnings),

@@ -1,7 +1,9 @@
 /** Queue administration: describe, peek, retry, purge, reset and delete. */
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { Filter } from '../../protocol/filter.ts'
 import { type PeekedJob as WirePeeked, type ResetQueueRequest, WorkRequest } from '../../protocol/gen/tidemark/v1/queues.ts'
+import { explainRefusedPolicy } from '../../protocol/queue-policy-wire.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
 import type { ClusterClient } from '../cluster-client.ts'
@@ -19,6 +21,10 @@ export interface QueueDescription {
   readonly partition: number
   /** The number of jobs that can be delivered now, or that are only blocked by an earlier job with the same key. */
   readonly ready: number
+  /** The conditions of the queue's filter. Empty if it has none. */
+  readonly filter: readonly string[]
+  /** The part of `ready` that has not been tested against the filter yet, and may not become jobs. 0 without a filter. */
+  readonly unchecked: number
   /** The number of jobs that are waiting for a retry. */
   readonly delayed: number
   /** The number of jobs that are leased to workers. */
@@ -32,7 +38,7 @@ export interface QueueDescription {
   /** True if an operator has paused the group, so that its workers get no jobs. */
   readonly paused: boolean
   /**
-   * The number of jobs that were acknowledged. This and the other totals (`failed` to `purged`) count from the creation or the last reset
+   * The number of jobs that were acknowledged. This and the other totals (`failed` to `superseded`) count from the creation or the last reset
    * of the queue.
    */
   readonly completed: number
@@ -46,6 +52,10 @@ export interface QueueDescription {
   readonly compacted: number
   /** The total number of jobs that `purge` discarded. */
   readonly purged: number
+  /** The total number of records that did not match the filter. */
+  readonly filtered: number
+  /** The total number of jobs that a newer job with the same key replaced, with `ordering: 'latest'`. */
+  readonly superseded: number
   /** When a job was last acknowledged, in milliseconds since 1970. 0: never. */
   readonly lastCompletedMs: number
   /** When a job was last dead-lettered, in milliseconds since 1970. 0: never. */
@@ -162,6 +172,23 @@ export class QueueAdmin {
     const request = { topic, group, partitions: [...partitions], dryRun, target: targetOf(target, this.#client.runtime.clock.now()) }
     const response = await this.#client.call('resetQueue', request, { signal })
     return response.partitions.map(({ partition, offset }) => ({ partition, offset: BigInt(offset) }))
+  }
+
+  /**
+   * Replaces the filter of a queue, which need not exist yet. `[]` removes the filter. The new filter applies to the records that the queue
+   * has not read yet. Rejects with `NON_EMPTY_GROUP` while the queue has workers.
+   */
+  async setFilter(
+    { topic, group }: QueueName,
+    filter: string | readonly string[],
+    { signal }: { readonly signal?: AbortSignal } = {},
+  ): Promise<void> {
+    if (filter === undefined || filter === null)
+      throw new TidemarkError('USAGE', 'setFilter requires a filter; pass [] to remove the filter')
+    const target = { $case: 'filter' as const, value: { conditions: [...Filter.from(filter).conditions] } }
+    await this.#client.call('resetQueue', { topic, group, partitions: [], dryRun: false, target }, { signal }).catch((error: unknown) => {
+      throw explainRefusedPolicy(TidemarkError.from(error))
+    })
   }
 
   /** Deletes the state of the queue, but not its records or dead letters. Rejects with `NON_EMPTY_GROUP` while it has workers. */

@@ -1,5 +1,6 @@
 /** Reads a topic as a queue: each record is a job that is leased to one worker of the group at a time. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { Filter } from '../../protocol/filter.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { type ReadTopic, refOf, type TopicRef } from '../topic.ts'
@@ -96,7 +97,8 @@ export class Queue<K, V> {
 
   #common({
     onWarning = this.#host.warn,
-  }: Pick<ReceiveOptions, 'onWarning'>): Pick<WorkerSettings, 'group' | 'topic' | 'fromEnd' | 'onWarning'> {
-    return { group: this.group, topic: this.#ref.name, fromEnd: this.#options.start === 'latest', onWarning }
+  }: Pick<ReceiveOptions, 'onWarning'>): Pick<WorkerSettings, 'group' | 'topic' | 'fromEnd' | 'filter' | 'onWarning'> {
+    const filter = Filter.from(this.#options.filter).conditions
+    return { group: this.group, topic: this.#ref.name, fromEnd: this.#options.start === 'latest', filter, onWarning }
   }
 }

@@ -37,6 +37,8 @@ export class ReceiveSession<K, V> {
     this.#worker = new Worker(client, settings, {
       capacity: () => {
         this.#waiting = this.#waiting.filter(({ state }) => state === 'waiting')
+        // Under a rate limit, nothing is prefetched.
+        if (settings.limits.startIntervalMs > 0) return Number(this.#wakeUp !== undefined) - this.#waiting.length
         // Unless the application is waiting for a job, its unsettled jobs count towards `max`. The next job then arrives in the response to
         // a settlement.
         return settings.max - this.#waiting.length - (this.#wakeUp === undefined ? this.#unsettled.size : 0)

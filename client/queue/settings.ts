@@ -1,7 +1,8 @@
 /** Parses and validates the options of queues. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { JobOrder } from '../../protocol/gen/tidemark/v1/queues.ts'
+import { Filter } from '../../protocol/filter.ts'
 import { validateGroupId } from '../../protocol/names.ts'
+import { type JobLimits, ORDERINGS, type Ordering, parseLimits } from '../../protocol/queue-policy.ts'
 import { type Duration, formatDuration, parseDuration } from '../../protocol/units.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { QueueOptions, ReceiveOptions, RetryOptions, WorkOptions } from './types.ts'
@@ -10,7 +11,8 @@ import type { QueueOptions, ReceiveOptions, RetryOptions, WorkOptions } from './
 export interface LeaseSettings {
   readonly leaseMs: number
   readonly attemptsMax: number
-  readonly order: JobOrder
+  readonly ordering: Ordering
+  readonly limits: JobLimits
 }
 
 export interface WorkSettings extends LeaseSettings {
@@ -33,12 +35,13 @@ const DELAY_MAX_MS = 366 * 86_400_000
 const JOBS_MAX = 10_000
 const ATTEMPTS_MAX = 1_000_000
 
-const KNOWN_QUEUE: KnownOptions<QueueOptions> = { group: true, start: true }
+const KNOWN_QUEUE: KnownOptions<QueueOptions> = { group: true, start: true, filter: true }
 const KNOWN_RETRY: KnownOptions<RetryOptions> = { attempts: true, backoff: true, backoffMax: true }
 const KNOWN_WORK: KnownOptions<WorkOptions> = {
   delivery: true,
   concurrency: true,
   ordering: true,
+  limits: true,
   retry: true,
   lease: true,
   timeout: true,
@@ -50,19 +53,21 @@ const KNOWN_WORK: KnownOptions<WorkOptions> = {
 const KNOWN_RECEIVE: KnownOptions<ReceiveOptions> = {
   max: true,
   ordering: true,
+  limits: true,
   attempts: true,
   lease: true,
   onWarning: true,
   signal: true,
 }
 
-/** Validates the options of a queue. Throws `USAGE` or `INVALID_GROUP_ID` for an invalid option. */
+/** Validates the options of a queue. Throws `USAGE`, `INVALID_GROUP_ID` or `INVALID_REQUEST` for an invalid option. */
 export function checkQueue(options: QueueOptions): void {
   checkKnown(options, KNOWN_QUEUE, 'a queue')
   if (typeof options.group !== 'string')
     throw new TidemarkError('USAGE', 'a queue requires the group option: workers of the same group share the jobs')
   validateGroupId(options.group)
   checkChoice(options.start ?? 'earliest', ['earliest', 'latest'], 'start')
+  Filter.from(options.filter)
 }
 
 /** Validates the options of `Queue.work` and applies defaults. Throws `USAGE` or `INVALID_CONFIG` for an invalid option. */
@@ -100,11 +105,12 @@ export function retryDelayMs(duration: Duration, name: string): number {
 
 function leaseSettings(options: WorkOptions | ReceiveOptions, attempts: number | undefined, attemptsName: string): LeaseSettings {
   const { ordering = 'none', lease = '30s' } = options
-  checkChoice(ordering, ['none', 'key'], 'ordering')
+  checkChoice(ordering, ORDERINGS, 'ordering')
   return {
     leaseMs: leaseMs(lease, 'lease'),
     attemptsMax: count(attempts ?? 5, attemptsName, ATTEMPTS_MAX),
-    order: ordering === 'key' ? JobOrder.KEY : JobOrder.NONE,
+    ordering,
+    limits: parseLimits(options.limits, ordering, 'USAGE'),
   }
 }
 

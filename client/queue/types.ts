@@ -35,6 +35,19 @@ export interface QueueOptions {
   readonly group: string
   /** Where a new group starts. A partition that is added later is always read from its start. Default `earliest`. */
   readonly start?: 'earliest' | 'latest'
+  /**
+   * Only records that match become jobs: a condition such as `'header.type=order.*'`, or a list of conditions. The filter is stored with a
+   * new queue. If the queue has a different one, or none, the worker fails with `QUEUE_SETTINGS_CONFLICT`. Default: the queue's filter.
+   */
+  readonly filter?: string | readonly string[]
+}
+
+/** Limits that apply across all workers of a queue. If workers request different limits, the strictest apply. */
+export interface QueueLimits {
+  /** Maximum number of leased jobs with the same key, 1 to 10,000. Requires `ordering: 'none'`. Jobs without a key are not limited. */
+  readonly perKey?: number
+  /** Maximum rate of job starts over all partitions, such as `'10/s'`, `'60/m'` or `'100/15m'`. Starts are spaced evenly. */
+  readonly rate?: string
 }
 
 /** The retry policy. Durations are milliseconds or strings such as `'10s'`. */
@@ -53,10 +66,11 @@ export interface RetryOptions {
 interface TakingOptions {
   /**
    * The order in which jobs are delivered. `none` (default): oldest first, regardless of keys. `key`: only the oldest unfinished job of
-   * each key is delivered, so later jobs with that key also wait while it waits for a retry. All workers of a group must use the same
-   * value.
+   * each key is delivered, so later jobs with that key also wait while it waits for a retry. `latest`: one job of a key runs at a
+   * time, and a waiting job is superseded by a newer record with its key. All workers of a group must use the same value.
    */
-  readonly ordering?: 'none' | 'key'
+  readonly ordering?: 'none' | 'key' | 'latest'
+  readonly limits?: QueueLimits
   /** The time until the jobs of an unresponsive worker are redelivered: 1 s to 12 h. Default 30 s. */
   readonly lease?: Duration
   /** Called if the workers of the group disagree on `ordering`. Default: a process warning, which Node prints to standard error. */

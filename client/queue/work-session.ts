@@ -150,6 +150,7 @@ export class WorkSession<K, V> {
   }
 
   #prefetchCount(): number {
+    if (this.#settings.limits.startIntervalMs > 0) return 0
     const { sinceMs, doneCount, beforeCount } = this.#recent
     // Do not prefetch if no job has finished recently: the handlers are slow, or the queue was empty.
     if (this.#client.runtime.clock.monotonic() - sinceMs > 3 * PREFETCH_WINDOW_MS) return 0

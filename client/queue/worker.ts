@@ -13,6 +13,8 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome, type JobTransaction, type LeasedJob, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
+import { policyOf } from '../../protocol/queue-policy.ts'
+import { encodeOrdering, explainRefusedPolicy } from '../../protocol/queue-policy-wire.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import type { Timer } from '../../runtime/runtime.ts'
@@ -42,6 +44,7 @@ export interface WorkerSettings extends LeaseSettings {
   readonly group: string
   readonly topic: string
   readonly fromEnd: boolean
+  readonly filter: readonly string[]
   /** A job that has not started within this time is released. */
   readonly startTimeoutMs: number
   /** Reports a warning from a node. Called at most once per worker. */
@@ -72,6 +75,7 @@ export class Worker {
   readonly #settings: WorkerSettings
   readonly #events: WorkerEvents
   readonly #streams: WorkStreams
+  readonly #ordering: ReturnType<typeof encodeOrdering>
   /** The partitions of the topic, in round-robin order. */
   #partitions: QueuePartition[] = []
   readonly #leases = new Set<Lease>()
@@ -87,6 +91,7 @@ export class Worker {
     this.#client = client
     this.#settings = settings
     this.#events = events
+    this.#ordering = encodeOrdering(settings.ordering !== 'none', policyOf(settings.filter, settings.ordering, settings.limits))
     this.#id = client.runtime.random.bytes(16).toString('base64url')
     this.#streams = new WorkStreams(client, {
       onResponse: (request, response) => this.#onResponse(request, response),
@@ -218,6 +223,9 @@ export class Worker {
   #sendRequests(): void {
     const isRunning = this.#state === 'running'
     let capacity = isRunning ? Math.max(0, this.#events.capacity() - this.#expectedCount) : 0
+    // A busy worker ends its long polls under a low rate limit. It would release their jobs, and other workers would lose those starts.
+    if (isRunning && this.#settings.limits.startIntervalMs >= MIN_POLL_MS && this.#events.capacity() <= 0)
+      for (const partition of this.#partitions) partition.mustLeave = partition.parked !== undefined && partition.immediate === undefined
     const free = this.#partitions.filter(({ isSuspended, immediate }) => !isSuspended && immediate === undefined)
     const eager = free.filter((one) => one.unsent.length > 0 || one.mustLeave || (one.hasMore && capacity > 0))
     const idle = free.filter((one) => !eager.includes(one) && one.parked === undefined)
@@ -239,7 +247,7 @@ export class Worker {
    * instead, if the leader is unknown.
    */
   #send(partition: QueuePartition, maxJobs: number, isParked: boolean): boolean {
-    const { group, topic, leaseMs, attemptsMax, order, fromEnd } = this.#settings
+    const { group, topic, leaseMs, attemptsMax, fromEnd } = this.#settings
     const address = this.#client.knownTopic(topic)?.partitions[partition.partition]?.address
     if (address === undefined) {
       void this.#findLeader(partition)
@@ -270,7 +278,8 @@ export class Worker {
         leaseMs,
         attemptsMax,
         maxWaitMs: isParked ? MAX_WAIT_MS : 0,
-        order,
+        order: this.#ordering.order,
+        policy: this.#ordering.policy,
         fromEnd,
         retryNow: false,
         reportsStart: true,
@@ -307,7 +316,7 @@ export class Worker {
     const { partition } = request
     this.#clearInFlight(request)
     if (response.error !== undefined) {
-      this.#onRequestError(request, partitionError(response.error))
+      this.#onRequestError(request, explainRefusedPolicy(partitionError(response.error)))
       return
     }
     if (response.warning !== '' && !this.#hasWarned) this.#warn(response.warning)
@@ -381,7 +390,9 @@ export class Worker {
       untilMs: respondedMs + leaseMs,
     })
     this.#leases.add(lease)
-    if (this.#state === 'running') this.#events.onJob(lease)
+    // Under a rate limit, jobs that queued up in the worker would later start in a burst.
+    const isExcess = this.#settings.limits.startIntervalMs > 0 && !suspect && this.#events.capacity() <= 0
+    if (this.#state === 'running' && !isExcess) this.#events.onJob(lease)
     else this.release(lease)
   }
 

@@ -22,6 +22,10 @@ export interface Queue {
   readonly expired: number
   readonly compacted: number
   readonly purged: number
+  readonly filtered: number
+  readonly superseded: number
+  /** The part of `ready` that has not been tested against the queue's filter yet. */
+  readonly unchecked: number
   readonly oldestAgeMs: number
   /** When a job was last completed, in milliseconds since 1970. 0 if none has been. */
   readonly lastCompletedMs: number
@@ -71,6 +75,9 @@ export function sumOf(partitions: readonly QueuePartition[]): Queue {
     expired: sum('expired'),
     compacted: sum('compacted'),
     purged: sum('purged'),
+    filtered: sum('filtered'),
+    superseded: sum('superseded'),
+    unchecked: sum('unchecked'),
     oldestAgeMs: max('oldestAgeMs'),
     lastCompletedMs: max('lastCompletedMs'),
     lastDeadLetterMs: max('lastDeadLetterMs'),

@@ -6,7 +6,7 @@ import { count, timeInSeconds } from './format.ts'
 import { Figure } from './notices.tsx'
 
 export function QueueTotals({ queue }: { readonly queue: Queue }) {
-  const { completed, failed, deadLettered, expired, compacted, purged, lastCompletedMs, warnings } = queue
+  const { completed, failed, deadLettered, expired, compacted, purged, filtered, superseded, unchecked, lastCompletedMs, warnings } = queue
   return (
     <>
       <dl class="figures">
@@ -16,6 +16,9 @@ export function QueueTotals({ queue }: { readonly queue: Queue }) {
         {expired > 0 && <Figure label="Expired">{count(expired)}</Figure>}
         {compacted > 0 && <Figure label="Compacted">{count(compacted)}</Figure>}
         {purged > 0 && <Figure label="Purged">{count(purged)}</Figure>}
+        {filtered > 0 && <Figure label="Filtered out">{count(filtered)}</Figure>}
+        {unchecked > 0 && <Figure label="Ready, not yet filtered">{count(unchecked)}</Figure>}
+        {superseded > 0 && <Figure label="Superseded">{count(superseded)}</Figure>}
         <Figure label="Last completed">{lastCompletedMs === 0 ? 'never' : timeInSeconds(lastCompletedMs)}</Figure>
       </dl>
       {warnings.length > 0 && (

@@ -3,6 +3,7 @@
  */
 import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { Filter } from '../../../protocol/filter.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { AccessServices } from '../../access/services.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
@@ -12,11 +13,13 @@ import { countRecords, lookUpPositions } from '../../records/log-positions.ts'
 import type { QueueSummary, TrackedJob } from '../coordinator.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
 import { listQueues } from '../list-queues.ts'
+import { scanFiltered } from '../policies/filtered-scan.ts'
+import { callShared, hasPolicies } from '../policies/shared-calls.ts'
 import type { Queues } from '../queues.ts'
 import { RecordReader } from '../record-reader.ts'
 import { type PartitionSummary, unstartedPartitions } from '../unstarted.ts'
 
-export type DescribeQueuesDeps = { readonly queues: Queues } & Pick<AccessServices, 'quotas' | 'readMemory' | 'time' | 'view'> &
+export type DescribeQueuesDeps = { readonly queues: Queues } & Pick<AccessServices, 'quotas' | 'readMemory' | 'runtime' | 'time' | 'view'> &
   ListQueuesDeps &
   LogPositionsDeps
 
@@ -38,6 +41,10 @@ export interface QueueDescription extends Pick<QueueSummary, 'totals' | 'warning
    */
   readonly error: TidemarkError | undefined
   readonly ready: number
+  /** The conditions of the queue's filter. Empty if it has none. */
+  readonly filter: readonly string[]
+  /** The part of `ready` that has not been tested against the filter yet. 0 without a filter. */
+  readonly unchecked: number
   readonly delayed: number
   readonly leased: number
   readonly dead: number
@@ -90,28 +97,33 @@ export async function describe(broker: DescribeQueuesDeps, queues: readonly Part
     named.map(({ topic, partition, nextOffset }, at) => ({ topic, partition, from: nextOffset, end: positions[at] })),
   )
   const nowMs = broker.time.atMost()
-  return named.map(({ group, topic, partition, ready, delayed, leased, dead, startOffset, totals, warnings, unstarted }, at) => {
-    const position = positions[at]
-    const { paused: isPaused } = groupConfigOf(broker.view.image, group)
-    const known = {
-      group,
-      topic,
-      partition,
-      delayed,
-      leased,
-      dead,
-      startOffset,
-      isPaused,
-      totals,
-      warnings,
-      isStarted: unstarted === undefined,
-    }
-    if (position === undefined || TidemarkError.is(position)) return { ...known, ready, error: position, oldestAgeMs: 0 }
-    const newCount = newCounts[at] as number
-    const oldestAgeMs = position.found === undefined ? 0 : Math.max(0, nowMs - position.found.timestampMs)
-    const firstOffset = known.isStarted ? startOffset : position.logStartOffset
-    return { ...known, startOffset: firstOffset, ready: ready + newCount, error: undefined, oldestAgeMs }
-  })
+  return named.map(
+    ({ group, topic, partition, ready, delayed, leased, dead, startOffset, totals, warnings, unstarted, filter = [] }, at) => {
+      const position = positions[at]
+      const { paused: isPaused } = groupConfigOf(broker.view.image, group)
+      const known = {
+        group,
+        topic,
+        partition,
+        delayed,
+        leased,
+        dead,
+        startOffset,
+        isPaused,
+        totals,
+        warnings,
+        filter,
+        unchecked: 0,
+        isStarted: unstarted === undefined,
+      }
+      if (position === undefined || TidemarkError.is(position)) return { ...known, ready, error: position, oldestAgeMs: 0 }
+      const newCount = newCounts[at] as number
+      const oldestAgeMs = position.found === undefined ? 0 : Math.max(0, nowMs - position.found.timestampMs)
+      const firstOffset = known.isStarted ? startOffset : position.logStartOffset
+      const unchecked = filter.length > 0 ? newCount : 0
+      return { ...known, startOffset: firstOffset, ready: ready + newCount, unchecked, error: undefined, oldestAgeMs }
+    },
+  )
 }
 
 export interface PeekedJob extends TrackedJob {
@@ -148,7 +160,22 @@ export async function peekJobs(
     remote: (node) => node.peekQueue(queueId, max),
   })
   const reader = new RecordReader(partition, broker.readMemory)
-  const all = await readJobs(reader, jobs, Math.max(nextOffset ?? 0, partition.log.logStartOffset), max).finally(() => reader.close())
+  const from = Math.max(nextOffset ?? 0, partition.log.logStartOffset)
+  const unscanned: ReadAhead = async (count, mayWait) => {
+    const filter = new Filter(hasPolicies(broker) ? (await callShared(broker, { ...queueId, topic }, {})).filter : [])
+    if (filter.isEmpty) return (await reader.ahead(from, count, mayWait)).records
+    const scan = {
+      filter,
+      from,
+      count,
+      convert: ({ offset }: RecordView) => offset,
+      mayContinue: () => true,
+      timers: broker.runtime.timers,
+    }
+    const { matches } = await scanFiltered(reader, scan)
+    return [...(await reader.at(matches, PEEKED_BYTES, mayWait)).records.values()].sort((a, b) => a.offset - b.offset)
+  }
+  const all = await readJobs(reader, jobs, unscanned, max).finally(() => reader.close())
   const peeked: PeekedJob[] = []
   let bytes = 0
   for (const job of all.slice(0, max)) {
@@ -161,11 +188,14 @@ export async function peekJobs(
   return peeked
 }
 
+/** Reads at most `count` of the records that will become the next jobs. */
+type ReadAhead = (count: number, mayWait: boolean) => Promise<readonly RecordView[]>
+
 /**
- * Reads the records of the coordinator's jobs, followed by the unscanned records from `nextOffset` on. Stops early if the read memory
+ * Reads the records of the coordinator's jobs, followed by the records that the queue has not scanned. Stops early if the read memory
  * budget is exhausted.
  */
-async function readJobs(reader: RecordReader, jobs: readonly TrackedJob[], nextOffset: number, max: number): Promise<PeekedJob[]> {
+async function readJobs(reader: RecordReader, jobs: readonly TrackedJob[], unscanned: ReadAhead, max: number): Promise<PeekedJob[]> {
   const offsets = jobs.map(({ offset }) => offset).sort((a, b) => a - b)
   const { records, upTo } = await reader.at(offsets, PEEKED_BYTES, true)
   const known = jobs.flatMap((job) => {
@@ -173,10 +203,8 @@ async function readJobs(reader: RecordReader, jobs: readonly TrackedJob[], nextO
     return record === undefined ? [] : [{ ...job, record }]
   })
   if (Number.isFinite(upTo)) return known
-  const ahead = await reader.ahead(nextOffset, max - jobs.length, known.length === 0)
-  const fresh = ahead.records.map(
-    (record): PeekedJob => ({ offset: record.offset, attempts: 0, state: 'ready', worker: '', reason: '', record }),
-  )
+  const ahead = await unscanned(max - jobs.length, known.length === 0)
+  const fresh = ahead.map((record): PeekedJob => ({ offset: record.offset, attempts: 0, state: 'ready', worker: '', reason: '', record }))
   return [...known, ...fresh]
 }
 

@@ -3,6 +3,7 @@
  * settlements to the leader of their partition.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { WorkerPolicy } from '../../../protocol/queue-policy.ts'
 import { authorize, NODE_ACCESS } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { ReadLease } from '../../limits/read-memory.ts'
@@ -46,6 +47,7 @@ export interface ReceiveRequest {
   readonly leaseMs: number
   readonly attemptsMax: number
   readonly isOrdered: boolean
+  readonly policy?: WorkerPolicy | undefined
   readonly fromEnd: boolean
   /** Ends the backoff of all delayed jobs. */
   readonly retryNow?: boolean
@@ -196,8 +198,8 @@ async function partitionsOf({ access }: RequestContext, broker: JobsDeps, worker
 }
 
 function requestOf(worker: Worker, partition: number, wanted: ReceiveRequest, maxWaitMs: number): PartitionWorkRequest {
-  const { max, leaseMs, attemptsMax, isOrdered, fromEnd, retryNow = false } = wanted
-  const order = { isOrdered, fromEnd, retryNow }
+  const { max, leaseMs, attemptsMax, isOrdered, policy, fromEnd, retryNow = false } = wanted
+  const order = { isOrdered, policy, fromEnd, retryNow }
   return { ...worker, partition, leaseMs, attemptsMax, ...order, maxJobs: max, maxBytes: 0, maxWaitMs, settlements: [] }
 }
 

@@ -3,8 +3,10 @@
  */
 import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { Filter } from '../../../protocol/filter.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
+import { PER_KEY_MAX, START_INTERVAL_MAX_MS, START_INTERVAL_MIN_MS, type WorkerPolicy } from '../../../protocol/queue-policy.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import { checkLength, checkRange, invalidRequest } from '../../limits/request-checks.ts'
@@ -52,6 +54,7 @@ export interface PartitionWorkRequest {
   readonly attemptsMax: number
   readonly maxWaitMs: number
   readonly isOrdered: boolean
+  readonly policy?: WorkerPolicy | undefined
   readonly fromEnd: boolean
   /** Ends the backoff of all delayed jobs. */
   readonly retryNow: boolean
@@ -173,10 +176,21 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
     maxBytes: Math.min(request.maxBytes || DEFAULT_RESPONSE_BYTES, config.limits.fetchBytesMax),
     deadlineMs: runtime.clock.monotonic() + Math.min(request.maxWaitMs, config.limits.fetchMaxWaitMs),
     isOrdered,
+    policy: request.policy && checkedPolicy(request.policy, isOrdered),
     fromEnd,
     retryNow,
     isLeaving: request.isLeaving ?? false,
   }
+}
+
+function checkedPolicy(policy: WorkerPolicy, isOrdered: boolean): WorkerPolicy {
+  const { filter, perKey, startIntervalMs } = policy
+  Filter.from(filter)
+  checkRange('per_key', perKey, 0, PER_KEY_MAX)
+  if (perKey > 0 && isOrdered) throw invalidRequest('per_key requires the order NONE: the other orders run one job of a key at a time')
+  if (startIntervalMs !== 0 && !(startIntervalMs >= START_INTERVAL_MIN_MS && startIntervalMs <= START_INTERVAL_MAX_MS))
+    throw invalidRequest(`start_interval_ms is ${startIntervalMs}, expected 0, or ${START_INTERVAL_MIN_MS} to ${START_INTERVAL_MAX_MS}`)
+  return policy
 }
 
 function boundedOutcome({ attempt, outcome }: Settlement): SettlementOutcome {

@@ -1,7 +1,9 @@
 /** Resets and deletes queues. Any node handles the request, and calls the partition leaders and the coordinators. */
 
+import { enableFeature } from '../../../controller/enable-feature.ts'
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { Filter } from '../../../protocol/filter.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { authorize, type Permission } from '../../access/access.ts'
@@ -14,10 +16,12 @@ import { THIS_NODE } from '../../records/router.ts'
 import type { QueueSummary } from '../coordinator.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
 import { listQueues } from '../list-queues.ts'
+import { callShared, hasPolicies } from '../policies/shared-calls.ts'
+import { SHARED_PARTITION } from '../policies/shared-state.ts'
 import type { QueueId } from '../queue-state.ts'
 import type { Queues } from '../queues.ts'
 
-export type ResetQueuesDeps = { readonly queues: Queues } & Pick<NodeServices, 'view'> & ListQueuesDeps & LogPositionsDeps
+export type ResetQueuesDeps = { readonly queues: Queues } & Pick<NodeServices, 'controller' | 'view'> & ListQueuesDeps & LogPositionsDeps
 
 /** How long to wait for another node. */
 const TIMEOUT_MS = 5000
@@ -38,6 +42,11 @@ export interface ResetQueueRequest extends QueueName {
   readonly partitions: readonly number[]
   readonly target: OffsetTarget
   readonly isDryRun: boolean
+}
+
+export interface SetFilterRequest extends QueueName {
+  /** The conditions of the new filter. An empty list removes the filter. */
+  readonly filter: readonly string[]
 }
 
 export interface QueuePosition {
@@ -95,6 +104,33 @@ export async function resetPartitions(
   await changeEach(positions, ({ partition, offset }) => change(context, broker, found, partition, offset))
 }
 
+/** Replaces the filter of a queue, which need not exist yet. The new filter applies to the records that the queue has not scanned. */
+export async function setQueueFilter(context: RequestContext, broker: ResetQueuesDeps, request: SetFilterRequest): Promise<void> {
+  const found = await findQueue(context, broker, request, permissionsOf(request))
+  const { conditions } = Filter.from(request.filter)
+  if (broker.view.image.pushes.get(found.group)?.topic === found.topic)
+    throw new TidemarkError('INVALID_REQUEST', `the queue belongs to the webhook ${found.group}, which has its own filter`, {
+      outcome: 'failed',
+    })
+  await checkUnused(broker, found)
+  // A backlog counts the records that matched the old filter, so the new one would not find them all again.
+  if (found.queues.some(({ hasBacklogs }) => hasBacklogs === true))
+    throw inUse(found, 'has a key backlog; let its workers finish those jobs, or purge or reset the queue')
+  await enableFeature(broker, 'queue-policies')
+  await callShared(broker, found, { filter: conditions })
+  await refreshAll(broker, found)
+}
+
+/** Makes the leaders of all partitions drop the queue's cached filter. */
+async function refreshAll(broker: ResetQueuesDeps, { group, topic, topicId }: FoundQueue): Promise<void> {
+  const partitions = [...Array(partitionCountOf(broker, topic)).keys()]
+  await inBatches(partitions, async (partition) => void (await refresh(broker, topic, { group, topicId, partition }))).catch(
+    (error: unknown) => {
+      throw withOutcome(TidemarkError.from(error), 'indeterminate')
+    },
+  )
+}
+
 export async function deleteQueue(context: RequestContext, broker: ResetQueuesDeps, name: QueueName): Promise<void> {
   const found = await findQueue(context, broker, name, permissionsOf(name))
   if (found.queues.length === 0)
@@ -104,11 +140,17 @@ export async function deleteQueue(context: RequestContext, broker: ResetQueuesDe
 }
 
 export async function checkDeletable(broker: ResetQueuesDeps, found: FoundQueue): Promise<void> {
-  const { group, topic, topicId, queues } = found
+  const { group, topic } = found
   checkAllNodesSupport(broker.view.image, 'queue-reset')
   // Refuse to delete a webhook's queue. The webhook would create it again, and deliver the whole topic once more.
   if (broker.view.image.pushes.get(group)?.topic === topic)
     throw new TidemarkError('INVALID_REQUEST', `the queue belongs to the webhook ${group}; delete the webhook first`, { outcome: 'failed' })
+  await checkUnused(broker, found)
+}
+
+/** Throws `NON_EMPTY_GROUP` if the queue has jobs in progress or waiting workers. */
+async function checkUnused(broker: ResetQueuesDeps, found: FoundQueue): Promise<void> {
+  const { group, topic, topicId, queues } = found
   checkIdle(found, queues)
   await inBatches(queues, async ({ partition }) => {
     if ((await refresh(broker, topic, { group, topicId, partition })) > 0) throw inUse(found, 'has workers that wait for jobs')
@@ -116,8 +158,11 @@ export async function checkDeletable(broker: ResetQueuesDeps, found: FoundQueue)
 }
 
 /** Deletes the queue in every partition. Call `checkDeletable` first. */
-export function removeQueue(context: RequestContext, broker: ResetQueuesDeps, found: FoundQueue): Promise<void> {
-  return changeEach(found.queues, ({ partition }) => change(context, broker, found, partition, undefined))
+export async function removeQueue(context: RequestContext, broker: ResetQueuesDeps, found: FoundQueue): Promise<void> {
+  // Delete the shared state first. Without partitions, the queue would not be found when a failed request is repeated.
+  if (hasPolicies(broker)) await change(context, broker, found, SHARED_PARTITION, undefined)
+  if (found.queues.some(({ filter = [] }) => filter.length > 0)) await refreshAll(broker, found)
+  await changeEach(found.queues, ({ partition }) => change(context, broker, found, partition, undefined))
 }
 
 function permissionsOf({ group, topic }: QueueName): readonly Permission[] {
@@ -214,6 +259,7 @@ async function change(
     local: () => queues.coordinator.reset(topic, queueId, offset),
     remote: (node) => node.resetQueue(topic, queueId, offset),
   })
+  if (partition === SHARED_PARTITION) return
   await refresh(broker, topic, queueId).catch((error: unknown) => {
     throw withOutcome(TidemarkError.from(error), 'indeterminate')
   })

@@ -17,7 +17,7 @@ export const QUEUES: LazyService = {
 
 export const QUEUE_COORDINATOR: LazyService = {
   name: 'tidemark.v1.QueueCoordinator',
-  calls: ['Decide', 'List', 'Peek', 'Purge', 'Reset', 'ReportRetention', 'Refresh'],
+  calls: ['Decide', 'List', 'Peek', 'Purge', 'Reset', 'ReportRetention', 'Refresh', 'ChangeShared'],
   async load(broker) {
     const [{ QueueCoordinatorService }, { createQueueCoordinatorService }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts'),

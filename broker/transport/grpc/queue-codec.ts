@@ -13,19 +13,25 @@ import {
   type WorkRequest as WorkRequestMessage,
   type WorkResponse,
 } from '../../../protocol/gen/tidemark/v1/queues.ts'
+import { ORDERINGS, policyOf } from '../../../protocol/queue-policy.ts'
+import { encodeOrdering, explainRefusedPolicy } from '../../../protocol/queue-policy-wire.ts'
 import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
 import type { JobResponse } from '../../queues/job-request.ts'
 import type { PeekedJob, PurgeResult, QueueDescription } from '../../queues/operations/describe-queues.ts'
 import type { PartitionWorkRequest } from '../../queues/operations/queues.ts'
-import type { ResetQueueRequest } from '../../queues/operations/reset-queues.ts'
+import type { ResetQueueRequest, SetFilterRequest } from '../../queues/operations/reset-queues.ts'
 import type { Settlement, SettlementOutcome } from '../../queues/round.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
 
 /** Decodes a worker's request to lease and settle jobs. Throws `INVALID_REQUEST` for an unknown ordering mode or job outcome. */
 export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkRequest {
-  const { group, topic, partition, worker, settlements, maxJobs, maxBytes, leaseMs, attemptsMax, maxWaitMs, order } = message
-  if (order !== JobOrder.NONE && order !== JobOrder.KEY)
-    throw new TidemarkError('INVALID_REQUEST', `order is ${String(order)}, expected 0 (none) or 1 (key)`, { outcome: 'failed' })
+  const { group, topic, partition, worker, settlements, maxJobs, maxBytes, leaseMs, attemptsMax, maxWaitMs, policy } = message
+  if ((policy !== undefined) !== (message.order === JobOrder.FROM_POLICY))
+    throw new TidemarkError('INVALID_REQUEST', 'a policy and the order FROM_POLICY must be set together', { outcome: 'failed' })
+  const { order, filter = [], perKey = 0, startIntervalMs = 0 } = policy ?? { order: message.order }
+  const ordering = ORDERINGS.find((_, number) => number === order)
+  if (ordering === undefined)
+    throw new TidemarkError('INVALID_REQUEST', `order is ${String(order)}, expected 0 (none), 1 (key) or 2 (latest)`, { outcome: 'failed' })
   return {
     group,
     topic,
@@ -37,7 +43,8 @@ export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkReq
     leaseMs,
     attemptsMax,
     maxWaitMs,
-    isOrdered: order === JobOrder.KEY,
+    isOrdered: ordering !== 'none',
+    policy: policyOf(filter, ordering, { perKey, startIntervalMs }),
     fromEnd: message.fromEnd,
     retryNow: message.retryNow,
     reportsStart: message.reportsStart,
@@ -49,12 +56,13 @@ export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkReq
 export function encodeWorkRequest({
   settlements,
   isOrdered,
+  policy,
   reportsStart = false,
   isLeaving = false,
   ...request
 }: PartitionWorkRequest): WorkRequestMessage {
-  const order = isOrdered ? JobOrder.KEY : JobOrder.NONE
-  return { ...request, correlationId: 0, settlements: settlements.map(encodeSettlement), order, reportsStart, leaving: isLeaving }
+  const ordering = encodeOrdering(isOrdered, policy)
+  return { ...request, correlationId: 0, settlements: settlements.map(encodeSettlement), ...ordering, reportsStart, leaving: isLeaving }
 }
 
 /** Decodes another node's response to a forwarded worker request. Throws the error in the response, if there is one. */
@@ -62,7 +70,7 @@ export function decodeWorkResponse(
   { settlements }: PartitionWorkRequest,
   { error, jobs, lost, waitedMs, warning }: WorkResponse,
 ): JobResponse {
-  if (error !== undefined) throw fromErrorDetail(error)
+  if (error !== undefined) throw explainRefusedPolicy(fromErrorDetail(error))
   const settlementsOf = (listed: readonly LostJob[]): Settlement[] =>
     settlements.filter(({ offset, attempt }) => listed.some((one) => one.offset === offset && one.attempt === attempt))
   return {
@@ -106,20 +114,25 @@ export function encodeQueueDescriptions(queues: readonly QueueDescription[]): De
       ...queue,
       ...totals,
       warnings: [...warnings],
+      filter: [...queue.filter],
       error: toErrorDetail(queue.error),
       paused: isPaused,
     })),
   }
 }
 
-export function decodeResetRequest({ target, dryRun, ...request }: ResetQueueMessage): ResetQueueRequest {
+export function decodeResetRequest({ target, dryRun, ...request }: ResetQueueMessage): ResetQueueRequest | SetFilterRequest {
+  if (target?.$case === 'filter') {
+    if (!dryRun && request.partitions.length === 0) return { ...request, filter: target.value.conditions }
+    throw new TidemarkError('INVALID_REQUEST', 'a new filter cannot be combined with partitions or dry_run', { outcome: 'failed' })
+  }
   return { ...request, target: decodeTarget(target), isDryRun: dryRun }
 }
 
 function decodeTarget(target: ResetQueueMessage['target']): OffsetTarget {
   if (target?.$case === 'offset') return { kind: 'offset', offset: target.value }
   if (target?.$case === 'timestampMs') return { kind: 'timestamp', timestampMs: target.value }
-  if (target?.value === true) return { kind: target.$case }
+  if (target?.$case !== 'filter' && target?.value === true) return { kind: target.$case }
   throw new TidemarkError('INVALID_REQUEST', 'a reset needs a target: earliest, latest, timestamp_ms or offset', { outcome: 'failed' })
 }
 

@@ -5,6 +5,8 @@ import type {
   ListQueueStatesResponse,
   RescannedRange,
 } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
+import type { JobOrder } from '../../../protocol/gen/tidemark/v1/queues.ts'
+import { ORDERINGS } from '../../../protocol/queue-policy.ts'
 import type { QueueListing } from '../../queues/coordinator.ts'
 import type { ScannedRange } from '../../queues/intake.ts'
 import { NO_TOTALS, type QueueId } from '../../queues/queue-state.ts'
@@ -18,7 +20,7 @@ export interface DecideRequest {
 }
 
 export function encodeDecideRequest(topic: string, place: QueueId, request: RoundRequest): DecideJobsRequest {
-  const { leader, calls, scanned, rescanned, hasMixedOrdering = false, logStartOffset, round } = request
+  const { leader, calls, scanned, rescanned, hasMixedOrdering = false, logStartOffset, round, policy } = request
   return {
     ...place,
     topic,
@@ -35,6 +37,9 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
     seenUpTo: scanned.upTo,
     offsets: scanned.jobs.map(({ offset }) => offset),
     keys: scanned.jobs.some(({ key }) => key !== 0) ? scanned.jobs.map(({ key }) => key) : [],
+    digests: digestsOf(scanned),
+    filtered: [...(scanned.filtered ?? [])],
+    policy: policy && { ...policy, order: ORDERINGS.indexOf(policy.ordering) as JobOrder },
     logStartOffset,
     leaderEpoch: leader?.epoch,
     inheritedEpoch: leader?.inherited?.epoch,
@@ -47,13 +52,18 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
       upTo: rescanned.upTo,
       offsets: rescanned.jobs.map(({ offset }) => offset),
       keys: rescanned.jobs.map(({ key }) => key),
+      digests: digestsOf(rescanned),
     },
   }
 }
 
+function digestsOf({ jobs }: ScannedRange): string[] {
+  return jobs.some(({ digest }) => digest !== undefined) ? jobs.map(({ digest = '' }) => digest) : []
+}
+
 export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
   const { group, topic, topicId, partition, calls, seenFrom, seenUpTo, offsets, keys, logStartOffset } = message
-  const { leaderEpoch, inheritedEpoch, inheritedUpTo, round, rescanned, hasMixedOrdering } = message
+  const { leaderEpoch, inheritedEpoch, inheritedUpTo, round, rescanned, hasMixedOrdering, digests, filtered, policy } = message
   const inherited = inheritedEpoch === undefined ? undefined : { epoch: inheritedEpoch, upTo: inheritedUpTo }
   return {
     topic,
@@ -65,7 +75,8 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
         settlements: settlements.map(decodeSettlement),
         wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart },
       })),
-      scanned: decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys }),
+      scanned: { ...decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys, digests }), filtered },
+      policy: policy && { ...policy, ordering: ORDERINGS[policy.order as 0 | 1 | 2] ?? 'key' },
       rescanned: rescanned && decodeRange(rescanned),
       hasMixedOrdering,
       fromEnd: message.fromEnd,
@@ -76,16 +87,20 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
   }
 }
 
-function decodeRange({ from, upTo, offsets, keys }: RescannedRange): ScannedRange {
-  return { from, upTo, jobs: offsets.map((offset, at) => ({ offset, key: keys[at] ?? 0 })) }
+function decodeRange({ from, upTo, offsets, keys, digests }: RescannedRange): ScannedRange {
+  return { from, upTo, jobs: offsets.map((offset, at) => ({ offset, key: keys[at] ?? 0, digest: digests[at] || undefined })) }
 }
 
-export function encodeListing({ queues, loadedShards = [] }: QueueListing): ListQueueStatesResponse {
-  return { queues: queues.map((queue) => ({ ...queue, warnings: [...queue.warnings] })), loaded: { partitions: [...loadedShards] } }
+export function encodeListing({ queues, filters, loadedShards = [] }: QueueListing): ListQueueStatesResponse {
+  return {
+    queues: queues.map((queue) => ({ ...queue, warnings: [...queue.warnings] })),
+    filters: filters.map((filter) => ({ ...filter, conditions: [...filter.conditions] })),
+    loaded: { partitions: [...loadedShards] },
+  }
 }
 
-export function decodeListing({ queues, loaded }: ListQueueStatesResponse): QueueListing {
-  return { queues: queues.map((queue) => ({ ...queue, totals: queue.totals ?? NO_TOTALS })), loadedShards: loaded?.partitions }
+export function decodeListing({ queues, filters, loaded }: ListQueueStatesResponse): QueueListing {
+  return { queues: queues.map((queue) => ({ ...queue, totals: queue.totals ?? NO_TOTALS })), filters, loadedShards: loaded?.partitions }
 }
 
 export function encodeDecided({ answers, readyCount, ...status }: RoundResponse): DecideJobsResponse {

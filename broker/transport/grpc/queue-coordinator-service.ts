@@ -1,5 +1,6 @@
 /** The `QueueCoordinator` service, which only other nodes call. */
 import type {
+  ChangeSharedQueueRequest,
   ListQueueStatesRequest,
   PeekQueueStateRequest,
   PurgeQueueStateRequest,
@@ -9,6 +10,7 @@ import type {
   ResetQueueStateRequest,
 } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { Broker } from '../../broker.ts'
+import { changeShared } from '../../queues/policies/shared-calls.ts'
 import { handlersFor, same } from './calls.ts'
 import { decodeDecideRequest, encodeDecided, encodeListing } from './queue-coordinator-codec.ts'
 
@@ -47,6 +49,12 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
       (_, { queues }, { group, topicId, partition, ...report }: ReportRetentionRequest) =>
         queues.coordinator.reportRetention({ group, topicId, partition }, report),
       () => ({}),
+    ),
+    changeShared: handle(
+      same,
+      (_, { queues }, { initialFilter, filter, starts, ...id }: ChangeSharedQueueRequest) =>
+        changeShared(queues.coordinator, id, { initialFilter: initialFilter?.conditions, filter: filter?.conditions, starts }),
+      ({ filter, waitMs }) => ({ filter: [...filter], waitMs }),
     ),
     refresh: handle(
       same,

@@ -6,11 +6,11 @@ import { audited } from '../../access/audit/audited.ts'
 import type { Broker } from '../../broker.ts'
 import { ReadLease } from '../../limits/read-memory.ts'
 import { ResponseShare } from '../../limits/response-memory.ts'
-import { QUEUE_DELETION, QUEUE_PURGE, QUEUE_RESET } from '../../queues/audit-changes.ts'
+import { QUEUE_DELETION, QUEUE_FILTER_CHANGE, QUEUE_PURGE, QUEUE_RESET } from '../../queues/audit-changes.ts'
 import { describeQueues, peekJobs, purgeQueues } from '../../queues/operations/describe-queues.ts'
 import { memoryOfJobs } from '../../queues/operations/job-search.ts'
 import { work } from '../../queues/operations/queues.ts'
-import { deleteQueue, resetQueue } from '../../queues/operations/reset-queues.ts'
+import { deleteQueue, resetQueue, setQueueFilter } from '../../queues/operations/reset-queues.ts'
 import type { StreamCall } from '../stream-call.ts'
 import { abortCall, GrpcContext, handlersFor, same, unary } from './calls.ts'
 import { LongPollStream, type RequestHandler } from './long-poll-stream.ts'
@@ -76,7 +76,14 @@ export function createQueuesService(
       return encodePeekedJobs(jobs)
     }),
     purgeQueues: handle(same, audited(purgeQueues, QUEUE_PURGE), encodePurgeResults),
-    resetQueue: handle(decodeResetRequest, audited(resetQueue, QUEUE_RESET), (partitions) => ({ partitions })),
+    resetQueue: handle(
+      decodeResetRequest,
+      (context, _, request) =>
+        'filter' in request
+          ? audited(setQueueFilter, QUEUE_FILTER_CHANGE)(context, broker, request).then(() => [])
+          : audited(resetQueue, QUEUE_RESET)(context, broker, request),
+      (partitions) => ({ partitions }),
+    ),
     deleteQueue: handle(same, audited(deleteQueue, QUEUE_DELETION), () => ({})),
     work: (call, callback) => {
       const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)

@@ -28,6 +28,7 @@ import type { JobResponse } from '../../queues/job-request.ts'
 import type { PeekRequest } from '../../queues/operations/at-leader.ts'
 import type { PeekedJob } from '../../queues/operations/describe-queues.ts'
 import type { PartitionWorkRequest as JobsRequest } from '../../queues/operations/queues.ts'
+import type { SharedId, SharedRequest, SharedResponse } from '../../queues/policies/shared-state.ts'
 import type { QueueId } from '../../queues/queue-state.ts'
 import type { PurgedRange } from '../../queues/remote-queues.ts'
 import type { RoundRequest, RoundResponse } from '../../queues/round.ts'
@@ -173,6 +174,12 @@ export class GrpcRemoteNode implements RemoteBroker {
   async refreshQueue(topic: string, place: QueueId, keepsPosition?: boolean): Promise<number> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
     return (await this.#call(QueueCoordinatorService.refresh, { ...place, topic, keepsPosition })).waitingCount
+  }
+
+  async changeSharedQueue({ group, topic, topicId }: SharedId, request: SharedRequest): Promise<SharedResponse> {
+    const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
+    const [initialFilter, filter] = [request.initialFilter, request.filter].map((given) => given && { conditions: [...given] })
+    return this.#call(QueueCoordinatorService.changeShared, { group, topic, topicId, initialFilter, filter, starts: request.starts })
   }
 
   async reportRetention(place: QueueId, report: RetentionReport): Promise<void> {

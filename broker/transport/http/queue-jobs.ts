@@ -1,5 +1,7 @@
 /** `/queues/TOPIC/…`: leases and settles jobs. A receipt identifies one worker's lease on a job. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { Filter } from '../../../protocol/filter.ts'
+import { ORDERINGS, parseLimits, policyOf } from '../../../protocol/queue-policy.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
@@ -23,17 +25,20 @@ const RETRY_DELAY_DEFAULT = '10s'
 export type SettlementKind = 'ack' | 'retry' | 'reject' | 'extend'
 
 export async function receive(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
-  const body = await bodyOf(exchange, ['group', 'max', 'wait', 'lease', 'attempts', 'ordering', 'start'])
-  const { group, ordering = 'none', start = 'earliest' } = body
+  const body = await bodyOf(exchange, ['group', 'max', 'wait', 'lease', 'attempts', 'ordering', 'start', 'filter', 'limits'])
+  const { group, start = 'earliest' } = body
   if (typeof group !== 'string')
     throw invalidRequest('group is required, as in {"group": "mailers"}: it identifies the workers that share the jobs')
-  if (ordering !== 'none' && ordering !== 'key') throw invalidRequest(`ordering is ${JSON.stringify(ordering)}, expected none or key`)
+  const ordering = ORDERINGS.find((one) => one === (body.ordering ?? 'none'))
+  if (ordering === undefined) throw invalidRequest(`ordering is ${JSON.stringify(body.ordering)}, expected none, key or latest`)
+  const limits = parseLimits(isObject(body.limits) ? withoutNulls(body.limits) : body.limits, ordering, 'INVALID_REQUEST')
   if (start !== 'earliest' && start !== 'latest') throw invalidRequest(`start is ${JSON.stringify(start)}, expected earliest or latest`)
   const leaseRequest: ReceiveRequest = {
     max: countOf(body, 'max') ?? 1,
     leaseMs: durationOf(body.lease ?? 0, 'lease'),
     attemptsMax: countOf(body, 'attempts') ?? 0,
-    isOrdered: ordering === 'key',
+    isOrdered: ordering !== 'none',
+    policy: policyOf(Filter.from(body.filter as string | undefined).conditions, ordering, limits),
     fromEnd: start === 'latest',
   }
   await broker.lazyQueues.load()

@@ -29,6 +29,8 @@ const FAMILIES: readonly Family<QueueDescription>[] = [
   total('expired', 'expired', 'Unfinished jobs that retention, or a request to delete records, removed from the log'),
   total('compacted', 'compacted', 'Unfinished jobs that compaction removed from the log'),
   total('purged', 'purged', 'Jobs that a purge discarded'),
+  total('filtered', 'filtered', 'Records that did not match the filter of the queue'),
+  total('superseded', 'superseded', 'Jobs that a newer job with the same key replaced'),
   condition('retention_risk', 'QUEUE_RETENTION_RISK', 'Whether retention will soon delete unfinished jobs: 1 or 0'),
   condition('limit_reached', 'QUEUE_LIMIT_REACHED', 'Whether jobs wait because of queues.unfinished or queues.leases: 1 or 0'),
 ]

@@ -36,6 +36,13 @@ function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = []
     deadlines: new Deadlines(time, time),
     readMemory: new ReadMemory(MIB, { clock: time, timers: time }),
     isAddedLater: () => Promise.resolve(false),
+    shared: {
+      name: { group: 'crew', topic: 'jobs' },
+      isEnabled: () => false,
+      enable: () => Promise.resolve(),
+      isNew: () => Promise.resolve(false),
+      call: () => Promise.resolve({ filter: [], waitMs: 0 }),
+    },
     mixedOrdering: '',
     log: silentLog,
     ...parts,

@@ -4,7 +4,7 @@ import { finishDead } from '../../../broker/queues/finish-jobs.ts'
 import { rescanOffset, type ScannedRange } from '../../../broker/queues/intake.ts'
 import { decodeRecord, encodeRecord } from '../../../broker/queues/queue-records.ts'
 import { type Job, NO_TOTALS, type QueueRecord, QueueState } from '../../../broker/queues/queue-state.ts'
-import type { RoundRequest, Settlement } from '../../../broker/queues/round.ts'
+import type { RoundPolicy, RoundRequest, Settlement } from '../../../broker/queues/round.ts'
 
 const PLACE = { group: 'mailers', topicId: 'AAAAAAAAAAAAAAAAAAAAAA', partition: 0 }
 
@@ -16,6 +16,10 @@ export class Played {
   /** The number of records that the leader reads ahead. If undefined, the leader reads as many records as the worker requests. */
   scanCount: number | undefined
   readonly compacted = new Set<number>()
+  policy: RoundPolicy | undefined
+  /** Whether a record matches the queue's filter. */
+  matches: (offset: number) => boolean = () => true
+  digestOf: (offset: number) => string | undefined = () => undefined
   readonly limits = { leasesMax: 1000, unfinishedMax: 100_000, allowsBacklogs: true, isCompacted: true, partitionCount: 1 }
   readonly wanted = { leaseMs: 30, attemptsMax: 3, reportsStart: false }
   /** The content of the queue state topic after compaction: the latest record of each key. */
@@ -60,6 +64,7 @@ export class Played {
       scanned: this.#scan(this.state.progress?.nextOffset ?? 0, count),
       rescanned: rescan === undefined ? undefined : this.#scan(rescan, count),
       logStartOffset: this.logStartOffset,
+      policy: this.policy?.ordering === 'latest' ? { ...this.policy, scanTarget: this.count } : this.policy,
       ...changes,
     }
     const { records, results } = decideRound(this.state, request, { nowMs: this.nowMs, ...this.limits })
@@ -71,6 +76,7 @@ export class Played {
     const from = Math.max(offset, this.logStartOffset)
     const upTo = Math.min(this.count, from + count)
     const offsets = Array.from({ length: upTo - from }, (_, at) => from + at).filter((one) => !this.compacted.has(one))
-    return { from, upTo, jobs: offsets.map((one) => ({ offset: one, key: this.#keyOf(one) })) }
+    const jobs = offsets.filter(this.matches).map((one) => ({ offset: one, key: this.#keyOf(one), digest: this.digestOf(one) }))
+    return { from, upTo, jobs, filtered: offsets.flatMap((one) => (this.matches(one) ? [] : [one, one + 1])) }
   }
 }

@@ -52,7 +52,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'Q07',
     what: 'a job is delivered while an earlier job with its key is unfinished',
     file: 'broker/queues/queue-state.ts',
-    find: "        if (job.key !== 0 && this.#offsetsByKey.get(job.key)?.[0] !== offset) return 'forget'\n",
+    find: "        if (isWithinLimit === undefined && job.key !== 0 && this.#offsetsByKey.get(job.key)?.[0] !== offset) return 'forget'\n",
     replace: '',
   },
   {

@@ -5,7 +5,7 @@
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
 import { QueueTotals } from "./queue_records.ts";
-import { QueueWarning, Settlement } from "./queues.ts";
+import { JobOrder, QueueFilter, QueueWarning, Settlement } from "./queues.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -51,7 +51,30 @@ export interface DecideJobsRequest {
   /** The workers disagree on whether jobs are ordered by key. */
   hasMixedOrdering: boolean;
   /** Whether a worker requests to start at the latest offset. Stored if the request creates the queue. */
-  fromEnd?: boolean | undefined;
+  fromEnd?:
+    | boolean
+    | undefined;
+  /** Absent if no worker requests jobs, or if the caller runs an earlier version. */
+  policy:
+    | RoundPolicy
+    | undefined;
+  /** With `latest` ordering, the key digest of each record in `offsets`; an empty string for a record without a key. */
+  digests: string[];
+  /** The runs of records that do not match the queue's filter, as pairs of a start offset and an end offset (exclusive). */
+  filtered: number[];
+}
+
+/** The ordering and the limits that apply to a round. */
+export interface RoundPolicy {
+  order: JobOrder;
+  /** 0: no limit. */
+  perKey: number;
+  /** No job is leased until the queue has taken in the records below this offset, or has reached its limit of unfinished jobs. */
+  scanTarget?:
+    | number
+    | undefined;
+  /** The number of jobs that the rate limit allows to lease. Absent: no limit. */
+  startsMax?: number | undefined;
 }
 
 /**
@@ -64,6 +87,7 @@ export interface RescannedRange {
   upTo: number;
   offsets: number[];
   keys: number[];
+  digests: string[];
 }
 
 /** The request of one worker. */
@@ -106,7 +130,11 @@ export interface DecideJobsResponse {
    * The offset from which the leader must read the log again, so that the coordinator can track more jobs of a key with a backlog (see
    * QueueKeyBacklog). Absent if that is not needed.
    */
-  rescanOffset?: number | undefined;
+  rescanOffset?:
+    | number
+    | undefined;
+  /** The rescan is needed for a recheck (see QueueRecheck), so the leader must report key digests. */
+  isRechecking?: boolean | undefined;
 }
 
 /** The result for one worker. */
@@ -140,7 +168,18 @@ export interface ListQueueStatesRequest {
 export interface ListQueueStatesResponse {
   queues: QueueSummary[];
   /** The partitions of `__queue_state` that this listing covers. Earlier versions do not set this field. */
-  loaded: LoadedPartitions | undefined;
+  loaded:
+    | LoadedPartitions
+    | undefined;
+  /** The filters of the matching queues whose shared state this node coordinates. */
+  filters: ListedQueueFilter[];
+}
+
+/** The filter of a queue. */
+export interface ListedQueueFilter {
+  group: string;
+  topicId: string;
+  conditions: string[];
 }
 
 /** The partitions of `__queue_state` that a listing covers. */
@@ -166,7 +205,11 @@ export interface QueueSummary {
     | number
     | undefined;
   /** Whether the worker that created the queue requested to start at the latest offset. Absent: unknown. */
-  fromEnd?: boolean | undefined;
+  fromEnd?:
+    | boolean
+    | undefined;
+  /** True if some keys have a backlog (see QueueKeyBacklog). */
+  hasBacklogs?: boolean | undefined;
 }
 
 /** The queue to peek at. */
@@ -265,6 +308,36 @@ export interface RefreshQueueResponse {
   waitingCount: number;
 }
 
+/** A request to the coordinator of a queue's shared state. Without its optional fields, it only reads the filter. */
+export interface ChangeSharedQueueRequest {
+  group: string;
+  topic: string;
+  topicId: string;
+  /** Sets the filter, unless the queue has one. */
+  initialFilter:
+    | QueueFilter
+    | undefined;
+  /** Replaces the filter. */
+  filter:
+    | QueueFilter
+    | undefined;
+  /** Reserves the next time slot under the rate limit. */
+  starts: JobStarts | undefined;
+}
+
+/** A number of job starts, and the time that the rate limit allots to each. */
+export interface JobStarts {
+  count: number;
+  intervalMs: number;
+}
+
+/** The shared state after the change. */
+export interface ChangeSharedQueueResponse {
+  filter: string[];
+  /** Time until the reserved slot begins. */
+  waitMs: number;
+}
+
 function createBaseDecideJobsRequest(): DecideJobsRequest {
   return {
     group: "",
@@ -284,6 +357,9 @@ function createBaseDecideJobsRequest(): DecideJobsRequest {
     rescanned: undefined,
     hasMixedOrdering: false,
     fromEnd: undefined,
+    policy: undefined,
+    digests: [],
+    filtered: [],
   };
 }
 
@@ -347,6 +423,19 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     }
     if (message.fromEnd !== undefined) {
       writer.uint32(136).bool(message.fromEnd);
+    }
+    if (message.policy !== undefined) {
+      RoundPolicy.encode(message.policy, writer.uint32(146).fork()).join();
+    }
+    for (const v of message.digests) {
+      writer.uint32(154).string(v!);
+    }
+    if (message.filtered.length !== 0) {
+      writer.uint32(162).fork();
+      for (const v of message.filtered) {
+        writer.uint64(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -520,6 +609,40 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
             message.fromEnd = reader.bool();
             continue;
           }
+          case 18: {
+            if (tag !== 146) {
+              break;
+            }
+
+            message.policy = RoundPolicy.decode(reader, reader.uint32());
+            continue;
+          }
+          case 19: {
+            if (tag !== 154) {
+              break;
+            }
+
+            message.digests.push(reader.string());
+            continue;
+          }
+          case 20: {
+            if (tag === 160) {
+              message.filtered.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 162) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.filtered.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -556,12 +679,108 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
       : undefined;
     message.hasMixedOrdering = object.hasMixedOrdering ?? false;
     message.fromEnd = object.fromEnd ?? undefined;
+    message.policy = (object.policy !== undefined && object.policy !== null)
+      ? RoundPolicy.fromPartial(object.policy)
+      : undefined;
+    message.digests = object.digests?.map((e) => e) || [];
+    message.filtered = object.filtered?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseRoundPolicy(): RoundPolicy {
+  return { order: 0, perKey: 0, scanTarget: undefined, startsMax: undefined };
+}
+
+export const RoundPolicy: MessageFns<RoundPolicy> = {
+  encode(message: RoundPolicy, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.order !== 0) {
+      writer.uint32(8).int32(message.order);
+    }
+    if (message.perKey !== 0) {
+      writer.uint32(16).uint32(message.perKey);
+    }
+    if (message.scanTarget !== undefined) {
+      writer.uint32(24).uint64(message.scanTarget);
+    }
+    if (message.startsMax !== undefined) {
+      writer.uint32(32).uint32(message.startsMax);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RoundPolicy {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRoundPolicy();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.order = reader.int32() as any;
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.perKey = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.scanTarget = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.startsMax = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RoundPolicy>, I>>(base?: I): RoundPolicy {
+    return RoundPolicy.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RoundPolicy>, I>>(object: I): RoundPolicy {
+    const message = createBaseRoundPolicy();
+    message.order = object.order ?? 0;
+    message.perKey = object.perKey ?? 0;
+    message.scanTarget = object.scanTarget ?? undefined;
+    message.startsMax = object.startsMax ?? undefined;
     return message;
   },
 };
 
 function createBaseRescannedRange(): RescannedRange {
-  return { from: 0, upTo: 0, offsets: [], keys: [] };
+  return { from: 0, upTo: 0, offsets: [], keys: [], digests: [] };
 }
 
 export const RescannedRange: MessageFns<RescannedRange> = {
@@ -585,6 +804,9 @@ export const RescannedRange: MessageFns<RescannedRange> = {
         writer.uint32(v);
       }
       writer.join();
+    }
+    for (const v of message.digests) {
+      writer.uint32(42).string(v!);
     }
     return writer;
   },
@@ -654,6 +876,14 @@ export const RescannedRange: MessageFns<RescannedRange> = {
 
             break;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.digests.push(reader.string());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -675,6 +905,7 @@ export const RescannedRange: MessageFns<RescannedRange> = {
     message.upTo = object.upTo ?? 0;
     message.offsets = object.offsets?.map((e) => e) || [];
     message.keys = object.keys?.map((e) => e) || [];
+    message.digests = object.digests?.map((e) => e) || [];
     return message;
   },
 };
@@ -817,6 +1048,7 @@ function createBaseDecideJobsResponse(): DecideJobsResponse {
     leaderEpoch: undefined,
     hasBacklogs: false,
     rescanOffset: undefined,
+    isRechecking: undefined,
   };
 }
 
@@ -848,6 +1080,9 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     }
     if (message.rescanOffset !== undefined) {
       writer.uint32(72).uint64(message.rescanOffset);
+    }
+    if (message.isRechecking !== undefined) {
+      writer.uint32(80).bool(message.isRechecking);
     }
     return writer;
   },
@@ -937,6 +1172,14 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
             message.rescanOffset = longToNumber(reader.uint64());
             continue;
           }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.isRechecking = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -963,6 +1206,7 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     message.leaderEpoch = object.leaderEpoch ?? undefined;
     message.hasBacklogs = object.hasBacklogs ?? false;
     message.rescanOffset = object.rescanOffset ?? undefined;
+    message.isRechecking = object.isRechecking ?? undefined;
     return message;
   },
 };
@@ -1245,7 +1489,7 @@ export const ListQueueStatesRequest: MessageFns<ListQueueStatesRequest> = {
 };
 
 function createBaseListQueueStatesResponse(): ListQueueStatesResponse {
-  return { queues: [], loaded: undefined };
+  return { queues: [], loaded: undefined, filters: [] };
 }
 
 export const ListQueueStatesResponse: MessageFns<ListQueueStatesResponse> = {
@@ -1255,6 +1499,9 @@ export const ListQueueStatesResponse: MessageFns<ListQueueStatesResponse> = {
     }
     if (message.loaded !== undefined) {
       LoadedPartitions.encode(message.loaded, writer.uint32(18).fork()).join();
+    }
+    for (const v of message.filters) {
+      ListedQueueFilter.encode(v!, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -1288,6 +1535,14 @@ export const ListQueueStatesResponse: MessageFns<ListQueueStatesResponse> = {
             message.loaded = LoadedPartitions.decode(reader, reader.uint32());
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.filters.push(ListedQueueFilter.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1309,6 +1564,86 @@ export const ListQueueStatesResponse: MessageFns<ListQueueStatesResponse> = {
     message.loaded = (object.loaded !== undefined && object.loaded !== null)
       ? LoadedPartitions.fromPartial(object.loaded)
       : undefined;
+    message.filters = object.filters?.map((e) => ListedQueueFilter.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseListedQueueFilter(): ListedQueueFilter {
+  return { group: "", topicId: "", conditions: [] };
+}
+
+export const ListedQueueFilter: MessageFns<ListedQueueFilter> = {
+  encode(message: ListedQueueFilter, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(18).string(message.topicId);
+    }
+    for (const v of message.conditions) {
+      writer.uint32(26).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ListedQueueFilter {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseListedQueueFilter();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.conditions.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ListedQueueFilter>, I>>(base?: I): ListedQueueFilter {
+    return ListedQueueFilter.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ListedQueueFilter>, I>>(object: I): ListedQueueFilter {
+    const message = createBaseListedQueueFilter();
+    message.group = object.group ?? "";
+    message.topicId = object.topicId ?? "";
+    message.conditions = object.conditions?.map((e) => e) || [];
     return message;
   },
 };
@@ -1397,6 +1732,7 @@ function createBaseQueueSummary(): QueueSummary {
     warnings: [],
     initialPartitionCount: undefined,
     fromEnd: undefined,
+    hasBacklogs: undefined,
   };
 }
 
@@ -1440,6 +1776,9 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     }
     if (message.fromEnd !== undefined) {
       writer.uint32(104).bool(message.fromEnd);
+    }
+    if (message.hasBacklogs !== undefined) {
+      writer.uint32(112).bool(message.hasBacklogs);
     }
     return writer;
   },
@@ -1561,6 +1900,14 @@ export const QueueSummary: MessageFns<QueueSummary> = {
             message.fromEnd = reader.bool();
             continue;
           }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.hasBacklogs = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1593,6 +1940,7 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     message.warnings = object.warnings?.map((e) => QueueWarning.fromPartial(e)) || [];
     message.initialPartitionCount = object.initialPartitionCount ?? undefined;
     message.fromEnd = object.fromEnd ?? undefined;
+    message.hasBacklogs = object.hasBacklogs ?? undefined;
     return message;
   },
 };
@@ -2522,6 +2870,261 @@ export const RefreshQueueResponse: MessageFns<RefreshQueueResponse> = {
   },
 };
 
+function createBaseChangeSharedQueueRequest(): ChangeSharedQueueRequest {
+  return { group: "", topic: "", topicId: "", initialFilter: undefined, filter: undefined, starts: undefined };
+}
+
+export const ChangeSharedQueueRequest: MessageFns<ChangeSharedQueueRequest> = {
+  encode(message: ChangeSharedQueueRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topic !== "") {
+      writer.uint32(18).string(message.topic);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(26).string(message.topicId);
+    }
+    if (message.initialFilter !== undefined) {
+      QueueFilter.encode(message.initialFilter, writer.uint32(34).fork()).join();
+    }
+    if (message.filter !== undefined) {
+      QueueFilter.encode(message.filter, writer.uint32(42).fork()).join();
+    }
+    if (message.starts !== undefined) {
+      JobStarts.encode(message.starts, writer.uint32(50).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ChangeSharedQueueRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseChangeSharedQueueRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.initialFilter = QueueFilter.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.filter = QueueFilter.decode(reader, reader.uint32());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.starts = JobStarts.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ChangeSharedQueueRequest>, I>>(base?: I): ChangeSharedQueueRequest {
+    return ChangeSharedQueueRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ChangeSharedQueueRequest>, I>>(object: I): ChangeSharedQueueRequest {
+    const message = createBaseChangeSharedQueueRequest();
+    message.group = object.group ?? "";
+    message.topic = object.topic ?? "";
+    message.topicId = object.topicId ?? "";
+    message.initialFilter = (object.initialFilter !== undefined && object.initialFilter !== null)
+      ? QueueFilter.fromPartial(object.initialFilter)
+      : undefined;
+    message.filter = (object.filter !== undefined && object.filter !== null)
+      ? QueueFilter.fromPartial(object.filter)
+      : undefined;
+    message.starts = (object.starts !== undefined && object.starts !== null)
+      ? JobStarts.fromPartial(object.starts)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseJobStarts(): JobStarts {
+  return { count: 0, intervalMs: 0 };
+}
+
+export const JobStarts: MessageFns<JobStarts> = {
+  encode(message: JobStarts, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.count !== 0) {
+      writer.uint32(8).uint32(message.count);
+    }
+    if (message.intervalMs !== 0) {
+      writer.uint32(17).double(message.intervalMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): JobStarts {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseJobStarts();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.count = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 17) {
+              break;
+            }
+
+            message.intervalMs = reader.double();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<JobStarts>, I>>(base?: I): JobStarts {
+    return JobStarts.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<JobStarts>, I>>(object: I): JobStarts {
+    const message = createBaseJobStarts();
+    message.count = object.count ?? 0;
+    message.intervalMs = object.intervalMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseChangeSharedQueueResponse(): ChangeSharedQueueResponse {
+  return { filter: [], waitMs: 0 };
+}
+
+export const ChangeSharedQueueResponse: MessageFns<ChangeSharedQueueResponse> = {
+  encode(message: ChangeSharedQueueResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.filter) {
+      writer.uint32(10).string(v!);
+    }
+    if (message.waitMs !== 0) {
+      writer.uint32(17).double(message.waitMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ChangeSharedQueueResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseChangeSharedQueueResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.filter.push(reader.string());
+            continue;
+          }
+          case 2: {
+            if (tag !== 17) {
+              break;
+            }
+
+            message.waitMs = reader.double();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ChangeSharedQueueResponse>, I>>(base?: I): ChangeSharedQueueResponse {
+    return ChangeSharedQueueResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ChangeSharedQueueResponse>, I>>(object: I): ChangeSharedQueueResponse {
+    const message = createBaseChangeSharedQueueResponse();
+    message.filter = object.filter?.map((e) => e) || [];
+    message.waitMs = object.waitMs ?? 0;
+    return message;
+  },
+};
+
 /** Inter-node service. A partition leader calls it on the queue's coordinator, the node that stores the queue state. */
 export type QueueCoordinatorService = typeof QueueCoordinatorService;
 export const QueueCoordinatorService = {
@@ -2609,6 +3212,18 @@ export const QueueCoordinatorService = {
       Buffer.from(RefreshQueueResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RefreshQueueResponse => RefreshQueueResponse.decode(value),
   },
+  /** Reads or changes the state that all partitions of a queue share: its filter and the schedule of its rate limit. */
+  changeShared: {
+    path: "/tidemark.v1.QueueCoordinator/ChangeShared" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ChangeSharedQueueRequest): Buffer =>
+      Buffer.from(ChangeSharedQueueRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ChangeSharedQueueRequest => ChangeSharedQueueRequest.decode(value),
+    responseSerialize: (value: ChangeSharedQueueResponse): Buffer =>
+      Buffer.from(ChangeSharedQueueResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ChangeSharedQueueResponse => ChangeSharedQueueResponse.decode(value),
+  },
 } as const;
 
 export interface QueueCoordinatorServer extends UntypedServiceImplementation {
@@ -2629,6 +3244,8 @@ export interface QueueCoordinatorServer extends UntypedServiceImplementation {
    * coordinator.
    */
   refresh: handleUnaryCall<RefreshQueueRequest, RefreshQueueResponse>;
+  /** Reads or changes the state that all partitions of a queue share: its filter and the schedule of its rate limit. */
+  changeShared: handleUnaryCall<ChangeSharedQueueRequest, ChangeSharedQueueResponse>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;

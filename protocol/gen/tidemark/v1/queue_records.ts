@@ -83,7 +83,44 @@ export interface QueueProgressValue {
     | Buffer
     | undefined;
   /** Whether the worker that created the queue requested to start at the latest offset. Absent: unknown. */
-  fromEnd?: boolean | undefined;
+  fromEnd?:
+    | boolean
+    | undefined;
+  /** Absent if the queue uses neither `latest` ordering nor a limit per key. */
+  keying:
+    | QueueKeying
+    | undefined;
+  /** Present while the records of tracked jobs are being read again. */
+  recheck:
+    | QueueRecheck
+    | undefined;
+  /** Present only in partition -1, which has no jobs. */
+  shared: QueueSharedState | undefined;
+}
+
+/** How a queue uses the keys of its jobs. */
+export interface QueueKeying {
+  /** A waiting job is superseded by a newer job with the same key. */
+  isLatest: boolean;
+  /** If above 0, keys do not order the jobs, and at most this many jobs of a key are leased. */
+  perKey: number;
+}
+
+/** The progress of reading the records of tracked jobs again, to add their keys. */
+export interface QueueRecheck {
+  offset: number;
+  /** Superseded jobs were restored because the partition lost records. They must move to the newest remaining record of their key. */
+  isAfterLoss: boolean;
+}
+
+/** The state that all partitions of a queue share. */
+export interface QueueSharedState {
+  /** The conditions of the filter. Empty: the queue has none. */
+  filter: string[];
+  /** The end of the last time slot that was reserved under the rate limit, in milliseconds since 1970. */
+  nextStartMs: number;
+  /** The time between job starts in that slot. */
+  intervalMs: number;
 }
 
 /** Job outcomes since the creation or the last reset of the queue. */
@@ -99,6 +136,8 @@ export interface QueueTotals {
   lastCompletedMs: number;
   lastDeadLetterMs: number;
   lastExpiredMs: number;
+  filtered: number;
+  superseded: number;
 }
 
 /**
@@ -159,12 +198,28 @@ export interface QueueBlockValue {
   /** The lease duration. Empty if no job is leased. */
   leasesMs: number[];
   /** Rarely used job fields. Omitted if they would all be zero, as in most blocks. */
-  extras: QueueBlockExtras | undefined;
+  extras:
+    | QueueBlockExtras
+    | undefined;
+  /** The jobs that were tracked with `latest` ordering. Omitted if there are none. */
+  latest: QueueBlockLatest | undefined;
 }
 
 export interface QueueBlockValue_ReasonsEntry {
   key: number;
   value: string;
+}
+
+/** Parallel lists with one entry for each job of a block that can supersede others or be superseded. */
+export interface QueueBlockLatest {
+  /** Relative to the start of the block. */
+  offsets: number[];
+  /** The first 132 bits of the SHA-256 hash of the key, in base64. */
+  digests: string[];
+  /** The offset of the oldest job that this job has superseded, directly or indirectly, or else its own offset. */
+  firstOffsets: number[];
+  /** The offset that determines the job's place in the order of delivery. */
+  ranks: number[];
 }
 
 /** The rarely used fields of a QueueBlockValue. `excused_counts` and `flags` have one entry for each of the block's `offsets`. */
@@ -322,6 +377,9 @@ function createBaseQueueProgressValue(): QueueProgressValue {
     initialPartitionCount: undefined,
     intent: undefined,
     fromEnd: undefined,
+    keying: undefined,
+    recheck: undefined,
+    shared: undefined,
   };
 }
 
@@ -356,6 +414,15 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     }
     if (message.fromEnd !== undefined) {
       writer.uint32(80).bool(message.fromEnd);
+    }
+    if (message.keying !== undefined) {
+      QueueKeying.encode(message.keying, writer.uint32(90).fork()).join();
+    }
+    if (message.recheck !== undefined) {
+      QueueRecheck.encode(message.recheck, writer.uint32(98).fork()).join();
+    }
+    if (message.shared !== undefined) {
+      QueueSharedState.encode(message.shared, writer.uint32(106).fork()).join();
     }
     return writer;
   },
@@ -453,6 +520,30 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
             message.fromEnd = reader.bool();
             continue;
           }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.keying = QueueKeying.decode(reader, reader.uint32());
+            continue;
+          }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.recheck = QueueRecheck.decode(reader, reader.uint32());
+            continue;
+          }
+          case 13: {
+            if (tag !== 106) {
+              break;
+            }
+
+            message.shared = QueueSharedState.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -484,6 +575,228 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     message.initialPartitionCount = object.initialPartitionCount ?? undefined;
     message.intent = object.intent ?? undefined;
     message.fromEnd = object.fromEnd ?? undefined;
+    message.keying = (object.keying !== undefined && object.keying !== null)
+      ? QueueKeying.fromPartial(object.keying)
+      : undefined;
+    message.recheck = (object.recheck !== undefined && object.recheck !== null)
+      ? QueueRecheck.fromPartial(object.recheck)
+      : undefined;
+    message.shared = (object.shared !== undefined && object.shared !== null)
+      ? QueueSharedState.fromPartial(object.shared)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseQueueKeying(): QueueKeying {
+  return { isLatest: false, perKey: 0 };
+}
+
+export const QueueKeying: MessageFns<QueueKeying> = {
+  encode(message: QueueKeying, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.isLatest !== false) {
+      writer.uint32(8).bool(message.isLatest);
+    }
+    if (message.perKey !== 0) {
+      writer.uint32(16).uint32(message.perKey);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueKeying {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueKeying();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.isLatest = reader.bool();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.perKey = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueKeying>, I>>(base?: I): QueueKeying {
+    return QueueKeying.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueKeying>, I>>(object: I): QueueKeying {
+    const message = createBaseQueueKeying();
+    message.isLatest = object.isLatest ?? false;
+    message.perKey = object.perKey ?? 0;
+    return message;
+  },
+};
+
+function createBaseQueueRecheck(): QueueRecheck {
+  return { offset: 0, isAfterLoss: false };
+}
+
+export const QueueRecheck: MessageFns<QueueRecheck> = {
+  encode(message: QueueRecheck, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.offset !== 0) {
+      writer.uint32(8).uint64(message.offset);
+    }
+    if (message.isAfterLoss !== false) {
+      writer.uint32(16).bool(message.isAfterLoss);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueRecheck {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueRecheck();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.isAfterLoss = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueRecheck>, I>>(base?: I): QueueRecheck {
+    return QueueRecheck.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueRecheck>, I>>(object: I): QueueRecheck {
+    const message = createBaseQueueRecheck();
+    message.offset = object.offset ?? 0;
+    message.isAfterLoss = object.isAfterLoss ?? false;
+    return message;
+  },
+};
+
+function createBaseQueueSharedState(): QueueSharedState {
+  return { filter: [], nextStartMs: 0, intervalMs: 0 };
+}
+
+export const QueueSharedState: MessageFns<QueueSharedState> = {
+  encode(message: QueueSharedState, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.filter) {
+      writer.uint32(10).string(v!);
+    }
+    if (message.nextStartMs !== 0) {
+      writer.uint32(17).double(message.nextStartMs);
+    }
+    if (message.intervalMs !== 0) {
+      writer.uint32(25).double(message.intervalMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueSharedState {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueSharedState();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.filter.push(reader.string());
+            continue;
+          }
+          case 2: {
+            if (tag !== 17) {
+              break;
+            }
+
+            message.nextStartMs = reader.double();
+            continue;
+          }
+          case 3: {
+            if (tag !== 25) {
+              break;
+            }
+
+            message.intervalMs = reader.double();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueSharedState>, I>>(base?: I): QueueSharedState {
+    return QueueSharedState.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueSharedState>, I>>(object: I): QueueSharedState {
+    const message = createBaseQueueSharedState();
+    message.filter = object.filter?.map((e) => e) || [];
+    message.nextStartMs = object.nextStartMs ?? 0;
+    message.intervalMs = object.intervalMs ?? 0;
     return message;
   },
 };
@@ -499,6 +812,8 @@ function createBaseQueueTotals(): QueueTotals {
     lastCompletedMs: 0,
     lastDeadLetterMs: 0,
     lastExpiredMs: 0,
+    filtered: 0,
+    superseded: 0,
   };
 }
 
@@ -530,6 +845,12 @@ export const QueueTotals: MessageFns<QueueTotals> = {
     }
     if (message.lastExpiredMs !== 0) {
       writer.uint32(72).uint64(message.lastExpiredMs);
+    }
+    if (message.filtered !== 0) {
+      writer.uint32(80).uint64(message.filtered);
+    }
+    if (message.superseded !== 0) {
+      writer.uint32(88).uint64(message.superseded);
     }
     return writer;
   },
@@ -619,6 +940,22 @@ export const QueueTotals: MessageFns<QueueTotals> = {
             message.lastExpiredMs = longToNumber(reader.uint64());
             continue;
           }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.filtered = longToNumber(reader.uint64());
+            continue;
+          }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.superseded = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -645,6 +982,8 @@ export const QueueTotals: MessageFns<QueueTotals> = {
     message.lastCompletedMs = object.lastCompletedMs ?? 0;
     message.lastDeadLetterMs = object.lastDeadLetterMs ?? 0;
     message.lastExpiredMs = object.lastExpiredMs ?? 0;
+    message.filtered = object.filtered ?? 0;
+    message.superseded = object.superseded ?? 0;
     return message;
   },
 };
@@ -941,6 +1280,7 @@ function createBaseQueueBlockValue(): QueueBlockValue {
     reasons: {},
     leasesMs: [],
     extras: undefined,
+    latest: undefined,
   };
 }
 
@@ -1010,6 +1350,9 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
     }
     if (message.extras !== undefined) {
       QueueBlockExtras.encode(message.extras, writer.uint32(90).fork()).join();
+    }
+    if (message.latest !== undefined) {
+      QueueBlockLatest.encode(message.latest, writer.uint32(98).fork()).join();
     }
     return writer;
   },
@@ -1198,6 +1541,14 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
             message.extras = QueueBlockExtras.decode(reader, reader.uint32());
             continue;
           }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.latest = QueueBlockLatest.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1235,6 +1586,9 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
     message.leasesMs = object.leasesMs?.map((e) => e) || [];
     message.extras = (object.extras !== undefined && object.extras !== null)
       ? QueueBlockExtras.fromPartial(object.extras)
+      : undefined;
+    message.latest = (object.latest !== undefined && object.latest !== null)
+      ? QueueBlockLatest.fromPartial(object.latest)
       : undefined;
     return message;
   },
@@ -1303,6 +1657,139 @@ export const QueueBlockValue_ReasonsEntry: MessageFns<QueueBlockValue_ReasonsEnt
     const message = createBaseQueueBlockValue_ReasonsEntry();
     message.key = object.key ?? 0;
     message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseQueueBlockLatest(): QueueBlockLatest {
+  return { offsets: [], digests: [], firstOffsets: [], ranks: [] };
+}
+
+export const QueueBlockLatest: MessageFns<QueueBlockLatest> = {
+  encode(message: QueueBlockLatest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.offsets.length !== 0) {
+      writer.uint32(10).fork();
+      for (const v of message.offsets) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    for (const v of message.digests) {
+      writer.uint32(18).string(v!);
+    }
+    if (message.firstOffsets.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.firstOffsets) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    if (message.ranks.length !== 0) {
+      writer.uint32(34).fork();
+      for (const v of message.ranks) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueBlockLatest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueBlockLatest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag === 8) {
+              message.offsets.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 10) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.offsets.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.digests.push(reader.string());
+            continue;
+          }
+          case 3: {
+            if (tag === 24) {
+              message.firstOffsets.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.firstOffsets.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 4: {
+            if (tag === 32) {
+              message.ranks.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 34) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.ranks.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueBlockLatest>, I>>(base?: I): QueueBlockLatest {
+    return QueueBlockLatest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueBlockLatest>, I>>(object: I): QueueBlockLatest {
+    const message = createBaseQueueBlockLatest();
+    message.offsets = object.offsets?.map((e) => e) || [];
+    message.digests = object.digests?.map((e) => e) || [];
+    message.firstOffsets = object.firstOffsets?.map((e) => e) || [];
+    message.ranks = object.ranks?.map((e) => e) || [];
     return message;
   },
 };

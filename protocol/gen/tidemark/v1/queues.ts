@@ -16,6 +16,10 @@ export const JobOrder = {
   NONE: 0,
   /** KEY - Only the oldest unfinished job of each key is delivered. It also blocks its key while it waits for a retry. */
   KEY: 1,
+  /** LATEST - Like KEY, but a waiting job is superseded by a newer job with the same key. Requires feature level 5. */
+  LATEST: 2,
+  /** FROM_POLICY - The order is in `WorkRequest.policy`. A node of an earlier version refuses this value, and therefore cannot ignore the policy. */
+  FROM_POLICY: 3,
 } as const;
 
 export type JobOrder = typeof JobOrder[keyof typeof JobOrder];
@@ -23,6 +27,8 @@ export type JobOrder = typeof JobOrder[keyof typeof JobOrder];
 export namespace JobOrder {
   export type NONE = typeof JobOrder.NONE;
   export type KEY = typeof JobOrder.KEY;
+  export type LATEST = typeof JobOrder.LATEST;
+  export type FROM_POLICY = typeof JobOrder.FROM_POLICY;
 }
 
 /** How a worker settles a job. */
@@ -89,6 +95,29 @@ export interface WorkRequest {
   reportsStart: boolean;
   /** True if the worker is stopping. The node first completes the worker's parked requests for this partition, without leasing jobs to them. */
   leaving: boolean;
+  /** The worker's filter and limits. Requires `order` to be JOB_ORDER_FROM_POLICY. */
+  policy: JobPolicy | undefined;
+}
+
+/** The filter, ordering and limits of a worker. Requires feature level 5. */
+export interface JobPolicy {
+  /**
+   * The conditions of the queue's filter. A new queue gets this filter. If the queue has a different one, or none, a request for jobs fails
+   * with QUEUE_SETTINGS_CONFLICT. Empty: the worker accepts the queue's filter.
+   */
+  filter: string[];
+  /** NONE, KEY or LATEST. */
+  order: JobOrder;
+  /** Maximum number of leased jobs with the same key, across all workers; up to 10,000. Requires the order NONE. 0: no limit. */
+  perKey: number;
+  /** Limits the rate of job starts across all workers and partitions to one per this time, from 0.001 ms to one day. 0: no limit. */
+  startIntervalMs: number;
+}
+
+/** The filter of a queue. */
+export interface QueueFilter {
+  /** Conditions such as `header.type=order.*`. Empty: no filter. */
+  conditions: string[];
 }
 
 /** Reports the outcome of a leased job. */
@@ -227,6 +256,14 @@ export interface QueueDescription {
   lastDeadLetterMs: number;
   /** Conditions that need an operator's attention. */
   warnings: QueueWarning[];
+  /** The total of records that did not match the filter. */
+  filtered: number;
+  /** The total of jobs that a newer job with the same key replaced. */
+  superseded: number;
+  /** The conditions of the queue's filter. Empty: it has none. */
+  filter: string[];
+  /** The part of `ready` that has not been tested against the filter yet, and may not become jobs. 0 without a filter. */
+  unchecked: number;
 }
 
 /** A condition of a queue that needs an operator's attention. */
@@ -306,6 +343,9 @@ export interface ResetQueueRequest {
     | //
     /** The offset to restart at, which must be within the log. */
     { $case: "offset"; value: number }
+    | //
+    /** Keeps the position and the totals, and replaces the filter of the whole queue. Fails while the queue has workers. */
+    { $case: "filter"; value: QueueFilter }
     | undefined;
   /** Return the offsets without changing the queue. */
   dryRun: boolean;
@@ -350,6 +390,7 @@ function createBaseWorkRequest(): WorkRequest {
     retryNow: false,
     reportsStart: false,
     leaving: false,
+    policy: undefined,
   };
 }
 
@@ -402,6 +443,9 @@ export const WorkRequest: MessageFns<WorkRequest> = {
     }
     if (message.leaving !== false) {
       writer.uint32(128).bool(message.leaving);
+    }
+    if (message.policy !== undefined) {
+      JobPolicy.encode(message.policy, writer.uint32(138).fork()).join();
     }
     return writer;
   },
@@ -547,6 +591,14 @@ export const WorkRequest: MessageFns<WorkRequest> = {
             message.leaving = reader.bool();
             continue;
           }
+          case 17: {
+            if (tag !== 138) {
+              break;
+            }
+
+            message.policy = JobPolicy.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -580,6 +632,155 @@ export const WorkRequest: MessageFns<WorkRequest> = {
     message.retryNow = object.retryNow ?? false;
     message.reportsStart = object.reportsStart ?? false;
     message.leaving = object.leaving ?? false;
+    message.policy = (object.policy !== undefined && object.policy !== null)
+      ? JobPolicy.fromPartial(object.policy)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseJobPolicy(): JobPolicy {
+  return { filter: [], order: 0, perKey: 0, startIntervalMs: 0 };
+}
+
+export const JobPolicy: MessageFns<JobPolicy> = {
+  encode(message: JobPolicy, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.filter) {
+      writer.uint32(10).string(v!);
+    }
+    if (message.order !== 0) {
+      writer.uint32(16).int32(message.order);
+    }
+    if (message.perKey !== 0) {
+      writer.uint32(24).uint32(message.perKey);
+    }
+    if (message.startIntervalMs !== 0) {
+      writer.uint32(33).double(message.startIntervalMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): JobPolicy {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseJobPolicy();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.filter.push(reader.string());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.order = reader.int32() as any;
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.perKey = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 33) {
+              break;
+            }
+
+            message.startIntervalMs = reader.double();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<JobPolicy>, I>>(base?: I): JobPolicy {
+    return JobPolicy.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<JobPolicy>, I>>(object: I): JobPolicy {
+    const message = createBaseJobPolicy();
+    message.filter = object.filter?.map((e) => e) || [];
+    message.order = object.order ?? 0;
+    message.perKey = object.perKey ?? 0;
+    message.startIntervalMs = object.startIntervalMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseQueueFilter(): QueueFilter {
+  return { conditions: [] };
+}
+
+export const QueueFilter: MessageFns<QueueFilter> = {
+  encode(message: QueueFilter, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.conditions) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueFilter {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueFilter();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.conditions.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueFilter>, I>>(base?: I): QueueFilter {
+    return QueueFilter.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueFilter>, I>>(object: I): QueueFilter {
+    const message = createBaseQueueFilter();
+    message.conditions = object.conditions?.map((e) => e) || [];
     return message;
   },
 };
@@ -1428,6 +1629,10 @@ function createBaseQueueDescription(): QueueDescription {
     lastCompletedMs: 0,
     lastDeadLetterMs: 0,
     warnings: [],
+    filtered: 0,
+    superseded: 0,
+    filter: [],
+    unchecked: 0,
   };
 }
 
@@ -1492,6 +1697,18 @@ export const QueueDescription: MessageFns<QueueDescription> = {
     }
     for (const v of message.warnings) {
       QueueWarning.encode(v!, writer.uint32(162).fork()).join();
+    }
+    if (message.filtered !== 0) {
+      writer.uint32(168).uint64(message.filtered);
+    }
+    if (message.superseded !== 0) {
+      writer.uint32(176).uint64(message.superseded);
+    }
+    for (const v of message.filter) {
+      writer.uint32(186).string(v!);
+    }
+    if (message.unchecked !== 0) {
+      writer.uint32(192).uint64(message.unchecked);
     }
     return writer;
   },
@@ -1669,6 +1886,38 @@ export const QueueDescription: MessageFns<QueueDescription> = {
             message.warnings.push(QueueWarning.decode(reader, reader.uint32()));
             continue;
           }
+          case 21: {
+            if (tag !== 168) {
+              break;
+            }
+
+            message.filtered = longToNumber(reader.uint64());
+            continue;
+          }
+          case 22: {
+            if (tag !== 176) {
+              break;
+            }
+
+            message.superseded = longToNumber(reader.uint64());
+            continue;
+          }
+          case 23: {
+            if (tag !== 186) {
+              break;
+            }
+
+            message.filter.push(reader.string());
+            continue;
+          }
+          case 24: {
+            if (tag !== 192) {
+              break;
+            }
+
+            message.unchecked = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1708,6 +1957,10 @@ export const QueueDescription: MessageFns<QueueDescription> = {
     message.lastCompletedMs = object.lastCompletedMs ?? 0;
     message.lastDeadLetterMs = object.lastDeadLetterMs ?? 0;
     message.warnings = object.warnings?.map((e) => QueueWarning.fromPartial(e)) || [];
+    message.filtered = object.filtered ?? 0;
+    message.superseded = object.superseded ?? 0;
+    message.filter = object.filter?.map((e) => e) || [];
+    message.unchecked = object.unchecked ?? 0;
     return message;
   },
 };
@@ -2317,6 +2570,9 @@ export const ResetQueueRequest: MessageFns<ResetQueueRequest> = {
       case "offset":
         writer.uint32(56).uint64(message.target.value);
         break;
+      case "filter":
+        QueueFilter.encode(message.target.value, writer.uint32(74).fork()).join();
+        break;
     }
     if (message.dryRun !== false) {
       writer.uint32(64).bool(message.dryRun);
@@ -2403,6 +2659,14 @@ export const ResetQueueRequest: MessageFns<ResetQueueRequest> = {
             message.target = { $case: "offset", value: longToNumber(reader.uint64()) };
             continue;
           }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.target = { $case: "filter", value: QueueFilter.decode(reader, reader.uint32()) };
+            continue;
+          }
           case 8: {
             if (tag !== 64) {
               break;
@@ -2453,6 +2717,12 @@ export const ResetQueueRequest: MessageFns<ResetQueueRequest> = {
       case "offset": {
         if (object.target?.value !== undefined && object.target?.value !== null) {
           message.target = { $case: "offset", value: object.target.value };
+        }
+        break;
+      }
+      case "filter": {
+        if (object.target?.value !== undefined && object.target?.value !== null) {
+          message.target = { $case: "filter", value: QueueFilter.fromPartial(object.target.value) };
         }
         break;
       }

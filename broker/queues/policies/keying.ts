@@ -1,0 +1,70 @@
+/**
+ * Applies the workers' use of keys (`ordering: 'latest'` or `limits.perKey`) to a queue. Pure.
+ *
+ * Jobs that were tracked earlier may lack the key hash or digest that the new setting needs. The leader then scans their records again, which
+ * is called a *recheck*. No job is leased until the recheck is complete.
+ */
+import type { Draft } from '../draft.ts'
+import type { ScannedJob, ScannedRange } from '../intake.ts'
+import { type Job, NEW_JOB } from '../queue-state.ts'
+import type { RoundPolicy } from '../round.ts'
+import { latestKeyOf, SUPERSEDING_BLOCKS_MAX, supersede } from './latest.ts'
+
+/** The limit while jobs remain whose keys were stored for `limits.perKey`. Without a limit, those keys would order the jobs. */
+const UNLIMITED = 2 ** 31
+
+export function applyKeying(draft: Draft, { ordering, perKey: limit }: RoundPolicy): void {
+  const before = draft.keying ?? { isLatest: false, perKey: 0 }
+  const hasJobs = draft.trackedCount > 0 || draft.backlogs.size > 0
+  const isLatest = ordering === 'latest'
+  const perKey = ordering === 'none' ? limit || (before.perKey > 0 && hasJobs ? UNLIMITED : 0) : 0
+  if (isLatest === before.isLatest && perKey === before.perKey) return
+  draft.keying = isLatest || perKey > 0 ? { isLatest, perKey } : undefined
+  const needsKeys = isLatest || (isLimit(perKey) && !isLimit(before.perKey))
+  if (needsKeys && draft.trackedCount > 0) draft.recheck = { offset: draft.startOffset, isAfterLoss: draft.recheck?.isAfterLoss ?? false }
+}
+
+function isLimit(perKey: number): boolean {
+  return perKey > 0 && perKey < UNLIMITED
+}
+
+/** Continues the recheck with rescanned records. */
+export function recheck(draft: Draft, range: ScannedRange, logStartOffset: number): void {
+  if (draft.recheck === undefined || range.from > Math.max(draft.recheck.offset, logStartOffset)) return
+  const { offset: from, isAfterLoss } = draft.recheck
+  const blocksMax = draft.changedBlockCount + SUPERSEDING_BLOCKS_MAX
+  let next = Math.max(from, range.upTo)
+  for (const record of range.jobs) {
+    if (record.offset < from || record.offset >= draft.nextOffset) continue
+    if (draft.changedBlockCount >= blocksMax) {
+      next = record.offset
+      break
+    }
+    const job = draft.job(record.offset)
+    if (job !== undefined) addKey(draft, record, job)
+    else if (isAfterLoss) moveRestored(draft, record)
+  }
+  if (!isAfterLoss) {
+    const [tracked] = draft.jobs(next, draft.nextOffset)
+    next = tracked?.[0] ?? draft.nextOffset
+  }
+  draft.recheck = next < draft.nextOffset ? { offset: next, isAfterLoss } : undefined
+}
+
+function addKey(draft: Draft, { offset, key, digest }: ScannedJob, job: Job): void {
+  if (draft.keying === undefined || key === 0) return
+  const isLatest = draft.keying.isLatest && digest !== undefined
+  const latest = job.latest ?? (isLatest ? latestKeyOf(digest, offset) : undefined)
+  if (job.key !== key || job.latest !== latest) draft.set(offset, { ...job, key, latest })
+  if (isLatest) supersede(draft, digest)
+}
+
+/** Moves a restored job (see `restoreSuperseded`) to a newer record of its key, which had been superseded too. */
+function moveRestored(draft: Draft, { offset, key, digest }: ScannedJob): void {
+  if (digest === undefined || offset >= (draft.backlogs.get(key)?.offset ?? Number.POSITIVE_INFINITY)) return
+  const newest = draft.offsetsOfDigest(digest).at(-1)
+  if (newest === undefined || newest > offset || draft.job(newest)?.state !== 'ready') return
+  draft.set(offset, { ...NEW_JOB, key, latest: latestKeyOf(digest, offset) })
+  draft.totals.superseded--
+  supersede(draft, digest)
+}

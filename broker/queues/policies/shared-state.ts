@@ -1,0 +1,55 @@
+/**
+ * The state that all partitions of a queue share: its filter and the schedule of its rate limit. Pure.
+ *
+ * The partitions of a queue have different coordinators. The shared state is therefore stored like the progress of one more partition,
+ * `SHARED_PARTITION`, and the partition leaders call the coordinator of that.
+ */
+import { NO_TOTALS, type QueueRecord, type QueueState, type SharedState } from '../queue-state.ts'
+
+export const SHARED_PARTITION = -1
+
+export interface SharedId {
+  readonly group: string
+  readonly topic: string
+  readonly topicId: string
+}
+
+/** A request without fields only reads the filter. */
+export interface SharedRequest {
+  /** Sets the filter, unless the queue has one. */
+  readonly initialFilter?: readonly string[] | undefined
+  /** Replaces the filter. An empty list removes it. */
+  readonly filter?: readonly string[] | undefined
+  /** Reserves the next time slot for `count` job starts, `intervalMs` apart. */
+  readonly starts?: { readonly count: number; readonly intervalMs: number } | undefined
+}
+
+export interface SharedResponse {
+  readonly filter: readonly string[]
+  /** Time until the reserved slot begins. */
+  readonly waitMs: number
+}
+
+const EMPTY: SharedState = { filter: [], nextStartMs: 0, intervalMs: 0 }
+
+export function decideShared(
+  state: QueueState,
+  { initialFilter, filter, starts }: SharedRequest,
+  nowMs: number,
+): { readonly records: readonly QueueRecord[]; readonly response: SharedResponse } {
+  const before = state.progress?.shared ?? EMPTY
+  let shared = before
+  let waitMs = 0
+  const newFilter = filter ?? (before.filter.length === 0 ? initialFilter : undefined)
+  if (newFilter !== undefined) shared = { ...shared, filter: newFilter }
+  if (starts !== undefined) {
+    const { count, intervalMs } = starts
+    // After the rate was raised, the slots that were reserved at the old rate shrink accordingly.
+    waitMs = Math.max(0, before.nextStartMs - nowMs) * (intervalMs < before.intervalMs ? intervalMs / before.intervalMs : 1)
+    shared = { ...shared, nextStartMs: nowMs + waitMs + count * intervalMs, intervalMs }
+  }
+  const isEmpty = shared.filter.length === 0 && shared.intervalMs === 0
+  const value = isEmpty ? null : { startOffset: 0, nextOffset: 0, totals: NO_TOTALS, backlogs: [], shared }
+  const isSame = shared === before || (isEmpty && state.isGone)
+  return { records: isSame ? [] : [{ kind: 'progress', ...state.queueId, value }], response: { filter: shared.filter, waitMs } }
+}

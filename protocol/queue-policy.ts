@@ -1,0 +1,67 @@
+/** The filter, ordering and limits that a queue worker requests. Clients and nodes validate them with the same code. */
+import { TidemarkError } from './errors.ts'
+import { parseDuration } from './units.ts'
+
+/** The index of an ordering is its number in the enum `JobOrder`. */
+export const ORDERINGS = ['none', 'key', 'latest'] as const
+
+export type Ordering = (typeof ORDERINGS)[number]
+
+export interface JobLimits {
+  /** Maximum number of leased jobs with the same key. 0: no limit. */
+  readonly perKey: number
+  /** The time between job starts that the rate limit allows. 0: no limit. */
+  readonly startIntervalMs: number
+}
+
+export interface WorkerPolicy extends JobLimits {
+  /** The conditions of the filter that the worker expects its queue to have. Empty: it accepts the queue's filter. */
+  readonly filter: readonly string[]
+  /** True for `ordering: 'latest'`. */
+  readonly isLatest: boolean
+}
+
+export const PER_KEY_MAX = 10_000
+export const START_INTERVAL_MIN_MS = 0.001
+export const START_INTERVAL_MAX_MS = 86_400_000
+
+type ErrorCode = 'USAGE' | 'INVALID_REQUEST'
+
+/** Returns the policy of a worker, or undefined if the worker uses none of its features. */
+export function policyOf(filter: readonly string[], ordering: Ordering, limits: JobLimits): WorkerPolicy | undefined {
+  const isLatest = ordering === 'latest'
+  return filter.length > 0 || isLatest || limits.perKey > 0 || limits.startIntervalMs !== 0 ? { filter, isLatest, ...limits } : undefined
+}
+
+/** Parses the `limits` option. Throws an error with `code` if it is invalid. */
+export function parseLimits(limits: unknown, ordering: Ordering, code: ErrorCode): JobLimits {
+  const invalid = (message: string): TidemarkError => new TidemarkError(code, message, { outcome: 'failed' })
+  if (limits === undefined) return { perKey: 0, startIntervalMs: 0 }
+  if (typeof limits !== 'object' || limits === null || Array.isArray(limits))
+    throw invalid(`limits is ${shown(limits)}, expected an object with perKey, rate or both`)
+  const { perKey, rate, ...others } = limits as Record<string, unknown>
+  const [unknown] = Object.keys(others)
+  if (unknown !== undefined) throw invalid(`unknown limit ${shown(unknown)}, expected perKey or rate`)
+  if (perKey !== undefined && !(typeof perKey === 'number' && Number.isInteger(perKey) && perKey >= 1 && perKey <= PER_KEY_MAX))
+    throw invalid(`limits.perKey is ${shown(perKey)}, expected a whole number from 1 to ${PER_KEY_MAX}`)
+  if (perKey !== undefined && ordering !== 'none')
+    throw invalid(`limits.perKey cannot be combined with ordering '${ordering}', which already runs one job of a key at a time`)
+  const startIntervalMs = rate === undefined ? 0 : intervalOf(rate)
+  if (startIntervalMs === undefined)
+    throw invalid(
+      `limits.rate is ${shown(rate)}, expected a number of jobs per period from 1/d to 1000000/s, such as 10/s, 60/m or 100/15m`,
+    )
+  return { perKey: perKey ?? 0, startIntervalMs }
+}
+
+/** The time between job starts at a rate such as `60/m`. Undefined if the rate is malformed or out of range. */
+function intervalOf(rate: unknown): number | undefined {
+  const match = typeof rate === 'string' ? /^(\d{1,12})\/(\d{0,6})(ms|s|m|h|d)$/.exec(rate) : null
+  if (match === null) return undefined
+  const intervalMs = parseDuration(`${match[2] || 1}${match[3]}`, 'limits.rate') / Number(match[1])
+  return intervalMs >= START_INTERVAL_MIN_MS && intervalMs <= START_INTERVAL_MAX_MS ? intervalMs : undefined
+}
+
+function shown(value: unknown): string {
+  return typeof value === 'string' ? JSON.stringify(value.slice(0, 80)) : Array.isArray(value) ? 'an array' : String(value)
+}
