@@ -85,6 +85,7 @@ export { Reject } from './queue/reject.ts'
 export type {
   Job,
   JobHandler,
+  QueueLimits,
   QueueName,
   QueueOptions,
   ReceivedJob,
