@@ -9,24 +9,15 @@
  *     npm run fuzz -- --target batch-read --input file            one input
  *     npm run fuzz -- --json counters.json
  */
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
-import v8 from 'node:v8'
+import { writeFileSync } from 'node:fs'
 import { Command } from 'commander'
 import { noteFigures } from '../support/figures.ts'
 import { countOf, knownOf } from '../../scripts/flags.ts'
-import { fuzz, replay } from './engine.ts'
 import { type Counters, type Outcome, playInProcesses, type Share } from './jobs.ts'
-import { printTable, tell } from './report.ts'
+import { printTable } from './report.ts'
+import { runTarget } from './run-target.ts'
 import type { Target } from './target.ts'
 import { targets } from './targets.ts'
-import { Watchdog } from './watchdog.ts'
-
-/**
- * Time after which the watchdog treats an execution as hung and kills the process. It is longer than any valid execution, even one that
- * waits for a deadline.
- */
-const PATIENCE_MS = 60_000
 
 interface Flags {
   readonly target?: string
@@ -62,23 +53,6 @@ const flags = new Command('fuzz')
 const seed = countOf('seed', flags.seed)
 const isOnce = flags.at !== undefined || flags.input !== undefined
 
-// Enlarge V8's young generation, because a garbage collection during an execution hides the memory that it allocated.
-v8.setFlagsFromString('--min-semi-space-size=64')
-v8.setFlagsFromString('--max-semi-space-size=128')
-// Capture stack traces only when reproducing a finding. Most executions throw, and a stack trace often costs more than the decoding.
-Error.stackTraceLimit = isOnce ? 50 : 0
-
-function corpusOf(name: string): Buffer[] {
-  const directory = join(import.meta.dirname, 'corpus', name)
-  try {
-    return readdirSync(directory)
-      .sort()
-      .map((file) => readFileSync(join(directory, file)))
-  } catch {
-    return []
-  }
-}
-
 function chosenTargets(): readonly Target[] {
   const names = (text: string | undefined): string[] => text?.split(',').filter((name) => name !== '') ?? []
   const [only, not] = [names(flags.target), names(flags.skip)]
@@ -104,17 +78,7 @@ function sharesOf(chosen: readonly Target[]): Share[] {
 
 async function runInThisProcess(shares: readonly Share[], ended: (outcome: Outcome) => void): Promise<void> {
   const at = flags.at === undefined ? undefined : countOf('at', flags.at)
-  for (const { target, executions } of shares) {
-    const watchdog = await Watchdog.open(`npm run fuzz -- --target ${target.name} --seed ${seed} --at {at}`, PATIENCE_MS)
-    const begins = (number: number): void => watchdog.begins(number)
-    const result =
-      flags.input === undefined
-        ? await fuzz(target, { executions, seed, at, corpus: corpusOf(target.name), begins })
-        : await replay(target, [readFileSync(flags.input)])
-    await watchdog.close()
-    for (const failure of result.failures) tell(failure, seed)
-    ended(result)
-  }
+  for (const share of shares) ended(await runTarget(share, seed, { at, input: flags.input }))
 }
 
 const startMs = performance.now()
@@ -154,11 +118,7 @@ if (flags.quiet !== true) {
 }
 if (isSlice && !isOnce) noteFigures('fuzzing', { executions, targets: outcomes.length, found, seconds })
 if (flags.json !== undefined) {
-  const targets = outcomes.map((outcome) => ({
-    ...outcome,
-    failures: outcome.failures.map(({ target, at, problem }) => ({ target, at, problem })),
-  }))
-  const counters: Counters = { seed, executions, found, targets }
+  const counters: Counters = { seed, executions, found, targets: outcomes }
   writeFileSync(flags.json, `${JSON.stringify(counters, undefined, 2)}\n`)
 }
 // Exit explicitly, because pending operations of a client under test would keep the process alive.
