@@ -1,10 +1,10 @@
 /** The Vitest projects. `test/suites.ts` lists their files. */
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
-import { E2E, FEATURES, HEAVY, INTEGRATION, MOCKING, SEARCHES, SLOW_UNIT, SMOKE, UNIT } from './test/suites.ts'
+import { E2E, HEAVY, INTEGRATION, ISOLATED, MOCKING, SEARCHES, SLOW_UNIT, SMOKE, UNIT } from './test/suites.ts'
 
-/** Files that take a minute or more. If they started last, one worker would run them while the others are idle. */
-const LONG = /(raft-search|replica-search|crash\/crash|chaos\/run|integration\/cluster|e2e\/\w+)\.test\.ts$/
+/** The longest files. If they started last, one worker would run them while the others are idle. */
+const LONG = /(\w+-search|crash\/(crash|level)|chaos\/run|integration\/cluster|e2e\/\w+)\.test\.ts$/
 
 class LongFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
@@ -42,8 +42,8 @@ export default defineConfig({
       project('unit', { include: UNIT, exclude: [...SLOW_UNIT, ...SEARCHES], isolate: false }),
       project('smoke', { include: SMOKE, isolate: false }),
       project('slow-unit', { include: SLOW_UNIT, exclude: SEARCHES, isolate: false }),
-      project('integration', { include: INTEGRATION, exclude: [...SMOKE, ...FEATURES, ...HEAVY, ...MOCKING] }),
-      project('features', { include: FEATURES, exclude: [...SMOKE, ...MOCKING], isolate: false }),
+      project('integration', { include: INTEGRATION, exclude: [...SMOKE, ...ISOLATED, ...MOCKING], isolate: false }),
+      project('isolated', { include: ISOLATED, exclude: [...SMOKE, ...HEAVY, ...MOCKING] }),
       project('mocking', { include: MOCKING, experimental: { viteModuleRunner: true } }),
       project('searches', { include: SEARCHES, testTimeout: 3_600_000 }),
       project('e2e', { include: E2E, testTimeout: 900_000, hookTimeout: 900_000 }),

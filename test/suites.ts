@@ -37,15 +37,21 @@ export const SLOW_UNIT = [
   'test/protocol/grpc-dial.test.ts',
 ]
 
-/** Tests that start real servers. Each file has a process of its own, unless it is in `SMOKE` or `FEATURES`. */
+/**
+ * Tests that start real servers. Unless they are in `ISOLATED`, they share worker processes, which saves loading and compiling the server
+ * for each file. They must not measure the process, and must restore whatever they replace in it.
+ */
 export const INTEGRATION = ['test/{integration,faults,chaos,promises,fuzz}/**/*.test.ts']
 
-/**
- * The integration tests that share worker processes, which saves loading and compiling the server for each file. They must not measure the
- * process, and must restore whatever they replace in it.
- */
-export const FEATURES = [
-  'test/integration/{auth,dead-letters,filters,forwarding,http,offset-stores,queues,routes,schedules,tables,tasks,transactions,webhooks}/*.test.ts',
+/** The integration tests that need a process for each file. */
+export const ISOLATED = [
+  // These measure their own process, or change its environment or built-in modules.
+  'test/{chaos,faults,fuzz}/**/*.test.ts',
+  'test/integration/{bad-input,request-memory,uninitialised}.test.ts',
+  // These need a process that does not trust the test CA by default. `test/integration/topologies.ts` makes its process trust it.
+  'test/integration/tls*.test.ts',
+  // `visit.ts` registers its hooks when it is loaded.
+  'test/integration/console/*.test.ts',
 ]
 
 /** Tests that call `vi.mock`, which needs Vite's module runner. */

@@ -3,12 +3,13 @@ import { execFileSync } from 'node:child_process'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, vi } from 'vitest'
+import { vi } from 'vitest'
 import { type ConfigOverrides, defaultNodeConfig } from '../../broker/config/config.ts'
 import { type RunningNode, startNode } from '../../broker/node/server.ts'
 import { connect, type ConnectOptions, type Tidemark } from '../../client/index.ts'
 import { nodeRuntime } from '../../runtime/node.ts'
 import type { Log, Runtime } from '../../runtime/runtime.ts'
+import { afterEachInEveryFile } from '../support/shared-hooks.ts'
 
 /** What compaction would take meanwhile could not be told from what is lost. */
 const NEVER_MS = 86_400_000
@@ -24,11 +25,12 @@ export async function stopAll(): Promise<void> {
   await Promise.all(nodes.splice(0).map((node) => node.close()))
 }
 
-afterEach(async () => {
+afterEachInEveryFile(async () => {
   await stopAll()
-  vi.useRealTimers()
+  // Only `unpack` fakes the clock here. Other files of this worker manage their own fake timers.
+  if (directories.length > 0) vi.useRealTimers()
   await Promise.all(directories.splice(0).map((directory) => rm(directory, { recursive: true, force: true })))
-}, 120_000)
+})
 
 export interface Stored<Contents> {
   readonly directory: string
