@@ -55,7 +55,8 @@ async function expectAborted(name: string): Promise<void> {
 /** Shares one deployment among the tests of the enclosing `describe`. */
 function useDeployment({ deploy }: Topology): void {
   beforeAll(async () => {
-    cluster = await deploy({ shared: true, settings: { ...settings, autoCreateTopics: true } })
+    // No node is stopped here. The long session timeout keeps the coordinator's metadata lease valid while the process is overloaded.
+    cluster = await deploy({ shared: true, settings: { ...settings, autoCreateTopics: true, sessionTimeoutMs: 30_000 } })
     await commitPair(cluster.tm, await newTopic(), 'creates the state topic')
     return () => cluster.close()
   })
@@ -108,9 +109,15 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const watched = new InterceptedClient(cluster)
     let running = 0
     let runningMax = 0
+    // A producer is reused only if its commit is reported as complete, and the coordinator waits just one second for the markers. A repeated
+    // commit waits again, so that reuse does not depend on the speed of the machine.
+    const sendUntilComplete = async (send: () => Promise<object>): Promise<object> => {
+      const response = await send()
+      return 'complete' in response && response.complete === false ? sendUntilComplete(send) : response
+    }
     watched.intercept = (_, send) => {
       runningMax = Math.max(runningMax, ++running)
-      return send().finally(() => running--)
+      return sendUntilComplete(send).finally(() => running--)
     }
     const all = numbers(PRODUCERS_MAX + 16)
     await Promise.all(all.map((value) => commitPair(watched.tm, name, value)))
