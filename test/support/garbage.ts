@@ -7,5 +7,7 @@ export async function collectGarbage(): Promise<void> {
   await setImmediate()
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void
+  // Restore the flag, because V8 rejects cached code that was compiled with different flags.
+  setFlagsFromString('--no-expose-gc')
   collect()
 }
