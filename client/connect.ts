@@ -15,7 +15,7 @@ import type { QueueOptions } from './queue/types.ts'
 import { isTokenCallbackFailure } from './auth/token-callback.ts'
 import type { Table } from './table/table.ts'
 import type { TableOptions } from './table/types.ts'
-import type { ReadTopic, TopicRef } from './topic.ts'
+import type { CodecOption, ReadBy, ReadTopic, TopicRef, WrittenBy } from './topic.ts'
 import { closeTransactionRunner, transactionRunner } from './transactions/lazy-runner.ts'
 import type { Transaction, TransactionOptions } from './transactions/types.ts'
 import { unreachableReason } from './transport/unreachable.ts'
@@ -96,8 +96,14 @@ export class Tidemark implements AsyncDisposable {
   }
 
   /** Opens a topic as a job queue. Each record is a job, which is leased to one worker of `options.group` at a time. */
-  queue<K = Buffer, V = Buffer>(topic: ReadTopic<K, V>, options: QueueOptions): Queue<K, V> {
-    return new Queue<K, V>(this.#client, topic, options, {
+  queue<K = Buffer, V = Buffer, Results extends CodecOption = 'bytes'>(
+    topic: ReadTopic<K, V>,
+    options: QueueOptions & { readonly results: Results },
+  ): Queue<K, V, ReadBy<Results>, WrittenBy<Results>>
+  /** Opens a topic as a job queue whose workers store no results. */
+  queue<K = Buffer, V = Buffer>(topic: ReadTopic<K, V>, options: QueueOptions): Queue<K, V>
+  queue<K, V>(topic: ReadTopic<K, V>, options: QueueOptions): Queue<K, V, unknown> {
+    return new Queue<K, V, unknown>(this.#client, topic, options, {
       opened: (session) => {
         this.#members.add(session)
         void session.ended.then(() => this.#members.delete(session))

@@ -2,7 +2,7 @@
 import { type RecordPlace, TidemarkError } from '../protocol/errors.ts'
 import { bytesCodec, type Codec, looseCodec } from './topic.ts'
 
-type Part = 'key' | 'value'
+type Part = 'key' | 'value' | 'result'
 
 /** Encodes a key or value. Null stays null. Throws `SERIALIZATION_FAILED`, or rejects with it if the codec is asynchronous. */
 export function encodeField<T>(

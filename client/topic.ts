@@ -103,12 +103,12 @@ export function isJsonCodec(codec: object): boolean {
   return jsonCodecs.has(codec)
 }
 
-type CodecOption = Codec<unknown> | 'string' | 'bytes'
+export type CodecOption = Codec<unknown> | 'string' | 'bytes'
 
 /** The type of the keys or values that a codec reads. */
-type ReadBy<C extends CodecOption> = C extends Codec<infer T, never> ? T : C extends 'string' ? string : Buffer
+export type ReadBy<C extends CodecOption> = C extends Codec<infer T, never> ? T : C extends 'string' ? string : Buffer
 /** The type of the keys or values that a codec writes. */
-type WrittenBy<C extends CodecOption> = C extends Codec<unknown, infer T> ? T : C extends 'string' ? string : Buffer
+export type WrittenBy<C extends CodecOption> = C extends Codec<unknown, infer T> ? T : C extends 'string' ? string : Buffer
 
 /**
  * Defines a typed topic from its name and its key and value codecs: `'string'`, `'bytes'` (the default), `json(...)` or a custom codec.
@@ -137,7 +137,7 @@ export const looseCodec: Codec<Buffer | string> = {
   decode: (bytes) => bytes,
 }
 
-function codecOf<T>(like: CodecLike<T> | undefined): Codec<T> {
+export function codecOf<T>(like: CodecLike<T> | undefined): Codec<T> {
   if (like === undefined || like === 'bytes') return bytesCodec as unknown as Codec<T>
   return like === 'string' ? (stringCodec as unknown as Codec<T>) : (like as Codec<T>)
 }

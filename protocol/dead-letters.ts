@@ -41,8 +41,7 @@ const PARTITIONS_MAX = 12
 
 /** Returns `<topic>.<group>.dead`, or `fallbackDeadLetterTopic` if that is not a valid topic name. */
 export function deadLetterTopic(topic: string, group: string): string {
-  const name = `${topic}.${group}${SUFFIX}`
-  return /^[a-zA-Z0-9._-]+$/.test(name) && name.length <= TOPIC_NAME_MAX_LENGTH ? name : fallbackDeadLetterTopic(topic, group)
+  return companionTopics(topic, group, SUFFIX)[0]
 }
 
 /**
@@ -50,15 +49,25 @@ export function deadLetterTopic(topic: string, group: string): string {
  * is used if `<topic>.<group>.dead` is not a valid name, or differs from an existing topic only in dots and underscores.
  */
 export function fallbackDeadLetterTopic(topic: string, group: string): string {
+  return fallbackName(topic, group, SUFFIX)
+}
+
+function fallbackName(topic: string, group: string, suffix: string): string {
   const wanted = `${topic}.${group}`
   const clean = wanted.replaceAll(/[^a-zA-Z0-9._-]/g, '-')
   const hash = createHash('sha256').update(wanted).digest('hex').slice(0, 8)
-  return `${clean.slice(0, TOPIC_NAME_MAX_LENGTH - SUFFIX.length - hash.length - 1)}-${hash}${SUFFIX}`
+  return `${clean.slice(0, TOPIC_NAME_MAX_LENGTH - suffix.length - hash.length - 1)}-${hash}${suffix}`
 }
 
 /** The candidate dead-letter topics of a queue. New dead letters go to the first one that exists. */
 export function deadLetterTopics(topic: string, group: string): string[] {
-  return [...new Set([deadLetterTopic(topic, group), fallbackDeadLetterTopic(topic, group)])]
+  return companionTopics(topic, group, SUFFIX)
+}
+
+/** The candidate names of a topic that accompanies a queue: `<topic>.<group><suffix>` if that is valid, and a fallback with a hash. */
+export function companionTopics(topic: string, group: string, suffix: string): [string, ...string[]] {
+  const [name, fallback] = [`${topic}.${group}${suffix}`, fallbackName(topic, group, suffix)]
+  return /^[a-zA-Z0-9._-]+$/.test(name) && name.length <= TOPIC_NAME_MAX_LENGTH ? [name, fallback] : [fallback]
 }
 
 /**

@@ -687,6 +687,13 @@ export const ERRORS = {
     text: 'the job has finished, but its result is no longer stored',
     help: 'Request results sooner, or raise `retention.ms` of the results topic.',
   },
+  RESULT_NOT_RECORDED: {
+    number: 1065,
+    grpc: GRPC.NOT_FOUND,
+    retriable: false,
+    text: 'the job has finished, but its outcome was not recorded',
+    help: 'Give the workers the `results` option. Jobs that the queue skips have no result either.',
+  },
   RESULT_TOO_LARGE: {
     number: 1060,
     grpc: GRPC.INVALID_ARGUMENT,
@@ -698,8 +705,8 @@ export const ERRORS = {
     number: 1061,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the job has ended without a result',
-    help: 'See the message for the reason.',
+    text: 'the job was rejected or has exhausted its attempts',
+    help: 'See the message for the reason. The job is in the dead-letter topic.',
   },
   JOB_CANCELLED: {
     number: 1062,

@@ -4,6 +4,8 @@ import { afterFailure, type Change, type ChangeDescriber } from '../access/audit
 import type { Page, PageRequest } from './dead-letters/page.ts'
 import type { PurgeResult } from './operations/describe-queues.ts'
 import type { PartitionOutcome, QueueName, ResetQueueRequest, SetFilterRequest, TopicPositions } from './operations/reset-queues.ts'
+import type { CancelJobRequest } from './operations/job-status.ts'
+import type { JobStatus } from './results/job-status.ts'
 
 export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly topic: string }, readonly PurgeResult[]> = {
   requested: ({ group, topic }) => ({ action: 'purge', type: 'group', name: group, details: `of ${topic}` }),
@@ -49,6 +51,16 @@ export const SHARE_OFFSET_RESET: ChangeDescriber<QueueName & TopicPositions, rea
     const partitions = results.flatMap(({ partition, error }) => (error === undefined ? [partition] : []))
     return partitions.length === 0 ? undefined : { ...requested, details: `${requested.details}, partitions ${partitions.join(', ')}` }
   },
+}
+
+export const JOB_CANCELLATION: ChangeDescriber<CancelJobRequest, JobStatus> = {
+  requested: ({ group, topic, partition, offset }) => ({
+    action: 'cancel-job',
+    type: 'group',
+    name: group,
+    details: `${offset} of ${topic}-${partition}`,
+  }),
+  applied: (requested, { state }) => (state === 'cancelled' ? requested : undefined),
 }
 
 export const QUEUE_DELETION: ChangeDescriber<QueueName, void> = {

@@ -21,7 +21,7 @@ import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { Marker } from '../transactions/markers.ts'
 import { type DeadLetterWriter, LETTERS_MAX } from './dead-letters.ts'
-import { applyTimeouts, decideRound, refusedSettlements } from './decide-round.ts'
+import { applyTimeouts, cancelledSettlements, decideRound, refusedSettlements } from './decide-round.ts'
 import { type DeadJobResult, deleteState, expireJobs, finishDead, purge, restart } from './finish-jobs.ts'
 import { rescanOffset } from './intake.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
@@ -38,7 +38,8 @@ import {
   type QueueState,
   type QueueTotals,
 } from './queue-state.ts'
-import type { QueueStatus, RoundRequest, RoundResponse, WorkerCall } from './round.ts'
+import { Archiver, type ArchiverParts, isArchiveBehind } from './results/archiver.ts'
+import { type QueueStatus, type RoundRequest, type RoundResponse, resultBytesOf, type WorkerCall } from './round.ts'
 import { MIXED_ORDERING_WINDOW_MS, type QueueWarning, warningsOf } from './warnings.ts'
 
 /** Backoff after a failed write of a queue's state, for example because the ISR is too small. */
@@ -110,7 +111,9 @@ export interface PeekResult {
   readonly initialPartitionCount?: number | undefined
 }
 
-export interface CoordinatorParts extends Pick<QueueTransactionsParts, 'inquire' | 'wakeLeader'> {
+export interface CoordinatorParts
+  extends Pick<QueueTransactionsParts, 'inquire' | 'wakeLeader'>,
+    Pick<ArchiverParts, 'resultsTopic' | 'retentionCheckMs'> {
   readonly nodeId: number
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
   readonly time: SharedTime
@@ -129,6 +132,7 @@ export class QueueCoordinator {
   readonly #parts: CoordinatorParts
   readonly #shards: Shards<LiveQueue, QueueRecord>
   readonly #transactions: QueueTransactions
+  readonly #archiver: Archiver
   readonly #unsubscribe: () => void
   #copyingCount = 0
   /** The difference between each shard's clock and the monotonic clock. */
@@ -139,6 +143,7 @@ export class QueueCoordinator {
     this.#parts = parts
     this.topic = parts.topic
     this.#transactions = new QueueTransactions({ ...parts, nowMs: (shard) => this.#nowMs(shard) })
+    this.#archiver = new Archiver({ ...parts, shards: () => this.shards() })
     this.#shards = new Shards({
       ...parts,
       kind: QUEUES,
@@ -178,14 +183,21 @@ export class QueueCoordinator {
     }
     const partitionCount = this.#partitionCount(topic)
     const calls = request.calls.map(withLeaseGrace)
+    const resultBytes = calls.reduce((sum, call) => sum + resultBytesOf(call), 0)
+    if (resultBytes > 0) this.#archiver.admit(shard, resultBytes)
     const { state, results } = await this.#change(shard, key, (queue, nowMs) => {
       if (queue.isGone) this.#checkQueueLimit()
       if (request.hasMixedOrdering === true) queue.mixedOrderingUntilMs = nowMs + MIXED_ORDERING_WINDOW_MS
       // A new partition leader does not know yet that the workers disagree, so it could request to supersede jobs.
       const isMixed = request.policy?.ordering === 'latest' && nowMs < queue.mixedOrderingUntilMs
       const policy = isMixed ? { ...request.policy, ordering: 'key' as const } : request.policy
-      const result = decideRound(queue.state, { ...request, calls, policy }, { ...limits, partitionCount, nowMs })
-      return { records: result.records, respond: () => ({ state: queue.state, results: result.results }) }
+      const leasesMax = isArchiveBehind(queue.state) ? 0 : limits.leasesMax
+      const result = decideRound(queue.state, { ...request, calls, policy }, { ...limits, leasesMax, partitionCount, nowMs })
+      const respond = () => {
+        queue.watch.report(calls, result.results)
+        return { state: queue.state, results: result.results }
+      }
+      return { records: result.records, respond }
     })
     const nowMs = this.#nowMs(shard)
     if (state.pendingAcks !== undefined) this.#transactions.expediteBlockers(state, calls, results)
@@ -193,6 +205,7 @@ export class QueueCoordinator {
       ...queueStatus(state, nowMs, settings),
       answers: results.map((result) => ({
         ...refusedSettlements(result),
+        cancelled: cancelledSettlements(result),
         leased: result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast }) => ({
           offset,
           attempt,
@@ -237,13 +250,18 @@ export class QueueCoordinator {
   }
 
   /** Returns up to `max` of the queue's oldest unfinished jobs, without leasing them. */
-  async peek(queueId: QueueId, max: number): Promise<PeekResult> {
+  peek(queueId: QueueId, max: number): Promise<PeekResult> {
+    return this.inspect(queueId, ({ state }) => {
+      const { nextOffset, initialPartitionCount } = state.progress ?? {}
+      return { jobs: oldestOf(state, max), nextOffset, initialPartitionCount }
+    })
+  }
+
+  /** Resolves with the result of `read` once the state that it has seen is committed. */
+  async inspect<Result>(queueId: QueueId, read: (queue: LiveQueue) => Result): Promise<Result> {
     const key = queueKey(queueId)
     const shard = await this.#shards.shardOf(key)
-    return shard.change(key, ({ state }) => {
-      const { nextOffset, initialPartitionCount } = state.progress ?? {}
-      return { records: [], respond: () => ({ jobs: oldestOf(state, max), nextOffset, initialPartitionCount }) }
-    })
+    return shard.change(key, (queue) => ({ records: [], respond: () => read(queue) }))
   }
 
   /**
@@ -382,6 +400,7 @@ export class QueueCoordinator {
   #onTick(shard: QueueShard): void {
     const nowMs = this.#nowMs(shard)
     const monotonicMs = this.#parts.runtime.clock.monotonic()
+    this.#archiver.tick(shard)
     for (const [key, queue] of shard.entities) {
       if (monotonicMs < queue.retryAtMs) continue
       if (queue.state.pendingAcks !== undefined) this.#transactions.inquireOverdue(shard, key, queue.state)
@@ -461,17 +480,19 @@ function withLeaseGrace(call: WorkerCall): WorkerCall {
 
 /**
  * How often the partition leader polls the coordinator while failed jobs are being copied to the dead-letter topic. A copy can finish at
- * any time, and may then unblock later jobs with the same key.
+ * any time, and may then unblock later jobs with the same key. The same interval applies while leasing waits for results to be archived.
  */
 const DEAD_POLL_MS = 200
 
 /** How often the partition leader polls while acknowledgements are pending, in case the notification of their outcome is lost. */
 const PENDING_POLL_MS = 1000
 
-function queueStatus(state: QueueState, nowMs: number, { leases: leasesMax, unfinished }: QueueSettings): QueueStatus {
+function queueStatus(state: QueueState, nowMs: number, { leases, unfinished }: QueueSettings): QueueStatus {
+  const isBehind = isArchiveBehind(state)
+  const leasesMax = isBehind ? 0 : leases
   const { counts, nextTimeMs, progress } = state
   const waitMs = nextTimeMs === undefined ? undefined : Math.max(0, nextTimeMs - nowMs)
-  const pollMs = counts.dead > 0 ? DEAD_POLL_MS : state.pendingAcks && PENDING_POLL_MS
+  const pollMs = counts.dead > 0 || isBehind ? DEAD_POLL_MS : state.pendingAcks && PENDING_POLL_MS
   return {
     nextOffset: progress?.nextOffset ?? 0,
     leaderEpoch: progress?.leaderEpoch,

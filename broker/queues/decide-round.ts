@@ -44,6 +44,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
     leader?.epoch,
   )
   const isLogContinuous = leader === undefined || acceptLeader(draft, leader)
+  draft.keepsResults ||= request.calls.some(({ reportsResults }) => reportsResults)
   expireDueJobs(state, draft, context.nowMs)
   const errors = request.calls.map(({ worker, settlements }) =>
     settlements.map((settlement) => settle(draft, worker, settlement, request.logStartOffset, context.nowMs)),
@@ -101,6 +102,11 @@ export function applyTimeouts(state: QueueState, nowMs: number): readonly QueueR
 export function refusedSettlements({ errors }: WorkerResult): Required<Pick<RoundAnswer, 'lost' | 'blocked'>> {
   const lost = errors.flatMap((error, index) => (error === undefined ? [] : [index]))
   return { lost, blocked: lost.filter((index) => errors[index]?.code === 'CONCURRENT_TRANSACTIONS') }
+}
+
+/** The indexes of the settlements whose job was cancelled. A replayed round reports them only as lost. */
+export function cancelledSettlements({ errors }: WorkerResult): number[] {
+  return errors.flatMap((error, index) => (error?.code === 'JOB_CANCELLED' ? [index] : []))
 }
 
 function toStoredResult(result: WorkerResult): RoundAnswer {

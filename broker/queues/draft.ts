@@ -16,6 +16,10 @@ import {
   type Round,
   rankOf,
 } from './queue-state.ts'
+import { type JobOutcome, NO_LOCATION } from './results/result-state.ts'
+
+/** The maximum number of obsolete markers that one decision removes. */
+const MARKERS_MAX = 1000
 
 /** The initial position of a queue. Used only if the queue does not exist yet. */
 export interface QueueOrigin {
@@ -40,6 +44,9 @@ export class Draft {
   #next: number
   #leaderEpoch: number | undefined
   #trackedCount: number
+  readonly #outcomes: JobOutcome[] = []
+  /** Whether the queue stores the outcomes of failed jobs. Once true, it stays true. */
+  keepsResults: boolean
   /** The stored result of the last round (batch of worker requests) that changed the state. */
   round: Round | undefined
   intent: Buffer | undefined
@@ -60,6 +67,7 @@ export class Draft {
     this.#start = progress?.startOffset ?? origin.offset
     this.#next = progress?.nextOffset ?? origin.offset
     this.#trackedCount = state.trackedCount
+    this.keepsResults = state.results.location !== undefined
     this.round = progress?.round
     this.intent = progress?.intent
     this.keying = progress?.keying
@@ -134,6 +142,12 @@ export class Draft {
     this.totals[outcome]++
   }
 
+  /** Stores how a job has ended, in the same batch as the other changes. */
+  addOutcome(outcome: JobOutcome): void {
+    this.keepsResults = true
+    this.#outcomes.push(outcome)
+  }
+
   /** Iterates over the jobs in a range of offsets, in offset order. The caller may change jobs during the iteration. */
   *jobs(from = 0, upTo = Number.POSITIVE_INFINITY): Generator<readonly [offset: number, job: Job]> {
     for (const number of this.#blockNumbers(from, upTo))
@@ -184,10 +198,22 @@ export class Draft {
   }
 
   records(): QueueRecord[] {
+    const { queueId, results } = this.#state
+    const records = this.#jobRecords()
+    if (this.keepsResults && results.location === undefined) records.push({ kind: 'results', ...queueId, value: NO_LOCATION })
+    if (this.#outcomes.length > 0) records.push({ kind: 'outcomes', ...queueId, slot: results.freeSlot, value: this.#outcomes })
+    return records
+  }
+
+  #jobRecords(): QueueRecord[] {
     const { queueId, progress } = this.#state
     const backlogs = [...this.backlogs.values()]
+    const scannedUpTo = Math.min(this.#next, ...backlogs.map(({ offset }) => offset))
+    // No scan returns below this offset, so markers are no longer needed there. Their records may have been skipped or deleted.
+    for (const offset of this.#state.markersBelow(scannedUpTo, MARKERS_MAX))
+      if (this.job(offset)?.state === 'finished') this.set(offset, undefined)
     const value: QueueProgress = {
-      startOffset: this.#firstJob(Math.min(this.#next, ...backlogs.map(({ offset }) => offset))),
+      startOffset: this.#firstJob(scannedUpTo),
       nextOffset: this.#next,
       leaderEpoch: this.#leaderEpoch,
       round: this.round,

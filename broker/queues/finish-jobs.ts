@@ -49,6 +49,7 @@ export function finishDead(state: QueueState, jobs: readonly DeadJobResult[], no
     if (job?.state !== 'dead' || job.attempts !== attempts || job.timeMs !== timeMs) continue
     draft.set(offset, undefined)
     draft.totals[fate]++
+    if (draft.keepsResults) draft.addOutcome({ offset, state: 'failed', attempts, finishedMs: timeMs, result: null, reason: job.reason })
     if (fate === 'deadLettered') draft.totals.lastDeadLetterMs = nowMs
     if (fate === 'expired') draft.totals.lastExpiredMs = nowMs
   }
@@ -84,7 +85,9 @@ export function purge(
     const isPassed = job.state === 'finished' && offset < upTo
     if (job.state !== 'ready' && !isPassed) continue
     draft.set(offset, undefined)
-    purged += isPassed ? -1 : 1
+    // A marker in a key backlog is not part of the backlog's count. One beyond `nextOffset` is among the unscanned offsets.
+    if (!isPassed) purged++
+    else if (offset >= draft.nextOffset) purged--
   }
   for (const { count } of draft.backlogs.values()) purged += count
   draft.backlogs.clear()
@@ -99,12 +102,16 @@ export function purge(
  */
 export function deleteState(state: QueueState): readonly QueueRecord[] {
   if (state.isGone) return []
-  const blocks = [...state.blockNumbers()].map((block): QueueRecord => ({ kind: 'block', ...state.queueId, block, value: null }))
-  return [...blocks, { kind: 'progress', ...state.queueId, value: null }]
+  const results = state.results.tombstones().map((record): QueueRecord => ({ ...state.queueId, ...record }))
+  return [...results, ...blockTombstones(state), { kind: 'progress', ...state.queueId, value: null }]
+}
+
+function blockTombstones(state: QueueState): QueueRecord[] {
+  return [...state.blockNumbers()].map((block) => ({ kind: 'block', ...state.queueId, block, value: null }))
 }
 
 /**
- * Restarts the queue at `offset`, discarding its jobs and totals. As in `deleteState`, the progress record comes last, so that the records
+ * Restarts the queue at `offset`, discarding its jobs and totals but not its results. As in `deleteState`, the progress record comes last, so that the records
  * can be written in several batches.
  */
 export function restart(state: QueueState, offset: number, partitionCount: number): readonly QueueRecord[] {
@@ -118,5 +125,5 @@ export function restart(state: QueueState, offset: number, partitionCount: numbe
     totals: NO_TOTALS,
     backlogs: [],
   }
-  return [...deleteState(state).slice(0, -1), { kind: 'progress', ...queueId, value }]
+  return [...blockTombstones(state), { kind: 'progress', ...queueId, value }]
 }

@@ -90,8 +90,10 @@ function admitOne(draft: Draft, job: ScannedJob, { unfinishedMax, allowsBacklogs
   const present = draft.job(offset)
   const isReplacement = replacesJob(draft, digestOf(draft, job))
   const backlog = draft.backlogs.get(key)
-  if (present?.state === 'finished') draft.set(offset, undefined)
-  else if (backlog !== undefined) draft.backlogs.set(key, { ...backlog, count: backlog.count + 1 })
+  if (present?.state === 'finished') {
+    // The marker must stay while a refill of the key's backlog can still reach the record.
+    if (backlog === undefined) draft.set(offset, undefined)
+  } else if (backlog !== undefined) draft.backlogs.set(key, { ...backlog, count: backlog.count + 1 })
   else if (allowsBacklogs && !isReplacement && needsBacklog(draft, key, unfinishedMax))
     draft.backlogs.set(key, { key, offset, count: 1, isTrimmed: false })
   else if (draft.trackedCount < unfinishedMax || isReplacement) {
@@ -159,7 +161,7 @@ export function refill(draft: Draft, range: ScannedRange, unfinishedMax: number)
   const within = [...draft.backlogs.values()].filter(({ offset }) => offset >= range.from && offset < upTo)
   for (const backlog of within.sort((a, b) => draft.trackedCountOf(a.key) - draft.trackedCountOf(b.key))) {
     const { key } = backlog
-    const jobs = (byKey.get(key) ?? []).filter(({ offset }) => offset >= backlog.offset && offset < upTo)
+    const jobs = (byKey.get(key) ?? []).filter(({ offset }) => offset >= backlog.offset && offset < upTo && draft.job(offset)?.state !== 'finished')
     let takenCount = 0
     for (const job of jobs) {
       const hasRoom = draft.trackedCountOf(key) < keyShare(unfinishedMax) && draft.trackedCount < unfinishedMax
@@ -195,7 +197,7 @@ export function expire(draft: Draft, logStartOffset: number, nowMs: number): voi
     if (job.state === 'ready') draft.totals.expired++
     // A job that was finished before it was scanned has not expired. Subtract it, because the code below counts all unscanned offsets as
     // expired.
-    if (job.state === 'finished') draft.totals.expired--
+    if (job.state === 'finished' && offset >= draft.nextOffset) draft.totals.expired--
     if (job.state === 'ready' || job.state === 'finished') draft.set(offset, undefined)
   }
   if (logStartOffset > draft.nextOffset) {

@@ -183,6 +183,6 @@ function withDigest({ offset, key }: RecordView): ScannedJob {
 }
 
 /** Hashes a record key for ordering by key. 0 is reserved for records without a key, which are not ordered. */
-function hashOf(key: Buffer | null): number {
+export function hashOf(key: Buffer | null): number {
   return key === null ? 0 : murmur2(key) || 1
 }

@@ -46,6 +46,8 @@ export interface JobResponse {
   readonly lost: readonly Settlement[]
   /** The entries of `lost` that can be retried, because only a pending transactional acknowledgement has prevented them. */
   readonly blocked?: readonly Settlement[] | undefined
+  /** The entries of `lost` whose job was cancelled. */
+  readonly cancelled?: readonly Settlement[] | undefined
   /** How long the request waited on this node. The jobs' lease durations start at the end of this wait. */
   readonly waitedMs: number
   /** A warning about misconfigured workers, such as workers that disagree on ordering by key. */

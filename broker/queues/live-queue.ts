@@ -2,9 +2,11 @@
 import type { Entity, EntityKind } from '../coordinator/shard.ts'
 import { decodeRecord, encodeRecord, parseQueueKey, queueKey } from './queue-records.ts'
 import { type QueueRecord, QueueState } from './queue-state.ts'
+import { JobWatch } from './results/job-watch.ts'
 
 export class LiveQueue implements Entity<QueueRecord> {
   readonly state: QueueState
+  readonly watch: JobWatch
   writtenOffset = 0
   changedOffset = 0
   /** After a failed write, the earliest time (monotonic) to retry. */
@@ -17,9 +19,12 @@ export class LiveQueue implements Entity<QueueRecord> {
   retentionRisk = { offset: 0, untilMs: 0 }
   /** Until this time, the queue shows a warning that its workers disagree on ordering by key. */
   mixedOrderingUntilMs = 0
+  /** Why the last attempt to move outcomes to the results topic has failed. Undefined if it has succeeded. */
+  archiveError: string | undefined
 
   constructor(key: string) {
     this.state = new QueueState(parseQueueKey(key))
+    this.watch = new JobWatch(this.state)
   }
 
   get isGone(): boolean {
@@ -27,14 +32,19 @@ export class LiveQueue implements Entity<QueueRecord> {
   }
 
   apply(record: QueueRecord): void {
+    this.watch.willApply(record)
     this.state.apply(record)
   }
 
-  /** Nothing to do: lease expiry times are stored in the records. */
-  changed(): void {}
+  /** No timeouts start here, because lease expiry times are stored in the records. */
+  changed(): void {
+    this.watch.changed()
+  }
 
-  /** Nothing to do: worker requests wait at the partition leader, which retries. */
-  abortRequests(): void {}
+  /** Worker requests are not affected: they wait at the partition leader, which retries. */
+  abortRequests(): void {
+    this.watch.close()
+  }
 }
 
 export const QUEUES: EntityKind<LiveQueue, QueueRecord> = {

@@ -21,13 +21,16 @@ import { OrderingMonitor } from './ordering-monitor.ts'
 import { packBatches, packRecords } from './pack-jobs.ts'
 import { PendingCall, type ResponseCallback } from './pending-call.ts'
 import { LeaderPolicies, orderingOf, type SharedQueue } from './policies/leader-policies.ts'
-import type { LeaseRequest, RoundPolicy, RoundRequest, RoundResponse, Settlement, WorkerResponse } from './round.ts'
+import { type LeaseRequest, type RoundPolicy, type RoundRequest, type RoundResponse, resultBytesOf, type Settlement, type WorkerResponse } from './round.ts'
 
 /**
  * Maximum number of settlements, and of requested jobs, in one round (a batch of worker requests). The last request that is added may
  * exceed the limit.
  */
 const ROUND_MAX = 2000
+
+/** The same limit for the size of the results in a round, all of which are stored in one batch of the state log. */
+const ROUND_RESULT_BYTES_MAX = 2 * 1024 * 1024
 
 /** How long requests wait while the queue has no available coordinator, for example during a failover. */
 const COORDINATOR_WAIT_MS = 10_000
@@ -325,16 +328,17 @@ export class PartitionQueue {
     // Do not lease jobs if memory is short and a settlement is pending. The log read could not wait for memory, so the same jobs would be
     // leased and released in an endless loop.
     const mayLease = this.mayHaveJobs && (!this.#reader.isShortOfMemory || this.#mayWaitForMemory)
-    let [settledCount, wantedCount] = [0, 0]
+    let [settledCount, wantedCount, resultBytes] = [0, 0, 0]
     const calls: PendingCall[] = []
     for (const call of this.#calls) {
       const { settlements, wanted } = call.request
       const isPoll = !changesQueue(call.request)
-      if (isPoll ? !(mayLease || this.#policies.hasOtherFilter(call.request)) || wantedCount >= ROUND_MAX : settledCount >= ROUND_MAX)
-        continue
+      const isRoundFull = isPoll ? wantedCount >= ROUND_MAX : settledCount >= ROUND_MAX || resultBytes >= ROUND_RESULT_BYTES_MAX
+      if (isRoundFull || (isPoll && !mayLease && !this.#policies.hasOtherFilter(call.request))) continue
       if (!this.#authorize(call)) continue
       settledCount += settlements.length
       wantedCount += wanted.max
+      resultBytes += resultBytesOf(call.request)
       calls.push(call)
     }
     return calls
@@ -456,7 +460,7 @@ export class PartitionQueue {
     const nowMs = this.#parts.clock.monotonic()
     const warning = this.#ordering.isMixed ? this.#parts.mixedOrdering : undefined
     calls.forEach((call, at) => {
-      const { leased, lost, blocked } = responses[at] as WorkerResponse
+      const { leased, lost, blocked, cancelled } = responses[at] as WorkerResponse
       const { worker, settlements, wanted, maxBytes, takesBatches } = call.request
       if (call.isDone) {
         this.release(worker, leased)
@@ -471,7 +475,7 @@ export class PartitionQueue {
       if (count > 0) this.#recordBytes = packed.bytes / count
       if (count === 0 && settlements.length === 0 && wanted.max > 0) return
       const settlementAt = (index: number): Settlement => settlements[index] as Settlement
-      const refused = { lost: lost.map(settlementAt), blocked: blocked?.map(settlementAt) }
+      const refused = { lost: lost.map(settlementAt), blocked: blocked?.map(settlementAt), cancelled: cancelled?.map(settlementAt) }
       call.complete({ ...packed, ...refused, waitedMs: nowMs - call.arrivedMs, warning })
     })
   }

@@ -31,7 +31,7 @@ export function endAcks(state: QueueState, effectOf: AckEffect, nowMs: number): 
     for (const offset of acks.offsets) {
       if (count++ === JOBS_PER_DECISION_MAX) return { records: draft.records(), isComplete: false }
       if (effect === 'commit') complete(draft, offset, nowMs)
-      else draft.set(offset, { ...(draft.job(offset) as Job), transaction: undefined })
+      else abort(state, draft, offset)
     }
   }
   return { records: draft.records(), isComplete: true }
@@ -42,6 +42,12 @@ function complete(draft: Draft, offset: number, nowMs: number): void {
   if (draft.isLost(offset)) return
   draft.totals.completed++
   draft.totals.lastCompletedMs = nowMs
+}
+
+function abort({ results }: QueueState, draft: Draft, offset: number): void {
+  draft.set(offset, { ...(draft.job(offset) as Job), transaction: undefined })
+  const outcome = results.unarchived(offset)
+  if (outcome !== undefined) draft.addOutcome({ ...outcome, state: 'withdrawn', result: null })
 }
 
 export function acknowledgesInTransaction({ settlements }: Pick<WorkerCall, 'settlements'>): boolean {

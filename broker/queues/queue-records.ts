@@ -22,6 +22,7 @@ import {
   type QueueRecord,
   transactionKey,
 } from './queue-state.ts'
+import { decodeResultRecord, encodeResultRecord } from './results/result-records.ts'
 
 type StoredState = Exclude<Job['state'], 'finished'>
 
@@ -35,6 +36,7 @@ const NAMES = Object.keys(STATES) as StoredState[]
 
 /** The bits of a job's `flags` in the stored block format. */
 const SUSPECT = 1
+const CANCELLED = 64
 const ISOLATION_BITS: Readonly<Record<Job['isolation'], number>> = { shared: 0, pending: 2, alone: 4 }
 
 /** The key of a queue in maps and shards. */
@@ -50,9 +52,8 @@ export function parseQueueKey(key: string): QueueId {
 /** Encodes a queue state record as a key and a value. A null value is a tombstone. */
 export function encodeRecord(record: QueueRecord): { readonly key: Buffer; readonly value: Buffer | null } {
   const { group, topicId, partition } = record
-  const subject: QueueRecordKey['subject'] =
-    record.kind === 'progress' ? { $case: 'whole', value: true } : { $case: 'block', value: record.block }
-  return { key: asBuffer(QueueRecordKey.encode({ group, topicId, partition, subject }).finish()), value: valueOf(record) }
+  const { subject, value } = subjectAndValueOf(record)
+  return { key: asBuffer(QueueRecordKey.encode({ group, topicId, partition, subject }).finish()), value }
 }
 
 /** Decodes a record of `__queue_state`. Throws `CORRUPT_LOG` if the record is malformed or of an unknown kind. */
@@ -63,16 +64,22 @@ export function decodeRecord(key: Buffer | null, value: Buffer | null): QueueRec
       return { kind: 'progress', ...queueId, value: value && progressOfValue(QueueProgressValue.decode(value)) }
     if (subject?.$case === 'block')
       return { kind: 'block', ...queueId, block: subject.value, value: value && blockOfValue(QueueBlockValue.decode(value)) }
+    const result = decodeResultRecord(subject, value)
+    if (result !== undefined) return { ...queueId, ...result }
   } catch (error) {
     throw new TidemarkError('CORRUPT_LOG', `cannot decode a queue state record: ${String(error)}`, { cause: error })
   }
   throw new TidemarkError('CORRUPT_LOG', 'cannot decode a queue state record: its kind is unknown to this version')
 }
 
-function valueOf(record: QueueRecord): Buffer | null {
-  if (record.value === null) return null
-  if (record.kind === 'progress') return asBuffer(QueueProgressValue.encode(valueOfProgress(record.value)).finish())
-  return asBuffer(QueueBlockValue.encode(valueOfBlock(record.value)).finish())
+function subjectAndValueOf(record: QueueRecord): { readonly subject: QueueRecordKey['subject']; readonly value: Buffer | null } {
+  if (record.kind === 'progress') {
+    const value = record.value && asBuffer(QueueProgressValue.encode(valueOfProgress(record.value)).finish())
+    return { subject: { $case: 'whole', value: true }, value }
+  }
+  if (record.kind !== 'block') return encodeResultRecord(record)
+  const value = record.value && asBuffer(QueueBlockValue.encode(valueOfBlock(record.value)).finish())
+  return { subject: { $case: 'block', value: record.block }, value }
 }
 
 /**
@@ -144,14 +151,17 @@ function addLatest(block: (Job | undefined)[], { offsets, digests, firstOffsets,
 
 function needsExtras(job: Job | undefined): boolean {
   if (job === undefined) return false
-  return job.state === 'finished' || job.excusedCount > 0 || job.isSuspect || job.isolation !== 'shared' || job.transaction !== undefined
+  if (job.state === 'finished' || job.isCancelled === true) return true
+  return job.excusedCount > 0 || job.isSuspect || job.isolation !== 'shared' || job.transaction !== undefined
 }
 
 function extrasOf(block: Block): QueueBlockExtras {
   const jobs = block.filter(isUnfinished)
   return {
     excusedCounts: jobs.map(({ excusedCount }) => excusedCount),
-    flags: jobs.map(({ isSuspect, isolation }) => (isSuspect ? SUSPECT : 0) | ISOLATION_BITS[isolation]),
+    flags: jobs.map(
+      ({ isSuspect, isolation, isCancelled }) => (isSuspect ? SUSPECT : 0) | (isCancelled ? CANCELLED : 0) | ISOLATION_BITS[isolation],
+    ),
     finished: [...block.keys()].filter((offset) => block[offset]?.state === 'finished'),
     pendingAcks: pendingAcksOf(block),
   }
@@ -188,6 +198,7 @@ function blockOfValue(value: QueueBlockValue): Block {
       excusedCount: value.extras?.excusedCounts[index] ?? 0,
       isSuspect: (flags & SUSPECT) !== 0,
       isolation: flags & ISOLATION_BITS.alone ? 'alone' : flags & ISOLATION_BITS.pending ? 'pending' : 'shared',
+      ...((flags & CANCELLED) !== 0 && { isCancelled: true }),
     }
   }
   if (value.latest !== undefined) addLatest(block, value.latest)

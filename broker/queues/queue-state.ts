@@ -12,6 +12,7 @@
  */
 import type { ProducerEpoch } from '../transactions/markers.ts'
 import { KeyLimits } from './policies/key-limits.ts'
+import { type ResultRecord, ResultState } from './results/result-state.ts'
 import { TimeQueue } from './time-queue.ts'
 
 /**
@@ -30,8 +31,8 @@ export interface QueueId {
 /** An unfinished record of the partition. */
 export interface Job {
   /**
-   * The job's state. `dead` means that it is waiting to be dead-lettered. `finished` marks a record that was completed before it was
-   * scanned (at or beyond `nextOffset`), and must not become a job: see `finishJobs`.
+   * The job's state. `dead` means that it is waiting to be dead-lettered. `finished` marks a record that was completed or cancelled
+   * before it was tracked (at or beyond `nextOffset`, or in a key backlog), and must not become a job.
    */
   readonly state: 'ready' | 'leased' | 'dead' | 'finished'
   /** The delivery count. */
@@ -66,6 +67,8 @@ export interface Job {
   readonly isolation: 'shared' | 'pending' | 'alone'
   /** The transaction in which the worker has acknowledged this leased job. The lease cannot end before it does: see `pending-acks.ts`. */
   readonly transaction?: ProducerEpoch | undefined
+  /** True if this leased job was cancelled. It is finished by whatever ends its lease. */
+  readonly isCancelled?: true
   /** Set if the job has a key and was tracked with `ordering: 'latest'`. */
   readonly latest?: LatestKey | undefined
 }
@@ -153,6 +156,7 @@ export interface QueueTotals {
   readonly purged: number
   readonly filtered: number
   readonly superseded: number
+  readonly cancelled: number
   /** The number of failed attempts. One job can be counted several times. */
   readonly failed: number
   readonly lastCompletedMs: number
@@ -168,6 +172,7 @@ export const NO_TOTALS: QueueTotals = {
   purged: 0,
   filtered: 0,
   superseded: 0,
+  cancelled: 0,
   failed: 0,
   lastCompletedMs: 0,
   lastDeadLetterMs: 0,
@@ -232,6 +237,7 @@ export type QueueRecord = QueueId &
   (
     | { readonly kind: 'progress'; readonly value: QueueProgress | null }
     | { readonly kind: 'block'; readonly block: number; readonly value: Block | null }
+    | ResultRecord
   )
 
 export interface QueueCounts {
@@ -244,11 +250,14 @@ export interface QueueCounts {
 
 export class QueueState {
   readonly queueId: QueueId
+  readonly results = new ResultState()
   #progress: QueueProgress | undefined
   readonly #blocks = new Map<number, Block>()
   /** `#ready` orders the deliverable jobs by rank. `#timed` orders leased and delayed jobs by their expiry time. */
   readonly #ready = new TimeQueue()
   readonly #timed = new TimeQueue()
+  /** The offsets of `finished` markers. */
+  readonly #markers = new TimeQueue()
   /** The offsets of the unfinished jobs of each key, oldest first. */
   readonly #offsetsByKey = new Map<number, number[]>()
   #offsetsByDigest: Map<string, readonly number[]> | undefined
@@ -344,7 +353,8 @@ export class QueueState {
 
   apply(record: QueueRecord): void {
     if (record.kind === 'progress') this.#setProgress(record.value ?? undefined)
-    else this.#setBlock(record.block, record.value ?? EMPTY_BLOCK)
+    else if (record.kind === 'block') this.#setBlock(record.block, record.value ?? EMPTY_BLOCK)
+    else this.results.apply(record)
   }
 
   /**
@@ -367,6 +377,16 @@ export class QueueState {
         offsets.push(offset)
         return 'keep'
       },
+    )
+    return offsets
+  }
+
+  /** Returns the offsets of at most `max` `finished` markers below `upTo`. */
+  markersBelow(upTo: number, max: number): number[] {
+    const offsets: number[] = []
+    this.#markers.take(
+      (offset) => offset < upTo && offsets.length < max,
+      (offset) => (this.job(offset)?.state === 'finished' && offsets.push(offset) > 0 ? 'keep' : 'forget'),
     )
     return offsets
   }
@@ -451,6 +471,7 @@ export class QueueState {
     if (unparked !== undefined) this.#offer(unparked)
     if (previous?.transaction !== after?.transaction) this.#movePendingAck(offset, previous?.transaction, after?.transaction)
     if (after === undefined || after.transaction !== undefined) return
+    if (after.state === 'finished') this.#markers.add(offset, offset)
     if (after.state !== 'dead' && after.timeMs > 0) this.#timed.add(offset, after.timeMs)
     if (after.state === 'ready' && after.timeMs === 0) this.#ready.add(offset, rankOf(offset, after))
   }

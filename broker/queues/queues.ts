@@ -12,18 +12,19 @@ import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
 import { Deadlines } from '../limits/deadlines.ts'
 import type { Partition } from '../partitions/partition.ts'
-import type { PartitionServices } from '../partitions/services.ts'
 import type { Router } from '../records/router.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { Transactions } from '../transactions/transactions.ts'
 import { type PeekResult, QueueCoordinator } from './coordinator.ts'
-import type { DeadLettersDeps } from './dead-letters.ts'
 import { DeadLetterWriter } from './dead-letters.ts'
 import { PartitionQueue } from './partition-queue.ts'
 import { sharedQueue } from './policies/shared-calls.ts'
 import { queueKey } from './queue-records.ts'
 import type { QueueId } from './queue-state.ts'
 import type { RemoteQueues } from './remote-queues.ts'
+import { type JobQuery, JobRequests, type JobRequestsDeps } from './results/job-requests.ts'
+import type { JobStatus } from './results/job-status.ts'
+import { ResultsTopic } from './results/results-topic.ts'
 import type { RetentionGuardDeps } from './retention-guard.ts'
 import { RetentionGuard } from './retention-guard.ts'
 import type { RoundRequest, RoundResponse } from './round.ts'
@@ -32,8 +33,7 @@ import { mixedOrderingMessage } from './warnings.ts'
 export type QueuesDeps = {
   readonly router: Router<RemoteQueues>
   readonly lazyTransactions: Pick<LazyCoordinator<Transactions>, 'load'>
-} & Pick<PartitionServices, 'purgatory'> &
-  DeadLettersDeps &
+} & JobRequestsDeps &
   RetentionGuardDeps
 
 /** A `PartitionQueue` is dropped after this long without a request. */
@@ -44,6 +44,7 @@ const DECIDE_TIMEOUT_MS = 15_000
 
 export class Queues {
   readonly coordinator: QueueCoordinator
+  readonly jobs: JobRequests
   readonly retentionGuard: RetentionGuard
   readonly #broker: QueuesDeps
   readonly #deadlines: Deadlines
@@ -66,11 +67,15 @@ export class Queues {
     })
     const deadLetters = new DeadLetterWriter(broker)
     const parts = { nodeId, runtime, time, view, catchUp, partitions, topic, settings, deadLetters, isUpToDate, graceMs }
+    const resultsTopic = new ResultsTopic(broker)
     this.coordinator = new QueueCoordinator({
       ...parts,
+      resultsTopic,
+      retentionCheckMs: config.retentionCheckMs,
       inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry),
       wakeLeader: (queueId) => this.#wakeLeader(queueId),
     })
+    this.jobs = new JobRequests(broker, this.coordinator, resultsTopic)
     this.retentionGuard = new RetentionGuard(broker)
     this.#unsubscribe = view.subscribe((image, { changedGroups }) => {
       if (changedGroups.length === 0) return
@@ -121,6 +126,13 @@ export class Queues {
     return queue?.waitingCount ?? 0
   }
 
+  /** Cancels a job of a queue that this node coordinates. */
+  async cancelJob(query: JobQuery & { readonly offsets: readonly [number] }): Promise<JobStatus> {
+    const status = await this.jobs.cancel(query)
+    if (status.state === 'cancelled') this.#wakeLeader(query.queueId)
+    return status
+  }
+
   /** Throws `BUSY` when the number of waiting worker requests has reached `limits.fetch_parked`. */
   checkParkedLimit(): void {
     const max = this.#broker.config.limits.fetchParkedMax
@@ -158,7 +170,7 @@ export class Queues {
     })
   }
 
-  /** Notifies the partition leader that a transaction has ended. If that fails, the leader finds out when it next polls the coordinator. */
+  /** Notifies the partition leader that a key may be unblocked. If that fails, the leader finds out when it next calls the coordinator. */
   #wakeLeader(queueId: QueueId): void {
     const { router, view } = this.#broker
     const topic = view.image.topicNamesById.get(queueId.topicId)

@@ -4,9 +4,10 @@ import type { ProducerEpoch } from '../transactions/markers.ts'
 import type { ScannedRange } from './intake.ts'
 
 export type SettlementOutcome =
-  | { readonly kind: 'done' }
+  /** With a `result`, even a null one, the job's outcome is stored. */
+  | { readonly kind: 'done'; readonly result?: Buffer | null | undefined }
   /** Acknowledge the job if the transaction commits. */
-  | { readonly kind: 'done-in-transaction'; readonly transaction: ProducerEpoch }
+  | { readonly kind: 'done-in-transaction'; readonly transaction: ProducerEpoch; readonly result?: Buffer | null | undefined }
   /** Redeliver the job after the delay. */
   | { readonly kind: 'retry'; readonly delayMs: number; readonly reason: string }
   /** Dead-letter the job without a retry. */
@@ -16,7 +17,9 @@ export type SettlementOutcome =
   /**
    * Extend the lease. `isStart` reports that the worker is about to run this job alone, because the job is suspected of crashing workers.
    */
-  | { readonly kind: 'extend'; readonly leaseMs: number; readonly isStart?: boolean }
+  | { readonly kind: 'extend'; readonly leaseMs: number; readonly isStart?: boolean; readonly progress?: string | undefined }
+  /** Report the job's progress, as JSON text. */
+  | { readonly kind: 'progress'; readonly progress: string }
   /** Sent by the partition leader: the record is no longer in the log. */
   | { readonly kind: 'gone' }
 
@@ -44,6 +47,8 @@ export interface LeaseRequest {
 export interface WorkerCall {
   /** Ends the backoff of all delayed jobs. */
   readonly retryNow?: boolean
+  /** True if the worker reports results, so that the queue must also store the outcomes of failed jobs. */
+  readonly reportsResults?: boolean | undefined
   readonly worker: string
   readonly settlements: readonly Settlement[]
   readonly wanted: LeaseRequest
@@ -107,6 +112,8 @@ export interface WorkerResponse {
   readonly lost: readonly number[]
   /** The entries of `lost` whose lease is still held, and that only a pending transactional acknowledgement has prevented. */
   readonly blocked?: readonly number[]
+  /** The entries of `lost` whose job was cancelled. */
+  readonly cancelled?: readonly number[]
   readonly leased: readonly DecidedLease[]
 }
 
@@ -143,4 +150,9 @@ export interface QueueStatus {
 export interface RoundResponse extends QueueStatus {
   /** One response for each worker request, in order. */
   readonly answers: readonly WorkerResponse[]
+}
+
+/** The size of the results in a worker's settlements. */
+export function resultBytesOf({ settlements }: Pick<WorkerCall, 'settlements'>): number {
+  return settlements.reduce((sum, { outcome }) => sum + ('result' in outcome ? (outcome.result?.length ?? 0) : 0), 0)
 }

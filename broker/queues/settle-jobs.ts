@@ -10,7 +10,7 @@ const DUE_MAX = 1000
 
 /**
  * Applies one settlement. Returns an error if the worker no longer holds the lease, the partition has lost the record, or the job is
- * acknowledged in another transaction that has not ended.
+ * cancelled or acknowledged in another transaction that has not ended.
  */
 export function settle(
   draft: Draft,
@@ -25,9 +25,19 @@ export function settle(
     draft.set(offset, undefined)
     return new TidemarkError('INVALID_RECORD_STATE', `the partition has lost record ${offset}`, { outcome: 'failed' })
   }
-  if (job.transaction !== undefined && outcome.kind !== 'extend') {
+  const keepsLease = outcome.kind === 'extend' || outcome.kind === 'progress'
+  if (job.isCancelled === true) {
+    if (!keepsLease) finishCancelled(draft, offset)
+    return new TidemarkError('JOB_CANCELLED', `job ${offset} was cancelled`, { outcome: 'failed' })
+  }
+  if (job.transaction !== undefined && !keepsLease) {
     if (outcome.kind === 'done-in-transaction' && transactionKey(outcome.transaction) === transactionKey(job.transaction)) return undefined
     return blockedError(offset)
+  }
+  if ('result' in outcome && outcome.result !== undefined) {
+    // Copy the result, which is a view of the request.
+    const result = outcome.result && Buffer.from(outcome.result)
+    draft.addOutcome({ offset, state: 'completed', attempts: job.attempts, finishedMs: nowMs, result, reason: '' })
   }
   const { totals } = draft
   switch (outcome.kind) {
@@ -55,6 +65,8 @@ export function settle(
       draft.set(offset, { ...job, isolation, timeMs: nowMs + outcome.leaseMs, leaseMs: outcome.leaseMs })
       break
     }
+    case 'progress':
+      break
     case 'gone':
       draft.set(offset, undefined)
       totals[offset < logStartOffset ? 'expired' : 'compacted']++
@@ -68,12 +80,18 @@ export function expireDueJobs(state: QueueState, draft: Draft, nowMs: number): v
   for (const offset of state.due(nowMs, DUE_MAX)) {
     const job = draft.job(offset) as Job
     if (draft.isLost(offset)) draft.set(offset, undefined)
+    else if (job.isCancelled === true) finishCancelled(draft, offset)
     else if (job.state === 'ready') draft.set(offset, { ...job, timeMs: 0 })
     else {
       draft.set(offset, afterExpiry(job, nowMs))
       if (job.isolation !== 'pending') draft.totals.failed++
     }
   }
+}
+
+function finishCancelled(draft: Draft, offset: number): void {
+  draft.set(offset, undefined)
+  draft.totals.cancelled++
 }
 
 export function endBackoffs(draft: Draft): void {

@@ -35,7 +35,7 @@ export function mixedOrderingMessage({ group, partition }: QueueLabel): string {
 }
 
 export function warningsOf(
-  { state, retentionRisk, mixedOrderingUntilMs }: LiveQueue,
+  { state, retentionRisk, mixedOrderingUntilMs, archiveError }: LiveQueue,
   topic: string,
   { unfinished, leases }: Pick<QueueSettings, 'unfinished' | 'leases'>,
   nowMs: number,
@@ -60,5 +60,9 @@ export function warningsOf(
     warnings.push({ code: 'QUEUE_LIMIT_REACHED', message })
   }
   if (nowMs < mixedOrderingUntilMs) warnings.push({ code: 'QUEUE_ORDERING_MISMATCH', message: mixedOrderingMessage(label) })
+  if (archiveError !== undefined) {
+    const message = `the results of ${queue} cannot be written to its results topic, and the queue stops when too many are waiting: ${archiveError}`
+    warnings.push({ code: 'QUEUE_RESULTS_BLOCKED', message })
+  }
   return warnings
 }

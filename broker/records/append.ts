@@ -53,11 +53,11 @@ export function appendIdempotent(context: RequestContext, broker: AppendDeps, ba
 }
 
 /**
- * Appends a batch that the node generated, such as delayed records that are due, without retries. `writer` names the memory budget that the
- * batch is charged to.
+ * Appends a batch that the node generated, such as delayed records that are due, without retries, and resolves to its base offset.
+ * `writer` names the memory budget that the batch is charged to.
  */
-export async function writeAsNode(broker: AppendDeps, writer: string, batch: PartitionBatch): Promise<void> {
-  await route(nodeContext(broker, writer), broker, batch, { kind: 'write', timeoutMs: NODE_TIMEOUT_MS, retryMs: 0, hasWaited: true })
+export function writeAsNode(broker: AppendDeps, writer: string, batch: PartitionBatch): Promise<number> {
+  return route(nodeContext(broker, writer), broker, batch, { kind: 'write', timeoutMs: NODE_TIMEOUT_MS, retryMs: 0, hasWaited: true })
 }
 
 /**

@@ -147,6 +147,7 @@ function halves(jobs: readonly FinishedJob[]): (readonly FinishedJob[])[] {
 /** Reports the loss and returns false if the job's lease has ended. */
 function isStillLeased({ lease, report }: FinishedJob): boolean {
   if (lease.endError === undefined) return true
-  report(lease.endError())
+  const error = lease.endError()
+  if (error.code !== 'JOB_CANCELLED') report(error)
   return false
 }

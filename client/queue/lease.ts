@@ -23,6 +23,14 @@ export class Lease {
   isExtending = false
   /** The job is being acknowledged in a transaction, so the node may end the lease because that has committed. */
   isInTransaction = false
+  /** The encoded result, which is sent with the acknowledgement. Undefined if the worker reports no results. */
+  result: Buffer | null | undefined
+  /** The JSON text of the latest progress. It is sent again with each extension, because a new coordinator does not have it. */
+  progress: string | undefined
+  /** The earliest time for the next progress report. */
+  nextReportMs = 0
+  /** True while a report is waiting for `nextReportMs`. */
+  isReportDue = false
   /**
    * Creates the error that explains why the lease ended. Undefined while the lease is held. It is a function because errors are expensive
    * to create and this one is rarely needed.

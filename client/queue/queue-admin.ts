@@ -56,6 +56,8 @@ export interface QueueDescription {
   readonly filtered: number
   /** The total number of jobs that a newer job with the same key replaced, with `ordering: 'latest'`. */
   readonly superseded: number
+  /** The total number of jobs that were cancelled. */
+  readonly cancelled: number
   /** When a job was last acknowledged, in milliseconds since 1970. 0: never. */
   readonly lastCompletedMs: number
   /** When a job was last dead-lettered, in milliseconds since 1970. 0: never. */

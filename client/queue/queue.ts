@@ -3,7 +3,8 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled } from '../../protocol/retry.ts'
-import { type ReadTopic, refOf, type TopicRef } from '../topic.ts'
+import { type Codec, type CodecLike, codecOf, type ReadTopic, refOf, type TopicRef } from '../topic.ts'
+import { JobClient, type JobId, type JobStatus, type ResultOptions } from './job-client.ts'
 import { ReceiveSession } from './receive-session.ts'
 import { checkQueue, receiveSettings, workSettings } from './settings.ts'
 import type { JobHandler, QueueOptions, ReceivedJob, ReceiveOptions, TransactionalJobHandler, WorkOptions } from './types.ts'
@@ -26,11 +27,13 @@ export interface QueueHost {
 /**
  * A topic read as a queue, created by the connection's `queue` method. Any number of workers can share its jobs, even within one process.
  */
-export class Queue<K, V> {
+export class Queue<K, V, Result = Buffer, Returned = unknown> {
   readonly #client: ClusterClient
   readonly #ref: TopicRef<K, V, never, never>
   readonly #options: QueueOptions
   readonly #host: QueueHost
+  readonly #results: Codec<unknown, unknown> | undefined
+  readonly #jobs: JobClient<Result>
 
   constructor(client: ClusterClient, topic: ReadTopic<K, V>, options: QueueOptions, host: QueueHost) {
     this.#client = client
@@ -38,6 +41,9 @@ export class Queue<K, V> {
     checkQueue(options)
     this.#options = options
     this.#host = host
+    const codec = codecOf(options.results as CodecLike<Result> | undefined)
+    this.#results = options.results === undefined ? undefined : codec
+    this.#jobs = new JobClient(client, { topic: this.#ref.name, group: options.group }, codec)
   }
 
   /** The id of the group. */
@@ -46,12 +52,15 @@ export class Queue<K, V> {
   }
 
   /** Like the other form of `work`, but commits the records that the handler sends with `tx` together with the job's acknowledgement. */
-  work(handler: TransactionalJobHandler<K, V>, options: WorkOptions<K, V> & { readonly delivery: 'effectively-once' }): Promise<void>
+  work(
+    handler: TransactionalJobHandler<K, V, Returned>,
+    options: WorkOptions<K, V> & { readonly delivery: 'effectively-once' },
+  ): Promise<void>
   /**
    * Calls `handler` for each job until `signal` aborts or the connection closes. Resolves once running handlers have finished and unstarted
    * jobs are released. Rejects only with non-retriable errors; an error that the handler throws does not stop the worker.
    */
-  work(handler: JobHandler<K, V>, options?: WorkOptions<K, V>): Promise<void>
+  work(handler: JobHandler<K, V, Returned>, options?: WorkOptions<K, V>): Promise<void>
   async work(handler: TransactionalJobHandler<K, V>, options: WorkOptions<K, V> = {}): Promise<void> {
     // Check the handler up front. Without one, every job would fail and end up as a dead letter.
     if (typeof handler !== 'function') throw new TidemarkError('USAGE', 'work requires a handler function as its first argument')
@@ -73,7 +82,7 @@ export class Queue<K, V> {
    * Yields jobs that the application settles itself with `ack`, `retry` or `reject`. Leaving the loop releases prefetched jobs. The loop
    * ends when the connection closes. Throws `CANCELLED` when `signal` aborts, and also throws any non-retriable error.
    */
-  async *receive(options: ReceiveOptions = {}): AsyncGenerator<ReceivedJob<K, V>, void, undefined> {
+  async *receive(options: ReceiveOptions = {}): AsyncGenerator<ReceivedJob<K, V, Returned>, void, undefined> {
     const receiving = receiveSettings(options)
     const { signal } = options
     const session = new ReceiveSession(this.#client, this.#ref, {
@@ -95,10 +104,31 @@ export class Queue<K, V> {
     }
   }
 
+  /** Returns the state of a job, with its progress or its result. `job` is the receipt of `send`, or a partition and an offset. */
+  status(job: JobId, options: { readonly signal?: AbortSignal } = {}): Promise<JobStatus<Result>> {
+    return this.#jobs.status(job, options.signal)
+  }
+
+  /**
+   * Waits until a job has finished, and resolves with its result. Rejects with `JOB_FAILED`, `JOB_CANCELLED`, `RESULT_EXPIRED` or
+   * `RESULT_NOT_RECORDED` if there is none, and with `REQUEST_TIMED_OUT` after `timeout`.
+   */
+  result(job: JobId, options: ResultOptions = {}): Promise<Result> {
+    return this.#jobs.result(job, options)
+  }
+
+  /**
+   * Cancels a job: it is not delivered again, and the signal of a running handler aborts. Resolves with false if the job had already
+   * finished in another way.
+   */
+  cancel(job: JobId, options: { readonly signal?: AbortSignal } = {}): Promise<boolean> {
+    return this.#jobs.cancel(job, options.signal)
+  }
+
   #common({
     onWarning = this.#host.warn,
-  }: Pick<ReceiveOptions, 'onWarning'>): Pick<WorkerSettings, 'group' | 'topic' | 'fromEnd' | 'filter' | 'onWarning'> {
+  }: Pick<ReceiveOptions, 'onWarning'>): Pick<WorkerSettings, 'group' | 'topic' | 'fromEnd' | 'filter' | 'results' | 'onWarning'> {
     const filter = Filter.from(this.#options.filter).conditions
-    return { group: this.group, topic: this.#ref.name, fromEnd: this.#options.start === 'latest', filter, onWarning }
+    return { group: this.group, topic: this.#ref.name, fromEnd: this.#options.start === 'latest', filter, results: this.#results, onWarning }
   }
 }

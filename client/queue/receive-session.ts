@@ -8,9 +8,10 @@ import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
 import { ENLIST, type Enlistable, type Enlistments } from '../transactions/enlistment.ts'
 import { AckEnlistment } from './ack-enlistment.ts'
+import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
 import { leaseMs, retryDelayMs, type ReceiveSettings } from './settings.ts'
-import type { QueueName, ReceivedJob } from './types.ts'
+import type { ReceivedJob } from './types.ts'
 import { Worker, type WorkerSettings } from './worker.ts'
 
 const LAST_SETTLEMENTS_MS = 2000
@@ -18,7 +19,7 @@ const LAST_SETTLEMENTS_MS = 2000
 export class ReceiveSession<K, V> {
   readonly #client: ClusterClient
   readonly #ref: TopicRef<K, V, never, never>
-  readonly #queue: QueueName
+  readonly #queue: WorkerSettings
   readonly #worker: Worker
   readonly #ended = Promise.withResolvers<void>()
   /** Prefetched jobs that have not been yielded yet. */
@@ -70,7 +71,7 @@ export class ReceiveSession<K, V> {
   }
 
   /** Returns the next job, or undefined after `close`. Throws non-retriable errors. */
-  async next(): Promise<ReceivedJob<K, V> | undefined> {
+  async next(): Promise<ReceivedJob<K, V, unknown> | undefined> {
     for (;;) {
       if (this.#failure !== undefined) throw this.#failure.error
       if (this.#closing !== undefined) return undefined
@@ -117,14 +118,19 @@ export class ReceiveSession<K, V> {
     await waitAtMost(this.#client.runtime.timers, LAST_SETTLEMENTS_MS, this.#worker.drained())
   }
 
-  #jobMethods(lease: Lease): Pick<ReceivedJob<K, V>, 'attempt' | 'ack' | 'retry' | 'reject' | 'extend'> & Enlistable {
+  #jobMethods(lease: Lease): Pick<ReceivedJob<K, V, unknown>, 'attempt' | 'ack' | 'retry' | 'reject' | 'extend' | 'progress'> & Enlistable {
     const settle = (outcome: JobOutcome, details?: { readonly afterMs?: number; readonly reason?: string }): Promise<void> => {
       this.#unsettled.delete(lease)
       return this.#worker.settle(lease, outcome, details)
     }
     return {
       attempt: lease.attempt,
-      ack: () => settle(JobOutcome.DONE),
+      ack: async (result) => {
+        // Without the option, ignore the argument: `ack` may be passed as a callback.
+        if (this.#queue.results !== undefined) lease.result = await encodeResult(this.#queue, result)
+        return settle(JobOutcome.DONE)
+      },
+      progress: (progress) => this.#worker.report(lease, progress),
       retry: async ({ after = 0, reason = '' } = {}) => settle(JobOutcome.RETRY, { afterMs: retryDelayMs(after, 'after'), reason }),
       reject: (reason = '') => settle(JobOutcome.REJECT, { reason }),
       extend: async (duration) => this.#worker.settle(lease, JobOutcome.EXTEND, { afterMs: leaseMs(duration, 'the lease') }),

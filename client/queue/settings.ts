@@ -5,6 +5,7 @@ import { validateGroupId } from '../../protocol/names.ts'
 import { type JobLimits, ORDERINGS, type Ordering, parseLimits } from '../../protocol/queue-policy.ts'
 import { type Duration, formatDuration, parseDuration } from '../../protocol/units.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
+import type { Codec } from '../topic.ts'
 import type { QueueOptions, ReceiveOptions, RetryOptions, WorkOptions } from './types.ts'
 
 /** The settings that a worker sends with each request. */
@@ -35,7 +36,7 @@ const DELAY_MAX_MS = 366 * 86_400_000
 const JOBS_MAX = 10_000
 const ATTEMPTS_MAX = 1_000_000
 
-const KNOWN_QUEUE: KnownOptions<QueueOptions> = { group: true, start: true, filter: true }
+const KNOWN_QUEUE: KnownOptions<QueueOptions> = { group: true, start: true, filter: true, results: true }
 const KNOWN_RETRY: KnownOptions<RetryOptions> = { attempts: true, backoff: true, backoffMax: true }
 const KNOWN_WORK: KnownOptions<WorkOptions> = {
   delivery: true,
@@ -66,6 +67,10 @@ export function checkQueue(options: QueueOptions): void {
   if (typeof options.group !== 'string')
     throw new TidemarkError('USAGE', 'a queue requires the group option: workers of the same group share the jobs')
   validateGroupId(options.group)
+  const results: unknown = options.results
+  const isCodec = typeof (results as Partial<Codec<unknown>> | null)?.encode === 'function'
+  if (results !== undefined && results !== 'string' && results !== 'bytes' && !isCodec)
+    throw new TidemarkError('USAGE', "results must be a codec: json(), 'string', 'bytes', or an object with encode and decode")
   checkChoice(options.start ?? 'earliest', ['earliest', 'latest'], 'start')
   Filter.from(options.filter)
 }

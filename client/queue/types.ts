@@ -1,5 +1,6 @@
 /** The public types of the queue API. */
 import type { Duration } from '../../protocol/units.ts'
+import type { CodecOption } from '../topic.ts'
 import type { Transaction } from '../transactions/types.ts'
 import type { Message } from '../types.ts'
 
@@ -9,12 +10,22 @@ export interface Job<K, V> extends Message<K, V> {
   readonly attempt: number
 }
 
-/** A job from `receive`. The application must settle it once, with `ack`, `retry` or `reject`, or with `tx.ack` in a transaction. */
-export interface ReceivedJob<K, V> extends Job<K, V> {
+/** A job that this worker is processing. */
+export interface RunningJob<K, V> extends Job<K, V> {
   /**
-   * Acknowledges the job, and resolves when that is durable. Rejects with `INVALID_RECORD_STATE` if this worker no longer holds the lease.
+   * Reports the job's progress, as any JSON value of at most 4 KiB. The report is sent in the background, at most twice a second. Requires
+   * the queue's `results` option.
    */
-  ack(): Promise<void>
+  progress(progress: unknown): void
+}
+
+/** A job from `receive`. The application must settle it once, with `ack`, `retry` or `reject`, or with `tx.ack` in a transaction. */
+export interface ReceivedJob<K, V, Result = unknown> extends RunningJob<K, V> {
+  /**
+   * Acknowledges the job, and resolves when that is durable. Rejects with `INVALID_RECORD_STATE` if this worker no longer holds the lease,
+   * and with `JOB_CANCELLED` if the job was cancelled. `result` is stored if the queue has the `results` option.
+   */
+  ack(result?: Result): Promise<void>
   /** Redelivers the job to any worker after the delay `after` (default: immediately). `reason` is a human-readable failure reason. */
   retry(options?: { readonly after?: Duration; readonly reason?: string }): Promise<void>
   /** Moves the job to the dead-letter topic without a retry. */
@@ -35,6 +46,11 @@ export interface QueueOptions {
   readonly group: string
   /** Where a new group starts. A partition that is added later is always read from its start. Default `earliest`. */
   readonly start?: 'earliest' | 'latest'
+  /**
+   * The codec of job results, such as `json()`. With it, workers store the value that the handler returns, and `result` and `status` decode
+   * it. Default: results are not stored.
+   */
+  readonly results?: CodecOption
   /**
    * Only records that match become jobs: a condition such as `'header.type=order.*'`, or a list of conditions. The filter is stored with a
    * new queue. If the queue has a different one, or none, the worker fails with `QUEUE_SETTINGS_CONFLICT`. Default: the queue's filter.
@@ -114,12 +130,18 @@ export interface ReceiveOptions extends TakingOptions {
 /**
  * Processes one job. Returning acknowledges the job, throwing retries it, and throwing a `Reject` dead-letters it.
  *
- * `signal` aborts when the lease is lost, or when `timeout` or `closeTimeout` is exceeded. The handler's result is then ignored.
+ * `signal` aborts when the job is cancelled or its lease is lost, or when `timeout` or `closeTimeout` is exceeded. The handler's result is then ignored.
  */
-export type JobHandler<K, V> = (job: Job<K, V>, context: { readonly signal: AbortSignal }) => unknown
+export type JobHandler<K, V, Result = unknown> = (
+  job: RunningJob<K, V>,
+  context: { readonly signal: AbortSignal },
+) => Result | PromiseLike<Result>
 
 /**
  * The handler of a worker with `delivery: 'effectively-once'`. The records that it sends with `tx` become visible if and only if the job is
  * acknowledged. They are discarded if the handler throws.
  */
-export type TransactionalJobHandler<K, V> = (job: Job<K, V>, context: { readonly signal: AbortSignal; readonly tx: Transaction }) => unknown
+export type TransactionalJobHandler<K, V, Result = unknown> = (
+  job: RunningJob<K, V>,
+  context: { readonly signal: AbortSignal; readonly tx: Transaction },
+) => Result | PromiseLike<Result>

@@ -11,10 +11,11 @@ import type { TopicRef } from '../topic.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
 import { transactionRunner } from '../transactions/lazy-runner.ts'
 import type { JobCommitter } from './job-committer.ts'
+import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
 import { Reject } from './reject.ts'
 import type { WorkSettings } from './settings.ts'
-import type { Job, JobHandler, TransactionalJobHandler, WorkOptions } from './types.ts'
+import type { Job, JobHandler, RunningJob, TransactionalJobHandler, WorkOptions } from './types.ts'
 import { Worker, type WorkerSettings } from './worker.ts'
 
 /**
@@ -170,9 +171,11 @@ export class WorkSession<K, V> {
     if (!this.#worker.begin(lease)) return
     const { partition, attempt, record } = lease
     try {
-      let job: Job<K, V>
+      let job: RunningJob<K, V>
       try {
-        job = Object.assign(await decodeRecord(this.#ref, partition, record), { attempt })
+        job = Object.assign(await decodeRecord(this.#ref, partition, record), { attempt }) as RunningJob<K, V>
+        // Not enumerable, so that a job still compares, logs and clones as plain data.
+        Object.defineProperty(job, 'progress', { value: (progress: unknown) => this.#worker.report(lease, progress) })
       } catch (error) {
         const stored = new StoredMessage(this.#ref.name, partition, record, record.key, record.value)
         this.#settle(lease, Object.assign(stored, { attempt }), JobOutcome.REJECT, error)
@@ -185,15 +188,16 @@ export class WorkSession<K, V> {
     }
   }
 
-  async #run(lease: Lease, job: Job<K, V>): Promise<void> {
+  async #run(lease: Lease, job: RunningJob<K, V>): Promise<void> {
     const { signal } = lease
     const output = this.#committer?.createBuffer()
     try {
-      await this.#runWithTimeout(lease, async () =>
+      const returned = await this.#runWithTimeout(lease, async () =>
         output === undefined
           ? (this.#handler as JobHandler<K, V>)(job, { signal })
           : output.fill((tx) => this.#handler(job, { signal, tx })),
       )
+      if (this.#settings.results !== undefined && !signal.aborted) await this.#keepResult(lease, returned)
       if (!signal.aborted && output?.isEmpty === false) return await this.#commit(lease, job, output)
       if (!signal.aborted) this.#settle(lease, job, JobOutcome.DONE)
     } catch (error) {
@@ -202,6 +206,16 @@ export class WorkSession<K, V> {
     }
     // The handler was aborted and has returned. Retry the job now, so that other workers do not wait for the lease to expire.
     if (signal.aborted && lease.endError === undefined) this.#settle(lease, job, JobOutcome.RETRY)
+  }
+
+  /** Throws a `Reject` if the result cannot be stored, because another attempt would repeat the work and fail in the same way. */
+  async #keepResult(lease: Lease, returned: unknown): Promise<void> {
+    try {
+      lease.result = await encodeResult(this.#settings, returned)
+    } catch (error) {
+      const { code, message } = TidemarkError.from(error)
+      throw new Reject(`${code}: ${message}`, { cause: error })
+    }
   }
 
   /** Adds the job to the next transaction. Resolves when the next handler may start. */
@@ -220,12 +234,9 @@ export class WorkSession<K, V> {
   }
 
   /** Runs the handler. Throws `STALLED` if it exceeds the timeout. */
-  async #runWithTimeout(lease: Lease, handle: () => Promise<unknown>): Promise<void> {
+  async #runWithTimeout(lease: Lease, handle: () => Promise<unknown>): Promise<unknown> {
     const { timeoutMs } = this.#settings
-    if (timeoutMs === undefined) {
-      await handle()
-      return
-    }
+    if (timeoutMs === undefined) return handle()
     const timedOut = Promise.withResolvers<never>()
     const error = new TidemarkError('STALLED', `the handler timed out after ${formatDuration(timeoutMs)}`)
     const { timers } = this.#client.runtime
@@ -236,7 +247,7 @@ export class WorkSession<K, V> {
       timers.nextTurn(() => lease.abort(error))
     })
     try {
-      await Promise.race([handle(), timedOut.promise])
+      return await Promise.race([handle(), timedOut.promise])
     } finally {
       timer.cancel()
     }
@@ -247,7 +258,12 @@ export class WorkSession<K, V> {
     if (error !== undefined) this.#onError?.(error, job)
     const afterMs = outcome === JobOutcome.RETRY && !lease.signal.aborted ? this.#backoffMs(lease.attempt) : 0
     const settled = this.#worker.settle(lease, outcome, { afterMs, reason: reasonOf(error) })
-    settled.catch((settleError: unknown) => this.#onError?.(settleError, job)).catch((failure: unknown) => this.#fail(failure))
+    settled
+      .catch((settleError: unknown) => {
+        // A cancellation is not a failure of the worker.
+        if (TidemarkError.from(settleError).code !== 'JOB_CANCELLED') this.#onError?.(settleError, job)
+      })
+      .catch((failure: unknown) => this.#fail(failure))
   }
 
   /** Exponential backoff with jitter, so that jobs that failed together are not retried together. */

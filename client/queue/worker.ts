@@ -13,6 +13,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome, type JobTransaction, type LeasedJob, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
+import { REQUEST_RESULT_BYTES_MAX } from '../../protocol/job-results.ts'
 import { policyOf } from '../../protocol/queue-policy.ts'
 import { encodeOrdering, explainRefusedPolicy } from '../../protocol/queue-policy-wire.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
@@ -22,6 +23,8 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { WATCH_EVERY_MS } from '../consumer/consumer.ts'
 import { partitionError } from '../leader-calls.ts'
 import { backoffMs, cancelled } from '../../protocol/retry.ts'
+import type { Codec } from '../topic.ts'
+import { encodeProgress, requireResultSupport } from './job-output.ts'
 import { Lease, type PendingSettlement } from './lease.ts'
 import { type InFlightRequest, QueuePartition } from './queue-partition.ts'
 import type { LeaseSettings } from './settings.ts'
@@ -39,12 +42,16 @@ const SETTLEMENTS_PER_REQUEST = 1000
 /** Maximum size of prefetched jobs, across all partitions. */
 const PREFETCH_BYTES_MAX = 16 * 1024 * 1024
 const CHECK_INTERVAL_MS = 1000
+/** The minimum time between two progress reports of a job. */
+const REPORT_INTERVAL_MS = 500
 
 export interface WorkerSettings extends LeaseSettings {
   readonly group: string
   readonly topic: string
   readonly fromEnd: boolean
   readonly filter: readonly string[]
+  /** Serializes the results of jobs. Undefined if the worker reports none. */
+  readonly results?: Codec<unknown, unknown> | undefined
   /** A job that has not started within this time is released. */
   readonly startTimeoutMs: number
   /** Reports a warning from a node. Called at most once per worker. */
@@ -102,6 +109,7 @@ export class Worker {
   /** Looks up the topic's partitions and starts leasing jobs. Throws `UNKNOWN_TOPIC` if the topic does not exist. */
   async start(): Promise<void> {
     const { partitions } = await this.#client.refresh(this.#settings.topic, true)
+    if (this.#settings.results !== undefined) await requireResultSupport(this.#client, this.#settings)
     if (this.#state !== 'new') return
     this.#state = 'running'
     this.#addPartitions(partitions.length)
@@ -165,6 +173,24 @@ export class Worker {
     this.#partitions.find(({ partition }) => partition === lease.partition)?.unsent.push(settlement)
     this.schedule()
     return promise
+  }
+
+  /** Reports the progress of a job, in the background. If reports follow each other closely, only the latest is sent. */
+  report(lease: Lease, progress: unknown): void {
+    if (this.#settings.results === undefined)
+      throw new TidemarkError('USAGE', 'reporting progress requires the results option of the queue')
+    lease.progress = encodeProgress(progress)
+    if (lease.isReportDue || lease.state === 'ended') return
+    const { clock, timers } = this.#client.runtime
+    lease.isReportDue = true
+    const timer = timers.after(Math.max(0, lease.nextReportMs - clock.monotonic()), () => {
+      this.#timers.delete(timer)
+      lease.isReportDue = false
+      lease.nextReportMs = clock.monotonic() + REPORT_INTERVAL_MS
+      // A lost report is replaced by the next one.
+      if (lease.state !== 'ended') this.settle(lease, JobOutcome.PROGRESS).catch(() => {})
+    })
+    this.#timers.add(timer)
   }
 
   /** Ends a lease because the transaction that acknowledged the job has committed. */
@@ -254,7 +280,7 @@ export class Worker {
       return false
     }
     const sentMs = this.#client.runtime.clock.monotonic()
-    const settlements = partition.unsent.splice(0, SETTLEMENTS_PER_REQUEST).filter(isStillWanted)
+    const settlements = partition.unsent.splice(0, fittingCount(partition.unsent)).filter(isStillWanted)
     const timeoutMs = isParked ? MAX_WAIT_MS + RESPONSE_GRACE_MS : Math.max(2000, leaseMs / 3)
     const request = this.#streams.send(
       { partition, address, sentMs, settlements, maxJobs, isParked, deadlineMs: sentMs + timeoutMs },
@@ -272,6 +298,8 @@ export class Worker {
           start: isStart,
           recordGone: false,
           transaction,
+          result: isAcknowledgement(outcome) && lease.result !== undefined ? { value: lease.result ?? undefined } : undefined,
+          progress: outcome === JobOutcome.EXTEND || outcome === JobOutcome.PROGRESS ? lease.progress : undefined,
         })),
         maxJobs,
         maxBytes: Math.ceil(PREFETCH_BYTES_MAX / this.#partitions.length),
@@ -283,6 +311,7 @@ export class Worker {
         fromEnd,
         retryNow: false,
         reportsStart: true,
+        reportsResults: this.#settings.results !== undefined,
         leaving: partition.mustLeave,
       },
     )
@@ -348,8 +377,9 @@ export class Worker {
     for (const settlement of settlements) {
       const { lease, outcome } = settlement
       const lost = response.lost.find(({ offset, attempt }) => offset === lease.record.offset && attempt === lease.attempt)
-      // An extension is never blocked. Such an entry belongs to another settlement of the same lease.
-      if (lost?.blocked === true && outcome !== JobOutcome.EXTEND) blocked.push(settlement)
+      if (lost?.cancelled === true) this.#onCancelled(settlement)
+      // An extension or a report is never blocked. Such an entry belongs to another settlement of the same lease.
+      else if (lost?.blocked === true && outcome !== JobOutcome.EXTEND && outcome !== JobOutcome.PROGRESS) blocked.push(settlement)
       else this.#completeSettlement(settlement, lost?.blocked === false, sentMs)
     }
     if (blocked.length === 0) return
@@ -357,6 +387,16 @@ export class Worker {
     for (const settlement of blocked) settlement.lastError = error
     partition.unsent.unshift(...blocked)
     this.#backOff(partition)
+  }
+
+  /** Aborts a cancelled job. While its handler runs, the worker keeps the rest of the lease, which blocks the job's key. */
+  #onCancelled({ lease, outcome, reject }: PendingSettlement): void {
+    const error = new TidemarkError('JOB_CANCELLED', `${this.#nameOf(lease)} was cancelled`, { outcome: 'failed' })
+    lease.isAutoExtended = false
+    lease.abort(error)
+    if (outcome === JobOutcome.DONE_IN_TRANSACTION) this.#endLease(lease, () => error)
+    else if (lease.state === 'waiting') this.release(lease)
+    reject(error)
   }
 
   #completeSettlement(settlement: PendingSettlement, isLost: boolean, sentMs: number): void {
@@ -389,6 +429,7 @@ export class Worker {
       arrivedMs,
       untilMs: respondedMs + leaseMs,
     })
+    if (this.#settings.results !== undefined) lease.result = null
     this.#leases.add(lease)
     // Under a rate limit, jobs that queued up in the worker would later start in a burst.
     const isExcess = this.#settings.limits.startIntervalMs > 0 && !suspect && this.#events.capacity() <= 0
@@ -524,7 +565,21 @@ export class Worker {
 }
 
 function endsLease(outcome: JobOutcome): boolean {
-  return outcome !== JobOutcome.EXTEND && outcome !== JobOutcome.DONE_IN_TRANSACTION
+  return outcome !== JobOutcome.EXTEND && outcome !== JobOutcome.PROGRESS && outcome !== JobOutcome.DONE_IN_TRANSACTION
+}
+
+function isAcknowledgement(outcome: JobOutcome): boolean {
+  return outcome === JobOutcome.DONE || outcome === JobOutcome.DONE_IN_TRANSACTION
+}
+
+/** How many of the settlements fit into the next request. */
+function fittingCount(settlements: readonly PendingSettlement[]): number {
+  let bytes = 0
+  const count = settlements.findIndex(({ lease }, at) => {
+    bytes += (lease.result?.length ?? 0) + (lease.progress?.length ?? 0)
+    return at === SETTLEMENTS_PER_REQUEST || bytes > REQUEST_RESULT_BYTES_MAX
+  })
+  return count < 0 ? settlements.length : count
 }
 
 /** Rejects the settlement and returns false if it was withdrawn. */

@@ -75,6 +75,7 @@ async function loadRareCalls(name: keyof UnaryCalls): Promise<void> {
     : [
         import('../../protocol/gen/tidemark/v1/access.ts').then((module) => module.AccessService),
         import('../../protocol/gen/tidemark/v1/dead_letters.ts').then((module) => module.DeadLettersService),
+        import('../../protocol/gen/tidemark/v1/jobs.ts').then((module) => module.JobsService),
         import('../../protocol/gen/tidemark/v1/push.ts').then((module) => module.PushService),
         import('../../protocol/gen/tidemark/v1/routes.ts').then((module) => module.RoutesService),
         import('../../protocol/gen/tidemark/v1/schedules.ts').then((module) => module.SchedulesService),
@@ -249,8 +250,8 @@ class GrpcConnection implements Connection {
   ): Promise<UnaryCalls[Name][1]> {
     this.#openCalls++
     return new Promise((resolve, reject) => {
-      // Heartbeats are long polls. Count them as streams, so that they cannot exhaust a channel and block other calls.
-      const isLongPoll = name === 'heartbeat'
+      // Heartbeats and waits for jobs are long polls. Count them as streams, so that they cannot exhaust a channel and block other calls.
+      const isLongPoll = name === 'heartbeat' || name === 'describeJobs'
       const channel = isLongPoll ? this.#channelWithCapacity('calls') : this.#channels[0]
       const call = channel.client.makeUnaryRequest(
         definition.path,

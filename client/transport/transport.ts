@@ -7,6 +7,7 @@ import type * as access from '../../protocol/gen/tidemark/v1/access.ts'
 import type * as cluster from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type * as letters from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import type * as groups from '../../protocol/gen/tidemark/v1/groups.ts'
+import type * as jobs from '../../protocol/gen/tidemark/v1/jobs.ts'
 import type * as log from '../../protocol/gen/tidemark/v1/log.ts'
 import type * as quotas from '../../protocol/gen/tidemark/v1/quotas.ts'
 import type * as push from '../../protocol/gen/tidemark/v1/push.ts'
@@ -63,6 +64,8 @@ export interface UnaryCalls {
   deleteQueue: [queues.DeleteQueueRequest, queues.DeleteQueueResponse]
   peekJobs: [queues.PeekJobsRequest, queues.PeekJobsResponse]
   purgeQueues: [queues.PurgeQueuesRequest, queues.PurgeQueuesResponse]
+  describeJobs: [jobs.DescribeJobsRequest, jobs.DescribeJobsResponse]
+  cancelJob: [jobs.CancelJobRequest, jobs.CancelJobResponse]
   listDeadLetters: [letters.ListDeadLettersRequest, letters.ListDeadLettersResponse]
   redriveDeadLetters: [letters.RedriveDeadLettersRequest, letters.RedriveDeadLettersResponse]
   dropDeadLetters: [letters.DropDeadLettersRequest, letters.DropDeadLettersResponse]

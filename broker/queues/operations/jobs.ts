@@ -51,6 +51,8 @@ export interface ReceiveRequest {
   readonly fromEnd: boolean
   /** Ends the backoff of all delayed jobs. */
   readonly retryNow?: boolean
+  /** True if the worker reports results. See `WorkerCall`. */
+  readonly reportsResults?: boolean
   /** The partitions to lease jobs from. Defaults to all partitions. */
   readonly partitions?: readonly number[]
 }
@@ -60,6 +62,8 @@ export interface SettleResult {
   readonly lost: readonly Settlement[]
   /** Settlements that had no effect yet, because the job is acknowledged in an open transaction. They are not in `lost`. */
   readonly blocked: readonly Settlement[]
+  /** The entries of `lost` whose job was cancelled. */
+  readonly cancelled: readonly Settlement[]
   /**
    * True if the settlements in `lost` may have been applied after all, by an earlier attempt whose response was lost. That attempt would
    * have ended their leases.
@@ -156,11 +160,15 @@ export async function settleJobs(
   const onIndeterminate = (): void => {
     isIndeterminate = true
   }
-  const { lost, blocked = [] } = await route(context, broker, request, () => request, {
+  const {
+    lost,
+    blocked = [],
+    cancelled = [],
+  } = await route(context, broker, request, () => request, {
     retryMs: broker.router.failoverMs,
     onIndeterminate,
   })
-  return { lost: lost.filter((settlement) => !blocked.includes(settlement)), blocked, isIndeterminate }
+  return { lost: lost.filter((settlement) => !blocked.includes(settlement)), blocked, cancelled, isIndeterminate }
 }
 
 /** Ends the backoff of the delayed jobs in all partitions. */
@@ -198,8 +206,8 @@ async function partitionsOf({ access }: RequestContext, broker: JobsDeps, worker
 }
 
 function requestOf(worker: Worker, partition: number, wanted: ReceiveRequest, maxWaitMs: number): PartitionWorkRequest {
-  const { max, leaseMs, attemptsMax, isOrdered, policy, fromEnd, retryNow = false } = wanted
-  const order = { isOrdered, policy, fromEnd, retryNow }
+  const { max, leaseMs, attemptsMax, isOrdered, policy, fromEnd, retryNow = false, reportsResults = false } = wanted
+  const order = { isOrdered, policy, fromEnd, retryNow, reportsResults }
   return { ...worker, partition, leaseMs, attemptsMax, ...order, maxJobs: max, maxBytes: 0, maxWaitMs, settlements: [] }
 }
 

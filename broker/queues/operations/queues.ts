@@ -1,10 +1,13 @@
 /**
  * The Work operation on a partition leader: validates and authorizes a worker's request, applies its quota, and submits it to the queue.
  */
+import { enableFeature } from '../../../controller/enable-feature.ts'
 import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/filter.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { checkProgressSize, checkResultSize, REQUEST_RESULT_BYTES_MAX } from '../../../protocol/job-results.ts'
+import { isJson } from '../../../protocol/json-check.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { PER_KEY_MAX, START_INTERVAL_MAX_MS, START_INTERVAL_MIN_MS, type WorkerPolicy } from '../../../protocol/queue-policy.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
@@ -17,11 +20,11 @@ import { changesQueue, type JobRequest, type JobResponse } from '../job-request.
 import type { PartitionQueue } from '../partition-queue.ts'
 import { acknowledgesInTransaction } from '../pending-acks.ts'
 import type { Queues } from '../queues.ts'
-import type { Settlement, SettlementOutcome } from '../round.ts'
+import { resultBytesOf, type Settlement, type SettlementOutcome } from '../round.ts'
 
 export type QueueOperationDeps = Pick<
   PartitionServices,
-  'checkServing' | 'config' | 'partitions' | 'purgatory' | 'quotas' | 'runtime' | 'view'
+  'checkServing' | 'config' | 'controller' | 'partitions' | 'purgatory' | 'quotas' | 'runtime' | 'view'
 > & {
   readonly queues: Queues
 }
@@ -62,6 +65,8 @@ export interface PartitionWorkRequest {
   readonly reportsStart?: boolean
   /** True if the worker is shutting down, which ends its waiting long polls. See `JobRequest`. */
   readonly isLeaving?: boolean
+  /** True if the worker reports results. See `WorkerCall`. */
+  readonly reportsResults?: boolean
 }
 
 /** A request in progress. */
@@ -133,13 +138,24 @@ export function work(
       done(TidemarkError.from(error))
     }
   }
-  begin()
+  if (usesResults(request) && broker.view.image.featureLevel < levelOf('job-results'))
+    enableFeature(broker, 'job-results').then(resume, (error: unknown) => done(TidemarkError.from(error)))
+  else begin()
   return {
     cancel: () => {
       isCancelled = true
       pending?.cancel()
     },
   }
+}
+
+function usesResults({ reportsResults, settlements }: PartitionWorkRequest): boolean {
+  return (
+    reportsResults === true ||
+    settlements.some(
+      ({ outcome }) => ('result' in outcome && outcome.result !== undefined) || ('progress' in outcome && outcome.progress !== undefined),
+    )
+  )
 }
 
 export function workPermissions({ group, topic }: Pick<PartitionWorkRequest, 'group' | 'topic'>): readonly Permission[] {
@@ -164,14 +180,21 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
     throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'no transactional producer has been initialized in this cluster', {
       outcome: 'failed',
     })
+  const resultBytes = resultBytesOf(request)
   const leaseMs = request.leaseMs || LEASE_DEFAULT_MS
   checkRange('max_jobs', maxJobs, 0, JOBS_MAX)
   checkRange('lease_ms', leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
   const attemptsMax = request.attemptsMax || ATTEMPTS_DEFAULT
   checkRange('attempts_max', attemptsMax, 1, ATTEMPTS_MAX)
+  const bounded = settlements.map((settlement) => ({ ...settlement, outcome: boundedOutcome(settlement) }))
+  if (resultBytes > REQUEST_RESULT_BYTES_MAX)
+    throw invalidRequest(
+      `the results in one request have ${resultBytes} bytes, at most ${REQUEST_RESULT_BYTES_MAX} are allowed`,
+      'RESULT_TOO_LARGE',
+    )
   return {
     worker,
-    settlements: settlements.map((settlement) => ({ ...settlement, outcome: boundedOutcome(settlement) })),
+    settlements: bounded,
     wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart: request.reportsStart ?? false },
     maxBytes: Math.min(request.maxBytes || DEFAULT_RESPONSE_BYTES, config.limits.fetchBytesMax),
     deadlineMs: runtime.clock.monotonic() + Math.min(request.maxWaitMs, config.limits.fetchMaxWaitMs),
@@ -180,6 +203,7 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
     fromEnd,
     retryNow,
     isLeaving: request.isLeaving ?? false,
+    reportsResults: request.reportsResults,
   }
 }
 
@@ -199,6 +223,11 @@ function boundedOutcome({ attempt, outcome }: Settlement): SettlementOutcome {
     if (attempt === 0) throw invalidRequest('an acknowledgement in a transaction needs the attempt number of the job')
     checkRange('epoch of a transaction', outcome.transaction.epoch, 0, TRANSACTION_EPOCH_MAX)
     checkRange('producer_id of a transaction', outcome.transaction.producerId, 0, Number.MAX_SAFE_INTEGER)
+  }
+  if ('result' in outcome) checkResultSize(outcome.result)
+  if ('progress' in outcome && outcome.progress !== undefined) {
+    checkProgressSize(outcome.progress)
+    if (!isJson(Buffer.from(outcome.progress))) throw invalidRequest('the progress of a job must be JSON text')
   }
   if (outcome.kind === 'gone') throw invalidRequest('record_gone can only be set by a node')
   if (outcome.kind === 'extend') checkRange('after_ms of a lease extension', outcome.leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)

@@ -15,6 +15,19 @@ export const QUEUES: LazyService = {
   },
 }
 
+export const JOBS: LazyService = {
+  name: 'tidemark.v1.Jobs',
+  calls: ['DescribeJobs', 'CancelJob'],
+  async load(broker) {
+    const [{ JobsService }, { createJobsService }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/jobs.ts'),
+      import('./jobs-service.ts'),
+      broker.lazyQueues.load(),
+    ])
+    return { definition: JobsService, implementation: createJobsService(broker) }
+  },
+}
+
 export const QUEUE_COORDINATOR: LazyService = {
   name: 'tidemark.v1.QueueCoordinator',
   calls: ['Decide', 'List', 'Peek', 'Purge', 'Reset', 'ReportRetention', 'Refresh', 'ChangeShared'],

@@ -49,6 +49,7 @@ export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkReq
     retryNow: message.retryNow,
     reportsStart: message.reportsStart,
     isLeaving: message.leaving,
+    reportsResults: message.reportsResults,
   }
 }
 
@@ -59,10 +60,11 @@ export function encodeWorkRequest({
   policy,
   reportsStart = false,
   isLeaving = false,
+  reportsResults = false,
   ...request
 }: PartitionWorkRequest): WorkRequestMessage {
   const ordering = encodeOrdering(isOrdered, policy)
-  return { ...request, correlationId: 0, settlements: settlements.map(encodeSettlement), ...ordering, reportsStart, leaving: isLeaving }
+  return { ...request, correlationId: 0, settlements: settlements.map(encodeSettlement), ...ordering, reportsStart, reportsResults, leaving: isLeaving }
 }
 
 /** Decodes another node's response to a forwarded worker request. Throws the error in the response, if there is one. */
@@ -83,6 +85,7 @@ export function decodeWorkResponse(
     bytes: 0,
     lost: settlementsOf(lost),
     blocked: settlementsOf(lost.filter(({ blocked }) => blocked)),
+    cancelled: settlementsOf(lost.filter(({ cancelled }) => cancelled)),
     waitedMs,
     warning: warning || undefined,
   }
@@ -90,7 +93,7 @@ export function decodeWorkResponse(
 
 export function encodeWorkResponse(correlationId: number, result: JobResponse | TidemarkError): WorkResponse {
   if (TidemarkError.is(result)) return { correlationId, error: toErrorDetail(result), jobs: [], lost: [], waitedMs: 0, warning: '' }
-  const { jobs, lost, blocked, waitedMs, warning = '' } = result
+  const { jobs, lost, blocked, cancelled, waitedMs, warning = '' } = result
   return {
     correlationId,
     error: undefined,
@@ -102,7 +105,12 @@ export function encodeWorkResponse(correlationId: number, result: JobResponse | 
       fromNode: record.isFromNode === true,
       record: toRecordMessage(record),
     })),
-    lost: lost.map((one) => ({ offset: one.offset, attempt: one.attempt, blocked: blocked?.includes(one) === true })),
+    lost: lost.map((one) => ({
+      offset: one.offset,
+      attempt: one.attempt,
+      blocked: blocked?.includes(one) === true,
+      cancelled: cancelled?.includes(one) === true,
+    })),
     waitedMs: Math.floor(waitedMs),
     warning,
   }
@@ -160,12 +168,24 @@ export function decodeSettlement(message: SettlementMessage): Settlement {
   return { offset: message.offset, attempt: message.attempt, outcome: decodeOutcome(message) }
 }
 
-function decodeOutcome({ outcome, afterMs, reason, start, recordGone, transaction }: SettlementMessage): SettlementOutcome {
+function decodeOutcome({
+  outcome,
+  afterMs,
+  reason,
+  start,
+  recordGone,
+  transaction,
+  result: wrapped,
+  progress,
+}: SettlementMessage): SettlementOutcome {
+  const result = wrapped && (wrapped.value ?? null)
+  if (result !== undefined && outcome !== JobOutcome.DONE && outcome !== JobOutcome.DONE_IN_TRANSACTION)
+    throw new TidemarkError('INVALID_REQUEST', 'only the outcomes DONE and DONE_IN_TRANSACTION can have a result', { outcome: 'failed' })
   if (transaction !== undefined && outcome !== JobOutcome.DONE_IN_TRANSACTION)
     throw new TidemarkError('INVALID_REQUEST', 'only the outcome DONE_IN_TRANSACTION can have a transaction', { outcome: 'failed' })
   switch (outcome) {
     case JobOutcome.DONE:
-      return { kind: recordGone ? 'gone' : 'done' }
+      return recordGone ? { kind: 'gone' } : { kind: 'done', result }
     case JobOutcome.RETRY:
       return { kind: 'retry', delayMs: afterMs, reason }
     case JobOutcome.REJECT:
@@ -173,12 +193,14 @@ function decodeOutcome({ outcome, afterMs, reason, start, recordGone, transactio
     case JobOutcome.RETURN:
       return { kind: 'return' }
     case JobOutcome.EXTEND:
-      return { kind: 'extend', leaseMs: afterMs, isStart: start }
+      return { kind: 'extend', leaseMs: afterMs, isStart: start, progress }
+    case JobOutcome.PROGRESS:
+      return { kind: 'progress', progress: progress ?? '' }
     case JobOutcome.DONE_IN_TRANSACTION:
-      if (transaction !== undefined) return { kind: 'done-in-transaction', transaction }
+      if (transaction !== undefined) return { kind: 'done-in-transaction', transaction, result }
       throw new TidemarkError('INVALID_REQUEST', 'the outcome DONE_IN_TRANSACTION needs a transaction', { outcome: 'failed' })
     default:
-      throw new TidemarkError('INVALID_REQUEST', `the outcome of a job is ${String(outcome)}, expected 1 to 6`, { outcome: 'failed' })
+      throw new TidemarkError('INVALID_REQUEST', `the outcome of a job is ${String(outcome)}, expected 1 to 7`, { outcome: 'failed' })
   }
 }
 
@@ -189,6 +211,7 @@ const OUTCOMES: Readonly<Record<SettlementOutcome['kind'], JobOutcome>> = {
   reject: JobOutcome.REJECT,
   return: JobOutcome.RETURN,
   extend: JobOutcome.EXTEND,
+  progress: JobOutcome.PROGRESS,
   gone: JobOutcome.DONE,
 }
 
@@ -202,5 +225,7 @@ export function encodeSettlement({ offset, attempt, outcome }: Settlement): Sett
     start: outcome.kind === 'extend' && outcome.isStart === true,
     recordGone: outcome.kind === 'gone',
     transaction: outcome.kind === 'done-in-transaction' ? outcome.transaction : undefined,
+    result: 'result' in outcome && outcome.result !== undefined ? { value: outcome.result ?? undefined } : undefined,
+    progress: 'progress' in outcome ? outcome.progress : undefined,
   }
 }

@@ -24,8 +24,9 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
   return {
     ...place,
     topic,
-    calls: calls.map(({ worker, settlements, wanted, retryNow = false }) => ({
+    calls: calls.map(({ worker, settlements, wanted, retryNow = false, reportsResults = false }) => ({
       worker,
+      reportsResults,
       retryNow,
       settlements: settlements.map(encodeSettlement),
       maxJobs: wanted.max,
@@ -69,8 +70,9 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
     topic,
     place: { group, topicId, partition },
     request: {
-      calls: calls.map(({ worker, settlements, maxJobs, leaseMs, attemptsMax, retryNow, reportsStart }) => ({
+      calls: calls.map(({ worker, settlements, maxJobs, leaseMs, attemptsMax, retryNow, reportsStart, reportsResults }) => ({
         worker,
+        reportsResults,
         retryNow,
         settlements: settlements.map(decodeSettlement),
         wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart },
@@ -106,7 +108,12 @@ export function decodeListing({ queues, filters, loaded }: ListQueueStatesRespon
 export function encodeDecided({ answers, readyCount, ...status }: RoundResponse): DecideJobsResponse {
   return {
     ...status,
-    answers: answers.map(({ lost, blocked = [], leased }) => ({ lost: [...lost], blocked: [...blocked], leases: [...leased] })),
+    answers: answers.map(({ lost, blocked = [], cancelled = [], leased }) => ({
+      lost: [...lost],
+      blocked: [...blocked],
+      cancelled: [...cancelled],
+      leases: [...leased],
+    })),
     ready: readyCount,
   }
 }
@@ -114,7 +121,7 @@ export function encodeDecided({ answers, readyCount, ...status }: RoundResponse)
 export function decodeDecided({ answers, ready, nextChangeMs, ...status }: DecideJobsResponse): RoundResponse {
   return {
     ...status,
-    answers: answers.map(({ lost, blocked, leases }) => ({ lost, blocked, leased: leases })),
+    answers: answers.map(({ leases, ...refused }) => ({ ...refused, leased: leases })),
     readyCount: ready,
     nextChangeMs,
   }

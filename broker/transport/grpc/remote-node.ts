@@ -27,6 +27,8 @@ import type { Page, PageRequest } from '../../queues/dead-letters/page.ts'
 import type { JobResponse } from '../../queues/job-request.ts'
 import type { PeekRequest } from '../../queues/operations/at-leader.ts'
 import type { PeekedJob } from '../../queues/operations/describe-queues.ts'
+import type { CancelJobRequest, DescribeJobsRequest } from '../../queues/operations/job-status.ts'
+import type { JobStatus } from '../../queues/results/job-status.ts'
 import type { PartitionWorkRequest as JobsRequest } from '../../queues/operations/queues.ts'
 import type { SharedId, SharedRequest, SharedResponse } from '../../queues/policies/shared-state.ts'
 import type { QueueId } from '../../queues/queue-state.ts'
@@ -213,6 +215,24 @@ export class GrpcRemoteNode implements RemoteBroker {
       import('./queue-codec.ts'),
     ])
     return decodePeekedJobs(await this.#call(QueuesService.peekJobs, request))
+  }
+
+  async describeJobs(request: DescribeJobsRequest): Promise<readonly JobStatus[]> {
+    const [{ JobsService }, { decodeJobStatus }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/jobs.ts'),
+      import('./jobs-codec.ts'),
+    ])
+    return (await this.#call(JobsService.describeJobs, { ...request, offsets: [...request.offsets] })).jobs.map(decodeJobStatus)
+  }
+
+  async cancelJob(request: CancelJobRequest): Promise<JobStatus> {
+    const [{ JobsService }, { decodeJobStatus }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/jobs.ts'),
+      import('./jobs-codec.ts'),
+    ])
+    const { job } = await this.#call(JobsService.cancelJob, request)
+    if (job === undefined) throw new TidemarkError('INTERNAL', `node ${this.#hop.nodeId} returned no result`)
+    return decodeJobStatus(job)
   }
 
   async deadLetterPage(request: PageRequest): Promise<Page> {

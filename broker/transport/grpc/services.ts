@@ -20,7 +20,7 @@ import { identifyCallers } from './identify-callers.ts'
 import { ACCESS } from './lazy-access-service.ts'
 import { DEAD_LETTERS, REDRIVE } from './lazy-dead-letter-services.ts'
 import { GROUPS } from './lazy-groups-service.ts'
-import { QUEUE_COORDINATOR, QUEUES } from './lazy-queue-services.ts'
+import { JOBS, QUEUE_COORDINATOR, QUEUES } from './lazy-queue-services.ts'
 import { QUOTAS } from './lazy-quotas-service.ts'
 import { ROUTE_COORDINATOR, ROUTES } from './lazy-route-services.ts'
 import { SCHEDULES } from './lazy-schedules-service.ts'
@@ -43,6 +43,7 @@ const LAZY_SERVICES = [
   ACCESS,
   QUEUES,
   QUEUE_COORDINATOR,
+  JOBS,
   DEAD_LETTERS,
   REDRIVE,
   SCHEDULES,

@@ -99,6 +99,7 @@ export interface WorkerCall {
   attemptsMax: number;
   retryNow: boolean;
   reportsStart: boolean;
+  reportsResults: boolean;
 }
 
 /** The coordinator's result for a batch of worker requests, sent once the state change is committed. */
@@ -144,6 +145,8 @@ export interface WorkerAnswer {
   leases: DecidedLease[];
   /** The entries of `lost` whose lease is still held, and that only a pending transactional acknowledgement has prevented. */
   blocked: number[];
+  /** The entries of `lost` whose job was cancelled. */
+  cancelled: number[];
 }
 
 /** A job that was leased. */
@@ -911,7 +914,16 @@ export const RescannedRange: MessageFns<RescannedRange> = {
 };
 
 function createBaseWorkerCall(): WorkerCall {
-  return { worker: "", settlements: [], maxJobs: 0, leaseMs: 0, attemptsMax: 0, retryNow: false, reportsStart: false };
+  return {
+    worker: "",
+    settlements: [],
+    maxJobs: 0,
+    leaseMs: 0,
+    attemptsMax: 0,
+    retryNow: false,
+    reportsStart: false,
+    reportsResults: false,
+  };
 }
 
 export const WorkerCall: MessageFns<WorkerCall> = {
@@ -936,6 +948,9 @@ export const WorkerCall: MessageFns<WorkerCall> = {
     }
     if (message.reportsStart !== false) {
       writer.uint32(56).bool(message.reportsStart);
+    }
+    if (message.reportsResults !== false) {
+      writer.uint32(320).bool(message.reportsResults);
     }
     return writer;
   },
@@ -1009,6 +1024,14 @@ export const WorkerCall: MessageFns<WorkerCall> = {
             message.reportsStart = reader.bool();
             continue;
           }
+          case 40: {
+            if (tag !== 320) {
+              break;
+            }
+
+            message.reportsResults = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1033,6 +1056,7 @@ export const WorkerCall: MessageFns<WorkerCall> = {
     message.attemptsMax = object.attemptsMax ?? 0;
     message.retryNow = object.retryNow ?? false;
     message.reportsStart = object.reportsStart ?? false;
+    message.reportsResults = object.reportsResults ?? false;
     return message;
   },
 };
@@ -1212,7 +1236,7 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
 };
 
 function createBaseWorkerAnswer(): WorkerAnswer {
-  return { lost: [], leases: [], blocked: [] };
+  return { lost: [], leases: [], blocked: [], cancelled: [] };
 }
 
 export const WorkerAnswer: MessageFns<WorkerAnswer> = {
@@ -1230,6 +1254,13 @@ export const WorkerAnswer: MessageFns<WorkerAnswer> = {
     if (message.blocked.length !== 0) {
       writer.uint32(26).fork();
       for (const v of message.blocked) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.cancelled.length !== 0) {
+      writer.uint32(322).fork();
+      for (const v of message.cancelled) {
         writer.uint32(v);
       }
       writer.join();
@@ -1294,6 +1325,24 @@ export const WorkerAnswer: MessageFns<WorkerAnswer> = {
 
             break;
           }
+          case 40: {
+            if (tag === 320) {
+              message.cancelled.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 322) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.cancelled.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1314,6 +1363,7 @@ export const WorkerAnswer: MessageFns<WorkerAnswer> = {
     message.lost = object.lost?.map((e) => e) || [];
     message.leases = object.leases?.map((e) => DecidedLease.fromPartial(e)) || [];
     message.blocked = object.blocked?.map((e) => e) || [];
+    message.cancelled = object.cancelled?.map((e) => e) || [];
     return message;
   },
 };

@@ -28,6 +28,26 @@ export namespace QueueRecordState {
   export type DEAD = typeof QueueRecordState.DEAD;
 }
 
+/** The kind of an outcome. */
+export const QueueOutcomeState = {
+  UNSPECIFIED: 0,
+  COMPLETED: 1,
+  FAILED: 2,
+  CANCELLED: 3,
+  /** WITHDRAWN - Revokes the job's previous outcome, which belonged to a transaction that has aborted. */
+  WITHDRAWN: 4,
+} as const;
+
+export type QueueOutcomeState = typeof QueueOutcomeState[keyof typeof QueueOutcomeState];
+
+export namespace QueueOutcomeState {
+  export type UNSPECIFIED = typeof QueueOutcomeState.UNSPECIFIED;
+  export type COMPLETED = typeof QueueOutcomeState.COMPLETED;
+  export type FAILED = typeof QueueOutcomeState.FAILED;
+  export type CANCELLED = typeof QueueOutcomeState.CANCELLED;
+  export type WITHDRAWN = typeof QueueOutcomeState.WITHDRAWN;
+}
+
 /**
  * The key of a queue state record. It identifies either a queue's progress in one partition, or one block of that queue: the jobs in a
  * range of 64 offsets.
@@ -44,6 +64,15 @@ export interface QueueRecordKey {
     | //
     /** Marks the record whose value is the QueueBlockValue with this block number. */
     { $case: "block"; value: number }
+    | //
+    /** Marks the record whose value is a QueueResultsValue. Always true if present. */
+    { $case: "results"; value: boolean }
+    | //
+    /** Marks the record whose value is the QueueOutcomesValue in this slot. */
+    { $case: "outcomes"; value: number }
+    | //
+    /** Marks the record whose value is the QueueResultPageValue with this page number. */
+    { $case: "resultPage"; value: number }
     | undefined;
 }
 
@@ -138,6 +167,7 @@ export interface QueueTotals {
   lastExpiredMs: number;
   filtered: number;
   superseded: number;
+  cancelled: number;
 }
 
 /**
@@ -231,7 +261,7 @@ export interface QueueBlockExtras {
   excusedCounts: number[];
   /**
    * Bit flags for each job. 1: the job is suspected of crashing workers and is delivered alone. 2: its worker has not started it yet. 4: a
-   * lease expiry counts as a failed attempt.
+   * lease expiry counts as a failed attempt. 64: the job is cancelled, and is kept until its lease ends.
    */
   flags: number[];
   /** Offsets, relative to the start of the block, of records that were marked finished before the queue had taken them in as jobs. */
@@ -246,6 +276,44 @@ export interface QueuePendingAcks {
   epoch: number;
   /** Relative to the start of the block. */
   offsets: number[];
+}
+
+/** Where the outcomes of a queue's jobs are archived. */
+export interface QueueResultsValue {
+  /** The id of the results topic. Empty until the first outcomes are archived. */
+  topicId: string;
+  partition: number;
+  /** The index has lost the outcomes of jobs below this offset to retention, except those that it still lists. */
+  expiredUpTo: number;
+}
+
+/** The outcomes of one state change, until they are archived in the results topic. */
+export interface QueueOutcomesValue {
+  outcomes: QueueOutcome[];
+}
+
+/** How one job has ended. */
+export interface QueueOutcome {
+  offset: number;
+  state: QueueOutcomeState;
+  attempts: number;
+  /** In milliseconds since 1970. */
+  finishedMs: number;
+  result?: Buffer | undefined;
+  reason: string;
+}
+
+/** The positions (offsets in the results topic) of the archived outcomes in a range of 4096 job offsets. */
+export interface QueueResultPageValue {
+  /** The lowest position. */
+  base: number;
+  /** The position after the highest one. */
+  end: number;
+  /**
+   * Three numbers for each run of consecutive jobs with consecutive positions: the first job's offset relative to the start of the page,
+   * the number of jobs, and the first position minus `base`.
+   */
+  runs: number[];
 }
 
 function createBaseQueueRecordKey(): QueueRecordKey {
@@ -269,6 +337,15 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
         break;
       case "block":
         writer.uint32(40).uint64(message.subject.value);
+        break;
+      case "results":
+        writer.uint32(320).bool(message.subject.value);
+        break;
+      case "outcomes":
+        writer.uint32(328).uint64(message.subject.value);
+        break;
+      case "resultPage":
+        writer.uint32(336).uint64(message.subject.value);
         break;
     }
     return writer;
@@ -327,6 +404,30 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
             message.subject = { $case: "block", value: longToNumber(reader.uint64()) };
             continue;
           }
+          case 40: {
+            if (tag !== 320) {
+              break;
+            }
+
+            message.subject = { $case: "results", value: reader.bool() };
+            continue;
+          }
+          case 41: {
+            if (tag !== 328) {
+              break;
+            }
+
+            message.subject = { $case: "outcomes", value: longToNumber(reader.uint64()) };
+            continue;
+          }
+          case 42: {
+            if (tag !== 336) {
+              break;
+            }
+
+            message.subject = { $case: "resultPage", value: longToNumber(reader.uint64()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -357,6 +458,24 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
       case "block": {
         if (object.subject?.value !== undefined && object.subject?.value !== null) {
           message.subject = { $case: "block", value: object.subject.value };
+        }
+        break;
+      }
+      case "results": {
+        if (object.subject?.value !== undefined && object.subject?.value !== null) {
+          message.subject = { $case: "results", value: object.subject.value };
+        }
+        break;
+      }
+      case "outcomes": {
+        if (object.subject?.value !== undefined && object.subject?.value !== null) {
+          message.subject = { $case: "outcomes", value: object.subject.value };
+        }
+        break;
+      }
+      case "resultPage": {
+        if (object.subject?.value !== undefined && object.subject?.value !== null) {
+          message.subject = { $case: "resultPage", value: object.subject.value };
         }
         break;
       }
@@ -814,6 +933,7 @@ function createBaseQueueTotals(): QueueTotals {
     lastExpiredMs: 0,
     filtered: 0,
     superseded: 0,
+    cancelled: 0,
   };
 }
 
@@ -851,6 +971,9 @@ export const QueueTotals: MessageFns<QueueTotals> = {
     }
     if (message.superseded !== 0) {
       writer.uint32(88).uint64(message.superseded);
+    }
+    if (message.cancelled !== 0) {
+      writer.uint32(320).uint64(message.cancelled);
     }
     return writer;
   },
@@ -956,6 +1079,14 @@ export const QueueTotals: MessageFns<QueueTotals> = {
             message.superseded = longToNumber(reader.uint64());
             continue;
           }
+          case 40: {
+            if (tag !== 320) {
+              break;
+            }
+
+            message.cancelled = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -984,6 +1115,7 @@ export const QueueTotals: MessageFns<QueueTotals> = {
     message.lastExpiredMs = object.lastExpiredMs ?? 0;
     message.filtered = object.filtered ?? 0;
     message.superseded = object.superseded ?? 0;
+    message.cancelled = object.cancelled ?? 0;
     return message;
   },
 };
@@ -2016,6 +2148,348 @@ export const QueuePendingAcks: MessageFns<QueuePendingAcks> = {
     message.producerId = object.producerId ?? 0;
     message.epoch = object.epoch ?? 0;
     message.offsets = object.offsets?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseQueueResultsValue(): QueueResultsValue {
+  return { topicId: "", partition: 0, expiredUpTo: 0 };
+}
+
+export const QueueResultsValue: MessageFns<QueueResultsValue> = {
+  encode(message: QueueResultsValue, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).int32(message.partition);
+    }
+    if (message.expiredUpTo !== 0) {
+      writer.uint32(24).uint64(message.expiredUpTo);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueResultsValue {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueResultsValue();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.expiredUpTo = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueResultsValue>, I>>(base?: I): QueueResultsValue {
+    return QueueResultsValue.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueResultsValue>, I>>(object: I): QueueResultsValue {
+    const message = createBaseQueueResultsValue();
+    message.topicId = object.topicId ?? "";
+    message.partition = object.partition ?? 0;
+    message.expiredUpTo = object.expiredUpTo ?? 0;
+    return message;
+  },
+};
+
+function createBaseQueueOutcomesValue(): QueueOutcomesValue {
+  return { outcomes: [] };
+}
+
+export const QueueOutcomesValue: MessageFns<QueueOutcomesValue> = {
+  encode(message: QueueOutcomesValue, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.outcomes) {
+      QueueOutcome.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueOutcomesValue {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueOutcomesValue();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.outcomes.push(QueueOutcome.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueOutcomesValue>, I>>(base?: I): QueueOutcomesValue {
+    return QueueOutcomesValue.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueOutcomesValue>, I>>(object: I): QueueOutcomesValue {
+    const message = createBaseQueueOutcomesValue();
+    message.outcomes = object.outcomes?.map((e) => QueueOutcome.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseQueueOutcome(): QueueOutcome {
+  return { offset: 0, state: 0, attempts: 0, finishedMs: 0, result: undefined, reason: "" };
+}
+
+export const QueueOutcome: MessageFns<QueueOutcome> = {
+  encode(message: QueueOutcome, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.offset !== 0) {
+      writer.uint32(8).uint64(message.offset);
+    }
+    if (message.state !== 0) {
+      writer.uint32(16).int32(message.state);
+    }
+    if (message.attempts !== 0) {
+      writer.uint32(24).uint32(message.attempts);
+    }
+    if (message.finishedMs !== 0) {
+      writer.uint32(32).uint64(message.finishedMs);
+    }
+    if (message.result !== undefined) {
+      writer.uint32(42).bytes(message.result);
+    }
+    if (message.reason !== "") {
+      writer.uint32(50).string(message.reason);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueOutcome {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueOutcome();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.state = reader.int32() as any;
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.attempts = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.finishedMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.result = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueOutcome>, I>>(base?: I): QueueOutcome {
+    return QueueOutcome.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueOutcome>, I>>(object: I): QueueOutcome {
+    const message = createBaseQueueOutcome();
+    message.offset = object.offset ?? 0;
+    message.state = object.state ?? 0;
+    message.attempts = object.attempts ?? 0;
+    message.finishedMs = object.finishedMs ?? 0;
+    message.result = object.result ?? undefined;
+    message.reason = object.reason ?? "";
+    return message;
+  },
+};
+
+function createBaseQueueResultPageValue(): QueueResultPageValue {
+  return { base: 0, end: 0, runs: [] };
+}
+
+export const QueueResultPageValue: MessageFns<QueueResultPageValue> = {
+  encode(message: QueueResultPageValue, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.base !== 0) {
+      writer.uint32(8).uint64(message.base);
+    }
+    if (message.end !== 0) {
+      writer.uint32(16).uint64(message.end);
+    }
+    if (message.runs.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.runs) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueResultPageValue {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueResultPageValue();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.base = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.end = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag === 24) {
+              message.runs.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.runs.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueResultPageValue>, I>>(base?: I): QueueResultPageValue {
+    return QueueResultPageValue.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueResultPageValue>, I>>(object: I): QueueResultPageValue {
+    const message = createBaseQueueResultPageValue();
+    message.base = object.base ?? 0;
+    message.end = object.end ?? 0;
+    message.runs = object.runs?.map((e) => e) || [];
     return message;
   },
 };

@@ -48,6 +48,8 @@ export const JobOutcome = {
    * transaction ends, the lease does not expire and can only be extended. After an abort, the worker keeps the rest of its lease.
    */
   DONE_IN_TRANSACTION: 6,
+  /** PROGRESS - Report `progress` without changing the lease. */
+  PROGRESS: 7,
 } as const;
 
 export type JobOutcome = typeof JobOutcome[keyof typeof JobOutcome];
@@ -60,6 +62,7 @@ export namespace JobOutcome {
   export type RETURN = typeof JobOutcome.RETURN;
   export type EXTEND = typeof JobOutcome.EXTEND;
   export type DONE_IN_TRANSACTION = typeof JobOutcome.DONE_IN_TRANSACTION;
+  export type PROGRESS = typeof JobOutcome.PROGRESS;
 }
 
 /** A worker's request for one partition. */
@@ -96,7 +99,11 @@ export interface WorkRequest {
   /** True if the worker is stopping. The node first completes the worker's parked requests for this partition, without leasing jobs to them. */
   leaving: boolean;
   /** The worker's filter and limits. Requires `order` to be JOB_ORDER_FROM_POLICY. */
-  policy: JobPolicy | undefined;
+  policy:
+    | JobPolicy
+    | undefined;
+  /** True if the worker reports results. From then on, the queue also stores the outcomes of failed jobs. */
+  reportsResults: boolean;
 }
 
 /** The filter, ordering and limits of a worker. Requires feature level 5. */
@@ -135,7 +142,21 @@ export interface Settlement {
   /** With DONE: the job was not delivered because its record is no longer in the log. Used only between nodes. */
   recordGone: boolean;
   /** With DONE_IN_TRANSACTION: the transaction that decides the acknowledgement. */
-  transaction: JobTransaction | undefined;
+  transaction:
+    | JobTransaction
+    | undefined;
+  /** With DONE or DONE_IN_TRANSACTION: stores the job's outcome, for the Jobs service. At most 2 MiB of results per request. */
+  result:
+    | JobResult
+    | undefined;
+  /** With PROGRESS or EXTEND: the job's progress, as JSON text of at most 4 KiB. */
+  progress?: string | undefined;
+}
+
+/** The result of a completed job. */
+export interface JobResult {
+  /** At most 1 MiB. Absent if the job has completed without a value. */
+  value?: Buffer | undefined;
 }
 
 /** A transaction of the Transactions service. */
@@ -202,6 +223,8 @@ export interface LostJob {
   attempt: number;
   /** The worker still holds the lease, but the job is acknowledged in a transaction whose outcome has not arrived. Retry the settlement. */
   blocked: boolean;
+  /** The job was cancelled. After an EXTEND or PROGRESS, stop the job and then settle it with any other outcome, which unblocks its key. */
+  cancelled: boolean;
 }
 
 /** Which queues to describe. */
@@ -264,11 +287,13 @@ export interface QueueDescription {
   filter: string[];
   /** The part of `ready` that has not been tested against the filter yet, and may not become jobs. 0 without a filter. */
   unchecked: number;
+  /** Jobs that were cancelled. */
+  cancelled: number;
 }
 
 /** A condition of a queue that needs an operator's attention. */
 export interface QueueWarning {
-  /** QUEUE_RETENTION_RISK, QUEUE_JOBS_EXPIRED, QUEUE_LIMIT_REACHED or QUEUE_ORDERING_MISMATCH. */
+  /** QUEUE_RETENTION_RISK, QUEUE_JOBS_EXPIRED, QUEUE_LIMIT_REACHED, QUEUE_ORDERING_MISMATCH or QUEUE_RESULTS_BLOCKED. */
   code: string;
   /** A human-readable message that names the group and the partition, and describes the remedy. */
   message: string;
@@ -391,6 +416,7 @@ function createBaseWorkRequest(): WorkRequest {
     reportsStart: false,
     leaving: false,
     policy: undefined,
+    reportsResults: false,
   };
 }
 
@@ -446,6 +472,9 @@ export const WorkRequest: MessageFns<WorkRequest> = {
     }
     if (message.policy !== undefined) {
       JobPolicy.encode(message.policy, writer.uint32(138).fork()).join();
+    }
+    if (message.reportsResults !== false) {
+      writer.uint32(320).bool(message.reportsResults);
     }
     return writer;
   },
@@ -599,6 +628,14 @@ export const WorkRequest: MessageFns<WorkRequest> = {
             message.policy = JobPolicy.decode(reader, reader.uint32());
             continue;
           }
+          case 40: {
+            if (tag !== 320) {
+              break;
+            }
+
+            message.reportsResults = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -635,6 +672,7 @@ export const WorkRequest: MessageFns<WorkRequest> = {
     message.policy = (object.policy !== undefined && object.policy !== null)
       ? JobPolicy.fromPartial(object.policy)
       : undefined;
+    message.reportsResults = object.reportsResults ?? false;
     return message;
   },
 };
@@ -795,6 +833,8 @@ function createBaseSettlement(): Settlement {
     start: false,
     recordGone: false,
     transaction: undefined,
+    result: undefined,
+    progress: undefined,
   };
 }
 
@@ -823,6 +863,12 @@ export const Settlement: MessageFns<Settlement> = {
     }
     if (message.transaction !== undefined) {
       JobTransaction.encode(message.transaction, writer.uint32(66).fork()).join();
+    }
+    if (message.result !== undefined) {
+      JobResult.encode(message.result, writer.uint32(322).fork()).join();
+    }
+    if (message.progress !== undefined) {
+      writer.uint32(330).string(message.progress);
     }
     return writer;
   },
@@ -904,6 +950,22 @@ export const Settlement: MessageFns<Settlement> = {
             message.transaction = JobTransaction.decode(reader, reader.uint32());
             continue;
           }
+          case 40: {
+            if (tag !== 322) {
+              break;
+            }
+
+            message.result = JobResult.decode(reader, reader.uint32());
+            continue;
+          }
+          case 41: {
+            if (tag !== 330) {
+              break;
+            }
+
+            message.progress = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -931,6 +993,65 @@ export const Settlement: MessageFns<Settlement> = {
     message.transaction = (object.transaction !== undefined && object.transaction !== null)
       ? JobTransaction.fromPartial(object.transaction)
       : undefined;
+    message.result = (object.result !== undefined && object.result !== null)
+      ? JobResult.fromPartial(object.result)
+      : undefined;
+    message.progress = object.progress ?? undefined;
+    return message;
+  },
+};
+
+function createBaseJobResult(): JobResult {
+  return { value: undefined };
+}
+
+export const JobResult: MessageFns<JobResult> = {
+  encode(message: JobResult, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.value !== undefined) {
+      writer.uint32(10).bytes(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): JobResult {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseJobResult();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.value = Buffer.from(reader.bytes());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<JobResult>, I>>(base?: I): JobResult {
+    return JobResult.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<JobResult>, I>>(object: I): JobResult {
+    const message = createBaseJobResult();
+    message.value = object.value ?? undefined;
     return message;
   },
 };
@@ -1407,7 +1528,7 @@ export const RecordHeader: MessageFns<RecordHeader> = {
 };
 
 function createBaseLostJob(): LostJob {
-  return { offset: 0, attempt: 0, blocked: false };
+  return { offset: 0, attempt: 0, blocked: false, cancelled: false };
 }
 
 export const LostJob: MessageFns<LostJob> = {
@@ -1420,6 +1541,9 @@ export const LostJob: MessageFns<LostJob> = {
     }
     if (message.blocked !== false) {
       writer.uint32(24).bool(message.blocked);
+    }
+    if (message.cancelled !== false) {
+      writer.uint32(320).bool(message.cancelled);
     }
     return writer;
   },
@@ -1461,6 +1585,14 @@ export const LostJob: MessageFns<LostJob> = {
             message.blocked = reader.bool();
             continue;
           }
+          case 40: {
+            if (tag !== 320) {
+              break;
+            }
+
+            message.cancelled = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1481,6 +1613,7 @@ export const LostJob: MessageFns<LostJob> = {
     message.offset = object.offset ?? 0;
     message.attempt = object.attempt ?? 0;
     message.blocked = object.blocked ?? false;
+    message.cancelled = object.cancelled ?? false;
     return message;
   },
 };
@@ -1633,6 +1766,7 @@ function createBaseQueueDescription(): QueueDescription {
     superseded: 0,
     filter: [],
     unchecked: 0,
+    cancelled: 0,
   };
 }
 
@@ -1709,6 +1843,9 @@ export const QueueDescription: MessageFns<QueueDescription> = {
     }
     if (message.unchecked !== 0) {
       writer.uint32(192).uint64(message.unchecked);
+    }
+    if (message.cancelled !== 0) {
+      writer.uint32(320).uint64(message.cancelled);
     }
     return writer;
   },
@@ -1918,6 +2055,14 @@ export const QueueDescription: MessageFns<QueueDescription> = {
             message.unchecked = longToNumber(reader.uint64());
             continue;
           }
+          case 40: {
+            if (tag !== 320) {
+              break;
+            }
+
+            message.cancelled = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1961,6 +2106,7 @@ export const QueueDescription: MessageFns<QueueDescription> = {
     message.superseded = object.superseded ?? 0;
     message.filter = object.filter?.map((e) => e) || [];
     message.unchecked = object.unchecked ?? 0;
+    message.cancelled = object.cancelled ?? 0;
     return message;
   },
 };

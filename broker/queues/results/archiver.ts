@@ -1,0 +1,162 @@
+/**
+ * Moves the outcomes of a coordinator's queues from the state log to their results topics, and drops the index entries of expired ones.
+ *
+ * Outcomes are removed from the state only after their copies are durable. A failover between the two steps writes second copies, to which
+ * the index then points.
+ */
+import { topicById } from '../../../controller/metadata/lookup.ts'
+import type { MetadataView } from '../../../controller/metadata-view.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { Runtime } from '../../../runtime/runtime.ts'
+import type { Shard } from '../../coordinator/shard.ts'
+import type { LiveQueue } from '../live-queue.ts'
+import type { QueueRecord, QueueState } from '../queue-state.ts'
+import { dropExpiredPages, indexStep, nextStep, relocate } from './archive-decisions.ts'
+import type { ResultsTopic } from './results-topic.ts'
+
+type QueueShard = Shard<LiveQueue, QueueRecord>
+
+/** Outcomes are collected for this long, or up to this size, because sorting many at a time gives the index long runs. */
+const COLLECT_MS = 1000
+const COLLECT_BYTES = 1024 * 1024
+
+const RETRY_MS = 1000
+
+/** Maximum number of queues that are archived concurrently. */
+const CONCURRENT_MAX = 16
+
+/** A queue with this many bytes of unarchived outcomes leases no more jobs. */
+const QUEUE_BYTES_MAX = 16 * 1024 * 1024
+
+/** With this many bytes of unarchived outcomes, the node refuses further results. Jobs that were already leased can get it there. */
+const NODE_BYTES_MAX = 256 * 1024 * 1024
+
+export interface ArchiverParts {
+  readonly runtime: Pick<Runtime, 'clock' | 'log'>
+  readonly view: MetadataView
+  readonly resultsTopic: ResultsTopic
+  /** How often to check whether retention has deleted archived outcomes. */
+  readonly retentionCheckMs: number
+  readonly shards: () => readonly QueueShard[]
+}
+
+/** The times are monotonic. */
+interface Schedule {
+  isRunning: boolean
+  archiveAtMs: number
+  expireAtMs: number
+}
+
+export function isArchiveBehind({ results }: QueueState): boolean {
+  return results.unarchivedBytes >= QUEUE_BYTES_MAX
+}
+
+export class Archiver {
+  readonly #parts: ArchiverParts
+  readonly #schedules = new WeakMap<LiveQueue, Schedule>()
+  /** The unarchived bytes of each shard at its last tick, plus the results that it has accepted since. */
+  readonly #shardBytes = new WeakMap<QueueShard, number>()
+  #runningCount = 0
+
+  constructor(parts: ArchiverParts) {
+    this.#parts = parts
+  }
+
+  /** Accounts for the results in a round. Throws `BUSY` if the node holds too many. */
+  admit(shard: QueueShard, bytes: number): void {
+    const total = this.#parts.shards().reduce((sum, one) => sum + (this.#shardBytes.get(one) ?? 0), 0)
+    if (total >= NODE_BYTES_MAX)
+      throw new TidemarkError('BUSY', `the queue coordinator holds ${total} bytes of results that are not in their results topics yet`, {
+        retryAfterMs: RETRY_MS,
+        outcome: 'failed',
+      })
+    this.#shardBytes.set(shard, (this.#shardBytes.get(shard) ?? 0) + bytes)
+  }
+
+  tick(shard: QueueShard): void {
+    const nowMs = this.#parts.runtime.clock.monotonic()
+    let bytes = 0
+    for (const [key, queue] of shard.entities) {
+      const { location, unarchivedBytes, pages } = queue.state.results
+      if (location === undefined) continue
+      bytes += unarchivedBytes
+      const schedule = this.#schedules.get(queue) ?? { isRunning: false, archiveAtMs: 0, expireAtMs: 0 }
+      this.#schedules.set(queue, schedule)
+      if (schedule.isRunning || this.#runningCount >= CONCURRENT_MAX) continue
+      const isLarge = unarchivedBytes >= COLLECT_BYTES && queue.archiveError === undefined
+      if (pages.size > 0 && nowMs >= schedule.expireAtMs) void this.#run(schedule, () => this.#expire(shard, key, queue, schedule))
+      else if (unarchivedBytes > 0 && (isLarge || nowMs >= schedule.archiveAtMs))
+        void this.#run(schedule, () => this.#archive(shard, key, queue, schedule))
+    }
+    this.#shardBytes.set(shard, bytes)
+  }
+
+  async #run(schedule: Schedule, task: () => Promise<void>): Promise<void> {
+    schedule.isRunning = true
+    this.#runningCount++
+    await task()
+    schedule.isRunning = false
+    this.#runningCount--
+  }
+
+  /** Never rejects. */
+  async #archive(shard: QueueShard, key: string, queue: LiveQueue, schedule: Schedule): Promise<void> {
+    const { clock, log } = this.#parts.runtime
+    try {
+      let hasMore = true
+      while (hasMore) hasMore = (await this.#archiveStep(shard, key, queue)) && queue.state.results.unarchivedBytes >= COLLECT_BYTES
+      queue.archiveError = undefined
+      schedule.archiveAtMs = clock.monotonic() + COLLECT_MS
+    } catch (caught) {
+      const { message, retriable } = TidemarkError.from(caught)
+      const isNews = !retriable && message !== queue.archiveError
+      log[isNews ? 'warn' : 'debug']('queue.results-unwritten', { ...queue.state.queueId, error: message })
+      queue.archiveError = message
+      schedule.archiveAtMs = clock.monotonic() + RETRY_MS
+    }
+  }
+
+  /** Returns false if nothing could be archived. */
+  async #archiveStep(shard: QueueShard, key: string, { state }: LiveQueue): Promise<boolean> {
+    const { view, resultsTopic } = this.#parts
+    const source = topicById(view.image, state.queueId.topicId)
+    // The queue of a deleted topic is about to be removed.
+    if (source === undefined) return false
+    if ((await resultsTopic.nameOf(state.results.location?.topicId ?? '')) === undefined) {
+      const target = await resultsTopic.locate(source, state.queueId)
+      await changeUntilDone(shard, key, (current) => relocate(current, target))
+    }
+    // Read through `change`, which waits until the selected outcomes are committed.
+    const { step, location } = await shard.change(key, ({ state: current }) => ({
+      records: [],
+      respond: () => ({ step: nextStep(current), location: current.results.location }),
+    }))
+    if (location === undefined || step.slots.size === 0) return false
+    const positions = await resultsTopic.write(location, state.queueId, step.outcomes)
+    await changeUntilDone(shard, key, (current) => indexStep(current, step, positions))
+    return true
+  }
+
+  /** Never rejects. */
+  async #expire(shard: QueueShard, key: string, { state }: LiveQueue, schedule: Schedule): Promise<void> {
+    const { runtime, resultsTopic, retentionCheckMs } = this.#parts
+    const { location } = state.results
+    schedule.expireAtMs = runtime.clock.monotonic() + retentionCheckMs
+    if (location === undefined) return
+    try {
+      const logStartOffset = await resultsTopic.startOf(location)
+      await changeUntilDone(shard, key, (current) => (current === state ? dropExpiredPages(current, logStartOffset) : []))
+    } catch (error) {
+      runtime.log.debug('queue.unwritten', { ...state.queueId, error: TidemarkError.from(error).message })
+    }
+  }
+}
+
+async function changeUntilDone(shard: QueueShard, key: string, decide: (state: QueueState) => readonly QueueRecord[]): Promise<void> {
+  let hasChanged = true
+  while (hasChanged)
+    hasChanged = await shard.change(key, ({ state }) => {
+      const records = decide(state)
+      return { records, respond: () => records.length > 0, isProgress: true }
+    })
+}

@@ -1,0 +1,183 @@
+/** Describes and cancels individual jobs on the coordinator of their queue. Each call makes one attempt; the caller retries. */
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
+import { logRangeOf, recordPortions } from '../../records/read-batches.ts'
+import { readLastOffset } from '../../../protocol/batch-header.ts'
+import { batchAt } from '../batch-at.ts'
+import type { QueueCoordinator } from '../coordinator.ts'
+import { hashOf } from '../job-reader.ts'
+import type { LiveQueue } from '../live-queue.ts'
+import type { QueueId } from '../queue-state.ts'
+import { cancelJob, isFinal, type JobLookup, type JobStatus, lookUpJob, plainStatus, statusOfOutcome } from './job-status.ts'
+import type { JobWaiter } from './job-watch.ts'
+import type { ResultsLocation } from './result-state.ts'
+import type { ResultsTopic, ResultsTopicDeps } from './results-topic.ts'
+
+export type JobRequestsDeps = ResultsTopicDeps & Pick<PartitionServices, 'purgatory'>
+
+/** A response ends before the result that would exceed this size, so that it fits the default message limit of gRPC clients. */
+const RESPONSE_BYTES = 3 * 1024 * 1024
+
+/** How often a wait checks whether a queue that does not exist has been created. */
+const MISSING_QUEUE_POLL_MS = 100
+
+export interface JobQuery {
+  readonly source: TopicMetadata
+  readonly queueId: QueueId
+  /** Sorted, without duplicates. */
+  readonly offsets: readonly number[]
+}
+
+export interface WaitOptions {
+  /** The monotonic time until which to wait for one of the jobs to finish. */
+  readonly untilMs: number
+  readonly signal: AbortSignal
+  /** Throws if the request may not continue, for example because a permission was revoked. */
+  readonly check: () => void
+}
+
+interface Snapshot {
+  readonly queue: LiveQueue
+  readonly location: ResultsLocation | undefined
+  readonly jobs: readonly JobLookup[]
+}
+
+export class JobRequests {
+  readonly #broker: JobRequestsDeps
+  readonly #coordinator: QueueCoordinator
+  readonly #resultsTopic: ResultsTopic
+
+  constructor(broker: JobRequestsDeps, coordinator: QueueCoordinator, resultsTopic: ResultsTopic) {
+    this.#broker = broker
+    this.#coordinator = coordinator
+    this.#resultsTopic = resultsTopic
+  }
+
+  async describe(query: JobQuery, wait: WaitOptions): Promise<JobStatus[]> {
+    const keys = new Map<number, number>()
+    let endOffset = 0
+    for (;;) {
+      const snapshot = await this.#lookUp(query, keys)
+      const { queue, jobs } = snapshot
+      endOffset = Math.max(endOffset, queue.watch.knownEndOffset, queue.state.progress?.nextOffset ?? 0)
+      if (jobs.some(({ offset, state }) => state === 'waiting' && offset >= endOffset)) {
+        endOffset = (await this.#rangeOf(query)).highWatermark
+        queue.watch.knownEndOffset = endOffset
+      }
+      const known = jobs.map((job) => (job.state === 'waiting' && job.offset >= endOffset ? plainStatus(job.offset, 'unknown') : job))
+      const isOver = wait.signal.aborted || this.#broker.runtime.clock.monotonic() >= wait.untilMs
+      if (isOver || known.some((job) => isFinal(job) || job.state === 'unknown')) return this.#resolve(query, { ...snapshot, jobs: known })
+      await this.#waitForChange(query, queue, keys, wait)
+      wait.check()
+    }
+  }
+
+  /** Resolves with the job's status once its cancellation is committed. Rejects with `UNKNOWN_JOB` beyond the end of the partition. */
+  async cancel(query: JobQuery & { readonly offsets: readonly [number] }): Promise<JobStatus> {
+    const { source, queueId } = query
+    const [offset] = query.offsets
+    const { logStartOffset, highWatermark } = await this.#rangeOf(query)
+    if (offset >= highWatermark)
+      throw new TidemarkError(
+        'UNKNOWN_JOB',
+        `${source.name}-${queueId.partition} has no job ${offset}: it ends at offset ${highWatermark}`,
+        {
+          outcome: 'failed',
+        },
+      )
+    const keys = new Map<number, number>()
+    const context = { logStartOffset, keys, partitionCount: source.partitions.length, unfinishedMax: this.#broker.config.queues.unfinished }
+    for (;;) {
+      const found = await this.#coordinator.change(source.name, queueId, (state, nowMs) => ({
+        records: cancelJob(state, offset, { ...context, nowMs }),
+        respond: () => (state.isGone ? plainStatus(offset, 'finished') : lookUpJob(state, offset, keys)),
+      }))
+      if (found.state !== 'archived' && found.state !== 'needs-key') return found
+      if (found.state === 'archived') return (await this.#resolve(query, await this.#lookUp(query, keys)))[0] as JobStatus
+      await this.#readKeys(query, [offset], keys)
+    }
+  }
+
+  #rangeOf({ source, queueId }: JobQuery): ReturnType<typeof logRangeOf> {
+    return logRangeOf(this.#broker, { topic: source.name, partition: queueId.partition })
+  }
+
+  /** Looks the jobs up in the committed state. Adds the keys that this requires to `keys`. */
+  async #lookUp(query: JobQuery, keys: Map<number, number>): Promise<Snapshot> {
+    for (;;) {
+      const snapshot = await this.#coordinator.inspect(query.queueId, (queue) => ({
+        queue,
+        location: queue.state.results.location,
+        jobs: query.offsets.map((offset) => {
+          const job = lookUpJob(queue.state, offset, keys)
+          return job.state === 'running' ? { ...job, progress: queue.watch.progressOf(offset) } : job
+        }),
+      }))
+      const missing = snapshot.jobs.filter(({ state }) => state === 'needs-key').map(({ offset }) => offset)
+      if (missing.length === 0) return snapshot
+      await this.#readKeys(query, missing, keys)
+    }
+  }
+
+  /** Reads the key hashes of jobs from the queue's topic. A deleted record gets the hash 0, which has no backlog. */
+  async #readKeys({ source, queueId }: JobQuery, offsets: readonly number[], keys: Map<number, number>): Promise<void> {
+    const selection = { offsets: new Set(offsets) }
+    let readUpTo = 0
+    for (const offset of offsets) {
+      const batch = offset >= readUpTo ? await batchAt(this.#broker, source, queueId.partition, offset) : undefined
+      if (batch !== undefined) {
+        readUpTo = readLastOffset(batch) + 1
+        for await (const records of recordPortions(this.#broker.readMemory, batch, { ...selection, from: offset, upTo: readUpTo }))
+          for (const record of records) keys.set(record.offset, hashOf(record.key))
+      }
+      if (!keys.has(offset)) keys.set(offset, 0)
+    }
+  }
+
+  /** Reads the archived outcomes, and omits the jobs whose results do not fit into the response. */
+  async #resolve({ queueId }: JobQuery, { jobs, location }: Snapshot): Promise<JobStatus[]> {
+    const statuses: JobStatus[] = []
+    let bytes = 0
+    const add = (status: JobStatus): boolean => {
+      bytes += (status.result?.length ?? 0) + status.progress.length + status.reason.length
+      return bytes <= RESPONSE_BYTES && statuses.push(status) > 0
+    }
+    const archived = new Map<number, number>()
+    for (const job of jobs)
+      if (job.state === 'archived') archived.set(job.position, job.offset)
+      else if (job.state !== 'needs-key' && isFinal(job)) add(job)
+    if (location !== undefined && archived.size > 0) {
+      await this.#resultsTopic.nameOf(location.topicId)
+      for await (const [offset, outcome] of this.#resultsTopic.read(location, queueId, archived))
+        if (!add(outcome === undefined ? plainStatus(offset, 'expired') : statusOfOutcome(outcome))) break
+    }
+    for (const job of jobs) if (job.state !== 'archived' && job.state !== 'needs-key' && !isFinal(job)) add(job)
+    return statuses.sort((a, b) => a.offset - b.offset)
+  }
+
+  /** Resolves when one of the jobs may have finished, the wait is over, a permission has changed or the shard has closed. */
+  #waitForChange({ offsets }: JobQuery, queue: LiveQueue, keys: Map<number, number>, { untilMs, signal }: WaitOptions): Promise<void> {
+    const { purgatory, runtime } = this.#broker
+    const isSatisfied = (): boolean =>
+      offsets.some((offset) => {
+        const job = lookUpJob(queue.state, offset, keys)
+        return isFinal(job) || job.state === 'needs-key'
+      })
+    // A job may have finished since the lookup, which waited for a commit.
+    if (isSatisfied() || queue.watch.isClosed || signal.aborted) return Promise.resolve()
+    const waiter: JobWaiter = { first: offsets[0] ?? 0, last: offsets.at(-1) ?? 0, isSatisfied, parked: new Set() }
+    // A queue without state is not in its shard, so no change reaches this instance.
+    const deadlineMs = queue.isGone ? Math.min(untilMs, runtime.clock.monotonic() + MISSING_QUEUE_POLL_MS) : untilMs
+    return new Promise((resolve) => {
+      const wake = (): void => parked.wake()
+      const parked = purgatory.park([waiter], Number.POSITIVE_INFINITY, deadlineMs, () => {
+        queue.watch.waiters.delete(waiter)
+        signal.removeEventListener('abort', wake)
+        resolve()
+      })
+      queue.watch.waiters.add(waiter)
+      signal.addEventListener('abort', wake, { once: true })
+    })
+  }
+}

@@ -1,0 +1,114 @@
+/** Derives the status of a job from the state of its queue, and decides its cancellation. Pure. */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { isFinalState, type JobStateName } from '../../../protocol/job-states.ts'
+import { Draft } from '../draft.ts'
+import { FINISHED_JOB, type QueueRecord, type QueueState } from '../queue-state.ts'
+import { blockedError } from '../settle-jobs.ts'
+import type { JobOutcome } from './result-state.ts'
+
+export interface JobStatus {
+  readonly offset: number
+  /** `unknown`: the partition has no record at this offset yet. The others are described in `jobs.proto`. */
+  readonly state: JobStateName
+  readonly attempts: number
+  /** JSON text, or empty. */
+  readonly progress: string
+  readonly result: Buffer | null
+  readonly reason: string
+  readonly finishedMs: number
+}
+
+/** What the state of a queue says about a job. For the last two, the caller must read a log to find out more. */
+export type JobLookup =
+  | JobStatus
+  | { readonly offset: number; readonly state: 'archived'; readonly position: number }
+  /** The job is unfinished if its key has a backlog (see `../intake.ts`) that starts at or before it. */
+  | { readonly offset: number; readonly state: 'needs-key' }
+
+/** The key hashes of the jobs for which a lookup has returned `needs-key`, by offset. */
+export type KeyHashes = ReadonlyMap<number, number>
+
+const NO_DETAILS = { attempts: 0, progress: '', result: null, reason: '', finishedMs: 0 }
+
+const NOT_RECORDED =
+  'its outcome was not recorded: its worker reports no results, or the queue skipped it (filtered, superseded, purged or deleted from the log)'
+
+export function isFinal({ state }: JobLookup): boolean {
+  return state === 'archived' || (state !== 'needs-key' && isFinalState(state))
+}
+
+export function plainStatus(offset: number, state: JobStatus['state']): JobStatus {
+  const reason = state === 'expired' ? 'retention has deleted its outcome from the results topic' : state === 'finished' ? NOT_RECORDED : ''
+  return { ...NO_DETAILS, offset, state, reason }
+}
+
+export function statusOfOutcome({ state, ...outcome }: JobOutcome): JobStatus {
+  return state === 'withdrawn' ? plainStatus(outcome.offset, 'finished') : { ...outcome, state, progress: '' }
+}
+
+/** An unfinished job takes precedence over a stored outcome, which may predate a reset of the queue or await a transaction. */
+export function lookUpJob(state: QueueState, offset: number, keys: KeyHashes): JobLookup {
+  const job = state.job(offset)
+  if (job === undefined) {
+    if (offset >= (state.progress?.nextOffset ?? 0)) return plainStatus(offset, 'waiting')
+    const isInBacklog = isBacklogged(state, offset, keys)
+    if (isInBacklog !== false) return isInBacklog ? plainStatus(offset, 'waiting') : { offset, state: 'needs-key' }
+  } else if (job.state !== 'finished' && job.isCancelled !== true) {
+    const { attempts, reason, timeMs } = job
+    if (job.state === 'dead') return { ...NO_DETAILS, offset, state: 'failed', attempts, reason, finishedMs: timeMs }
+    return { ...NO_DETAILS, offset, state: job.state === 'leased' ? 'running' : timeMs > 0 ? 'delayed' : 'waiting', attempts }
+  }
+  const { results } = state
+  const outcome = results.unarchived(offset)
+  if (outcome !== undefined) return statusOfOutcome(outcome)
+  const position = results.positionOf(offset)
+  if (position !== undefined) return { offset, state: 'archived', position }
+  return plainStatus(offset, offset < (results.location?.expiredUpTo ?? 0) ? 'expired' : 'finished')
+}
+
+/** Whether a scanned, untracked job is in a key backlog. Undefined if that depends on a key that is not in `keys`. */
+function isBacklogged({ progress }: QueueState, offset: number, keys: KeyHashes): boolean | undefined {
+  const candidates = progress?.backlogs.filter((backlog) => backlog.offset <= offset) ?? []
+  if (candidates.length === 0) return false
+  return keys.has(offset) ? candidates.some(({ key }) => key === keys.get(offset)) : undefined
+}
+
+export interface CancelContext {
+  readonly nowMs: number
+  /** Where to create the queue if it does not exist. */
+  readonly logStartOffset: number
+  readonly partitionCount: number
+  readonly keys: KeyHashes
+  readonly unfinishedMax: number
+}
+
+/**
+ * Cancels a job, unless it has finished or its key is needed. A leased job keeps its lease, and blocks its key, until its worker has
+ * stopped. Throws `CONCURRENT_TRANSACTIONS` while the job is acknowledged in an open transaction.
+ */
+export function cancelJob(state: QueueState, offset: number, context: CancelContext): readonly QueueRecord[] {
+  const found = lookUpJob(state, offset, context.keys)
+  if (isFinal(found) || found.state === 'needs-key' || (state.isGone && offset < context.logStartOffset)) return []
+  const draft = new Draft(state, { offset: context.logStartOffset, partitionCount: context.partitionCount })
+  const job = draft.job(offset)
+  if (job?.transaction !== undefined) throw blockedError(offset)
+  if (job?.state === 'leased') draft.set(offset, { ...job, isCancelled: true })
+  else {
+    if (job === undefined) markAhead(state, draft, offset, context)
+    else draft.set(offset, undefined)
+    draft.totals.cancelled++
+  }
+  draft.addOutcome({ offset, state: 'cancelled', attempts: job?.attempts ?? 0, finishedMs: context.nowMs, result: null, reason: '' })
+  return draft.records()
+}
+
+/** Marks a job that is not tracked yet, so that the scan or the refill of its key's backlog skips it. */
+function markAhead(state: QueueState, draft: Draft, offset: number, { keys, unfinishedMax }: CancelContext): void {
+  if (state.blockCount >= unfinishedMax)
+    throw new TidemarkError('LIMIT_EXCEEDED', `the queue tracks ${unfinishedMax} scattered jobs (queues.unfinished); purge it instead`, {
+      outcome: 'failed',
+    })
+  draft.set(offset, FINISHED_JOB)
+  const backlog = offset < draft.nextOffset ? draft.backlogs.get(keys.get(offset) ?? 0) : undefined
+  if (backlog !== undefined) draft.backlogs.set(backlog.key, { ...backlog, count: backlog.count - 1 })
+}

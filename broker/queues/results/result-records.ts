@@ -1,0 +1,65 @@
+/** Encodes and decodes the records of `__queue_state` that hold job outcomes and their index. Pure. */
+import { asBuffer } from '../../../protocol/buffers.ts'
+import {
+  QueueOutcomeState,
+  QueueOutcomesValue,
+  type QueueRecordKey,
+  QueueResultPageValue,
+  QueueResultsValue,
+} from '../../../protocol/gen/tidemark/v1/queue_records.ts'
+import type { JobOutcome, ResultRecord } from './result-state.ts'
+
+type Subject = QueueRecordKey['subject']
+
+const STATES: Readonly<Record<JobOutcome['state'], QueueOutcomeState>> = {
+  completed: QueueOutcomeState.COMPLETED,
+  failed: QueueOutcomeState.FAILED,
+  cancelled: QueueOutcomeState.CANCELLED,
+  withdrawn: QueueOutcomeState.WITHDRAWN,
+}
+
+const NAMES = new Map(Object.entries(STATES).map(([name, state]) => [state, name as JobOutcome['state']]))
+
+export function encodeResultRecord(record: ResultRecord): { readonly subject: Subject; readonly value: Buffer | null } {
+  switch (record.kind) {
+    case 'results':
+      return {
+        subject: { $case: 'results', value: true },
+        value: record.value && asBuffer(QueueResultsValue.encode(record.value).finish()),
+      }
+    case 'outcomes': {
+      const outcomes = record.value?.map((outcome) => ({ ...outcome, state: STATES[outcome.state], result: outcome.result ?? undefined }))
+      const value = outcomes === undefined ? null : asBuffer(QueueOutcomesValue.encode({ outcomes }).finish())
+      return { subject: { $case: 'outcomes', value: record.slot }, value }
+    }
+    case 'result-page': {
+      const page = record.value && { ...record.value, runs: [...record.value.runs] }
+      return { subject: { $case: 'resultPage', value: record.page }, value: page && asBuffer(QueueResultPageValue.encode(page).finish()) }
+    }
+  }
+}
+
+/** Returns undefined if the record is of another kind. */
+export function decodeResultRecord(subject: Subject, value: Buffer | null): ResultRecord | undefined {
+  switch (subject?.$case) {
+    case 'results':
+      return { kind: 'results', value: value && QueueResultsValue.decode(value) }
+    case 'outcomes':
+      // Decode a copy, because the results are views of it, and `value` is a view of a much larger read buffer.
+      return { kind: 'outcomes', slot: subject.value, value: value && outcomesOf(QueueOutcomesValue.decode(Buffer.from(value))) }
+    case 'resultPage': {
+      const page = value && QueueResultPageValue.decode(value)
+      return { kind: 'result-page', page: subject.value, value: page && { ...page, runs: Float64Array.from(page.runs) } }
+    }
+    default:
+      return undefined
+  }
+}
+
+function outcomesOf({ outcomes }: QueueOutcomesValue): JobOutcome[] {
+  return outcomes.map((outcome) => {
+    const state = NAMES.get(outcome.state)
+    if (state === undefined) throw new Error(`the outcome of job ${outcome.offset} is unknown to this version`)
+    return { ...outcome, state, result: outcome.result ?? null }
+  })
+}

@@ -1,0 +1,119 @@
+/**
+ * The outcomes of a queue's finished jobs, as far as the coordinator holds them. Pure.
+ *
+ * An outcome is first stored in the state log, in the same batch as the change that finishes its job, so neither can be lost without the
+ * other. `archiver.ts` then moves it to the queue's results topic, and only its position remains here, in an index page.
+ */
+import { type IndexPage, pageOf, positionIn } from './index-page.ts'
+
+export interface JobOutcome {
+  readonly offset: number
+  /** `withdrawn` revokes an outcome that was stored with an acknowledgement in a transaction, because the transaction has aborted. */
+  readonly state: 'completed' | 'failed' | 'cancelled' | 'withdrawn'
+  readonly attempts: number
+  /** In milliseconds since 1970. */
+  readonly finishedMs: number
+  readonly result: Buffer | null
+  /** The failure reason. Empty unless the job failed. */
+  readonly reason: string
+}
+
+/** Where a queue's outcomes are archived. A queue that has this record also stores the outcomes of its failed jobs. */
+export interface ResultsLocation {
+  /** The id of the results topic. Empty until the first outcomes are archived. */
+  readonly topicId: string
+  readonly partition: number
+  /** The index has lost the outcomes of jobs below this offset to retention, except those that it still lists. */
+  readonly expiredUpTo: number
+}
+
+export const NO_LOCATION: ResultsLocation = { topicId: '', partition: 0, expiredUpTo: 0 }
+
+export type ResultRecord =
+  | { readonly kind: 'results'; readonly value: ResultsLocation | null }
+  /** The outcomes of one decision. Slots are reused, so that compaction leaves few tombstones. */
+  | { readonly kind: 'outcomes'; readonly slot: number; readonly value: readonly JobOutcome[] | null }
+  | { readonly kind: 'result-page'; readonly page: number; readonly value: IndexPage | null }
+
+/** The approximate memory of an outcome without its result and reason. */
+const OUTCOME_OVERHEAD_BYTES = 100
+
+export function sizeOfOutcome({ result, reason }: JobOutcome): number {
+  return OUTCOME_OVERHEAD_BYTES + (result?.length ?? 0) + reason.length
+}
+
+export class ResultState {
+  #location: ResultsLocation | undefined
+  readonly #slots = new Map<number, readonly JobOutcome[]>()
+  /** The latest outcome of each job in `#slots`. */
+  readonly #unarchived = new Map<number, JobOutcome>()
+  readonly #pages = new Map<number, IndexPage>()
+  #unarchivedBytes = 0
+  /** All slots below this one are in use. */
+  #firstFreeSlot = 0
+
+  /** Undefined if the queue does not keep results. */
+  get location(): ResultsLocation | undefined {
+    return this.#location
+  }
+
+  /** The outcomes that are not archived yet, by slot, oldest first. */
+  get slots(): ReadonlyMap<number, readonly JobOutcome[]> {
+    return this.#slots
+  }
+
+  get pages(): ReadonlyMap<number, IndexPage> {
+    return this.#pages
+  }
+
+  get unarchivedBytes(): number {
+    return this.#unarchivedBytes
+  }
+
+  get freeSlot(): number {
+    while (this.#slots.has(this.#firstFreeSlot)) this.#firstFreeSlot++
+    return this.#firstFreeSlot
+  }
+
+  unarchived(offset: number): JobOutcome | undefined {
+    return this.#unarchived.get(offset)
+  }
+
+  /** The offset of a job's archived outcome in the results topic. */
+  positionOf(offset: number): number | undefined {
+    const page = this.#pages.get(pageOf(offset))
+    return page && positionIn(page, offset)
+  }
+
+  apply(record: ResultRecord): void {
+    if (record.kind === 'results') this.#location = record.value ?? undefined
+    else if (record.kind === 'outcomes') this.#setSlot(record.slot, record.value)
+    else if (record.value === null) this.#pages.delete(record.page)
+    else this.#pages.set(record.page, record.value)
+  }
+
+  /** The records that delete this state. The location comes last, so that they can be written in several batches. */
+  tombstones(): ResultRecord[] {
+    return [
+      ...Array.from(this.#slots.keys(), (slot): ResultRecord => ({ kind: 'outcomes', slot, value: null })),
+      ...Array.from(this.#pages.keys(), (page): ResultRecord => ({ kind: 'result-page', page, value: null })),
+      ...(this.#location === undefined ? [] : [{ kind: 'results', value: null } as const]),
+    ]
+  }
+
+  #setSlot(slot: number, outcomes: readonly JobOutcome[] | null): void {
+    for (const outcome of this.#slots.get(slot) ?? []) {
+      this.#unarchivedBytes -= sizeOfOutcome(outcome)
+      if (this.#unarchived.get(outcome.offset) === outcome) this.#unarchived.delete(outcome.offset)
+    }
+    // Delete before setting, because the order of the map must be the order of the log.
+    this.#slots.delete(slot)
+    this.#firstFreeSlot = Math.min(this.#firstFreeSlot, slot)
+    if (outcomes === null) return
+    this.#slots.set(slot, outcomes)
+    for (const outcome of outcomes) {
+      this.#unarchivedBytes += sizeOfOutcome(outcome)
+      this.#unarchived.set(outcome.offset, outcome)
+    }
+  }
+}

@@ -1,0 +1,137 @@
+/** Creates, writes and reads the results topic of a queue. Its partitions may be led by any node. */
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { topicById } from '../../../controller/metadata/lookup.ts'
+import { BatchBuilder, type HeaderEntry } from '../../../protocol/batch-builder.ts'
+import { readLastOffset } from '../../../protocol/batch-header.ts'
+import type { RecordView } from '../../../protocol/batch-reader.ts'
+import { deadLetterTopicOptions } from '../../../protocol/dead-letters.ts'
+import { RESULT_HEADERS, resultsTopics } from '../../../protocol/job-results.ts'
+import { writeAsNode } from '../../records/append.ts'
+import type { LogPositionsDeps } from '../../records/log-positions.ts'
+import { logRangeOf, recordPortions } from '../../records/read-batches.ts'
+import { batchAt } from '../batch-at.ts'
+import { type CompanionTopicDeps, companionTopic } from '../companion-topic.ts'
+import type { DeadLettersDeps } from '../dead-letters.ts'
+import type { QueueId } from '../queue-state.ts'
+import type { JobOutcome, ResultsLocation } from './result-state.ts'
+
+export type ResultsTopicDeps = CompanionTopicDeps & DeadLettersDeps & LogPositionsDeps
+
+/** A lookup reads one batch, so batches are small. A larger result gets a batch of its own. */
+const BATCH_BYTES = 64 * 1024
+
+const CONCURRENT_WRITES = 16
+
+/** These override the cluster's defaults, which could make the topic lose or refuse results. */
+const CONFIGS = {
+  'cleanup.policy': 'delete',
+  durability: 'fsync',
+  'max.message.bytes': '2MiB',
+  'retention.bytes': 'unlimited',
+  'retention.ms': '1d',
+  // Retention deletes whole segments.
+  'segment.ms': '1h',
+}
+
+const STORED_STATES = ['completed', 'failed', 'cancelled'] as const
+
+export class ResultsTopic {
+  readonly #broker: ResultsTopicDeps
+
+  constructor(broker: ResultsTopicDeps) {
+    this.#broker = broker
+  }
+
+  /** Finds or creates the results topic of a queue, and chooses the queue's partition in it. */
+  async locate(source: TopicMetadata, { group, partition }: QueueId): Promise<Pick<ResultsLocation, 'topicId' | 'partition'>> {
+    const options = deadLetterTopicOptions(source)
+    const configs = { ...options.configs, ...CONFIGS }
+    const { topicId, partitions } = await companionTopic(this.#broker, resultsTopics(source.name, group), { ...options, configs })
+    return { topicId, partition: partition % partitions.length }
+  }
+
+  /** Appends outcomes, and resolves with their positions once they are durable. */
+  async write(location: ResultsLocation, queueId: QueueId, outcomes: readonly JobOutcome[]): Promise<number[]> {
+    const { topicId, partition } = location
+    const topic = this.#broker.view.image.topicNamesById.get(topicId) ?? ''
+    const builders = this.#batchesOf(queueId, outcomes)
+    const positions: number[] = []
+    for (let at = 0; at < builders.length; at += CONCURRENT_WRITES) {
+      const writes = builders.slice(at, at + CONCURRENT_WRITES).map(async (builder) => {
+        const count = builder.recordCount
+        return { count, base: await writeAsNode(this.#broker, 'job results', { topic, topicId, partition, batch: builder.buildSync() }) }
+      })
+      for (const { base, count } of await Promise.all(writes)) for (let step = 0; step < count; step++) positions.push(base + step)
+    }
+    return positions
+  }
+
+  /** Yields each job's offset and outcome, in the order of their positions. The outcome is undefined if its record has been deleted. */
+  async *read(
+    location: ResultsLocation,
+    queueId: QueueId,
+    offsetsByPosition: ReadonlyMap<number, number>,
+  ): AsyncGenerator<readonly [offset: number, outcome: JobOutcome | undefined]> {
+    const topic = topicById(this.#broker.view.image, location.topicId)
+    const selection = { offsets: new Set(offsetsByPosition.keys()) }
+    const found = new Map<number, JobOutcome | undefined>()
+    let readUpTo = 0
+    for (const [position, offset] of [...offsetsByPosition].sort(([a], [b]) => a - b)) {
+      const batch = topic && position >= readUpTo ? await batchAt(this.#broker, topic, location.partition, position) : undefined
+      if (batch !== undefined) {
+        readUpTo = readLastOffset(batch) + 1
+        for await (const records of recordPortions(this.#broker.readMemory, batch, { ...selection, from: position, upTo: readUpTo }))
+          for (const record of records) found.set(record.offset, outcomeOf(record, queueId, offsetsByPosition.get(record.offset) as number))
+      }
+      yield [offset, found.get(position)]
+    }
+  }
+
+  /** The log start offset of the queue's partition. Infinite if the topic has been deleted. */
+  async startOf({ topicId, partition }: ResultsLocation): Promise<number> {
+    const topic = await this.nameOf(topicId)
+    return topic === undefined ? Number.POSITIVE_INFINITY : (await logRangeOf(this.#broker, { topic, partition })).logStartOffset
+  }
+
+  /** Undefined if the topic has been deleted. Another coordinator may have created it, so this node's metadata may need to catch up. */
+  async nameOf(topicId: string): Promise<string | undefined> {
+    const { view, catchUp } = this.#broker
+    if (topicId !== '' && !view.image.topicNamesById.has(topicId)) await catchUp.requireSync()
+    return view.image.topicNamesById.get(topicId)
+  }
+
+  #batchesOf(queueId: QueueId, outcomes: readonly JobOutcome[]): BatchBuilder[] {
+    const nowMs = this.#broker.time.atMost()
+    const builders: BatchBuilder[] = []
+    for (const outcome of outcomes) {
+      const [key, headers] = [Buffer.from(keyOf(queueId, outcome.offset)), headersOf(outcome)]
+      const bytes = BatchBuilder.sizeBoundBytes(key, outcome.result, headers)
+      if ((builders.at(-1)?.sizeBytes ?? BATCH_BYTES) + bytes > BATCH_BYTES) builders.push(new BatchBuilder())
+      builders.at(-1)?.append(key, outcome.result, nowMs, headers)
+    }
+    return builders
+  }
+}
+
+function keyOf({ partition }: QueueId, offset: number): string {
+  return `${partition}-${offset}`
+}
+
+function headersOf({ state, attempts, finishedMs, reason }: JobOutcome): HeaderEntry[] {
+  const headers: HeaderEntry[] = [
+    [RESULT_HEADERS.state, Buffer.from(state)],
+    [RESULT_HEADERS.attempts, Buffer.from(String(attempts))],
+    [RESULT_HEADERS.finished, Buffer.from(String(finishedMs))],
+  ]
+  if (reason !== '') headers.push([RESULT_HEADERS.reason, Buffer.from(reason)])
+  return headers
+}
+
+/** Returns undefined for the record of another job, which can be at this position if the results topic has lost records. */
+function outcomeOf({ key, value, headers }: RecordView, queueId: QueueId, offset: number): JobOutcome | undefined {
+  const text = (wanted: string): string => headers.find(([name]) => name === wanted)?.[1]?.toString() ?? ''
+  const state = STORED_STATES.find((name) => name === text(RESULT_HEADERS.state))
+  if (state === undefined || key?.toString() !== keyOf(queueId, offset)) return undefined
+  const [attempts, finishedMs] = [Number(text(RESULT_HEADERS.attempts)), Number(text(RESULT_HEADERS.finished))]
+  return { offset, state, attempts, finishedMs, result: value, reason: text(RESULT_HEADERS.reason) }
+}

@@ -1,0 +1,36 @@
+/** Serializes the results and progress reports of jobs, and checks their sizes before they are sent. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { checkProgressSize, checkResultSize } from '../../protocol/job-results.ts'
+import type { ClusterClient } from '../cluster-client.ts'
+import { encodeField, isPassThrough } from '../serialization.ts'
+import type { Codec } from '../topic.ts'
+import type { QueueName } from './types.ts'
+
+/** Rejects with `SERIALIZATION_FAILED` or `RESULT_TOO_LARGE`. Null and undefined are stored as no value. */
+export async function encodeResult(
+  { topic, results }: { readonly topic: string; readonly results?: Codec<unknown, unknown> | undefined },
+  result: unknown,
+): Promise<Buffer | null> {
+  const bytes = await encodeField(results as Codec<unknown, unknown>, result, topic, 'result')
+  checkResultSize(bytes)
+  // Copy the application's buffer, which it may reuse before the acknowledgement is sent.
+  return bytes !== null && isPassThrough(results) ? Buffer.from(bytes) : bytes
+}
+
+/** Throws `SERIALIZATION_FAILED` or `RESULT_TOO_LARGE`. */
+export function encodeProgress(progress: unknown): string {
+  let text: string | undefined
+  try {
+    text = JSON.stringify(progress)
+  } catch (error) {
+    throw new TidemarkError('SERIALIZATION_FAILED', `the progress of a job is not JSON: ${String(error)}`, { cause: error })
+  }
+  if (text === undefined) throw new TidemarkError('SERIALIZATION_FAILED', `the progress of a job is ${typeof progress}, expected JSON`)
+  checkProgressSize(text)
+  return text
+}
+
+/** Rejects with `UPGRADE_REQUIRED` or `UNSUPPORTED` unless every node supports results. An older node would silently discard them. */
+export async function requireResultSupport(client: ClusterClient, { topic, group }: QueueName): Promise<void> {
+  await client.call('describeJobs', { topic, group, partition: 0, offsets: [], maxWaitMs: 0, finishedOnly: false })
+}

@@ -1,0 +1,45 @@
+/** Job results: their size limits, and the name and record format of a queue's results topic. */
+import { companionTopics } from './dead-letters.ts'
+import { TidemarkError } from './errors.ts'
+
+export const RESULT_BYTES_MAX = 1024 * 1024
+
+/** The maximum size of all results in one request of a worker. */
+export const REQUEST_RESULT_BYTES_MAX = 2 * RESULT_BYTES_MAX
+
+/** The maximum size of a progress report, as JSON text. */
+export const PROGRESS_BYTES_MAX = 4096
+
+/** The maximum number of offsets in one `DescribeJobs` request. */
+export const DESCRIBED_JOBS_MAX = 1000
+
+/** The headers of a record in a results topic. All values are text. */
+export const RESULT_HEADERS = {
+  /** `completed`, `failed` or `cancelled`. */
+  state: 'tidemark-job-state',
+  attempts: 'tidemark-job-attempts',
+  /** When the job finished, in milliseconds since 1970. */
+  finished: 'tidemark-job-finished',
+  /** Present only if the job failed. */
+  reason: 'tidemark-job-reason',
+} as const
+
+/** The candidate names of a queue's results topic, normally `<topic>.<group>.results`. The first one that exists is used. */
+export function resultsTopics(topic: string, group: string): string[] {
+  return companionTopics(topic, group, '.results')
+}
+
+/** Throws `RESULT_TOO_LARGE` if a result has more than `RESULT_BYTES_MAX` bytes. */
+export function checkResultSize(result: Buffer | null | undefined): void {
+  checkSize('result', result?.length ?? 0, RESULT_BYTES_MAX)
+}
+
+/** Throws `RESULT_TOO_LARGE` if the JSON text of a progress report has more than `PROGRESS_BYTES_MAX` bytes. */
+export function checkProgressSize(progress: string): void {
+  checkSize('progress report', Buffer.byteLength(progress), PROGRESS_BYTES_MAX)
+}
+
+function checkSize(subject: string, bytes: number, bytesMax: number): void {
+  if (bytes > bytesMax)
+    throw new TidemarkError('RESULT_TOO_LARGE', `the ${subject} has ${bytes} bytes, at most ${bytesMax} are allowed`, { outcome: 'failed' })
+}
