@@ -79,6 +79,7 @@ export type {
   DeadLetterSkipReason,
   SkippedDeadLetter,
 } from './queue/dead-letter-admin.ts'
+export type { JobId, JobStatus, ResultOptions } from './queue/job-client.ts'
 export type { Queue } from './queue/queue.ts'
 export type { PeekedJob, QueueAdmin, QueueDescription, QueueResetOptions, QueueResetTarget } from './queue/queue-admin.ts'
 export { Reject } from './queue/reject.ts'
@@ -91,6 +92,7 @@ export type {
   ReceivedJob,
   ReceiveOptions,
   RetryOptions,
+  RunningJob,
   TransactionalJobHandler,
   WorkOptions,
 } from './queue/types.ts'

@@ -1,4 +1,7 @@
-/** The names of job states, indexed by the number of their `JobState` in `jobs.proto`. */
+/** The states of a job, and the errors for those without a result. */
+import { type ErrorCode, TidemarkError } from './errors.ts'
+
+/** Indexed by the number of the `JobState` in `jobs.proto`. */
 export const JOB_STATE_NAMES = [
   'unknown',
   'waiting',
@@ -16,4 +19,23 @@ export type JobStateName = (typeof JOB_STATE_NAMES)[number]
 /** Whether a job in this state will not change again, unless its queue is reset. */
 export function isFinalState(state: JobStateName): boolean {
   return JOB_STATE_NAMES.indexOf(state) >= JOB_STATE_NAMES.indexOf('completed')
+}
+
+const NO_RESULT: Partial<Record<JobStateName, readonly [code: ErrorCode, summary: string]>> = {
+  unknown: ['UNKNOWN_JOB', 'does not exist: the partition ends before it'],
+  failed: ['JOB_FAILED', 'has failed'],
+  cancelled: ['JOB_CANCELLED', 'was cancelled'],
+  expired: ['RESULT_EXPIRED', 'has no result any more'],
+  finished: ['RESULT_NOT_RECORDED', 'has no result'],
+}
+
+/** The error for a job that will never have a result. Undefined if it has completed or still can. */
+export function missingResultError(
+  { topic, partition, offset }: { readonly topic: string; readonly partition: number; readonly offset: number },
+  { state, reason }: { readonly state: JobStateName; readonly reason: string },
+): TidemarkError | undefined {
+  const [code, summary] = NO_RESULT[state] ?? []
+  return (
+    code && new TidemarkError(code, `the job ${topic}-${partition} at offset ${offset} ${summary}${reason === '' ? '' : `: ${reason}`}`)
+  )
 }

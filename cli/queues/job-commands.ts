@@ -7,6 +7,7 @@ import { constants } from 'node:os'
 import type { Job } from '../../client/index.ts'
 import { Reject } from '../../client/queue/reject.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { RESULT_BYTES_MAX } from '../../protocol/job-results.ts'
 
 /** The exit status that dead-letters a job. */
 const EX_DATAERR = 65
@@ -18,11 +19,13 @@ const HAS_PROCESS_GROUPS = process.platform !== 'win32'
 
 export class JobCommands {
   readonly #program: readonly string[]
+  readonly #capturesOutput: boolean
   readonly #running = new Set<ChildProcess>()
 
   /** Registers exit handlers that terminate the commands that are still running when this process exits. */
-  constructor(program: readonly string[]) {
+  constructor(program: readonly string[], capturesOutput: boolean) {
     this.#program = program
+    this.#capturesOutput = capturesOutput
     process.once('exit', () => this.#terminateAll())
     // Exit explicitly on these signals. Their default action would kill the process without the `exit` event that terminates the commands.
     for (const name of ['SIGHUP', 'SIGQUIT'] as const) process.once(name, () => process.exit(128 + constants.signals[name]))
@@ -33,19 +36,29 @@ export class JobCommands {
   }
 
   /**
-   * Runs the command for one job, and resolves if it exits with status 0. Throws `Reject` for status 65, an ordinary error for any other
-   * status, and `USAGE` if the command cannot be started. Aborting `signal` terminates the command.
+   * Runs the command for one job, and resolves with its captured output if it exits with status 0. Throws `Reject` for status 65 or too
+   * much output, an ordinary error for any other status, and `USAGE` if the command cannot be started. Aborting `signal` terminates it.
    */
-  async run(job: Job<Buffer, Buffer>, signal: AbortSignal): Promise<void> {
+  async run(job: Job<Buffer, Buffer>, signal: AbortSignal): Promise<Buffer> {
     const [name = '', ...args] = this.#program
-    const child = spawn(name, args, { env: environmentOf(job), stdio: ['pipe', 'inherit', 'inherit'], detached: HAS_PROCESS_GROUPS })
+    const child = spawn(name, args, {
+      env: environmentOf(job),
+      stdio: ['pipe', this.#capturesOutput ? 'pipe' : 'inherit', 'inherit'],
+      detached: HAS_PROCESS_GROUPS,
+    })
+    const output: Buffer[] = []
+    let outputBytes = 0
+    child.stdout?.on('data', (chunk: Buffer) => {
+      outputBytes += chunk.length
+      if (outputBytes <= RESULT_BYTES_MAX) output.push(chunk)
+    })
     const exited = new Promise<number | string | null>((resolve, reject) => {
       child.once('error', (cause) => reject(new TidemarkError('USAGE', `cannot run ${name}: ${cause.message}`, { cause })))
       child.once('close', (code, signalName) => resolve(code ?? signalName))
     })
     // Ignore write errors, because not every command reads its input to the end.
-    child.stdin.on('error', () => {})
-    child.stdin.end(job.raw ?? Buffer.alloc(0))
+    child.stdin?.on('error', () => {})
+    child.stdin?.end(job.raw ?? Buffer.alloc(0))
     let terminated: Promise<void> | undefined
     const abort = (): void => {
       terminated = terminate(child)
@@ -56,6 +69,9 @@ export class JobCommands {
       const status = await exited
       if (status === EX_DATAERR) throw new Reject(`${name} exited with status ${status}`)
       if (status !== 0) throw new Error(`${name} ${typeof status === 'number' ? 'exited with status' : 'was killed by'} ${status}`)
+      if (outputBytes > RESULT_BYTES_MAX)
+        throw new Reject(`RESULT_TOO_LARGE: ${name} printed ${outputBytes} bytes, at most ${RESULT_BYTES_MAX} are allowed`)
+      return Buffer.concat(output)
     } finally {
       signal.removeEventListener('abort', abort)
       await terminated

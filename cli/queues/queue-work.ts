@@ -28,6 +28,7 @@ interface WorkFlags {
   readonly filter: readonly string[]
   readonly perKey?: string
   readonly rate?: string
+  readonly results?: boolean
   readonly num?: string
 }
 
@@ -52,6 +53,7 @@ export function addQueueWork(queue: Command): void {
     )
     .option('--per-key <count>', 'maximum number of running jobs with the same key, across all workers')
     .option('--rate <rate>', 'maximum rate of job starts across all workers, such as 60/m')
+    .option('--results', "store each command's standard output as the result of its job")
     .option('-n, --num <count>', 'run the command this many times, then exit; retries count too')
     .action((topic: string, program: readonly string[], flags: WorkFlags, command: Command) =>
       work(topic, program, flags, command.optsWithGlobals()),
@@ -76,7 +78,7 @@ async function work(topic: string, program: readonly string[], flags: WorkFlags,
   if (limit === 0) return
   await withClient(options, async (tm) => {
     const stop = new AbortController()
-    const commands = new JobCommands(program)
+    const commands = new JobCommands(program, flags.results === true)
     onInterrupt(() => {
       stop.abort()
       const count = commands.runningCount
@@ -85,7 +87,7 @@ async function work(topic: string, program: readonly string[], flags: WorkFlags,
     let startError: TidemarkError | undefined
     const handler: JobHandler<Buffer, Buffer> = async (job, { signal }) => {
       try {
-        await commands.run(job, signal)
+        return await commands.run(job, signal)
       } catch (error) {
         // Stop the worker if the command cannot be started, because every job would fail.
         if (TidemarkError.is(error)) {
@@ -101,7 +103,7 @@ async function work(topic: string, program: readonly string[], flags: WorkFlags,
       signal: stop.signal,
       onError: (error, { partition, offset, attempt }) => note(failureMessage(error, partition, offset, attempt)),
     }
-    const queue = tm.queue(topic, { group: flags.group, filter: flags.filter })
+    const queue = tm.queue(topic, { group: flags.group, filter: flags.filter, ...(flags.results === true && { results: 'bytes' as const }) })
     await (limit === undefined ? queue.work(handler, settings) : workLimited(queue, handler, settings, limit))
     if (startError !== undefined) throw startError
   })
@@ -126,7 +128,7 @@ async function workLimited(
   const workers = slots.map(async (slot) => {
     const counted: typeof handler = async (job, context) => {
       try {
-        await handler(job, context)
+        return await handler(job, context)
       } finally {
         if (unreserved-- <= 0) slot.abort()
       }

@@ -9,6 +9,7 @@ import { roughly } from '../groups/group.ts'
 import { note, printRows, type Row, write } from '../terminal/output.ts'
 import { confirm } from '../terminal/prompt.ts'
 import { addQueueDead } from './queue-dead.ts'
+import { addQueueJob } from './queue-job.ts'
 import { addQueueReset } from './queue-reset.ts'
 import { addQueueWork } from './queue-work.ts'
 
@@ -46,6 +47,7 @@ export function addQueue(program: Command): void {
     .description('discard all waiting jobs; leased jobs are not affected')
     .requiredOption('-g, --group <group>', 'the worker group (required)')
     .action((topic: string, { group }: { group: string }, command: Command) => purge(topic, group, command.optsWithGlobals()))
+  addQueueJob(queue)
   addQueueReset(queue)
   addQueueWork(queue)
   addQueueDead(queue)
@@ -127,6 +129,7 @@ function countsOf(partitions: readonly QueueDescription[], all: readonly QueueDe
       unchecked: sum(({ unchecked }) => unchecked),
       compacted: sum(({ compacted }) => compacted),
       purged: sum(({ purged }) => purged),
+      cancelled: sum(({ cancelled }) => cancelled),
       warnings: partitions.flatMap(({ warnings }) => warnings),
     }),
   }

@@ -1,13 +1,13 @@
 /** Implements `Queue.status`, `Queue.result` and `Queue.cancel`. */
-import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
 import { JobState, type JobStatus as JobStatusMessage } from '../../protocol/gen/tidemark/v1/jobs.ts'
-import { JOB_STATE_NAMES, type JobStateName } from '../../protocol/job-states.ts'
+import { JOB_STATE_NAMES, type JobStateName, missingResultError } from '../../protocol/job-states.ts'
 import { type Duration, parseDuration } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { decodeField } from '../serialization.ts'
 import type { Codec } from '../topic.ts'
-import { type JobPolls, jobPollsOf } from './job-polls.ts'
+import { jobPollsOf } from './job-polls.ts'
 import type { QueueName } from './types.ts'
 
 /** Identifies a job. The receipt of `send` and a delivered job both have these fields. */
@@ -48,13 +48,6 @@ export interface ResultOptions {
 
 const KNOWN_RESULT: KnownOptions<ResultOptions> = { timeout: true, onProgress: true, signal: true }
 
-const NO_RESULT: Partial<Record<JobStateName, readonly [code: ErrorCode, summary: string]>> = {
-  failed: ['JOB_FAILED', 'has failed'],
-  cancelled: ['JOB_CANCELLED', 'was cancelled'],
-  expired: ['RESULT_EXPIRED', 'has no result any more'],
-  finished: ['RESULT_NOT_RECORDED', 'has no result'],
-}
-
 export class JobClient<Result> {
   readonly #client: ClusterClient
   readonly #queue: QueueName
@@ -70,7 +63,7 @@ export class JobClient<Result> {
     const { partition, offset } = this.#check(job)
     const request = { ...this.#queue, partition, offsets: [offset], maxWaitMs: 0, finishedOnly: false }
     const [status] = (await this.#client.call('describeJobs', request, { signal })).jobs
-    return this.#decode(job, status as JobStatusMessage)
+    return this.#decode(partition, status as JobStatusMessage)
   }
 
   async result(job: JobId, options: ResultOptions): Promise<Result> {
@@ -78,11 +71,11 @@ export class JobClient<Result> {
     const { partition, offset } = this.#check(job)
     const { timeout, onProgress, signal } = options
     const timeoutMs = timeout === undefined ? undefined : parseDuration(timeout, 'timeout')
-    const polls: JobPolls = jobPollsOf(this.#client, { ...this.#queue, partition })
-    const { state, result, reason } = await this.#decode(job, await polls.finished(offset, { timeoutMs, onProgress, signal }))
-    const [code, summary] = NO_RESULT[state] ?? []
-    if (code === undefined) return result as Result
-    throw new TidemarkError(code, `${this.#nameOf(job)} ${summary}${reason === '' ? '' : `: ${reason}`}`)
+    const status = await jobPollsOf(this.#client, { ...this.#queue, partition }).finished(offset, { timeoutMs, onProgress, signal })
+    const decoded = await this.#decode(partition, status)
+    const error = missingResultError({ ...this.#queue, partition, offset }, decoded)
+    if (error !== undefined) throw error
+    return decoded.result as Result
   }
 
   async cancel(job: JobId, signal: AbortSignal | undefined): Promise<boolean> {
@@ -91,12 +84,12 @@ export class JobClient<Result> {
   }
 
   async #decode(
-    job: JobId,
+    partition: number,
     { offset, state: number, attempts, progress, result, reason, finishedMs }: JobStatusMessage,
   ): Promise<JobStatus<Result>> {
     const state = JOB_STATE_NAMES[number] ?? 'finished'
-    if (state === 'unknown') throw new TidemarkError('UNKNOWN_JOB', `${this.#nameOf(job)} does not exist: the partition ends before it`)
-    const decoded = result && (await decodeField(this.#codec, result, this.#queue.topic, job.partition, offset, 'result'))
+    if (state === 'unknown') throw missingResultError({ ...this.#queue, partition, offset }, { state, reason })
+    const decoded = result && (await decodeField(this.#codec, result, this.#queue.topic, partition, offset, 'result'))
     return {
       state,
       attempts,
@@ -120,9 +113,5 @@ export class JobClient<Result> {
     if (topic !== this.#queue.topic)
       throw new TidemarkError('USAGE', `the receipt is for topic ${topic}, but the queue reads ${this.#queue.topic}`)
     return { partition, offset }
-  }
-
-  #nameOf({ partition, offset }: JobId): string {
-    return `the job ${this.#queue.topic}-${partition} at offset ${offset}`
   }
 }

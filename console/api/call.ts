@@ -4,6 +4,7 @@ import type { AccessServer } from '../../protocol/gen/tidemark/v1/access.ts'
 import type { ClusterServer } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type { DeadLettersServer } from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import type { GroupsServer } from '../../protocol/gen/tidemark/v1/groups.ts'
+import type { JobsServer } from '../../protocol/gen/tidemark/v1/jobs.ts'
 import type { LogServer } from '../../protocol/gen/tidemark/v1/log.ts'
 import type { PushServer } from '../../protocol/gen/tidemark/v1/push.ts'
 import type { QueuesServer } from '../../protocol/gen/tidemark/v1/queues.ts'
@@ -16,6 +17,7 @@ interface Services {
   readonly Cluster: ClusterServer
   readonly DeadLetters: DeadLettersServer
   readonly Groups: GroupsServer
+  readonly Jobs: JobsServer
   readonly Log: LogServer
   readonly Push: PushServer
   readonly Queues: QueuesServer

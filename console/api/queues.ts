@@ -26,6 +26,7 @@ export interface Queue {
   readonly superseded: number
   /** The part of `ready` that has not been tested against the queue's filter yet. */
   readonly unchecked: number
+  readonly cancelled: number
   readonly oldestAgeMs: number
   /** When a job was last completed, in milliseconds since 1970. 0 if none has been. */
   readonly lastCompletedMs: number
@@ -78,6 +79,7 @@ export function sumOf(partitions: readonly QueuePartition[]): Queue {
     filtered: sum('filtered'),
     superseded: sum('superseded'),
     unchecked: sum('unchecked'),
+    cancelled: sum('cancelled'),
     oldestAgeMs: max('oldestAgeMs'),
     lastCompletedMs: max('lastCompletedMs'),
     lastDeadLetterMs: max('lastDeadLetterMs'),

@@ -14,6 +14,7 @@ import { QueueTotals } from '../parts/queue-totals.tsx'
 import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { DeadLetters } from './dead-letters.tsx'
+import { JobLookup } from './job.tsx'
 import { Pause } from './pause.tsx'
 
 interface QueueName {
@@ -31,6 +32,7 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
   const tab = route.query.get('tab') ?? 'jobs'
   const tabs = [
     { name: 'jobs', title: 'Next jobs', href: hrefOf(['queues', topic, group]) },
+    { name: 'job', title: 'Job status', href: hrefOf(['queues', topic, group], { tab: 'job' }) },
     { name: 'dead', title: 'Dead letters', href: hrefOf(['queues', topic, group], { tab: 'dead' }) },
     { name: 'partitions', title: 'Partitions', href: hrefOf(['queues', topic, group], { tab: 'partitions' }) },
   ]
@@ -61,6 +63,7 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
       <LagCharts reader={name} records={sum.ready} ms={sum.oldestAgeMs} pollResult={value} label="Ready" />
       <Tabs tabs={tabs} current={tab} />
       {tab === 'jobs' && <Jobs name={name} partitions={value} />}
+      {tab === 'job' && <JobLookup name={name} route={route} canCancel={canChange('read', 'group')} />}
       {tab === 'dead' && <DeadLetters name={name} canChange={canChange('read', 'group')} />}
       {tab === 'partitions' && (
         <Table
@@ -101,6 +104,7 @@ const PARTITIONS: readonly Column<Json<QueueDescription>>[] = [
 const PEEKED = 50
 
 interface Job {
+  readonly href: string
   readonly partition: number
   readonly about: Json<PeekedJob>
 }
@@ -114,7 +118,12 @@ const STATES: Readonly<Record<string, readonly [Tone, string]>> = {
 
 const JOBS: readonly Column<Job>[] = [
   { title: 'Partition', isNumber: true, value: ({ partition }) => partition },
-  { title: 'Offset', isNumber: true, value: ({ about }) => numberOf(about.offset), cell: ({ about }) => count(about.offset) },
+  {
+    title: 'Offset',
+    isNumber: true,
+    value: ({ about }) => numberOf(about.offset),
+    cell: ({ about, href }) => <a href={href}>{count(about.offset)}</a>,
+  },
   {
     title: 'State',
     value: ({ about }) => about.state,
@@ -155,7 +164,11 @@ function Jobs({ name, partitions }: JobsProps) {
     const peeked = await Promise.all(
       numbers.map(async (partition) => {
         const { jobs } = checked(await call('Queues', 'peekJobs', { ...name, partition, maxJobs: PEEKED }, { signal }))
-        return jobs.map((about) => ({ partition, about }))
+        return jobs.map((about) => ({
+          partition,
+          about,
+          href: hrefOf(['queues', name.topic, name.group], { tab: 'job', partition, offset: about.offset }),
+        }))
       }),
     )
     return peeked.flat()

@@ -19,6 +19,7 @@ export function QueueTotals({ queue }: { readonly queue: Queue }) {
         {filtered > 0 && <Figure label="Filtered out">{count(filtered)}</Figure>}
         {unchecked > 0 && <Figure label="Ready, not yet filtered">{count(unchecked)}</Figure>}
         {superseded > 0 && <Figure label="Superseded">{count(superseded)}</Figure>}
+        {queue.cancelled > 0 && <Figure label="Cancelled">{count(queue.cancelled)}</Figure>}
         <Figure label="Last completed">{lastCompletedMs === 0 ? 'never' : timeInSeconds(lastCompletedMs)}</Figure>
       </dl>
       {warnings.length > 0 && (

@@ -1,7 +1,7 @@
 /**
  * Routes all HTTP requests except health checks and metrics. Loaded on the first such request.
  *
- * This does not use a web framework: there are eight routes with at most one path parameter each, and request bodies must be read under the node's
+ * This does not use a web framework: there are a dozen routes with at most one path parameter each, and request bodies must be read under the node's
  * memory budget, which rules out a framework's body parsing.
  */
 import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
@@ -15,6 +15,7 @@ import { Console } from './console.ts'
 import { deferEvents, wantsEvents } from './event-stream.ts'
 import { accessOf, contextOf, type Exchange, pathOf, replyError, replyJson } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
+import { cancel, result, status } from './job-status.ts'
 import { NodeGateway } from './node-gateway.ts'
 import { handleOrigin } from './origins.ts'
 import { receive, settle } from './queue-jobs.ts'
@@ -39,6 +40,10 @@ export const ROUTES: readonly Route[] = [
   { method: 'POST', path: '/queues/{topic}/retry', handle: settle('retry') },
   { method: 'POST', path: '/queues/{topic}/reject', handle: settle('reject') },
   { method: 'POST', path: '/queues/{topic}/extend', handle: settle('extend') },
+  { method: 'POST', path: '/queues/{topic}/progress', handle: settle('progress') },
+  { method: 'GET', path: '/queues/{topic}/status', handle: status },
+  { method: 'GET', path: '/queues/{topic}/result', handle: result },
+  { method: 'POST', path: '/queues/{topic}/cancel', handle: cancel },
   {
     method: 'POST',
     path: '/transactions',

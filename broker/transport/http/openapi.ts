@@ -6,6 +6,7 @@
  */
 import type { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
 import { ERRORS } from '../../../protocol/errors.ts'
+import { JOB_STATE_NAMES } from '../../../protocol/job-states.ts'
 import { type CallSchema, type JsonSchema, schemasOf } from '../../../protocol/json-schema.ts'
 import { isForClients } from './connect-calls.ts'
 
@@ -42,7 +43,23 @@ const PLACEMENT = {
   timestamp: described({ type: ['integer', 'string'] }, 'Milliseconds since 1970, or a date. Default: now.'),
 }
 
+const RESULT = { result: anything, resultBase64: described(text, 'The result in base64, if it is not UTF-8.') }
+
+const JOB = { group: text, partition: nonNegativeInteger, offset: nonNegativeInteger }
+const JOB_QUERY = { ...JOB, wait: described(text, 'How long to wait for the job to finish, such as 20s.') }
+
 const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
+  JobStatus: object(
+    {
+      state: { type: 'string', enum: JOB_STATE_NAMES.slice(1) },
+      attempts: nonNegativeInteger,
+      progress: described({}, 'The last progress report of a running job.'),
+      ...RESULT,
+      reason: described(text, 'Why a finished job has no result.'),
+      finishedAt: described(nonNegativeInteger, 'Milliseconds since 1970.'),
+    },
+    ['state', 'attempts'],
+  ),
   NewRecord: object(
     {
       ...CONTENT,
@@ -202,6 +219,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
           attempts: described(nonNegativeInteger, 'The number of attempts before a job is dead-lettered. Default: 5.'),
           ordering: { type: 'string', enum: ['none', 'key'] },
           start: { type: 'string', enum: ['earliest', 'latest'] },
+          results: described({ type: 'boolean' }, 'The worker reports results, so the queue also stores the outcomes of failed jobs.'),
         },
         ['group'],
       ),
@@ -216,7 +234,12 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
       ),
     ),
   },
-  'POST /queues/{topic}/ack': { summary: 'Acknowledges jobs.', tag: 'Jobs', request: json(object(receipts, [])), response: settled },
+  'POST /queues/{topic}/ack': {
+    summary: 'Acknowledges jobs, and stores the result of one.',
+    tag: 'Jobs',
+    request: json(object({ ...receipts, ...RESULT }, [])),
+    response: settled,
+  },
   'POST /queues/{topic}/retry': {
     summary: 'Returns jobs to the queue, to be redelivered after a delay.',
     tag: 'Jobs',
@@ -234,6 +257,30 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
     tag: 'Jobs',
     request: json(object({ ...receipts, lease: duration }, ['lease'])),
     response: settled,
+  },
+  'POST /queues/{topic}/progress': {
+    summary: 'Reports the progress of a job.',
+    tag: 'Jobs',
+    request: json(object({ ...receipts, progress: described({}, 'Any JSON value of at most 4 KiB.') }, ['progress'])),
+    response: settled,
+  },
+  'GET /queues/{topic}/status': {
+    summary: 'Returns the state of a job, with its progress or its result.',
+    tag: 'Jobs',
+    query: JOB_QUERY,
+    response: json(ref('JobStatus')),
+  },
+  'GET /queues/{topic}/result': {
+    summary: 'Returns the result of a job as it is stored. Responds with 204 if it is empty, and with 202 if the job has not finished.',
+    tag: 'Jobs',
+    query: JOB_QUERY,
+    response: { ...json({}), 'application/octet-stream': {} },
+  },
+  'POST /queues/{topic}/cancel': {
+    summary: 'Cancels a job unless it has finished, and returns its state.',
+    tag: 'Jobs',
+    request: json(object(JOB)),
+    response: json(ref('JobStatus')),
   },
   'POST /transactions': {
     summary: 'Writes records to any topics and acknowledges jobs, atomically. Responds when the transaction has committed.',
@@ -288,9 +335,16 @@ function operationOf(route: string): object {
   }
 }
 
+const JOB_OPERATION_IDS: Readonly<Record<string, string>> = {
+  progress: 'reportJobProgress',
+  status: 'getJobStatus',
+  result: 'getJobResult',
+  cancel: 'cancelJob',
+}
+
 function operationIdOf(route: string, tag: Operation['tag']): string {
   if (tag === 'Transactions') return 'commitTransaction'
-  if (tag === 'Jobs') return `${route.split('/').at(-1)}Jobs`
+  if (tag === 'Jobs') return JOB_OPERATION_IDS[route.split('/').at(-1) ?? ''] ?? `${route.split('/').at(-1)}Jobs`
   return route.startsWith('GET') ? 'readRecords' : 'writeRecords'
 }
 

@@ -2,6 +2,8 @@
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/filter.ts'
 import { ORDERINGS, parseLimits, policyOf } from '../../../protocol/queue-policy.ts'
+import { RESULT_BYTES_MAX } from '../../../protocol/job-results.ts'
+import { compactJson, memberSources } from '../../../protocol/json-source.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
@@ -10,22 +12,26 @@ import { workPermissions } from '../../queues/operations/queues.ts'
 import { blockedJobsError, byWorkerAndPartition, type Receipt, receiptsOf } from '../../queues/operations/receipts.ts'
 import type { Settlement, SettlementOutcome } from '../../queues/round.ts'
 import { replyError, replyJson } from './exchange.ts'
-import { durationOf, isObject, type JsonObject, parseJson, withoutNulls } from './json.ts'
+import { durationOf, isObject, type JsonObject, type ParsedJson, parseJsonWithSource, withoutNulls } from './json.ts'
 import { runLongRequest, throwIfRevoked } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
 import { decodeReceipts, encodeReceipt } from './receipts.ts'
+import { contentOf } from './record-json.ts'
 import { replyRecords } from './record-output.ts'
 import { recordText, type Text } from './record-text.ts'
 import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'
 
 const BODY_BYTES_MAX = 1024 * 1024
 
+/** JSON escapes can make a result six times as large. */
+const ACK_BODY_BYTES_MAX = BODY_BYTES_MAX + 6 * RESULT_BYTES_MAX
+
 const RETRY_DELAY_DEFAULT = '10s'
 
-export type SettlementKind = 'ack' | 'retry' | 'reject' | 'extend'
+export type SettlementKind = 'ack' | 'retry' | 'reject' | 'extend' | 'progress'
 
 export async function receive(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
-  const body = await bodyOf(exchange, ['group', 'max', 'wait', 'lease', 'attempts', 'ordering', 'start', 'filter', 'limits'])
+  const body = await bodyOf(exchange, ['group', 'max', 'wait', 'lease', 'attempts', 'ordering', 'start', 'filter', 'limits', 'results'])
   const { group, start = 'earliest' } = body
   if (typeof group !== 'string')
     throw invalidRequest('group is required, as in {"group": "mailers"}: it identifies the workers that share the jobs')
@@ -33,6 +39,8 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
   if (ordering === undefined) throw invalidRequest(`ordering is ${JSON.stringify(body.ordering)}, expected none, key or latest`)
   const limits = parseLimits(isObject(body.limits) ? withoutNulls(body.limits) : body.limits, ordering, 'INVALID_REQUEST')
   if (start !== 'earliest' && start !== 'latest') throw invalidRequest(`start is ${JSON.stringify(start)}, expected earliest or latest`)
+  if (typeof (body.results ?? false) !== 'boolean')
+    throw invalidRequest(`results is ${JSON.stringify(body.results)}, expected true or false`)
   const leaseRequest: ReceiveRequest = {
     max: countOf(body, 'max') ?? 1,
     leaseMs: durationOf(body.lease ?? 0, 'lease'),
@@ -40,6 +48,7 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
     isOrdered: ordering !== 'none',
     policy: policyOf(Filter.from(body.filter as string | undefined).conditions, ordering, limits),
     fromEnd: start === 'latest',
+    reportsResults: body.results === true,
   }
   await broker.lazyQueues.load()
   const waitMs = Math.min(durationOf(body.wait ?? 0, 'wait'), broker.config.limits.fetchMaxWaitMs)
@@ -64,11 +73,19 @@ function textOf(worker: Worker, { partition, attempt, leaseMs, record }: Receive
 /** Returns the route handler that acknowledges, retries or rejects jobs, or extends their leases, depending on `kind`. */
 export function settle(kind: SettlementKind) {
   return async (exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> => {
-    const body = await bodyOf(exchange, ['receipt', 'receipts', ...OPTIONS[kind]])
-    const outcome = outcomeOf(kind, body)
+    const parsed = await parseBody(
+      exchange,
+      ['receipt', 'receipts', ...OPTIONS[kind]],
+      kind === 'ack' ? ACK_BODY_BYTES_MAX : BODY_BYTES_MAX,
+    )
+    const body = withoutNulls(parsed.json)
+    const outcome = outcomeOf(kind, parsed)
     if (body.receipt !== undefined && body.receipts !== undefined) throw invalidRequest('send either receipt or receipts, not both')
     const receipts = decodeReceipts(body.receipts ?? [body.receipt], topic)
+    if (receipts.size > 1 && 'result' in outcome && outcome.result)
+      throw invalidRequest('a result belongs to one job: send one receipt with it')
     await broker.lazyQueues.load()
+    let cancelledCount = 0
     const late: string[] = []
     const failed: string[] = []
     const errors: TidemarkError[] = []
@@ -81,11 +98,12 @@ export function settle(kind: SettlementKind) {
         try {
           const result = await settleJobs(context, broker, first, first.partition, settlements)
           late.push(...textsOf(receiptsOf(batch, result.lost)))
+          cancelledCount += result.cancelled.length
           failed.push(...textsOf(receiptsOf(batch, result.blocked)))
           if (result.blocked.length > 0) errors.push(blockedJobsError())
           // If the node had to retry this request, an earlier attempt may have settled the jobs whose leases are now reported as lost. That
-          // does not apply to `extend`, which does not end a lease.
-          isIndeterminate ||= result.isIndeterminate && result.lost.length > 0 && kind !== 'extend'
+          // does not apply to `extend` and `progress`, which do not end a lease.
+          isIndeterminate ||= result.isIndeterminate && result.lost.length > 0 && kind !== 'extend' && kind !== 'progress'
         } catch (error) {
           errors.push(TidemarkError.from(error))
           failed.push(...textsOf(batch))
@@ -96,6 +114,7 @@ export function settle(kind: SettlementKind) {
     const error = errors.find((one) => one.outcome === 'indeterminate') ?? errors[0]
     if (error !== undefined) replyError(exchange, isIndeterminate ? withOutcome(error, 'indeterminate') : error, { settled, late, failed })
     else if (late.length === 0) replyJson(exchange, 200, { settled })
+    else if (cancelledCount === late.length) replyError(exchange, new TidemarkError('JOB_CANCELLED'), { settled, late })
     else replyError(exchange, isIndeterminate ? indeterminateSettlement() : new TidemarkError('INVALID_RECORD_STATE'), { settled, late })
   }
 }
@@ -106,18 +125,25 @@ function indeterminateSettlement(): TidemarkError {
 }
 
 const OPTIONS: Readonly<Record<SettlementKind, readonly string[]>> = {
-  ack: [],
+  ack: ['result', 'resultBase64'],
   retry: ['after', 'reason'],
   reject: ['reason'],
   extend: ['lease'],
+  progress: ['progress'],
 }
 
-function outcomeOf(kind: SettlementKind, body: JsonObject): SettlementOutcome {
+function outcomeOf(kind: SettlementKind, { json, source }: ParsedBody): SettlementOutcome {
+  const body = withoutNulls(json)
   const { reason = '' } = body
   if (typeof reason !== 'string') throw invalidRequest(`reason is ${JSON.stringify(reason)}, expected a string`)
   switch (kind) {
     case 'ack':
-      return { kind: 'done' }
+      return { kind: 'done', result: contentOf(json, memberSources(source), 'result') }
+    case 'progress': {
+      const progress = memberSources(source).get('progress')
+      if (progress === undefined) throw invalidRequest('progress is required, as in {"progress": 0.4}: it can be any JSON value')
+      return { kind: 'progress', progress: compactJson(progress) }
+    }
     case 'retry':
       return { kind: 'retry', delayMs: durationOf(body.after ?? RETRY_DELAY_DEFAULT, 'after'), reason }
     case 'reject':
@@ -130,16 +156,25 @@ function outcomeOf(kind: SettlementKind, body: JsonObject): SettlementOutcome {
   }
 }
 
-async function bodyOf(exchange: BodyExchange, known: readonly string[]): Promise<JsonObject> {
+interface ParsedBody extends ParsedJson {
+  readonly json: JsonObject
+}
+
+/** Reads a JSON object with only the `known` fields, and drops those that are null. */
+export async function bodyOf(exchange: BodyExchange, known: readonly string[]): Promise<JsonObject> {
+  return withoutNulls((await parseBody(exchange, known, BODY_BYTES_MAX)).json)
+}
+
+async function parseBody(exchange: BodyExchange, known: readonly string[], bytesMax: number): Promise<ParsedBody> {
   const { request } = exchange
   checkNotInQuery(request, known)
   if (contentType(request) !== 'application/json') throw unsupportedContentType(request)
-  const body = parseJson(await exchange.body.read(BODY_BYTES_MAX))
+  const { json: body, source } = parseJsonWithSource(await exchange.body.read(bytesMax))
   if (!isObject(body)) throw invalidRequest('the body must be a JSON object')
   const unknown = Object.keys(body).find((name) => !known.includes(name))
   if (unknown !== undefined)
     throw invalidRequest(`unknown field ${JSON.stringify(unknown.slice(0, 80))}, expected one of ${known.join(', ')}`)
-  return withoutNulls(body)
+  return { json: body, source }
 }
 
 function countOf(body: JsonObject, name: string): number | undefined {

@@ -25,6 +25,7 @@ const FAMILIES: readonly Family<QueueDescription>[] = [
   { name: 'tidemark_queue_paused', help: 'Whether an operator has paused the group: 1 or 0', read: ({ isPaused }) => Number(isPaused) },
   total('completed', 'completed', 'Jobs that were acknowledged'),
   total('failed_attempts', 'failed', 'Attempts that failed: retries, rejections and expired leases'),
+  total('cancelled', 'cancelled', 'Jobs that were cancelled'),
   total('dead_lettered', 'deadLettered', 'Jobs that were copied to the dead-letter topic'),
   total('expired', 'expired', 'Unfinished jobs that retention, or a request to delete records, removed from the log'),
   total('compacted', 'compacted', 'Unfinished jobs that compaction removed from the log'),

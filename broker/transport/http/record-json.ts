@@ -85,12 +85,16 @@ function timestampOf(timestamp: unknown, nowMs: number): number {
 }
 
 /**
- * Returns the bytes of the key or the value, from the plain field or its base64 variant. Returns undefined if the record has neither field.
+ * Returns the bytes of a key, a value or a job's result, from the plain field or its base64 variant. Returns undefined if both are absent.
  */
-function contentOf(json: JsonObject, sources: ReadonlyMap<string, string>, name: 'key' | 'value'): Buffer | null | undefined {
+export function contentOf(
+  json: JsonObject,
+  sources: ReadonlyMap<string, string>,
+  name: 'key' | 'value' | 'result',
+): Buffer | null | undefined {
   const [content, base64] = [json[name], json[`${name}Base64`] ?? undefined]
   if (content !== undefined && content !== null && base64 !== undefined)
-    throw invalidRequest(`the record has both ${name} and ${name}Base64`)
+    throw invalidRequest(`send either ${name} or ${name}Base64, not both`)
   if (base64 !== undefined) return bytesOf(base64, `${name}Base64`, 'base64')
   if (content === undefined || content === null) return content
   return typeof content === 'string' ? bytesOf(content, name, 'utf8') : Buffer.from(compactJson(sources.get(name) as string))

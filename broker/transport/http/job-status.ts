@@ -1,0 +1,92 @@
+/** `/queues/TOPIC/status`, `result` and `cancel`: requests about one job, which is identified by its group, partition and offset. */
+import { isUtf8 } from 'node:buffer'
+import { missingResultError } from '../../../protocol/job-states.ts'
+import { isJson } from '../../../protocol/json-check.ts'
+import { compactJson } from '../../../protocol/json-source.ts'
+import { audited } from '../../access/audit/audited.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { Broker } from '../../broker.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import { JOB_CANCELLATION } from '../../queues/audit-changes.ts'
+import { type CancelJobRequest, cancelJob, describeJobs, describePermissions } from '../../queues/operations/job-status.ts'
+import { isFinal, type JobStatus } from '../../queues/results/job-status.ts'
+import { type Exchange, reply } from './exchange.ts'
+import { durationOf } from './json.ts'
+import { runLongRequest, throwIfRevoked } from './long-request.ts'
+import { numberOf, queryOf } from './query.ts'
+import { bodyOf } from './queue-jobs.ts'
+import type { BodyExchange } from './request-body.ts'
+
+const JOB_FIELDS = ['group', 'partition', 'offset'] as const
+
+export function status(exchange: Exchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+  return withStatus(exchange, broker, context, topic, (job) => replyStatus(exchange, 200, job))
+}
+
+/** Responds with the result as it is stored, or with 202 and the job's status if the job has not finished. */
+export function result(exchange: Exchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+  return withStatus(exchange, broker, context, topic, (job, error) => {
+    if (error !== undefined) throw error
+    if (!isFinal(job)) return replyStatus(exchange, 202, job)
+    exchange.response.setHeader('x-content-type-options', 'nosniff')
+    if (job.result === null) exchange.response.writeHead(204, { 'cache-control': 'no-store' }).end()
+    else reply(exchange, 200, isJsonText(job.result) ? 'application/json' : 'application/octet-stream', job.result)
+  })
+}
+
+export async function cancel(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+  const request = jobOf(topic, await bodyOf(exchange, JOB_FIELDS))
+  await broker.lazyQueues.load()
+  replyStatus(exchange, 200, await audited(cancelJob, JOB_CANCELLATION)(context, broker, request))
+}
+
+async function withStatus(
+  exchange: Exchange,
+  broker: Broker,
+  context: RequestContext,
+  topic: string,
+  respond: (job: JobStatus, missingResult: Error | undefined) => void,
+): Promise<void> {
+  const query = queryOf(exchange.request, [...JOB_FIELDS, 'wait'])
+  const { offset, ...queue } = jobOf(topic, query)
+  const maxWaitMs = durationOf(query.wait ?? 0, 'wait')
+  await broker.lazyQueues.load()
+  await runLongRequest(broker, context, describePermissions(queue), async (caller) => {
+    const [job] = (await describeJobs(caller, broker, { ...queue, offsets: [offset], maxWaitMs, finishedOnly: false })) as [JobStatus]
+    throwIfRevoked(caller.signal)
+    const error = missingResultError({ ...queue, offset }, job)
+    if (error?.code === 'UNKNOWN_JOB') throw error
+    respond(job, error)
+  })
+}
+
+function jobOf(topic: string, fields: Partial<Record<(typeof JOB_FIELDS)[number], unknown>>): CancelJobRequest {
+  const { group } = fields
+  const numberIn = (name: 'partition' | 'offset', max: number): number | undefined => {
+    const given = fields[name]
+    return numberOf(given === undefined || typeof given === 'string' ? given : JSON.stringify(given), name, 0, max)
+  }
+  const [partition, offset] = [numberIn('partition', 2 ** 31 - 1), numberIn('offset', Number.MAX_SAFE_INTEGER)]
+  if (typeof group !== 'string' || partition === undefined || offset === undefined)
+    throw invalidRequest("group, partition and offset are required: the response to writing the job's record has the last two")
+  return { topic, group, partition, offset }
+}
+
+/** Progress and result are embedded as source text, so that their numbers are not rounded. */
+function replyStatus(exchange: Exchange, httpStatus: number, { state, attempts, progress, result, reason, finishedMs }: JobStatus): void {
+  const members = [JSON.stringify({ state, attempts, reason: reason || undefined, finishedAt: finishedMs || undefined }).slice(1, -1)]
+  if (progress !== '') members.push(`"progress":${compactJson(progress)}`)
+  if (result !== null) members.push(resultMember(result))
+  reply(exchange, httpStatus, 'application/json', `{${members.join(',')}}\n`)
+}
+
+/** Like the value of a record: a JSON object or array is embedded, other text is a string, and binary data is base64. */
+function resultMember(bytes: Buffer): string {
+  if (!isUtf8(bytes)) return `"resultBase64":"${bytes.toString('base64')}"`
+  const text = bytes.toString()
+  return `"result":${/^\s*[[{]/.test(text) && isJson(bytes) ? compactJson(text) : JSON.stringify(text)}`
+}
+
+function isJsonText(bytes: Buffer): boolean {
+  return isUtf8(bytes) && isJson(bytes)
+}

@@ -1,0 +1,58 @@
+/** `tidemark queue status`, `result` and `cancel`: commands for one job. */
+import { isUtf8 } from 'node:buffer'
+import type { Command } from 'commander'
+import type { JobId, Queue } from '../../client/index.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { printable } from '../../protocol/printable.ts'
+import { isoOf } from '../../protocol/times.ts'
+import { type GlobalOptions, withClient } from '../connection/connect.ts'
+import { durationOf, wholeNumber } from '../terminal/arguments.ts'
+import { note, printOne, write } from '../terminal/output.ts'
+
+interface JobFlags {
+  readonly group: string
+  readonly partition: string
+  readonly offset: string
+  readonly wait?: string
+}
+
+type JobAction = (queue: Queue<Buffer, Buffer>, job: JobId, options: GlobalOptions & JobFlags) => Promise<void>
+
+export function addQueueJob(queue: Command): void {
+  const add = (name: string, description: string, action: JobAction): Command =>
+    queue
+      .command(`${name} <topic>`)
+      .description(description)
+      .requiredOption('-g, --group <group>', 'the worker group (required)')
+      .requiredOption('-p, --partition <number>', "the partition of the job's record (required)")
+      .requiredOption('--offset <offset>', "the offset of the job's record (required)")
+      .action((topic: string, { group, partition, offset }: JobFlags, command: Command) => {
+        const options = command.optsWithGlobals<GlobalOptions & JobFlags>()
+        const job = { partition: wholeNumber(partition, '--partition'), offset: wholeNumber(offset, '--offset') }
+        return withClient(options, (tm) => action(tm.queue(topic, { group }), job, options))
+      })
+  add('status', 'show the state, progress and result of a job', status)
+  add('result', 'wait for a job to finish, and print its result', result).option('--wait <duration>', 'how long to wait; default: no limit')
+  add('cancel', 'cancel a job, and stop its worker if it is running', cancel)
+}
+
+const status: JobAction = async (queue, job, { output }) => {
+  const { state, attempts, progress, result: bytes, reason, finishedAt } = await queue.status(job)
+  const finished = output === 'table' ? { finished: finishedAt && isoOf(finishedAt) } : { finishedAt }
+  const content = bytes === undefined || isUtf8(bytes) ? { result: bytes?.toString() } : { resultBase64: bytes.toString('base64') }
+  await printOne({ state, attempts, progress, ...finished, reason: reason || undefined, ...content }, output)
+}
+
+const result: JobAction = async (queue, job, { wait }) => {
+  const bytes: Buffer | undefined = await queue.result(job, {
+    ...(wait !== undefined && { timeout: durationOf(wait, '--wait') }),
+    ...(process.stderr.isTTY && { onProgress: (progress) => note(`progress: ${JSON.stringify(progress)}`) }),
+  })
+  if (bytes !== undefined) await write(process.stdout.isTTY ? `${printable(bytes.toString(), '\n').trimEnd()}\n` : bytes)
+}
+
+const cancel: JobAction = async (queue, job) => {
+  if (await queue.cancel(job)) return note('the job is cancelled')
+  const { state } = await queue.status(job)
+  throw new TidemarkError('INVALID_RECORD_STATE', `the job cannot be cancelled, because it has finished (state: ${state})`)
+}
