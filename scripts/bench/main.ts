@@ -16,6 +16,7 @@ import { delays } from './delays.ts'
 import { failover } from './failover.ts'
 import { idleCpu, idleMemory, manyPartitions, parkedConsumers, parkedFetches, startUp } from './footprint.ts'
 import type { Case, Result } from './harness.ts'
+import { resultLookup } from './job-results.ts'
 import { endToEnd, unpipelined } from './latency.ts'
 import { produceCompressed, produceFsync, produceReplicated, produceWithSend } from './produce.ts'
 import { queue } from './queues.ts'
@@ -41,6 +42,7 @@ const CASES: readonly Case[] = [
   idlePartitions,
   recovery,
   queue,
+  resultLookup,
   transactions,
   deadLetters,
   delays,

@@ -10,6 +10,14 @@ const directory = join(import.meta.dirname, '../../examples')
 
 /** The complete output of each example, line by line. */
 const OUTPUTS: Readonly<Record<string, readonly (string | RegExp)[]>> = {
+  videos: [
+    'Submitted 3 videos',
+    'blurry.mov was cancelled before it started',
+    'holiday.mov: reading',
+    'holiday.mov: encoding',
+    'holiday.mov is ready: holiday-720p.mp4, 93 s',
+    /^notes.txt: the job videos-0 at offset 2 has failed: notes.txt is not a video$/,
+  ],
   search: [
     'Published 5 reviews',
     'Search results for "read":',

@@ -124,7 +124,47 @@ async function openRabbitmq(port: number): Promise<Run> {
   }
 }
 
-const LIBRARIES = { tidemark: openTidemark, bullmq: openBullmq, nats: openNats, rabbitmq: openRabbitmq }
+const RESULT = { url: 'https://example.com/videos/0123456789abcdef/720p.mp4', width: 1280, height: 720, seconds: 93.5 }
+
+/** The workers store a result, and the submitter waits for the result of every job. */
+async function openTidemarkResults(port: number): Promise<Run> {
+  const { connect, json } = await import('../../../client/index.ts')
+  const tm = await connect(`127.0.0.1:${port}`)
+  return async (name, count) => {
+    await tm.admin.createTopic(name, { partitions: 1, durability: 'fsync' })
+    const queue = tm.queue(name, { group: 'workers', results: json<typeof RESULT>() })
+    const stop = new AbortController()
+    const working = times(WORKERS, () => queue.work(() => RESULT, { concurrency: JOBS_EACH, signal: stop.signal }))
+    const producer = tm.producer()
+    const results: Promise<typeof RESULT>[] = []
+    await sendAll(count, async (some) => {
+      for (const receipt of await Promise.all(times(some, () => producer.send(name, { value: VALUE })))) results.push(queue.result(receipt))
+    })
+    if ((await Promise.all(results)).some(({ width }) => width !== RESULT.width)) throw new Error('a result is wrong')
+    stop.abort()
+    await Promise.all(working)
+  }
+}
+
+/** The submitter reads the results from the event stream, which is faster than calling `waitUntilFinished` for each job. */
+async function openBullmqResults(port: number): Promise<Run> {
+  const { Queue, QueueEvents, Worker } = await import('bullmq')
+  const connection = { host: '127.0.0.1', port, maxRetriesPerRequest: null }
+  const data = { value: VALUE.toString('latin1') }
+  return async (name, count) => {
+    // The stream must hold all events, or a submitter that falls behind misses results.
+    const queue = new Queue(name, { connection, streams: { events: { maxLen: 10 * count } } })
+    const events = new QueueEvents(name, { connection, lastEventId: '0' })
+    const { all, done } = countdown(count)
+    events.on('completed', done)
+    const workers = times(WORKERS / 10, () => new Worker(name, async () => RESULT, { connection, concurrency: JOBS_EACH * 10 }))
+    await sendAll(count, (some) => queue.addBulk(times(some, () => ({ name: 'job', data }))))
+    await all
+    await Promise.all([...workers, events, queue].map((one) => one.close()))
+  }
+}
+
+const LIBRARIES = { tidemark: openTidemark, 'tidemark-results': openTidemarkResults, bullmq: openBullmq, 'bullmq-results': openBullmqResults, nats: openNats, rabbitmq: openRabbitmq }
 
 export type QueueLibrary = keyof typeof LIBRARIES
 

@@ -1,7 +1,9 @@
 /**
  * Compares the queue throughput of tidemark and other servers in one run: jobs sent, delivered and acknowledged per second, with fsync.
  *
- *   node scripts/run.mjs scripts/bench/peers/queues.ts [--rounds 5] [--jobs 50000] [--only bullmq] [--json out.json] [--publish]
+ *   node scripts/run.mjs scripts/bench/peers/queues.ts [--rounds 5] [--jobs 50000] [--only bullmq] [--results] [--json out.json] [--publish]
+ *
+ * With `--results`, every job also stores a result, which the submitter receives.
  *
  * README.md describes how to install the servers. Those that are not installed are reported and skipped.
  */
@@ -32,6 +34,10 @@ const COLUMNS: readonly Column[] = [
   { name: 'NATS work queue', peer: nats, library: 'nats' },
   { name: 'RabbitMQ quorum queue', peer: rabbitmq, library: 'rabbitmq' },
 ]
+const RESULT_COLUMNS: readonly Column[] = [
+  { name: 'tidemark', peer: tidemark, library: 'tidemark-results' },
+  { name: 'BullMQ on Redis', peer: redis, library: 'bullmq-results' },
+]
 const READY_TIMEOUT_MS = 300_000
 
 const { values } = flagsOf({
@@ -39,6 +45,7 @@ const { values } = flagsOf({
     rounds: { type: 'string', default: '5' },
     jobs: { type: 'string', default: '50000' },
     only: { type: 'string', default: '' },
+    results: { type: 'boolean' },
     json: { type: 'string' },
     publish: { type: 'boolean' },
   },
@@ -51,7 +58,7 @@ if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
 
 const report = beginReport()
 console.log(report.heading)
-const columns = COLUMNS.filter(({ name }) => name.toLowerCase().includes(values.only.toLowerCase()))
+const columns = (values.results === true ? RESULT_COLUMNS : COLUMNS).filter(({ name }) => name.toLowerCase().includes(values.only.toLowerCase()))
 for (const { name, peer } of columns) console.log(`${name}: ${peer.version() ?? 'not installed'}`)
 const installed = columns.filter(({ peer }) => peer.version() !== undefined)
 
@@ -93,7 +100,7 @@ const found = report.finish({ jobs, figures })
 console.log(`\n${queueTable(found, 'with ranges')}`)
 console.log(`\nload ${found.load.before.toFixed(1)} before, ${found.load.after.toFixed(1)} after`)
 if (values.json !== undefined) writeReport(values.json, found)
-if (values.publish === true) publish('queues', found)
+if (values.publish === true) publish(values.results === true ? 'job-results' : 'queues', found)
 process.exit()
 
 async function ready(server: ServerProcess, port: number): Promise<void> {
