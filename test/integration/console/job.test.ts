@@ -16,7 +16,7 @@ it('shows progress and results as text, and cancels a running job', async (conte
   await queue.result(done)
 
   const page = await open(context, cluster, `#/queues/${topic}/g`)
-  await page.getByRole('table', { name: 'Next jobs' }).getByRole('link', { name: '1' }).click()
+  await page.getByRole('region', { name: 'Next jobs' }).getByRole('link', { name: '1' }).click()
   const job = page.getByRole('region', { name: 'Job', exact: true })
   await job.getByText('{"percent":40}').waitFor()
   await job.getByRole('button', { name: 'Cancel job' }).click()
