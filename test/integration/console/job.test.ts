@@ -27,7 +27,6 @@ it('shows progress and results as text, and cancels a running job', async (conte
   await page.getByLabel('Offset').fill('0')
   await page.getByRole('button', { name: 'Show', exact: true }).click()
   expect(await page.getByLabel('Result').textContent()).toContain('"html": "<img src=x>"')
-  if (process.env['SHOT']) await page.screenshot({ path: process.env['SHOT'] })
   await page.getByLabel('Offset').fill('9')
   await page.keyboard.press('Enter')
   await page.getByText('no record at this offset').waitFor()
