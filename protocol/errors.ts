@@ -708,6 +708,13 @@ export const ERRORS = {
     text: 'the job was rejected or has exhausted its attempts',
     help: 'See the message for the reason. The job is in the dead-letter topic.',
   },
+  JOB_SUPERSEDED: {
+    number: 1066,
+    grpc: GRPC.FAILED_PRECONDITION,
+    retriable: false,
+    text: 'a newer job with the same key has replaced the job',
+    help: "With `ordering: 'latest'`, wait for the result of the key's newest record instead.",
+  },
   JOB_CANCELLED: {
     number: 1062,
     grpc: GRPC.FAILED_PRECONDITION,

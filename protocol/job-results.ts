@@ -15,10 +15,10 @@ export const DESCRIBED_JOBS_MAX = 1000
 
 /** The headers of a record in a results topic. All values are text. */
 export const RESULT_HEADERS = {
-  /** `completed`, `failed` or `cancelled`. */
+  /** `completed`, `failed`, `cancelled` or `superseded`. */
   state: 'tidemark-job-state',
   attempts: 'tidemark-job-attempts',
-  /** When the job finished, in milliseconds since 1970. */
+  /** When the job finished, in milliseconds since 1970. 0 for a superseded job. */
   finished: 'tidemark-job-finished',
   /** Present only if the job failed. */
   reason: 'tidemark-job-reason',

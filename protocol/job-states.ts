@@ -12,6 +12,7 @@ export const JOB_STATE_NAMES = [
   'cancelled',
   'expired',
   'finished',
+  'superseded',
 ] as const
 
 export type JobStateName = (typeof JOB_STATE_NAMES)[number]
@@ -25,6 +26,7 @@ const NO_RESULT: Partial<Record<JobStateName, readonly [code: ErrorCode, summary
   unknown: ['UNKNOWN_JOB', 'does not exist: the partition ends before it'],
   failed: ['JOB_FAILED', 'has failed'],
   cancelled: ['JOB_CANCELLED', 'was cancelled'],
+  superseded: ['JOB_SUPERSEDED', 'was replaced by a newer job with the same key'],
   expired: ['RESULT_EXPIRED', 'has no result any more'],
   finished: ['RESULT_NOT_RECORDED', 'has no result'],
 }

@@ -45,7 +45,7 @@ export class Draft {
   #leaderEpoch: number | undefined
   #trackedCount: number
   readonly #outcomes: JobOutcome[] = []
-  /** Whether the queue stores the outcomes of failed jobs. Once true, it stays true. */
+  /** Whether the queue stores the outcomes of failed and superseded jobs. Once true, it stays true. */
   keepsResults: boolean
   /** The stored result of the last round (batch of worker requests) that changed the state. */
   round: Round | undefined
@@ -138,6 +138,8 @@ export class Draft {
 
   /** Removes a job, and counts it in the total of its outcome. */
   finish(offset: number, outcome: 'superseded'): void {
+    const attempts = this.job(offset)?.attempts ?? 0
+    if (this.keepsResults) this.addOutcome({ offset, state: outcome, attempts, finishedMs: 0, result: null, reason: '' })
     this.set(offset, undefined)
     this.totals[outcome]++
   }

@@ -60,9 +60,14 @@ export function admit(draft: Draft, { from, upTo, jobs, filtered = [] }: Scanned
     missingCount += offset - next
     next = offset + 1
   }
-  const filteredCount = skipFiltered(draft, filtered, start, end)
-  if (limits.isCompacted) draft.totals.compacted += missingCount + end - next - filteredCount
+  const absentCount = missingCount + end - next - skipFiltered(draft, filtered, start, end)
+  if (limits.isCompacted && absentCount > 0) draft.totals.compacted += absentCount - countAbsentMarkers(draft, jobs, start, end)
   draft.advanceTo(end)
+}
+
+/** The number of jobs between `start` and `end` that were finished and counted in advance, and whose records the scan has not found. */
+function countAbsentMarkers(draft: Draft, jobs: readonly ScannedJob[], start: number, end: number): number {
+  return [...draft.jobs(start, end)].filter(([at, { state }]) => state === 'finished' && !jobs.some(({ offset }) => offset === at)).length
 }
 
 /** Counts the records between `start` and `end` that do not match the filter, and returns their number. */
@@ -161,7 +166,9 @@ export function refill(draft: Draft, range: ScannedRange, unfinishedMax: number)
   const within = [...draft.backlogs.values()].filter(({ offset }) => offset >= range.from && offset < upTo)
   for (const backlog of within.sort((a, b) => draft.trackedCountOf(a.key) - draft.trackedCountOf(b.key))) {
     const { key } = backlog
-    const jobs = (byKey.get(key) ?? []).filter(({ offset }) => offset >= backlog.offset && offset < upTo && draft.job(offset)?.state !== 'finished')
+    const jobs = (byKey.get(key) ?? []).filter(
+      ({ offset }) => offset >= backlog.offset && offset < upTo && draft.job(offset)?.state !== 'finished',
+    )
     let takenCount = 0
     for (const job of jobs) {
       const hasRoom = draft.trackedCountOf(key) < keyShare(unfinishedMax) && draft.trackedCount < unfinishedMax

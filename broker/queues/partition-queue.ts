@@ -21,7 +21,15 @@ import { OrderingMonitor } from './ordering-monitor.ts'
 import { packBatches, packRecords } from './pack-jobs.ts'
 import { PendingCall, type ResponseCallback } from './pending-call.ts'
 import { LeaderPolicies, orderingOf, type SharedQueue } from './policies/leader-policies.ts'
-import { type LeaseRequest, type RoundPolicy, type RoundRequest, type RoundResponse, resultBytesOf, type Settlement, type WorkerResponse } from './round.ts'
+import {
+  type LeaseRequest,
+  type RoundPolicy,
+  type RoundRequest,
+  type RoundResponse,
+  resultBytesOf,
+  type Settlement,
+  type WorkerResponse,
+} from './round.ts'
 
 /**
  * Maximum number of settlements, and of requested jobs, in one round (a batch of worker requests). The last request that is added may

@@ -36,7 +36,7 @@ const NAMES = Object.keys(STATES) as StoredState[]
 
 /** The bits of a job's `flags` in the stored block format. */
 const SUSPECT = 1
-const CANCELLED = 64
+const CANCELLED = 8
 const ISOLATION_BITS: Readonly<Record<Job['isolation'], number>> = { shared: 0, pending: 2, alone: 4 }
 
 /** The key of a queue in maps and shards. */

@@ -103,7 +103,11 @@ async function work(topic: string, program: readonly string[], flags: WorkFlags,
       signal: stop.signal,
       onError: (error, { partition, offset, attempt }) => note(failureMessage(error, partition, offset, attempt)),
     }
-    const queue = tm.queue(topic, { group: flags.group, filter: flags.filter, ...(flags.results === true && { results: 'bytes' as const }) })
+    const queue = tm.queue(topic, {
+      group: flags.group,
+      filter: flags.filter,
+      ...(flags.results === true && { results: 'bytes' as const }),
+    })
     await (limit === undefined ? queue.work(handler, settings) : workLimited(queue, handler, settings, limit))
     if (startError !== undefined) throw startError
   })

@@ -20,7 +20,8 @@ export interface JobId {
 /** The status of a job. */
 export interface JobStatus<Result = Buffer> {
   /**
-   * `delayed`: waiting for a retry. `failed`: dead-lettered. `expired`: finished, but retention has deleted the outcome. `finished`: done
+   * `delayed`: waiting for a retry. `failed`: dead-lettered. `superseded`: replaced by a newer job of its key.
+   * `expired`: finished, but retention has deleted the outcome. `finished`: done
    * without a recorded outcome, because its worker stores no results or the queue has skipped it.
    */
   readonly state: Exclude<JobStateName, 'unknown'>

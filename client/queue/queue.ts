@@ -110,8 +110,8 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
   }
 
   /**
-   * Waits until a job has finished, and resolves with its result. Rejects with `JOB_FAILED`, `JOB_CANCELLED`, `RESULT_EXPIRED` or
-   * `RESULT_NOT_RECORDED` if there is none, and with `REQUEST_TIMED_OUT` after `timeout`.
+   * Waits until a job has finished, and resolves with its result. Rejects with `JOB_FAILED`, `JOB_CANCELLED`, `JOB_SUPERSEDED`,
+   * `RESULT_EXPIRED` or `RESULT_NOT_RECORDED` if there is none, and with `REQUEST_TIMED_OUT` after `timeout`.
    */
   result(job: JobId, options: ResultOptions = {}): Promise<Result> {
     return this.#jobs.result(job, options)
@@ -129,6 +129,13 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
     onWarning = this.#host.warn,
   }: Pick<ReceiveOptions, 'onWarning'>): Pick<WorkerSettings, 'group' | 'topic' | 'fromEnd' | 'filter' | 'results' | 'onWarning'> {
     const filter = Filter.from(this.#options.filter).conditions
-    return { group: this.group, topic: this.#ref.name, fromEnd: this.#options.start === 'latest', filter, results: this.#results, onWarning }
+    return {
+      group: this.group,
+      topic: this.#ref.name,
+      fromEnd: this.#options.start === 'latest',
+      filter,
+      results: this.#results,
+      onWarning,
+    }
   }
 }

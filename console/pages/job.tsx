@@ -32,6 +32,7 @@ const STATES: Readonly<Record<string, readonly [tone: Tone, label: string, isFin
   JOB_STATE_COMPLETED: ['good', 'completed', true],
   JOB_STATE_FAILED: ['bad', 'failed', true],
   JOB_STATE_CANCELLED: ['warn', 'cancelled', true],
+  JOB_STATE_SUPERSEDED: ['idle', 'superseded', true],
   JOB_STATE_EXPIRED: ['idle', 'result expired', true],
   JOB_STATE_FINISHED: ['idle', 'finished', true],
 }

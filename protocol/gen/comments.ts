@@ -1017,7 +1017,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.QueueBlockLatest.ranks": "The offset that determines the job's place in the order of delivery.",
  "tidemark.v1.QueueBlockExtras": "The rarely used fields of a QueueBlockValue. `excused_counts` and `flags` have one entry for each of the block's `offsets`.",
  "tidemark.v1.QueueBlockExtras.excused_counts": "For each job, the number of leases that expired while the worker may have been running other jobs. These expiries do not use up the job's attempts.",
- "tidemark.v1.QueueBlockExtras.flags": "Bit flags for each job. 1: the job is suspected of crashing workers and is delivered alone. 2: its worker has not started it yet. 4: a lease expiry counts as a failed attempt. 64: the job is cancelled, and is kept until its lease ends.",
+ "tidemark.v1.QueueBlockExtras.flags": "Bit flags for each job. 1: the job is suspected of crashing workers and is delivered alone. 2: its worker has not started it yet. 4: a lease expiry counts as a failed attempt. 8: the job is cancelled, and is kept until its lease ends.",
  "tidemark.v1.QueueBlockExtras.finished": "Offsets, relative to the start of the block, of records that were marked finished before the queue had taken them in as jobs.",
  "tidemark.v1.QueueBlockExtras.pending_acks": "The leased jobs that are acknowledged in transactions whose outcome has not arrived.",
  "tidemark.v1.QueuePendingAcks": "The jobs of a block that one transaction has acknowledged.",

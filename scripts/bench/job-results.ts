@@ -41,7 +41,8 @@ async function finishedQueue(tm: Tidemark, count: number): Promise<() => Promise
     concurrency: 1000,
     signal: stop.signal,
   })
-  const archivedCount = async (): Promise<number> => Number((await tm.admin.offsets(`${topic}.g.results`).catch(() => []))[0]?.highWatermark)
+  const archivedCount = async (): Promise<number> =>
+    Number((await tm.admin.offsets(`${topic}.g.results`).catch(() => []))[0]?.highWatermark)
   while (!((await archivedCount()) >= count)) await new Promise((resolve) => setTimeout(resolve, 200))
   stop.abort()
   await working

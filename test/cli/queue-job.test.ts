@@ -10,7 +10,8 @@ it('queue work --results stores standard output, which status and result show; c
   const job = (offset: number) => ['words', '-g', 'g', '-p', '0', '--offset', `${offset}`]
   expect(await cli(['queue', 'cancel', ...job(0)])).toMatchObject({ code: 0, stderr: 'the job is cancelled\n' })
   const result = cli(['queue', 'result', ...job(1)])
-  const program = "const text = require('node:fs').readFileSync(0, 'utf8'); process.stdout.write(text.toUpperCase().repeat(text === 'huge' ? 1e6 : 1))"
+  const program =
+    "const text = require('node:fs').readFileSync(0, 'utf8'); process.stdout.write(text.toUpperCase().repeat(text === 'huge' ? 1e6 : 1))"
   const worked = await cli(['queue', 'work', 'words', '-g', 'g', '--results', '-n', '2', '--', process.execPath, '-e', program])
   expect(worked).toMatchObject({ code: 0, stdout: '', stderr: expect.stringContaining('printed 4000000 bytes, at most 1048576') })
   expect(await result).toMatchObject({ code: 0, stdout: 'HÉLLO' })

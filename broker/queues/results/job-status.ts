@@ -31,7 +31,7 @@ export type KeyHashes = ReadonlyMap<number, number>
 const NO_DETAILS = { attempts: 0, progress: '', result: null, reason: '', finishedMs: 0 }
 
 const NOT_RECORDED =
-  'its outcome was not recorded: its worker reports no results, or the queue skipped it (filtered, superseded, purged or deleted from the log)'
+  'its outcome was not recorded: its worker reports no results, or the queue skipped it (filtered, purged or deleted from the log)'
 
 export function isFinal({ state }: JobLookup): boolean {
   return state === 'archived' || (state !== 'needs-key' && isFinalState(state))

@@ -15,6 +15,7 @@ const STATES: Readonly<Record<JobOutcome['state'], QueueOutcomeState>> = {
   completed: QueueOutcomeState.COMPLETED,
   failed: QueueOutcomeState.FAILED,
   cancelled: QueueOutcomeState.CANCELLED,
+  superseded: QueueOutcomeState.SUPERSEDED,
   withdrawn: QueueOutcomeState.WITHDRAWN,
 }
 

@@ -9,16 +9,16 @@ import { type IndexPage, pageOf, positionIn } from './index-page.ts'
 export interface JobOutcome {
   readonly offset: number
   /** `withdrawn` revokes an outcome that was stored with an acknowledgement in a transaction, because the transaction has aborted. */
-  readonly state: 'completed' | 'failed' | 'cancelled' | 'withdrawn'
+  readonly state: 'completed' | 'failed' | 'cancelled' | 'superseded' | 'withdrawn'
   readonly attempts: number
-  /** In milliseconds since 1970. */
+  /** In milliseconds since 1970. 0 for a superseded job. */
   readonly finishedMs: number
   readonly result: Buffer | null
   /** The failure reason. Empty unless the job failed. */
   readonly reason: string
 }
 
-/** Where a queue's outcomes are archived. A queue that has this record also stores the outcomes of its failed jobs. */
+/** Where a queue's outcomes are archived. A queue that has this record also stores the outcomes of failed and superseded jobs. */
 export interface ResultsLocation {
   /** The id of the results topic. Empty until the first outcomes are archived. */
   readonly topicId: string

@@ -33,7 +33,7 @@ const CONFIGS = {
   'segment.ms': '1h',
 }
 
-const STORED_STATES = ['completed', 'failed', 'cancelled'] as const
+const STORED_STATES = ['completed', 'failed', 'cancelled', 'superseded'] as const
 
 export class ResultsTopic {
   readonly #broker: ResultsTopicDeps

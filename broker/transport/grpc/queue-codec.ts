@@ -64,7 +64,15 @@ export function encodeWorkRequest({
   ...request
 }: PartitionWorkRequest): WorkRequestMessage {
   const ordering = encodeOrdering(isOrdered, policy)
-  return { ...request, correlationId: 0, settlements: settlements.map(encodeSettlement), ...ordering, reportsStart, reportsResults, leaving: isLeaving }
+  return {
+    ...request,
+    correlationId: 0,
+    settlements: settlements.map(encodeSettlement),
+    ...ordering,
+    reportsStart,
+    reportsResults,
+    leaving: isLeaving,
+  }
 }
 
 /** Decodes another node's response to a forwarded worker request. Throws the error in the response, if there is one. */

@@ -164,7 +164,14 @@ async function openBullmqResults(port: number): Promise<Run> {
   }
 }
 
-const LIBRARIES = { tidemark: openTidemark, 'tidemark-results': openTidemarkResults, bullmq: openBullmq, 'bullmq-results': openBullmqResults, nats: openNats, rabbitmq: openRabbitmq }
+const LIBRARIES = {
+  tidemark: openTidemark,
+  'tidemark-results': openTidemarkResults,
+  bullmq: openBullmq,
+  'bullmq-results': openBullmqResults,
+  nats: openNats,
+  rabbitmq: openRabbitmq,
+}
 
 export type QueueLibrary = keyof typeof LIBRARIES
 

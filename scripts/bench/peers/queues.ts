@@ -58,7 +58,9 @@ if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
 
 const report = beginReport()
 console.log(report.heading)
-const columns = (values.results === true ? RESULT_COLUMNS : COLUMNS).filter(({ name }) => name.toLowerCase().includes(values.only.toLowerCase()))
+const columns = (values.results === true ? RESULT_COLUMNS : COLUMNS).filter(({ name }) =>
+  name.toLowerCase().includes(values.only.toLowerCase()),
+)
 for (const { name, peer } of columns) console.log(`${name}: ${peer.version() ?? 'not installed'}`)
 const installed = columns.filter(({ peer }) => peer.version() !== undefined)
 

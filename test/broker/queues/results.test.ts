@@ -54,7 +54,16 @@ class Tasks extends Played {
 
 describe('an index page', () => {
   it('maps each offset to its latest position', () => {
-    const entries = fc.array(fc.tuple(fc.nat(40), fc.oneof(fc.nat(40), fc.nat({ max: 2 ** 31 - 1 }).map((n) => n * 1000))), { minLength: 1 })
+    const entries = fc.array(
+      fc.tuple(
+        fc.nat(40),
+        fc.oneof(
+          fc.nat(40),
+          fc.nat({ max: 2 ** 31 - 1 }).map((n) => n * 1000),
+        ),
+      ),
+      { minLength: 1 },
+    )
     fc.assert(
       fc.property(fc.array(entries, { minLength: 1 }), (steps) => {
         const base = 7 * PAGE_OFFSETS
@@ -148,7 +157,11 @@ it('reuses the keys of its state records, and frees the index as results expire'
   while (queue.run(512).length > 0) queue.archiveAll()
   expect([...queue.log.values()].filter(({ kind }) => kind === 'outcomes')).toHaveLength(1)
   queue.write(dropExpiredPages(queue.state, PAGE_OFFSETS + 1))
-  expect([queue.state.results.pages.size, queue.show(0), queue.show(PAGE_OFFSETS + 1)]).toEqual([1, 'expired', `result ${PAGE_OFFSETS + 1}`])
+  expect([queue.state.results.pages.size, queue.show(0), queue.show(PAGE_OFFSETS + 1)]).toEqual([
+    1,
+    'expired',
+    `result ${PAGE_OFFSETS + 1}`,
+  ])
   queue.write(relocate(queue.state, { topicId: 'new', partition: 0 }))
   expect([queue.state.results.pages.size, queue.show(PAGE_OFFSETS + 1)]).toEqual([0, 'expired'])
 })

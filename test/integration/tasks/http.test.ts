@@ -53,7 +53,10 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await errorOf(get('result', 0))).toEqual([409, 'JOB_CANCELLED'])
     await post('reject', { receipt: receipts[1], reason: 'bad input' })
     expect(await errorOf(get('result', 1))).toEqual([409, 'JOB_FAILED'])
-    expect(await (await post('cancel', { group: 'g', partition: 0, offset: 1 })).json()).toMatchObject({ state: 'failed', reason: 'bad input' })
+    expect(await (await post('cancel', { group: 'g', partition: 0, offset: 1 })).json()).toMatchObject({
+      state: 'failed',
+      reason: 'bad input',
+    })
     await expect.poll(archivedCount).toBe(2)
     await cluster().admin.admin.deleteRecords(resultsTopic, 0, 2n)
     await expect.poll(() => errorOf(get('result', 1))).toEqual([410, 'RESULT_EXPIRED'])

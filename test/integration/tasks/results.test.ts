@@ -174,13 +174,27 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await queue.result(receipt)).toBe(1)
   })
 
+  it('reports superseded and filtered jobs to their waiters', async () => {
+    const { topic, send } = await newQueue(cluster())
+    const queue = cluster().tm.queue(topic, { group: 'g', results: 'string', filter: 'key=k' })
+    const receipts = [await send('old', 'k'), await send('other', 'x'), await send('new', 'k'), await send('withdrawn', 'k')]
+    await queue.cancel(receipts[3]!)
+    const outcomes = Promise.all(receipts.map((receipt) => queue.result(receipt).catch(({ code }) => code)))
+    const stop = new AbortController()
+    const working = queue.work(({ value }) => String(value), { ordering: 'latest', signal: stop.signal })
+    expect(await Promise.race([outcomes, working])).toEqual(['JOB_SUPERSEDED', 'RESULT_NOT_RECORDED', 'new', 'JOB_CANCELLED'])
+    stop.abort()
+    await working
+  })
+
   it('names the cause of each misuse', async () => {
     const { queue, topic, send } = await newQueue(cluster())
     const { tm } = cluster()
     const receipt = await send('job')
     const codeOf = (promise: Promise<unknown>) => promise.catch(({ code }) => code)
     const beyond = { partition: 0, offset: 1 }
-    for (const call of [queue.status(beyond), queue.result(beyond), queue.cancel(beyond)].map(codeOf)) expect(await call).toBe('UNKNOWN_JOB')
+    for (const call of [queue.status(beyond), queue.result(beyond), queue.cancel(beyond)].map(codeOf))
+      expect(await call).toBe('UNKNOWN_JOB')
     expect(await codeOf(queue.status({ partition: 5, offset: 0 }))).toBe('UNKNOWN_PARTITION')
     expect(await codeOf(tm.queue('missing', { group: 'g' }).result(beyond))).toBe('UNKNOWN_TOPIC')
     await expect(queue.result({ ...receipt, partition: -1, offset: -1n })).rejects.toThrow(/delayed/)

@@ -28,6 +28,8 @@ export const JobState = {
   EXPIRED: 7,
   /** FINISHED - Finished without a recorded outcome: acknowledged by a worker that reports no results, or skipped by the queue. */
   FINISHED: 8,
+  /** SUPERSEDED - Replaced by a newer job with the same key, with the order LATEST. */
+  SUPERSEDED: 9,
 } as const;
 
 export type JobState = typeof JobState[keyof typeof JobState];
@@ -42,6 +44,7 @@ export namespace JobState {
   export type CANCELLED = typeof JobState.CANCELLED;
   export type EXPIRED = typeof JobState.EXPIRED;
   export type FINISHED = typeof JobState.FINISHED;
+  export type SUPERSEDED = typeof JobState.SUPERSEDED;
 }
 
 /** Which jobs to describe. */

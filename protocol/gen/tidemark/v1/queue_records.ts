@@ -36,6 +36,7 @@ export const QueueOutcomeState = {
   CANCELLED: 3,
   /** WITHDRAWN - Revokes the job's previous outcome, which belonged to a transaction that has aborted. */
   WITHDRAWN: 4,
+  SUPERSEDED: 5,
 } as const;
 
 export type QueueOutcomeState = typeof QueueOutcomeState[keyof typeof QueueOutcomeState];
@@ -46,6 +47,7 @@ export namespace QueueOutcomeState {
   export type FAILED = typeof QueueOutcomeState.FAILED;
   export type CANCELLED = typeof QueueOutcomeState.CANCELLED;
   export type WITHDRAWN = typeof QueueOutcomeState.WITHDRAWN;
+  export type SUPERSEDED = typeof QueueOutcomeState.SUPERSEDED;
 }
 
 /**
@@ -261,7 +263,7 @@ export interface QueueBlockExtras {
   excusedCounts: number[];
   /**
    * Bit flags for each job. 1: the job is suspected of crashing workers and is delivered alone. 2: its worker has not started it yet. 4: a
-   * lease expiry counts as a failed attempt. 64: the job is cancelled, and is kept until its lease ends.
+   * lease expiry counts as a failed attempt. 8: the job is cancelled, and is kept until its lease ends.
    */
   flags: number[];
   /** Offsets, relative to the start of the block, of records that were marked finished before the queue had taken them in as jobs. */
