@@ -60,7 +60,7 @@ export type QueueShard = Shard<LiveQueue, QueueRecord>
 export interface QueueSummary
   extends QueueId,
     QueueCounts,
-    Pick<QueueProgress, 'startOffset' | 'nextOffset' | 'initialPartitionCount' | 'fromEnd'> {
+    Pick<QueueProgress, 'startOffset' | 'nextOffset' | 'initialPartitionCount' | 'fromEnd' | 'isProvisional'> {
   readonly totals: QueueTotals
   readonly warnings: readonly QueueWarning[]
   readonly hasBacklogs?: boolean | undefined
@@ -105,7 +105,7 @@ export interface TrackedJob {
 
 export interface PeekResult {
   readonly jobs: readonly TrackedJob[]
-  /** The first offset that has not been scanned. Undefined if the queue does not exist yet. */
+  /** The first offset that has not been scanned. Undefined if the queue does not exist yet, or is provisional. */
   readonly nextOffset: number | undefined
   /** How many partitions the topic had when the queue was created. Undefined if unknown. */
   readonly initialPartitionCount?: number | undefined
@@ -235,7 +235,7 @@ export class QueueCoordinator {
         const { queueId, counts, progress } = queue.state
         const isMatch = (group ?? queueId.group) === queueId.group && (topicId ?? queueId.topicId) === queueId.topicId
         if (!isMatch || progress === undefined) return []
-        const { startOffset, nextOffset, initialPartitionCount, fromEnd, totals, backlogs, shared } = progress
+        const { startOffset, nextOffset, initialPartitionCount, fromEnd, isProvisional, totals, backlogs, shared } = progress
         if (shared !== undefined) {
           filters.push({ ...queueId, conditions: shared.filter })
           return []
@@ -243,7 +243,21 @@ export class QueueCoordinator {
         const hasBacklogs = backlogs.length > 0
         const ready = backlogs.reduce((sum, { count }) => sum + count, counts.ready)
         const warnings = warningsOf(queue, view.image.topicNamesById.get(queueId.topicId) ?? '', settings, this.#nowMs(shard))
-        return [{ ...queueId, ...counts, ready, startOffset, nextOffset, initialPartitionCount, fromEnd, totals, warnings, hasBacklogs }]
+        return [
+          {
+            ...queueId,
+            ...counts,
+            ready,
+            startOffset,
+            nextOffset,
+            initialPartitionCount,
+            fromEnd,
+            isProvisional,
+            totals,
+            warnings,
+            hasBacklogs,
+          },
+        ]
       }),
     )
     return { queues, filters, loadedShards: shards.map(({ partition }) => partition) }
@@ -252,8 +266,8 @@ export class QueueCoordinator {
   /** Returns up to `max` of the queue's oldest unfinished jobs, without leasing them. */
   peek(queueId: QueueId, max: number): Promise<PeekResult> {
     return this.inspect(queueId, ({ state }) => {
-      const { nextOffset, initialPartitionCount } = state.progress ?? {}
-      return { jobs: oldestOf(state, max), nextOffset, initialPartitionCount }
+      const { nextOffset, initialPartitionCount, isProvisional } = state.progress ?? {}
+      return { jobs: oldestOf(state, max), nextOffset: isProvisional === true ? undefined : nextOffset, initialPartitionCount }
     })
   }
 

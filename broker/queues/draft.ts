@@ -21,11 +21,12 @@ import { type JobOutcome, NO_LOCATION } from './results/result-state.ts'
 /** The maximum number of obsolete markers that one decision removes. */
 const MARKERS_MAX = 1000
 
-/** The initial position of a queue. Used only if the queue does not exist yet. */
+/** The initial position of a queue. Used only if the queue does not exist yet, or is provisional and gets its first round. */
 export interface QueueOrigin {
   readonly offset: number
   readonly partitionCount?: number | undefined
   readonly fromEnd?: boolean | undefined
+  readonly isProvisional?: boolean | undefined
 }
 
 export class Draft {
@@ -40,6 +41,7 @@ export class Draft {
   readonly #epoch: number | undefined
   readonly #initialPartitionCount: number | undefined
   readonly #fromEnd: boolean | undefined
+  #isProvisional: boolean | undefined
   #start: number
   #next: number
   #leaderEpoch: number | undefined
@@ -61,11 +63,13 @@ export class Draft {
     const { progress } = state
     this.#state = state
     this.#epoch = epoch
-    this.#initialPartitionCount = progress === undefined ? origin.partitionCount : progress.initialPartitionCount
-    this.#fromEnd = progress === undefined ? origin.fromEnd : progress.fromEnd
-    this.#leaderEpoch = progress === undefined ? epoch : progress.leaderEpoch
-    this.#start = progress?.startOffset ?? origin.offset
-    this.#next = progress?.nextOffset ?? origin.offset
+    const isNew = progress === undefined || (progress.isProvisional === true && epoch !== undefined)
+    this.#initialPartitionCount = isNew ? origin.partitionCount : progress.initialPartitionCount
+    this.#fromEnd = isNew ? origin.fromEnd : progress.fromEnd
+    this.#isProvisional = isNew ? origin.isProvisional : progress.isProvisional
+    this.#leaderEpoch = isNew ? epoch : progress.leaderEpoch
+    this.#start = isNew ? origin.offset : progress.startOffset
+    this.#next = isNew ? origin.offset : progress.nextOffset
     this.#trackedCount = state.trackedCount
     this.keepsResults = state.results.location !== undefined
     this.round = progress?.round
@@ -168,6 +172,7 @@ export class Draft {
   advanceTo(offset: number): void {
     this.#next = offset
     this.#leaderEpoch = this.#epoch
+    this.#isProvisional = undefined
   }
 
   /**
@@ -222,6 +227,7 @@ export class Draft {
       intent: this.intent,
       initialPartitionCount: this.#initialPartitionCount,
       fromEnd: this.#fromEnd,
+      isProvisional: this.#isProvisional,
       totals: this.totals,
       backlogs,
       keying: this.keying,

@@ -203,6 +203,8 @@ export interface QueueProgress {
   readonly initialPartitionCount?: number | undefined
   /** Whether the worker that created the queue requested to start at the latest offset. Undefined: unknown. */
   readonly fromEnd?: boolean | undefined
+  /** True if the queue was created only to store cancellations. Its first worker still chooses its start position and its filter. */
+  readonly isProvisional?: boolean | undefined
   /**
    * Opaque data from the caller of `finishJobs`, such as a redrive journal. It describes a write that was started and must be completed
    * after a failover.

@@ -44,7 +44,7 @@ export function sharedQueue(broker: SharedCallDeps & Pick<NodeServices, 'control
     name: id,
     isEnabled: () => hasPolicies(broker),
     enable: () => enableFeature(broker, 'queue-policies'),
-    isNew: async () => (await listQueues(broker, id, broker.router.failoverMs)).length === 0,
+    isNew: async () => (await listQueues(broker, id, broker.router.failoverMs)).every(({ isProvisional }) => isProvisional === true),
     call: (request) => callShared(broker, id, request),
   }
 }

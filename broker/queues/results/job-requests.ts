@@ -87,7 +87,7 @@ export class JobRequests {
         },
       )
     const keys = new Map<number, number>()
-    const context = { logStartOffset, keys, partitionCount: source.partitions.length, unfinishedMax: this.#broker.config.queues.unfinished }
+    const context = { logStartOffset, keys, unfinishedMax: this.#broker.config.queues.unfinished }
     for (;;) {
       const found = await this.#coordinator.change(source.name, queueId, (state, nowMs) => ({
         records: cancelJob(state, offset, { ...context, nowMs }),

@@ -77,7 +77,6 @@ export interface CancelContext {
   readonly nowMs: number
   /** Where to create the queue if it does not exist. */
   readonly logStartOffset: number
-  readonly partitionCount: number
   readonly keys: KeyHashes
   readonly unfinishedMax: number
 }
@@ -89,7 +88,7 @@ export interface CancelContext {
 export function cancelJob(state: QueueState, offset: number, context: CancelContext): readonly QueueRecord[] {
   const found = lookUpJob(state, offset, context.keys)
   if (isFinal(found) || found.state === 'needs-key' || (state.isGone && offset < context.logStartOffset)) return []
-  const draft = new Draft(state, { offset: context.logStartOffset, partitionCount: context.partitionCount })
+  const draft = new Draft(state, { offset: context.logStartOffset, isProvisional: true })
   const job = draft.job(offset)
   if (job?.transaction !== undefined) throw blockedError(offset)
   if (job?.state === 'leased') draft.set(offset, { ...job, isCancelled: true })

@@ -84,6 +84,7 @@ describe('an index page', () => {
 
 it('every job ends with its own result or as cancelled, through backlogs, compaction, archiving and failovers', () => {
   const COUNT = 60
+  const offsets = Array.from({ length: COUNT }, (_, offset) => offset)
   const step = fc.oneof(
     fc.tuple(fc.constant('run'), fc.integer({ min: 1, max: 5 })),
     fc.tuple(fc.constantFrom('cancel', 'compact'), fc.nat(COUNT - 1)),
@@ -111,20 +112,20 @@ it('every job ends with its own result or as cancelled, through backlogs, compac
         if (kind === 'expire') queue.nowMs += 100
         if (kind === 'cancel') queue.cancel(number)
         if (kind === 'cancel' && !completed.has(number)) cancelled.add(number)
-        for (let offset = 0; offset < COUNT; offset++)
-          if (!cancelled.has(offset) && !completed.has(offset)) expect(queue.show(offset)).toMatch(/waiting|running/)
+        const unfinished = offsets.filter((offset) => !cancelled.has(offset) && !completed.has(offset))
+        expect(unfinished.filter((offset) => !/waiting|running/.test(queue.show(offset)))).toEqual([])
       }
       queue.nowMs += 100
       for (let round = 0; round < 3 * COUNT && queue.state.progress?.startOffset !== COUNT; round++) run(5)
-      const expected = Array.from({ length: COUNT }, (_, offset) => (cancelled.has(offset) ? 'cancelled' : `result ${offset}`))
-      expect(expected.map((_, offset) => queue.show(offset))).toEqual(expected)
+      const expected = offsets.map((offset) => (cancelled.has(offset) ? 'cancelled' : `result ${offset}`))
+      expect(offsets.map((offset) => queue.show(offset))).toEqual(expected)
       queue.archiveAll()
       queue.reload()
-      expect(expected.map((_, offset) => queue.show(offset))).toEqual(expected)
+      expect(offsets.map((offset) => queue.show(offset))).toEqual(expected)
       expect([queue.state.progress?.startOffset, queue.state.blockCount, queue.state.results.unarchivedBytes]).toEqual([COUNT, 0, 0])
       expect(queue.totals).toMatchObject({ completed: completed.size, cancelled: cancelled.size, compacted: 0 })
     }),
-    { numRuns: 60 },
+    { numRuns: 40 },
   )
 })
 

@@ -18,12 +18,16 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const get = (action: string, offset: number | string, wait = '0') =>
       cluster().fetch(`/queues/${made.topic}/${action}?group=g&partition=0&offset=${offset}&wait=${wait}`)
     for (let at = 0; at < jobCount; at++) await made.send(`${at}`)
-    const { jobs } = await (await post('receive', { group: 'g', max: jobCount, wait: '30s', results: true })).json()
-    return { ...made, post, get, receipts: jobs.map(({ receipt }) => receipt) as string[] }
+    const received = await post('receive', { group: 'g', max: jobCount, wait: '30s', results: true })
+    const { jobs } = (await received.json()) as { jobs: { receipt: string }[] }
+    return { ...made, post, get, receipts: jobs.map(({ receipt }) => receipt) }
   }
 
   const answer = async (response: Promise<Response>) => [(await response).status, (await (await response).text()).trim()]
-  const errorOf = async (response: Promise<Response>) => [(await response).status, (await (await response).json()).code]
+  const errorOf = async (response: Promise<Response>) => [
+    (await response).status,
+    ((await (await response).json()) as { code: string }).code,
+  ]
 
   it('returns progress and results exactly as the worker sent them', async () => {
     const { post, get, receipts, queue } = await httpQueue(3)

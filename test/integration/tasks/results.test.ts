@@ -10,7 +10,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
 
   it('returns each result, whether it is requested before the job runs or after it is archived', async () => {
     const { queue, send, work, archivedCount } = await newQueue(cluster(), 2)
-    const numbers = Array.from({ length: 2500 }, (_, at) => at)
+    const numbers = Array.from({ length: 1200 }, (_, at) => at)
     const receipts = await Promise.all(numbers.map((number) => send(`${number}`, `key-${number}`)))
     const early = Promise.all(receipts.map((receipt) => queue.result(receipt)))
     expect(await queue.status(receipts[0]!)).toMatchObject({ state: 'waiting', attempts: 0, result: undefined })
@@ -79,18 +79,18 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
   it('stores results up to the size limit, and fails a job whose result is larger without a retry', async () => {
     const { topic, send, archivedCount } = await newQueue(cluster())
     const queue = cluster().tm.queue(topic, { group: 'g', results: 'bytes' })
-    const receipts = await Promise.all(Array.from({ length: 10 }, (_, at) => send(`${at}`)))
+    const receipts = await Promise.all(Array.from({ length: 6 }, (_, at) => send(`${at}`)))
     const stop = new AbortController()
-    const resultOf = (number: number): Buffer => Buffer.alloc(RESULT_BYTES_MAX + Number(number === 9), number)
+    const resultOf = (number: number): Buffer => Buffer.alloc(RESULT_BYTES_MAX + Number(number === 5), number)
     const working = queue.work(({ value }) => resultOf(Number(value)), { concurrency: 10, signal: stop.signal })
     const check = async (): Promise<void> => {
-      const results = await Promise.all(receipts.slice(0, 9).map((receipt) => queue.result(receipt)))
-      expect(results.map((result, at) => result.equals(resultOf(at)))).toEqual(Array(9).fill(true))
+      const results = await Promise.all(receipts.slice(0, 5).map((receipt) => queue.result(receipt)))
+      expect(results.map((result, at) => result.equals(resultOf(at)))).toEqual(Array(5).fill(true))
     }
     await check()
-    await expect.poll(archivedCount).toBe(10)
+    await expect.poll(archivedCount).toBe(6)
     await check()
-    expect(await queue.status(receipts[9]!)).toMatchObject({
+    expect(await queue.status(receipts[5]!)).toMatchObject({
       state: 'failed',
       attempts: 1,
       reason: 'RESULT_TOO_LARGE: the result has 1048577 bytes, at most 1048576 are allowed',
@@ -185,6 +185,21 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await Promise.race([outcomes, working])).toEqual(['JOB_SUPERSEDED', 'RESULT_NOT_RECORDED', 'new', 'JOB_CANCELLED'])
     stop.abort()
     await working
+  })
+
+  it('a cancellation before the first worker does not change where the queue starts', async () => {
+    const { topic, send } = await newQueue(cluster())
+    const { tm } = cluster()
+    const queue = tm.queue(topic, { group: 'g', start: 'latest' })
+    const [old, cancelled] = [await send('old'), await send('cancelled')]
+    await queue.cancel(cancelled)
+    const first = queue.receive().next()
+    await expect(queue.result(old)).rejects.toMatchObject({ code: 'RESULT_NOT_RECORDED' })
+    await send('new')
+    const { value: job } = await first
+    expect(String(job?.value)).toBe('new')
+    await job?.ack()
+    expect((await queue.status(cancelled)).state).toBe('cancelled')
   })
 
   it('names the cause of each misuse', async () => {

@@ -211,6 +211,10 @@ export interface QueueSummary {
   fromEnd?:
     | boolean
     | undefined;
+  /** See QueueProgressValue. */
+  isProvisional?:
+    | boolean
+    | undefined;
   /** True if some keys have a backlog (see QueueKeyBacklog). */
   hasBacklogs?: boolean | undefined;
 }
@@ -1782,6 +1786,7 @@ function createBaseQueueSummary(): QueueSummary {
     warnings: [],
     initialPartitionCount: undefined,
     fromEnd: undefined,
+    isProvisional: undefined,
     hasBacklogs: undefined,
   };
 }
@@ -1826,6 +1831,9 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     }
     if (message.fromEnd !== undefined) {
       writer.uint32(104).bool(message.fromEnd);
+    }
+    if (message.isProvisional !== undefined) {
+      writer.uint32(320).bool(message.isProvisional);
     }
     if (message.hasBacklogs !== undefined) {
       writer.uint32(112).bool(message.hasBacklogs);
@@ -1950,6 +1958,14 @@ export const QueueSummary: MessageFns<QueueSummary> = {
             message.fromEnd = reader.bool();
             continue;
           }
+          case 40: {
+            if (tag !== 320) {
+              break;
+            }
+
+            message.isProvisional = reader.bool();
+            continue;
+          }
           case 14: {
             if (tag !== 112) {
               break;
@@ -1990,6 +2006,7 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     message.warnings = object.warnings?.map((e) => QueueWarning.fromPartial(e)) || [];
     message.initialPartitionCount = object.initialPartitionCount ?? undefined;
     message.fromEnd = object.fromEnd ?? undefined;
+    message.isProvisional = object.isProvisional ?? undefined;
     message.hasBacklogs = object.hasBacklogs ?? undefined;
     return message;
   },

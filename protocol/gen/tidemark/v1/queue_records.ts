@@ -117,6 +117,10 @@ export interface QueueProgressValue {
   fromEnd?:
     | boolean
     | undefined;
+  /** True if the queue was created only to store cancellations. Its first worker still chooses its start position and its filter. */
+  isProvisional?:
+    | boolean
+    | undefined;
   /** Absent if the queue uses neither `latest` ordering nor a limit per key. */
   keying:
     | QueueKeying
@@ -498,6 +502,7 @@ function createBaseQueueProgressValue(): QueueProgressValue {
     initialPartitionCount: undefined,
     intent: undefined,
     fromEnd: undefined,
+    isProvisional: undefined,
     keying: undefined,
     recheck: undefined,
     shared: undefined,
@@ -535,6 +540,9 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     }
     if (message.fromEnd !== undefined) {
       writer.uint32(80).bool(message.fromEnd);
+    }
+    if (message.isProvisional !== undefined) {
+      writer.uint32(320).bool(message.isProvisional);
     }
     if (message.keying !== undefined) {
       QueueKeying.encode(message.keying, writer.uint32(90).fork()).join();
@@ -641,6 +649,14 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
             message.fromEnd = reader.bool();
             continue;
           }
+          case 40: {
+            if (tag !== 320) {
+              break;
+            }
+
+            message.isProvisional = reader.bool();
+            continue;
+          }
           case 11: {
             if (tag !== 90) {
               break;
@@ -696,6 +712,7 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     message.initialPartitionCount = object.initialPartitionCount ?? undefined;
     message.intent = object.intent ?? undefined;
     message.fromEnd = object.fromEnd ?? undefined;
+    message.isProvisional = object.isProvisional ?? undefined;
     message.keying = (object.keying !== undefined && object.keying !== null)
       ? QueueKeying.fromPartial(object.keying)
       : undefined;
