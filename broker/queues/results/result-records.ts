@@ -1,5 +1,6 @@
 /** Encodes and decodes the records of `__queue_state` that hold job outcomes and their index. Pure. */
 import { asBuffer } from '../../../protocol/buffers.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
 import {
   QueueOutcomeState,
   QueueOutcomesValue,
@@ -60,7 +61,7 @@ export function decodeResultRecord(subject: Subject, value: Buffer | null): Resu
 function outcomesOf({ outcomes }: QueueOutcomesValue): JobOutcome[] {
   return outcomes.map((outcome) => {
     const state = NAMES.get(outcome.state)
-    if (state === undefined) throw new Error(`the outcome of job ${outcome.offset} is unknown to this version`)
+    if (state === undefined) throw new TidemarkError('CORRUPT_LOG', `the outcome of job ${outcome.offset} is unknown to this version`)
     return { ...outcome, state, result: outcome.result ?? null }
   })
 }
