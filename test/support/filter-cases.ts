@@ -37,7 +37,7 @@ export interface FilterCase {
   readonly filter: readonly string[]
   /** The matching records, in the order of `RECORDS`. */
   readonly matches: readonly RecordName[]
-  /** Marks the cases whose conditions are easily damaged in transit. Readers that need a process per case run only these. */
+  /** Marks the cases whose conditions are easily damaged in transit. Expensive tests run only these. */
   readonly isFragile?: boolean
 }
 

@@ -7,7 +7,7 @@ const filter = 'key=y'
 
 /** Sends each argument as one batch, with one record per character. The character is the record's key, so only `y` matches. */
 async function send({ cluster, outside }: World, ...batches: string[]): Promise<void> {
-  const producer = outside.tm.producer()
+  const producer = outside.tm.producer({ batchBytes: '1MiB' })
   for (const keys of batches) {
     const records = Array.from(keys, (key) => ({ key, value: key === 'y' ? '1' : 'not JSON' }))
     await cluster.run(producer.send('orders', records))
@@ -27,6 +27,13 @@ it('a consumer without a group skips records before decoding, and reaches its en
   expect(offsetsOf(await w.cluster.run(Array.fromAsync(open())))).toEqual([4n, 6n])
   expect(offsetsOf(await w.cluster.run(Array.fromAsync(open().readable())))).toEqual([4n, 6n])
   expect(await w.cluster.run(Array.fromAsync(open().batches(), ({ messages }) => offsetsOf(messages)))).toEqual([[4n, 6n]])
+})
+
+it('finds a match in a batch that is decoded in several parts, although the first part has none', async () => {
+  const w = await world()
+  await send(w, `${'n'.repeat(42_000)}yn`)
+  const consumer = w.outside.tm.consumer('orders', { start: 'earliest', end: 'now', filter })
+  expect(await w.cluster.run(Array.fromAsync(consumer, ({ offset }) => offset))).toEqual([42_000n])
 })
 
 it('a consumer without a group has no lag and does not stall while nothing matches', async () => {

@@ -1,15 +1,16 @@
 /** Record filters in the message browser and its live view. */
-import { expect, it } from 'vitest'
+import { afterEach, expect, it } from 'vitest'
 import { FILTER_CASES, INVALID_FILTERS } from '../../support/filter-cases.ts'
 import { createCasesTopic, namesAt, TOPIC } from '../filters/filter-support.ts'
-import { SECURED_CLUSTER } from '../topologies.ts'
-import { open, shareConsole, valuesOn } from './console-support.ts'
-import { faultsOf } from './visit.ts'
+import { OPEN_NODE, SECURED_CLUSTER } from '../topologies.ts'
+import { deployConsole, open, valuesOn } from './console-support.ts'
+import { closePages, faultsOf } from './visit.ts'
 
-const deployment = shareConsole(SECURED_CLUSTER)
+// Close the pages before their nodes stop, so that they log no failed requests.
+afterEach(closePages)
 
 it('selects the records of the shared cases, and shows the error of an invalid filter', async (context) => {
-  const cluster = deployment()
+  const cluster = await deployConsole(OPEN_NODE)
   await createCasesTopic(cluster)
   const page = await open(context, cluster, `#/topics/${TOPIC}`, { expected: /status of 400/ })
   const apply = (filter: readonly string[]): Promise<unknown> =>
@@ -20,8 +21,8 @@ it('selects the records of the shared cases, and shows the error of an invalid f
   }
   for (const { filter, matches } of FILTER_CASES) {
     await apply(filter)
+    await expect.poll(listed, { message: filter.join(' '), interval: 10 }).toEqual(matches)
     if (matches.length === 0) await page.getByText('No message matches the filter.').waitFor()
-    else await expect.poll(listed, { message: filter.join(' '), interval: 10 }).toEqual(matches)
   }
   for (const { filter, error } of INVALID_FILTERS.slice(-2)) {
     await apply(filter)
@@ -30,7 +31,7 @@ it('selects the records of the shared cases, and shows the error of an invalid f
 })
 
 it('filters the list in both directions and the live view, and keeps the conditions in the URL', async (context) => {
-  const cluster = deployment()
+  const cluster = await deployConsole(SECURED_CLUSTER)
   await cluster.createTopic('orders', { partitions: 2 })
   const producer = (await cluster.connect()).producer()
   const startMs = Date.now() - 100_000

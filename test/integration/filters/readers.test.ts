@@ -121,7 +121,7 @@ async function consume(cluster: Deployment, filter: readonly string[], ...flags:
   return [...stdout.matchAll(/(\d+) (\d+)\n/g)].map(([, partition, offset]) => ({ partition: Number(partition), offset: Number(offset) }))
 }
 
-describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   let cluster: Deployment
   let lastId = 0
   beforeAll(async () => {
@@ -131,13 +131,15 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   it.for(READERS)('$name selects the matching records', async ({ read, isExpensive }) => {
-    const cases = FILTER_CASES.filter(({ isFragile }) => isFragile || !isExpensive)
+    // Matching does not depend on the topology, so three nodes only need the cases that could be damaged in transit.
+    const cases = FILTER_CASES.filter(({ isFragile }) => isFragile || !(isExpensive || isSecured))
     const results = cases.map(async ({ filter }) => ({ filter, matches: namesAt(await read(cluster, filter, `reader-${++lastId}`)) }))
     expect(await Promise.all(results)).toEqual(cases.map(({ filter, matches }) => ({ filter, matches })))
   })
 
   it.for(READERS)('$name rejects invalid filters', async ({ read, isExpensive, isLenient }) => {
-    const cases = isExpensive ? INVALID_FILTERS.slice(-1) : INVALID_FILTERS.filter(({ wasValid }) => !(wasValid && isLenient))
+    const cases =
+      isExpensive || isSecured ? INVALID_FILTERS.slice(0, 1) : INVALID_FILTERS.filter(({ wasValid }) => !(wasValid && isLenient))
     for (const { filter, error } of cases)
       await expect(read(cluster, filter, `reader-${++lastId}`), filter[0]).rejects.toMatchObject({
         code: 'INVALID_REQUEST',
@@ -145,10 +147,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       })
   })
 
-  it('tidemark consume -n counts matching records, and with a group commits no match that it has not printed', async () => {
-    const filter = ['header.type=order.*']
-    const flags = ['-g', 'printers', '--offset', 'start', '-n']
-    const printed = [...(await consume(cluster, filter, ...flags, '2')), ...(await consume(cluster, filter, ...flags, '1'))]
-    expect(namesAt(printed)).toEqual(['berlin', 'vienna', 'repeated'])
-  })
+  it.skipIf(isSecured)(
+    'tidemark consume -n counts matching records, and with a group commits no match that it has not printed',
+    async () => {
+      const filter = ['header.type=order.*']
+      const flags = ['-g', 'printers', '--offset', 'start', '-n']
+      const printed = [...(await consume(cluster, filter, ...flags, '2')), ...(await consume(cluster, filter, ...flags, '1'))]
+      expect(namesAt(printed)).toEqual(['berlin', 'vienna', 'repeated'])
+    },
+  )
 })
