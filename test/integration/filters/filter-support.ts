@@ -79,8 +79,9 @@ export interface StreamEvent {
 export async function* eventsAt(cluster: Deployment, path: string, headers: Record<string, string> = {}): AsyncGenerator<StreamEvent> {
   const { body } = await checked(await cluster.fetch(path, { headers: { accept: 'text/event-stream', ...headers } }))
   let rest = ''
-  for await (const text of (body as ReadableStream<Uint8Array>).pipeThrough(new TextDecoderStream())) {
-    const blocks = (rest + text).split('\n\n')
+  const decoder = new TextDecoder()
+  for await (const bytes of body as ReadableStream<Uint8Array>) {
+    const blocks = (rest + decoder.decode(bytes, { stream: true })).split('\n\n')
     rest = blocks.pop() ?? ''
     for (const block of blocks) {
       const field = (name: string): string | undefined => new RegExp(`^${name}: (.*)$`, 'm').exec(block)?.[1]

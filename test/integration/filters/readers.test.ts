@@ -46,6 +46,7 @@ const READERS: readonly Reader[] = [
     read: (cluster, filter) =>
       recordsUntil(eventsAt(cluster, recordsPath(TOPIC, filter, { from: 'earliest', preview: '0' })), `0:${END_OFFSET},1:${END_OFFSET}`),
   },
+  { name: 'a queue', read: readAsJobs },
   { name: 'a webhook', read: readWithWebhook, isLenient: true },
   { name: 'a route', read: readWithRoute },
   { name: 'tidemark consume', read: (cluster, filter) => consume(cluster, filter, '-e'), isExpensive: true },
@@ -65,6 +66,16 @@ async function readInGroup(cluster: Deployment, filter: readonly string[], group
   const run = member.run((message) => void places.push(message))
   await eventually(async () => expect(await committedOffsets(cluster, group)).toEqual([END_OFFSET, END_OFFSET]))
   await Promise.all([member.close(), run])
+  return places
+}
+
+async function readAsJobs(cluster: Deployment, filter: readonly string[], group: string): Promise<Place[]> {
+  const places: Place[] = []
+  const stop = new AbortController()
+  const work = cluster.tm.queue(TOPIC, { group, filter }).work((job) => void places.push(job), { signal: stop.signal })
+  await Promise.race([untilQueueIsDone(cluster, group), work])
+  stop.abort()
+  await work
   return places
 }
 
