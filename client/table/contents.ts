@@ -12,15 +12,12 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { formatSize } from '../../protocol/units.ts'
+import { ARRAY_ELEMENT_BYTES, KeyIndex } from './key-index.ts'
 import { latin1Bytes } from './memory.ts'
 
-/** A `Map` has a power-of-two capacity, and uses this much for each unit of it. */
-const MAP_SLOT_BYTES = 28
-/** One element in each of the four arrays, which V8 allocates with up to 50% spare capacity. */
-const ARRAY_SLOT_BYTES = 48
 /** A `Version` object, with its share of the array and the map that hold it. */
 const SHADOWED_VERSION_BYTES = 200
-/** The capacity limit of a `Map` in V8. */
+/** The capacity of a `Map` in V8, which bounds the number of keys with several versions. */
 const KEYS_MAX = 2 ** 24
 
 /** The stored value of a record that the table does not expose, because it does not match the filter or cannot be decoded. */
@@ -50,19 +47,19 @@ export class Contents {
   readonly #topic: string
   readonly #maxBytes: number
   /** Maps an id to the index of its winning version in the arrays. */
-  readonly #slots = new Map<string, number>()
+  readonly #slots: KeyIndex
   readonly #values: unknown[] = []
   readonly #partitions: number[] = []
   readonly #timestampsMs: number[] = []
   readonly #valueBytes: number[] = []
-  readonly #freeSlots: number[] = []
   /** The other versions of the keys that have several, in order of precedence. */
   readonly #shadowed = new Map<string, readonly Version[]>()
   #hiddenCount = 0
   /** The memory of the ids, the values and the shadowed versions. */
   #dataBytes = 0
 
-  constructor(topic: string, maxBytes: number) {
+  constructor(topic: string, maxBytes: number, hashSeed: number) {
+    this.#slots = new KeyIndex(hashSeed)
     this.#topic = topic
     this.#maxBytes = maxBytes
   }
@@ -78,25 +75,24 @@ export class Contents {
 
   /** The estimated memory usage. */
   get bytes(): number {
-    const slotCount = this.#values.length
-    return this.#dataBytes + slotCount * ARRAY_SLOT_BYTES + (1 << (32 - Math.clz32(slotCount))) * MAP_SLOT_BYTES
+    return this.#dataBytes + this.#slots.bytes + 4 * this.#slots.slotCount * ARRAY_ELEMENT_BYTES
   }
 
   /** The ids of all keys, including hidden ones. */
-  ids(): MapIterator<string> {
+  ids(): Iterable<string> {
     return this.#slots.keys()
   }
 
   /** The stored value of the winning version, or `ABSENT`. */
   get(id: string): unknown {
-    const slot = this.#slots.get(id)
-    return slot === undefined ? ABSENT : this.#values[slot]
+    const slot = this.#slots.find(id)
+    return slot < 0 ? ABSENT : this.#values[slot]
   }
 
   /** All versions of a key, with the winning one first. */
   versionsOf(id: string): Version[] {
-    const slot = this.#slots.get(id)
-    if (slot === undefined) return []
+    const slot = this.#slots.find(id)
+    if (slot < 0) return []
     const winner = {
       partition: this.#partitions[slot] as number,
       timestampMs: this.#timestampsMs[slot] as number,
@@ -108,17 +104,19 @@ export class Contents {
 
   /** Stores the version of a key in one partition. Returns true if the winning version has changed. */
   put(id: string, version: Version): boolean {
-    const slot = this.#slots.get(id)
-    if (slot === undefined) this.#write(this.#allocate(id), version)
-    else if (this.#partitions[slot] === version.partition && !this.#shadowed.has(id)) this.#write(slot, version)
-    else return this.#replaceVersion(id, slot, version.partition, version)
+    const { size } = this.#slots
+    const slot = this.#slots.add(id)
+    if (this.#slots.size > size) this.#dataBytes += latin1Bytes(id.length)
+    else if (this.#partitions[slot] !== version.partition || (this.#shadowed.size > 0 && this.#shadowed.has(id)))
+      return this.#replaceVersion(id, slot, version.partition, version)
+    this.#write(slot, version)
     return true
   }
 
   /** Applies a tombstone in one partition. Returns true if the winning version has changed. */
   remove(id: string, partition: number): boolean {
-    const slot = this.#slots.get(id)
-    return slot !== undefined && this.#replaceVersion(id, slot, partition, undefined)
+    const slot = this.#slots.find(id)
+    return slot >= 0 && this.#replaceVersion(id, slot, partition, undefined)
   }
 
   /** Throws `TABLE_TOO_LARGE` if the contents exceed the memory limit or have no room for another key. */
@@ -129,18 +127,13 @@ export class Contents {
     throw new TidemarkError('TABLE_TOO_LARGE', `the table of topic ${this.#topic} exceeds ${limit} at ${keyCount} keys`)
   }
 
-  #allocate(id: string): number {
-    const slot = this.#freeSlots.pop() ?? this.#values.length
-    this.#slots.set(id, slot)
-    this.#dataBytes += latin1Bytes(id.length)
-    this.#values[slot] = undefined
-    this.#valueBytes[slot] = 0
-    return slot
-  }
-
   #write(slot: number, { partition, timestampMs, value, bytes }: Version): void {
-    this.#hiddenCount += Number(value instanceof Hidden) - Number(this.#values[slot] instanceof Hidden)
-    this.#dataBytes += bytes - (this.#valueBytes[slot] as number)
+    if (slot < this.#values.length) {
+      if (this.#values[slot] instanceof Hidden) this.#hiddenCount--
+      this.#dataBytes -= this.#valueBytes[slot] as number
+    }
+    if (value instanceof Hidden) this.#hiddenCount++
+    this.#dataBytes += bytes
     this.#values[slot] = value
     this.#partitions[slot] = partition
     this.#timestampsMs[slot] = timestampMs
@@ -157,8 +150,7 @@ export class Contents {
     else this.#shadowed.delete(id)
     this.#write(slot, winner ?? { partition, timestampMs: 0, value: undefined, bytes: 0 })
     if (winner === undefined) {
-      this.#slots.delete(id)
-      this.#freeSlots.push(slot)
+      this.#slots.remove(id)
       this.#dataBytes -= latin1Bytes(id.length)
     }
     return winner !== before[0]

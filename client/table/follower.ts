@@ -2,11 +2,13 @@
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { type ErrorCode, TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { backoffMs, cancelled, untilAborted, waitAtMost } from '../../protocol/retry.ts'
+import { observeAbort, unobserveAbort } from '../../runtime/abort.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Admin } from '../admin/admin.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import type { Receipt } from '../types.ts'
 import { checkCompacted } from './compacted-topic.ts'
+import { GapCheck } from './gaps.ts'
 import { LogReader, probeTopic } from './log-reader.ts'
 
 const RELOAD_BACKOFF_MAX_MS = 10_000
@@ -60,7 +62,7 @@ export class Follower {
   }
 
   get isCurrent(): boolean {
-    return this.#reader?.isCurrent === true
+    return this.#failure === undefined && this.#reader?.isCurrent === true
   }
 
   /** The metadata of the topic at the last successful load. */
@@ -107,17 +109,16 @@ export class Follower {
     const settle = (error?: TidemarkError): void => {
       waiters.delete(waiter)
       timer.cancel()
-      signal?.removeEventListener('abort', abort)
+      if (signal !== undefined) unobserveAbort(signal, waiter)
       if (error === undefined) resolve()
       else reject(withOutcome(error, 'indeterminate'))
     }
-    const waiter = { topicId: info.topicId, offset: Number(offset), settle }
-    const abort = (): void => settle(cancelled(signal))
+    const waiter = { topicId: info.topicId, offset: Number(offset), settle, onAbort: () => settle(cancelled(signal)) }
     const timer = client.runtime.timers.after(client.requestTimeoutMs, () => {
       const problem = `the record was written to ${topic}-${partition} at offset ${offset}, but the table could not read it`
       settle(new TidemarkError('REQUEST_TIMED_OUT', `${problem} within ${client.requestTimeoutMs} ms; an open transaction may precede it`))
     })
-    signal?.addEventListener('abort', abort, { once: true })
+    if (signal !== undefined) observeAbort(signal, waiter)
     this.#waiters.set(partition, waiters.add(waiter))
     return promise
   }
@@ -152,12 +153,14 @@ export class Follower {
   async #newReader(): Promise<LogReader> {
     const { client, admin, topic, sink } = this.#parts
     const { signal } = this.#stop
-    const { deleteRetentionMs } = await checkCompacted(admin, topic, signal)
+    const fetchRetentionMs = async (): Promise<number> => (await checkCompacted(admin, topic, signal)).deleteRetentionMs
+    const loadTimeMaxMs = Math.max(await fetchRetentionMs(), LOAD_TIME_MIN_MS * 2 ** this.#abandonedCount)
     const probe = await probeTopic(client, topic, signal)
+    const gaps = new GapCheck(client.runtime.clock, probe, loadTimeMaxMs, fetchRetentionMs)
     sink.startLoad(probe.ends.length)
     const reader: LogReader = new LogReader(client, probe, {
       signal,
-      gapsAllowedMs: Math.max(deleteRetentionMs, LOAD_TIME_MIN_MS * 2 ** this.#abandonedCount),
+      gaps,
       apply: (partition, record) => sink.apply(partition, record),
       advanced: (partition) => {
         if (reader === this.#reader) this.#settleWaiters(reader, partition)
@@ -171,6 +174,7 @@ export class Follower {
     this.#reader = reader
     this.#failure = undefined
     this.#abandonedCount = 0
+    reader.checkMetadata(client.lastKnownTopic(topic) ?? reader.info)
     sink.finishLoad()
     this.#notifyLoadEnded()
     for (const [partition, waiters] of this.#waiters) {

@@ -5,7 +5,7 @@
  * truncated at either end, or compaction may have removed a tombstone that the reader has not seen. It uses the `Fetcher` directly, because
  * it needs the batch headers to track positions and to detect compaction.
  */
-import { isControl, isTransactional, readAttributes, readBaseOffset, readLastOffset, readRecordCount } from '../../protocol/batch-header.ts'
+import { readLastOffset } from '../../protocol/batch-header.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { RecordScanner } from '../../protocol/record-scanner.ts'
@@ -15,9 +15,10 @@ import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { Fetcher } from '../consumer/fetcher.ts'
-import { type FetchedBatch, PartitionFetch } from '../consumer/partition-fetch.ts'
+import { PartitionFetch } from '../consumer/partition-fetch.ts'
 import { EARLIEST, LATEST, listOffsets } from '../consumer/positions.ts'
 import { readingSettings } from '../consumer/settings.ts'
+import { type GapCheck, hasGap } from './gaps.ts'
 
 /** The interval between probes, which fetch the topic's metadata and offsets. */
 export const PROBE_INTERVAL_MS = 5000
@@ -34,6 +35,8 @@ const POSITION_ERRORS: ReadonlySet<ErrorCode> = new Set(['OFFSET_OUT_OF_RANGE', 
 /** The state of a topic, as requested at the monotonic time `atMs`. The offsets are indexed by partition. */
 export interface Probe {
   readonly atMs: number
+  /** The same moment on the wall clock. */
+  readonly wallClockMs: number
   readonly info: TopicInfo
   readonly starts: readonly number[]
   /** The last stable offsets. */
@@ -42,21 +45,20 @@ export interface Probe {
 
 export interface LogReaderOptions {
   readonly signal: AbortSignal
-  /** For how long after the start gaps from compaction are harmless, because no tombstone of a record read since can have expired. */
-  readonly gapsAllowedMs: number
+  readonly gaps: GapCheck
   apply(partition: number, record: RecordView): Promise<void> | undefined
   /** Called after the position of a partition has advanced. */
   advanced(partition: number): void
 }
 
 export async function probeTopic(client: ClusterClient, topic: string, signal: AbortSignal): Promise<Probe> {
-  const atMs = client.runtime.clock.monotonic()
+  const [atMs, wallClockMs] = [client.runtime.clock.monotonic(), client.runtime.clock.now()]
   const info = await untilAborted(client.refresh(topic), signal)
   const partitions = info.partitions.map((_, partition) => ({ topic, partition }))
   const offsets = async (target: typeof LATEST): Promise<number[]> =>
     (await listOffsets(client, partitions, target, signal)).map((offset) => offset ?? 0)
   const [starts, ends] = await Promise.all([offsets(EARLIEST), offsets(LATEST)])
-  return { atMs, info, starts, ends }
+  return { atMs, wallClockMs, info, starts, ends }
 }
 
 export class LogReader {
@@ -65,17 +67,15 @@ export class LogReader {
   readonly #initial: Probe
   readonly #fetcher: Fetcher
   readonly #partitions: readonly PartitionFetch[]
-  /** The partitions that have not yet been read up to their high watermark. */
-  readonly #loading: Set<PartitionFetch>
-  /** In wall-clock time, because the monotonic clock stops while the machine is suspended. */
-  readonly #gapsAllowedUntilMs: number
   readonly #stop: LinkedAbort
+  #hasFetched = false
   #isLoaded = false
   #isObsolete = false
   #failure: TidemarkError | undefined
   #arrival: Deferred<void> | undefined
   /** The oldest probe whose end offsets have not been reached. */
   #pendingProbe: Probe | undefined
+  #latestProbe: Probe
   /** The timer of the next probe. Undefined while a probe is running. */
   #nextProbe: { readonly timer: Timer; readonly delayMs: number } | undefined
   /** The monotonic time at which the last reached probe was requested. */
@@ -87,13 +87,19 @@ export class LogReader {
     const { clock } = client.runtime
     this.#client = client
     this.#options = options
-    this.#initial = this.#pendingProbe = initial
+    this.#initial = this.#pendingProbe = this.#latestProbe = initial
     this.#progressMs = clock.monotonic()
-    this.#gapsAllowedUntilMs = clock.now() + options.gapsAllowedMs
     this.#stop = linkAbort(options.signal)
     this.#stop.signal.addEventListener('abort', () => this.#wake())
-    this.#fetcher = new Fetcher(client, readingSettings({}, STALL_TIMEOUT_MS), {
-      arrived: () => this.#wake(),
+    // The first fetch does not wait for records, so that its response reveals a missing permission even if the topic is empty.
+    const defaults = readingSettings({}, STALL_TIMEOUT_MS)
+    const settings = { ...defaults, maxWaitMs: 0 }
+    this.#fetcher = new Fetcher(client, settings, {
+      arrived: () => {
+        settings.maxWaitMs = defaults.maxWaitMs
+        this.#hasFetched = true
+        this.#wake()
+      },
       outOfRange: (partition, error) => this.#onPartitionFailed(partition, error),
       failed: (partition, error) => this.#onPartitionFailed(partition, error),
       isRetriable: (error) => {
@@ -107,7 +113,6 @@ export class LogReader {
       this.#fetcher.add(partition)
       return partition
     })
-    this.#loading = new Set(this.#partitions.filter(({ partition, position }) => position < (initial.ends[partition] as number)))
     this.#scheduleProbe(PROBE_INTERVAL_MS)
   }
 
@@ -134,7 +139,7 @@ export class LogReader {
 
   /** Reads up to the initial end offsets. Returns false if the reader became obsolete first. */
   async load(): Promise<boolean> {
-    await this.#readUntil(() => this.#pendingProbe !== this.#initial)
+    await this.#readUntil(() => this.#hasFetched && this.#pendingProbe !== this.#initial)
     this.#isLoaded = !this.#isObsolete
     return this.#isLoaded
   }
@@ -184,15 +189,15 @@ export class LogReader {
       this.#fetcher.refetchCorrupt(partition, batch.from, error)
       return
     }
-    const { clock } = this.#client.runtime
-    if (hasGap(batch) && !(this.#loading.has(partition) && clock.now() <= this.#gapsAllowedUntilMs)) {
+    const { gaps } = this.#options
+    if (hasGap(batch) && (await gaps.mayHideTombstone(partition.partition, batch))) {
       this.#becomeObsolete()
       return
     }
     await this.#applyRecords(scanner, partition.partition, batch.from)
     partition.advancePast(readLastOffset(batch.buffer))
-    if (partition.position >= partition.highWatermark) this.#loading.delete(partition)
-    this.#progressMs = clock.monotonic()
+    if (partition.position >= partition.highWatermark) gaps.caughtUp(partition.partition)
+    this.#progressMs = this.#client.runtime.clock.monotonic()
     this.#options.advanced(partition.partition)
   }
 
@@ -221,10 +226,11 @@ export class LogReader {
   #confirmIfReached(): void {
     const probe = this.#pendingProbe
     if (probe === undefined || this.#partitions.some(({ partition, position }) => position < (probe.ends[partition] as number))) return
-    this.#pendingProbe = undefined
     this.#confirmedMs = probe.atMs
-    // After a long load or outage, this probe is too old to confirm anything.
-    if (!this.isCurrent) this.#probeSoon()
+    this.#options.gaps.confirm(probe.wallClockMs)
+    this.#pendingProbe = probe === this.#latestProbe ? undefined : this.#latestProbe
+    if (this.#pendingProbe !== undefined) this.#confirmIfReached()
+    else if (!this.isCurrent) this.#probeSoon()
   }
 
   #scheduleProbe(delayMs: number): void {
@@ -255,6 +261,7 @@ export class LogReader {
     // Retention or `deleteRecords` has removed records, so their keys must leave the table.
     if (probe.starts.some((start, partition) => start > (this.#initial.starts[partition] ?? 0))) this.#becomeObsolete()
     this.#fetcher.followLeaders()
+    this.#latestProbe = probe
     this.#pendingProbe ??= probe
     if (probe.atMs - Math.max(this.#pendingProbe.atMs, this.#progressMs) <= STALL_TIMEOUT_MS) return
     const cause = this.#partitions.find(({ failureCount }) => failureCount > 0)?.lastError
@@ -283,12 +290,4 @@ export class LogReader {
     this.#arrival?.resolve()
     this.#arrival = undefined
   }
-}
-
-/** Whether compaction has removed records before or within this batch. Markers and aborted batches have no records, but are not gaps. */
-function hasGap({ buffer, from }: FetchedBatch): boolean {
-  const [baseOffset, attributes] = [readBaseOffset(buffer), readAttributes(buffer)]
-  if (baseOffset > from) return true
-  // Compaction clears the transactional flag of a committed batch before it removes any of its records.
-  return !isControl(attributes) && !isTransactional(attributes) && readRecordCount(buffer) <= readLastOffset(buffer) - baseOffset
 }

@@ -4,6 +4,7 @@ import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
 import { parseSize } from '../../protocol/units.ts'
+import type { Random } from '../../runtime/runtime.ts'
 import { placeOf } from '../serialization.ts'
 import { ABSENT, Contents, Hidden, type Version } from './contents.ts'
 import type { TableEmitter } from './events.ts'
@@ -17,7 +18,7 @@ const PROBLEM_BYTES = 128
 export class TableView<K, V, KeyWritten> {
   readonly #format: TableFormat<K, V, KeyWritten, never>
   readonly #events: TableEmitter<K, V>
-  readonly #maxBytes: number
+  readonly #newContents: () => Contents
   readonly #ids: ReadonlySet<string> | undefined
   /** The conditions on the key, which also apply to tombstones. */
   readonly #keyFilter: Filter
@@ -29,17 +30,18 @@ export class TableView<K, V, KeyWritten> {
   #target: Contents
   #partitionCount = 1
 
-  constructor(format: TableFormat<K, V, KeyWritten, never>, events: TableEmitter<K, V>, options: TableOptions<KeyWritten>) {
+  constructor(format: TableFormat<K, V, KeyWritten, never>, events: TableEmitter<K, V>, options: TableOptions<KeyWritten>, random: Random) {
     const { keys } = options
     const { conditions } = Filter.from(options.filter)
     if (keys !== undefined && !Array.isArray(keys)) throw new TidemarkError('USAGE', `keys is ${typeof keys}, expected an array`)
     this.#format = format
     this.#events = events
-    this.#maxBytes = parseSize(options.maxBytes ?? '256MiB', 'maxBytes')
+    const maxBytes = parseSize(options.maxBytes ?? '256MiB', 'maxBytes')
+    this.#newContents = () => new Contents(format.topic, maxBytes, random.bytes(4).readInt32LE())
     this.#ids = keys && new Set(keys.map((key: KeyWritten) => format.idOf(key)))
     this.#keyFilter = new Filter(conditions.filter((condition) => condition.startsWith('key=')))
     this.#contentFilter = new Filter(conditions.filter((condition) => !condition.startsWith('key=')))
-    this.#contents = this.#target = new Contents(format.topic, this.#maxBytes)
+    this.#contents = this.#target = this.#newContents()
   }
 
   get contents(): Contents {
@@ -49,7 +51,7 @@ export class TableView<K, V, KeyWritten> {
   /** Directs records to new, empty contents. The application reads the previous contents until `finishLoad`. */
   startLoad(partitionCount: number): void {
     this.#partitionCount = partitionCount
-    this.#target = new Contents(this.#format.topic, this.#maxBytes)
+    this.#target = this.#newContents()
   }
 
   /** Discards the contents of an unfinished load. */
