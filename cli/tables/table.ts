@@ -1,6 +1,110 @@
 /** `tidemark table …`: read and write a compacted topic as a key-value table. */
 import type { Command } from 'commander'
+import type { Tidemark } from '../../client/index.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { type GlobalOptions, withClient } from '../connection/connect.ts'
+import { collect, headersOf, sizeOf } from '../terminal/arguments.ts'
+import { EXIT } from '../terminal/exit-codes.ts'
+import { note } from '../terminal/output.ts'
+import { keyOf, type KeyFlags, readValue, type ValueFlags } from './table-input.ts'
+import { printEntries, printEntry } from './table-output.ts'
+
+interface SetFlags extends KeyFlags, ValueFlags {
+  readonly header?: readonly string[]
+}
+
+interface ListFlags {
+  readonly filter?: readonly string[]
+  readonly maxBytes: string
+}
+
+const KEY_BASE64 = ['--key-base64', 'the key argument is base64'] as const
 
 export function addTable(program: Command): void {
-  program.command('table').description('read and write a compacted topic as a key-value table')
+  const table = program.command('table').description('read and write a compacted topic as a key-value table')
+  table
+    .command('get <topic> <key>')
+    .description(`print the value of a key; exits with status ${EXIT.notFound} if the key does not exist`)
+    .option(...KEY_BASE64)
+    .option('--raw', 'do not add a final newline to a text value')
+    .action((topic: string, key: string, flags: KeyFlags & { readonly raw?: boolean }, command: Command) =>
+      get(topic, key, flags, command.optsWithGlobals()),
+    )
+  table
+    .command('set <topic> <key> [value]')
+    .description('set the value of a key; a missing topic is created as a compacted topic')
+    .option('-f, --file <path>', 'use the content of this file as the value, unchanged (- is standard input)')
+    .option(...KEY_BASE64)
+    .option('--value-base64', 'the value argument is base64')
+    .option('-H, --header <name=value>', 'a record header; may be repeated', collect)
+    .action((topic: string, key: string, value: string | undefined, flags: SetFlags, command: Command) =>
+      set(topic, keyOf(key, flags), value, flags, command.optsWithGlobals()),
+    )
+  table
+    .command('delete <topic> <key>')
+    .description('delete a key; succeeds if the key does not exist')
+    .option(...KEY_BASE64)
+    .action((topic: string, key: string, flags: KeyFlags, command: Command) => remove(topic, keyOf(key, flags), command.optsWithGlobals()))
+  table
+    .command('list <topic>')
+    .description('list the keys and their values, sorted by key')
+    .option('--filter <condition>', "list only keys whose latest record matches, such as 'key=eu.*'; may be repeated", collect)
+    .option('--max-bytes <size>', 'memory limit for the table', '256MiB')
+    .action((topic: string, flags: ListFlags, command: Command) => list(topic, flags, command.optsWithGlobals()))
+}
+
+function get(topic: string, text: string, flags: KeyFlags & { readonly raw?: boolean }, options: GlobalOptions): Promise<void> {
+  const key = keyOf(text, flags)
+  if (flags.raw && options.output !== 'table') throw new TidemarkError('USAGE', `--raw and --output ${options.output} cannot be combined`)
+  return withClient(options, async (tm) => {
+    const value = (await tm.table(topic, { keys: [key] })).get(key)
+    if (value !== undefined) return printEntry(key, value, options.output, flags.raw === true)
+    note(`error: table ${topic} has no key ${JSON.stringify(text)}`)
+    process.exitCode = EXIT.notFound
+  })
+}
+
+/** Produces the record without opening a table, so that the time does not depend on the size of the topic. */
+async function set(topic: string, key: Buffer, text: string | undefined, flags: SetFlags, options: GlobalOptions): Promise<void> {
+  const headers = headersOf(flags.header ?? [])
+  const value = await readValue(text, flags)
+  await withClient(options, async (tm) => {
+    await ensureCompacted(tm, topic)
+    await tm.producer({ deliveryTimeout: options.timeout }).send(topic, { key, value, headers })
+  })
+}
+
+function remove(topic: string, key: Buffer, options: GlobalOptions): Promise<void> {
+  return withClient(options, async (tm) => (await tm.table(topic, { keys: [key] })).delete(key))
+}
+
+function list(topic: string, { filter, maxBytes }: ListFlags, options: GlobalOptions): Promise<void> {
+  const tableOptions = { filter, maxBytes: sizeOf(maxBytes, '--max-bytes') }
+  return withClient(options, async (tm) => {
+    const table = await tm.table(topic, tableOptions).catch((error: unknown) => {
+      if (!TidemarkError.is(error) || error.code !== 'TABLE_TOO_LARGE') throw error
+      throw new TidemarkError(error.code, error.message.replace('maxBytes', '--max-bytes'), { cause: error })
+    })
+    // Stop the updates, so that the contents do not change while they are printed.
+    await table.close()
+    await printEntries(table, options.output)
+  })
+}
+
+/** Creates the topic if it is missing. Throws `TOPIC_NOT_COMPACTED` if it exists with another cleanup policy. */
+async function ensureCompacted({ admin }: Tidemark, topic: string): Promise<void> {
+  const { checkCompacted } = await import('../../client/table/compacted-topic.ts')
+  try {
+    await checkCompacted(admin, topic)
+    return
+  } catch (error) {
+    if (!TidemarkError.is(error) || error.code !== 'UNKNOWN_TOPIC') throw error
+  }
+  try {
+    await admin.createTopic(topic, { configs: { 'cleanup.policy': 'compact' } })
+    note(`created topic ${topic} with cleanup.policy=compact`)
+  } catch (error) {
+    if (!TidemarkError.is(error) || error.code !== 'TOPIC_ALREADY_EXISTS') throw error
+    await checkCompacted(admin, topic)
+  }
 }

@@ -1,0 +1,58 @@
+/** Reads the keys and values of the `table` commands from arguments, files and standard input. */
+import { createReadStream } from 'node:fs'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { markOf } from '../../protocol/text-files.ts'
+import { RECORD_BYTES_MAX } from '../records/lines.ts'
+import { note } from '../terminal/output.ts'
+
+export interface KeyFlags {
+  readonly keyBase64?: boolean
+}
+
+export interface ValueFlags {
+  readonly file?: string
+  readonly valueBase64?: boolean
+}
+
+export function keyOf(text: string, { keyBase64 }: KeyFlags): Buffer {
+  return keyBase64 ? fromBase64(text, 'key') : Buffer.from(text)
+}
+
+/** The bytes of the value argument or of `--file`. They are never parsed, so JSON numbers keep all their digits. */
+export async function readValue(text: string | undefined, { file, valueBase64 }: ValueFlags): Promise<Buffer> {
+  if (file === undefined) {
+    if (text === undefined) throw new TidemarkError('USAGE', 'the value is missing: pass it as an argument, or use --file')
+    return valueBase64 ? fromBase64(text, 'value') : Buffer.from(text)
+  }
+  if (text !== undefined || valueBase64)
+    throw new TidemarkError('USAGE', `--file and ${valueBase64 ? '--value-base64' : 'a value argument'} cannot be combined`)
+  const name = file === '-' ? 'standard input' : file
+  const value = await readAll(file === '-' ? process.stdin : createReadStream(file), name)
+  const [encoding] = markOf(value) ?? []
+  if (encoding !== undefined) note(`warning: ${name} starts with a ${encoding} byte order mark, which is stored as part of the value`)
+  return value
+}
+
+async function readAll(input: AsyncIterable<Buffer>, name: string): Promise<Buffer> {
+  const chunks: Buffer[] = []
+  let bytes = 0
+  try {
+    for await (const chunk of input) {
+      chunks.push(chunk)
+      bytes += chunk.length
+      if (bytes > RECORD_BYTES_MAX) break
+    }
+  } catch (error) {
+    throw new TidemarkError('USAGE', `${name} cannot be read: ${(error as Error).message}`, { cause: error })
+  }
+  if (bytes > RECORD_BYTES_MAX) throw new TidemarkError('USAGE', `${name} exceeds the maximum record size of ${RECORD_BYTES_MAX} bytes`)
+  return Buffer.concat(chunks)
+}
+
+/** Decodes strictly, because `Buffer.from` skips invalid characters. Padding is optional. */
+function fromBase64(text: string, part: 'key' | 'value'): Buffer {
+  const bytes = Buffer.from(text, 'base64')
+  const canonical = bytes.toString('base64')
+  if (text === canonical || text === canonical.replace(/={1,2}$/, '')) return bytes
+  throw new TidemarkError('USAGE', `the ${part} ${JSON.stringify(text.slice(0, 80))} is not valid base64`)
+}
