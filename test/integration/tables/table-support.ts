@@ -1,0 +1,106 @@
+/** Helpers for table tests: compacted topics, event recording, and a client whose network the test controls. */
+import { withAuthentication } from '../../../client/auth/authenticated-transport.ts'
+import { ClusterClient } from '../../../client/cluster-client.ts'
+import { Tidemark } from '../../../client/connect.ts'
+import { type ConnectOptions, type Table, type TidemarkError as Failure, topic, type TopicRef } from '../../../client/index.ts'
+import { PROBE_INTERVAL_MS } from '../../../client/table/log-reader.ts'
+import { createGrpcTransport } from '../../../client/transport/grpc-transport.ts'
+import type { Connection, Transport } from '../../../client/transport/transport.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { nodeClock, nodeRandom, nodeTimers } from '../../../runtime/node.ts'
+import type { Timers } from '../../../runtime/runtime.ts'
+import { clients } from '../cluster-support.ts'
+import type { Deployment } from '../topologies.ts'
+
+export const COMPACT = { 'cleanup.policy': 'compact' }
+
+export type Strings = TopicRef<string, string>
+
+export async function compactedTopic(cluster: Deployment, name: string, partitions = 1, configs = {}): Promise<Strings> {
+  await cluster.createTopic(name, { partitions, configs: { ...COMPACT, ...configs } })
+  return topic(name, { key: 'string', value: 'string' })
+}
+
+/** Produces one record for each property. Null is a tombstone. */
+export function produce(tm: Tidemark, to: Strings, values: Readonly<Record<string, string | null>>): Promise<unknown> {
+  return tm.producer().send(
+    to,
+    Object.entries(values).map(([key, value]) => ({ key, value })),
+  )
+}
+
+export function contentsOf<V>(table: Iterable<[string, V]>): Record<string, V> {
+  return Object.fromEntries(table)
+}
+
+/** Records the events of a table. A change is written as `key: previous -> value`. */
+export function eventsOf(table: Table<string, string>): { readonly changes: string[]; readonly errors: Failure[] } {
+  const events = { changes: [] as string[], errors: [] as Failure[] }
+  table.on('change', ({ key, previous, value }) => events.changes.push(`${key}: ${previous} -> ${value}`))
+  table.on('error', (error) => events.errors.push(error))
+  return events
+}
+
+/** A real client whose tables probe every 50 ms, and whose connections and clocks the test can manipulate. */
+export class ControlledClient {
+  readonly tm: Tidemark
+  /** The number of fetch streams opened so far. Each load of a table opens one to each leader. */
+  fetchStreamCount = 0
+  aheadMs = 0
+  /** While true, fetch responses are dropped without an error. */
+  dropsFetchResponses = false
+  /** Called after a fetch response has been delivered. */
+  onFetched = (): void => {}
+  #isDisconnected = false
+  readonly #breakStreams = new Set<() => void>()
+
+  constructor(cluster: Deployment, options: Pick<ConnectOptions, 'auth'> & { readonly probeIntervalMs?: number } = {}) {
+    const { probeIntervalMs = 50 } = options
+    const { tls, auth } = { ...cluster.security, ...options }
+    const bootstrap = [cluster.entry.address]
+    const timers: Timers = { ...nodeTimers, after: (ms, run) => nodeTimers.after(ms === PROBE_INTERVAL_MS ? probeIntervalMs : ms, run) }
+    const clock = { now: () => nodeClock.now() + this.aheadMs, monotonic: () => nodeClock.monotonic() + this.aheadMs }
+    const runtime = { clock, timers, random: nodeRandom }
+    const real = createGrpcTransport(nodeClock, { timers: nodeTimers, bootstrap, tls })
+    const controlled: Transport = { connection: (address) => this.#control(real.connection(address)), close: () => real.close() }
+    const transport = auth === undefined ? controlled : withAuthentication(controlled, auth, runtime)
+    this.tm = new Tidemark(new ClusterClient({ runtime, transport, bootstrap, requestTimeoutMs: 30_000 }))
+    clients.push(this.tm)
+  }
+
+  /** Fails all calls and fetch streams until `reconnect`. */
+  disconnect(): void {
+    this.#isDisconnected = true
+    for (const breakStream of this.#breakStreams) breakStream()
+  }
+
+  reconnect(): void {
+    this.#isDisconnected = false
+  }
+
+  #control(connection: Connection): Connection {
+    const unreachable = new TidemarkError('UNAVAILABLE', 'the test has disconnected the client')
+    return {
+      call: (name, request, options) => (this.#isDisconnected ? Promise.reject(unreachable) : connection.call(name, request, options)),
+      openProduce: (events, authorization) => connection.openProduce(events, authorization),
+      openWork: (events, authorization) => connection.openWork(events, authorization),
+      openFetch: (events, authorization) => {
+        this.fetchStreamCount++
+        const message: typeof events.message = (response) => {
+          if (this.dropsFetchResponses || !this.#breakStreams.has(breakStream)) return
+          events.message(response)
+          this.onFetched()
+        }
+        const stream = connection.openFetch({ message, closed: (error) => breakStream(error) }, authorization)
+        const breakStream = (error = unreachable): void => {
+          if (!this.#breakStreams.delete(breakStream)) return
+          stream.close()
+          events.closed(error)
+        }
+        this.#breakStreams.add(breakStream)
+        if (this.#isDisconnected) queueMicrotask(breakStream)
+        return stream
+      },
+    }
+  }
+}
