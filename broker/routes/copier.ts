@@ -68,6 +68,7 @@ export class Copier {
 
   /** Notifies the copier that its topics or its owner's permissions may have changed. */
   wake(): void {
+    this.errors.endBackoffs()
     this.#woken.resolve()
   }
 
@@ -90,7 +91,8 @@ export class Copier {
         const error = TidemarkError.from(caught)
         this.#cursors.clear()
         this.#roundBytes = Math.max(ROUND_BYTES_MIN, this.#roundBytes / 2)
-        if (!signal.aborted) for (const partition of this.#led) this.errors.add(partition, error)
+        // The next round is a new transaction, so even an error that is not retriable may not recur.
+        if (!signal.aborted) for (const partition of this.#led) this.errors.add(partition, error, true)
         await sleep(backoffMs(++failures, random, 0, BACKOFF_MAX_MS), timers, signal).catch(() => {})
       }
     }
@@ -226,7 +228,7 @@ export class Copier {
 
   /** Waits for `wake` or for a change in one of the cursors' partitions, but at most `ms`. */
   async #wait(ms: number, cursors: readonly Cursor[]): Promise<void> {
-    const wake = (): void => this.wake()
+    const wake = (): void => this.#woken.resolve()
     const watcher = { bytesCommitted: wake, wake }
     for (const { partition } of cursors) partition.parked.add(watcher)
     await waitAtMost(this.#broker.runtime.timers, Math.ceil(ms), this.#woken.promise)

@@ -2,8 +2,8 @@
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 
-/** The backoff of a partition after a retriable error, and after any other error. */
-const RETRIABLE_BACKOFF_MS = 50
+/** The backoff of a partition after a transient error, and while it is blocked. */
+const TRANSIENT_BACKOFF_MS = 50
 const BACKOFF_MS = 1000
 
 interface Failure {
@@ -21,7 +21,7 @@ export class PartitionErrors {
   /** The partitions that are being retried, and have not failed again. */
   readonly #retried = new Set<number>()
 
-  /** Retriable errors are normal during a failover, so they are reported only when they have persisted for `graceMs`. */
+  /** `graceMs` is the duration of a failover, during which errors are normal. */
   constructor(runtime: Pick<Runtime, 'clock' | 'log'>, route: string, graceMs: number) {
     this.#runtime = runtime
     this.#route = route
@@ -39,15 +39,14 @@ export class PartitionErrors {
     return Math.max(0, atMs - this.#runtime.clock.monotonic())
   }
 
-  add(partition: number, { message, retriable, code }: TidemarkError): void {
+  /** Records a failure. A transient one counts as blocking only if the partition has been failing for the grace period. */
+  add(partition: number, { message, retriable }: TidemarkError, isTransient: boolean = retriable): void {
     const nowMs = this.#runtime.clock.monotonic()
     const { sinceMs = nowMs, isBlocked: wasBlocked = false } = this.#failures.get(partition) ?? {}
-    const isTransient =
-      retriable || code === 'TRANSACTION_ABORTED' || code === 'INVALID_UPDATE_VERSION' || code === 'INVALID_PRODUCER_EPOCH'
     const isBlocked = !isTransient || nowMs - sinceMs >= this.#graceMs
     if (isBlocked && !wasBlocked) this.#runtime.log.warn('route.blocked', { route: this.#route, partition, error: message })
     this.#retried.delete(partition)
-    this.#failures.set(partition, { message, sinceMs, isBlocked, retryAtMs: nowMs + (isBlocked ? BACKOFF_MS : RETRIABLE_BACKOFF_MS) })
+    this.#failures.set(partition, { message, sinceMs, isBlocked, retryAtMs: nowMs + (isBlocked ? BACKOFF_MS : TRANSIENT_BACKOFF_MS) })
   }
 
   /** Returns false while the partition is backing off. Otherwise the caller must try it, and then call `add` or `finishAttempt`. */
@@ -62,6 +61,11 @@ export class PartitionErrors {
   /** Clears the partition's error, unless it has failed again since `startAttempt`. */
   finishAttempt(partition: number): void {
     if (this.#retried.delete(partition)) this.#failures.delete(partition)
+  }
+
+  /** Lets every failed partition be retried now. */
+  endBackoffs(): void {
+    for (const [partition, failure] of this.#failures) this.#failures.set(partition, { ...failure, retryAtMs: 0 })
   }
 
   /** Forgets the errors of all other partitions. */

@@ -147,7 +147,10 @@ async function healthFor(broker: Broker, exchange: Exchange, health: NodeHealth)
     broker.lazyTransactions.present === undefined
       ? []
       : (await import('../../monitoring/transaction-warnings.ts')).transactionWarnings(access, broker)
-  return healthBody({ ...health, reasons, warnings: [...health.warnings, ...queueWarnings(access, broker), ...blocked] })
+  const statuses = broker.lazyRoutes.present?.statuses
+  const routes =
+    statuses === undefined ? [] : (await import('../../monitoring/route-warnings.ts')).routeWarnings(access, statuses, broker.runtime.clock)
+  return healthBody({ ...health, reasons, warnings: [...health.warnings, ...queueWarnings(access, broker), ...blocked, ...routes] })
 }
 
 function replyTextError(exchange: Exchange, error: TidemarkError): void {

@@ -2,7 +2,7 @@
  * Renders `/metrics` in the Prometheus text format. The counters are plain fields of the components that update them. This file maps those
  * fields to metric names at scrape time, and loads prom-client on the first scrape.
  *
- * Client-supplied values are used as labels only for groups, queues, webhooks and partitions with transactions, whose cardinality
+ * Client-supplied values are used as labels only for groups, queues, webhooks, routes and partitions with transactions, whose cardinality
  * `limits.group_metrics` bounds. For other per-partition numbers, use `tidemark offsets`.
  */
 import { hostOf } from '../../access/access.ts'
@@ -296,12 +296,14 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
     broker.lazyQueues.present === undefined ? '' : await (await import('./queue-metrics.ts')).renderQueueMetrics(broker, isShown)
   const webhooks =
     broker.lazyWebhooks.present === undefined ? '' : (await import('./webhook-metrics.ts')).renderWebhookMetrics(broker, isShown)
+  const statuses = broker.lazyRoutes.present?.statuses
+  const routes = statuses === undefined ? '' : (await import('./route-metrics.ts')).renderRouteMetrics(statuses, isShown)
   const transactions =
     broker.lazyTransactions.present === undefined
       ? ''
       : (await import('./transaction-metrics.ts')).renderTransactionMetrics(broker, isShown)
   const process = await processRegistry.metrics()
-  return `${nodeMetrics}${latency}${renderProtocolMetrics(broker)}${groups}${queues}${webhooks}${transactions}${process}`
+  return `${nodeMetrics}${latency}${renderProtocolMetrics(broker)}${groups}${queues}${webhooks}${routes}${transactions}${process}`
 }
 
 /**
