@@ -12,6 +12,8 @@ import { LogIn } from './pages/log-in.tsx'
 import { OverviewPage } from './pages/overview.tsx'
 import { QueuePage } from './pages/queue.tsx'
 import { QueuesPage } from './pages/queues.tsx'
+import { RoutePage } from './pages/route.tsx'
+import { RoutesPage } from './pages/routes.tsx'
 import { TopicPage } from './pages/topic.tsx'
 import { TopicsPage } from './pages/topics.tsx'
 import { UserPage } from './pages/user.tsx'
@@ -28,6 +30,7 @@ export const PAGES = [
   { name: 'topics', title: 'Topics', key: 't' },
   { name: 'groups', title: 'Groups', key: 'g' },
   { name: 'queues', title: 'Queues', key: 'q' },
+  { name: 'routes', title: 'Routes', key: 'r' },
   { name: 'webhooks', title: 'Webhooks', key: 'w' },
   { name: 'cluster', title: 'Cluster', key: 'c' },
   { name: 'access', title: 'Access', key: 'a' },
@@ -115,6 +118,8 @@ function Page({ route }: { readonly route: Route }) {
       ) : (
         <QueuePage topic={name} group={second} route={route} />
       )
+    case 'routes':
+      return name === undefined ? <RoutesPage route={route} /> : <RoutePage name={name} />
     case 'webhooks':
       return name === undefined ? <WebhooksPage route={route} /> : <WebhookPage name={name} />
     case 'cluster':

@@ -9,6 +9,7 @@ import type { LogServer } from '../../protocol/gen/tidemark/v1/log.ts'
 import type { PushServer } from '../../protocol/gen/tidemark/v1/push.ts'
 import type { QueuesServer } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { QuotasServer } from '../../protocol/gen/tidemark/v1/quotas.ts'
+import type { RoutesServer } from '../../protocol/gen/tidemark/v1/routes.ts'
 import type { SchedulesServer } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import type { TransactionAdminServer } from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
 
@@ -22,6 +23,7 @@ interface Services {
   readonly Push: PushServer
   readonly Queues: QueuesServer
   readonly Quotas: QuotasServer
+  readonly Routes: RoutesServer
   readonly Schedules: SchedulesServer
   readonly TransactionAdmin: TransactionAdminServer
 }

@@ -7,6 +7,7 @@ import type { Json } from './call.ts'
 import type { Group, Health, Node, Reason } from './nodes.ts'
 import { type Queue, queueKey } from './queues.ts'
 import { isDeadLetterTopic, RECENT_MS, sourceFinder } from './recent-dead-letters.ts'
+import { type TopicRoute, totalOf } from './routes.ts'
 
 type Webhook = Json<PushDescription>
 
@@ -38,6 +39,7 @@ export interface ClusterState {
   readonly groups: readonly Group[]
   readonly queues: readonly Queue[]
   readonly webhooks: readonly Webhook[]
+  readonly routes: readonly TopicRoute[]
   readonly schedules: readonly Json<Schedule>[]
   /** The number of dead letters written in the last hour, by dead-letter topic. */
   readonly deadLetters: ReadonlyMap<string, number>
@@ -50,7 +52,10 @@ const SEVERITY = { bad: 0, warn: 1, idle: 2 }
 
 /** Returns the problems of the cluster, grouped into sections. Sections without problems are omitted. */
 export function problemsOf(state: ClusterState): readonly Section[] {
-  const { nowMs, groups, queues, webhooks, schedules } = state
+  const { nowMs, queues, webhooks, routes, schedules } = state
+  // A route is also a consumer group with the same name.
+  const routeNames = new Set(routes.map(({ name }) => name))
+  const groups = state.groups.filter(({ group }) => !routeNames.has(group))
   // A webhook is also a queue, whose group is the name of the webhook.
   const webhookKeys = new Set(webhooks.map(webhookKey))
   const queueByKey = new Map(queues.map((queue) => [queueKey(queue), queue]))
@@ -71,6 +76,7 @@ export function problemsOf(state: ClusterState): readonly Section[] {
   const sections: Section[] = [
     { title: 'Cluster', href: hrefOf(['cluster']), findings: clusterFindings(state) },
     { title: 'Webhooks', href: hrefOf(['webhooks']), findings: webhooks.flatMap(ofWebhook) },
+    { title: 'Routes', href: hrefOf(['routes']), findings: routes.flatMap(routeFindings) },
     // Queue warnings have their own section, so that many stalled queues cannot push a warning about data loss out of the list.
     { title: 'Queue warnings', href: hrefOf(['queues']), findings: warnings },
     { title: 'Queues', href: hrefOf(['queues']), findings: queues.toSorted((a, b) => b.ready - a.ready).flatMap(ofQueue) },
@@ -100,7 +106,8 @@ function clusterFindings({ nodes, health, partitionTrouble, queues }: ClusterSta
   const seen = new Set<string>()
   const isNew = ({ code, message }: Reason): boolean => {
     const key = `${code} ${message}`
-    if (queueCodes.has(code) || seen.has(key)) return false
+    // Blocked routes have their own section.
+    if (code === 'ROUTE_BLOCKED' || queueCodes.has(code) || seen.has(key)) return false
     // Only queue warnings are deduplicated across nodes. Any other warning is about the node that reports it, even if the texts are equal.
     if (code.startsWith('QUEUE_')) seen.add(key)
     return true
@@ -202,6 +209,14 @@ function deadLetterFindings({ nowMs, queues, groups, deadLetters }: ClusterState
     .filter((queue) => !counted.has(queue) && nowMs - queue.lastDeadLetterMs < RECENT_MS)
     .map((queue) => finding(lettersOf(queue), `the last one ${span(Math.max(1000, nowMs - queue.lastDeadLetterMs))} ago`))
   return [...fromTopics, ...fromQueues]
+}
+
+function routeFindings(route: TopicRoute): Finding[] {
+  const { name, paused, error } = route
+  const subject = { name: `Route ${name}`, href: hrefOf(['routes', name]) }
+  if (!paused) return error === '' ? [] : [{ tone: 'bad', state: 'blocked', subject, text: error }]
+  const lag = totalOf(route, 'lag')
+  return lag === 0 ? [] : [{ tone: 'idle', state: 'paused', subject, text: plural(lag, 'unread record') }]
 }
 
 function scheduleFindings({ name, paused, blocked }: Json<Schedule>): Finding[] {

@@ -81,7 +81,7 @@ interface HealthProps {
 const HIDDEN = [
   ['cluster', 'node warnings'],
   ['topic', 'other topics'],
-  ['group', 'other groups, queues and webhooks'],
+  ['group', 'other groups, queues, routes and webhooks'],
 ] as const
 
 /**
@@ -90,6 +90,7 @@ const HIDDEN = [
  */
 function Health({ cluster, groups, queues }: HealthProps) {
   const webhooks = useLoaded((signal) => call('Push', 'listSubscriptions', {}, { signal }), [], 10_000)
+  const routes = useLoaded((signal) => call('Routes', 'listRoutes', {}, { signal }), [], 10_000)
   const deadLetters = useLoaded(loadDeadLetters, [], 10_000)
   const schedules = useLoaded((signal) => call('Schedules', 'listSchedules', {}, { signal }), [], 30_000)
   const { value } = cluster
@@ -102,10 +103,11 @@ function Health({ cluster, groups, queues }: HealthProps) {
     groups: groups.value ?? [],
     queues: queues.value ?? [],
     webhooks: webhooks.value?.subscriptions ?? [],
+    routes: routes.value?.routes ?? [],
     schedules: schedules.value?.schedules ?? [],
     deadLetters: deadLetters.value ?? new Map(),
   })
-  const checks = { nodes: cluster, webhooks, queues, 'consumer groups': groups, 'dead letters': deadLetters, schedules }
+  const checks = { nodes: cluster, webhooks, routes, queues, 'consumer groups': groups, 'dead letters': deadLetters, schedules }
   const hidden = HIDDEN.filter(([type]) => value?.allowed[type].includes('describe') === false).map(([, what]) => what)
   return (
     <Verdict sections={sections} checks={checks} hidden={hidden}>

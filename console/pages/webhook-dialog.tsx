@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks'
 import type { PushSubscription } from '../../protocol/gen/tidemark/v1/push.ts'
 import { call, type Json } from '../api/call.ts'
 import { Dialog } from '../parts/dialog.tsx'
-import { TextField } from '../parts/field.tsx'
+import { conditionsOf, FilterField, TextField } from '../parts/field.tsx'
 
 interface WebhookDialogProps {
   /** The webhook to edit. Omitted when creating one. */
@@ -20,7 +20,7 @@ export function WebhookDialog({ existing, onClose, onDone }: WebhookDialogProps)
   const [url, setUrl] = useState(existing?.url ?? '')
   const [filter, setFilter] = useState(existing?.filter.join('\n') ?? '')
   const save = async (): Promise<void> => {
-    const conditions = filter.split('\n').filter((line) => line.trim() !== '')
+    const conditions = conditionsOf(filter)
     if (isNew) onDone((await call('Push', 'createSubscription', { subscription: { name, topic, url, filter: conditions } })).secret)
     else {
       await call('Push', 'updateSubscription', { name, url, filter: { conditions } })
@@ -42,16 +42,7 @@ export function WebhookDialog({ existing, onClose, onDone }: WebhookDialogProps)
         </div>
       )}
       <TextField label="URL" value={url} onValue={setUrl} hint="https://example.com/hooks" />
-      <label class="field">
-        <span>Filter (optional, one condition per line)</span>
-        <textarea
-          rows={3}
-          value={filter}
-          placeholder="header.type=order.*"
-          onInput={({ currentTarget }) => setFilter(currentTarget.value)}
-          spellcheck={false}
-        />
-      </label>
+      <FilterField value={filter} onValue={setFilter} />
       <p>
         {isNew
           ? 'Each record written from now on is sent to the URL, and retried if the request fails.'

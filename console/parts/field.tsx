@@ -1,4 +1,4 @@
-/** Labelled form fields: text, password and select. */
+/** Labelled form fields: text, password, select and record filter. */
 interface FieldProps {
   readonly label: string
   readonly value: string
@@ -42,4 +42,25 @@ export function Choice({ label, value, onValue, options }: FieldProps & { readon
       </select>
     </label>
   )
+}
+
+/** The conditions of a record filter, one per line. */
+export function FilterField({ value, onValue }: Omit<FieldProps, 'label'>) {
+  return (
+    <label class="field">
+      <span>Filter (optional, one condition per line)</span>
+      <textarea
+        rows={3}
+        value={value}
+        placeholder="header.type=order.*"
+        onInput={({ currentTarget }) => onValue(currentTarget.value)}
+        spellcheck={false}
+      />
+    </label>
+  )
+}
+
+/** Splits the text of a `FilterField` into conditions. */
+export function conditionsOf(text: string): string[] {
+  return text.split('\n').filter((line) => line.trim() !== '')
 }

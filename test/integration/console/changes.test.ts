@@ -193,6 +193,38 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect([made?.topic, String(made?.rawKey), String(made?.raw)]).toEqual(['days', 'close', '“the day”'])
   })
 
+  it('creates a route, shows why it is blocked, then edits, pauses and deletes it', async (context) => {
+    const cluster = deployment()
+    const tm = await cluster.connect()
+    await cluster.createTopic('events', { partitions: 1 })
+    await cluster.createTopic('latest', { partitions: 1, configs: { 'cleanup.policy': 'compact' } })
+    await tm.producer().send('events', { value: 'no key' })
+    const page = await open(context, cluster, '#/routes', { expected: /400/ })
+    const dialog = page.getByRole('dialog')
+    const click = async (button: string, action: string, fill?: () => Promise<void>): Promise<void> => {
+      await page.getByRole('button', { name: button }).click()
+      await fill?.()
+      await dialog.getByRole('button', { name: action }).click()
+    }
+    await click('New route', 'Create', async () => {
+      await dialog.getByLabel('Name').fill('<b>state</b>')
+      for (const label of ['Source topic', 'Target topic']) await dialog.getByLabel(label).fill('events')
+      await dialog.getByLabel('existing records').check()
+    })
+    await dialog.getByRole('alert').getByText('would close a loop').waitFor()
+    await dialog.getByLabel('Target topic').fill('latest')
+    await dialog.getByRole('button', { name: 'Create' }).click()
+    await page.getByRole('row', { name: /every record needs a key/ }).waitFor()
+
+    await click('Edit', 'Save', () => dialog.getByLabel('Filter').fill('key=*'))
+    await page.getByText('running', { exact: true }).waitFor()
+    await click('Pause', 'Pause')
+    await page.getByText('paused', { exact: true }).waitFor()
+    expect(await tm.admin.routes.list()).toMatchObject([{ name: '<b>state</b>', filter: ['key=*'], state: 'paused' }])
+    await click('Delete', 'Delete', () => dialog.getByRole('textbox').fill('<b>state</b>'))
+    await page.getByText('No routes yet.').waitFor()
+  })
+
   it('creates a webhook and shows its secret once, then edits, pauses and deletes it', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()

@@ -8,6 +8,7 @@ import { faultsOf } from './visit.ts'
 /** The buttons that open a dialog, and their pages. */
 const DIALOGS: readonly (readonly [hash: string, button: string])[] = [
   ['#/queues?tab=schedules', 'New schedule'],
+  ['#/routes', 'New route'],
   ['#/webhooks', 'New webhook'],
   ['#/webhooks/invoices', 'Send now'],
   ['#/access', 'New user'],
@@ -32,6 +33,8 @@ const PAGES: readonly (readonly [hash: string, text: string])[] = [
   ['#/queues/orders/mailers?tab=dead', 'too late'],
   ['#/queues/orders/mailers?tab=partitions', 'Start offset'],
   ['#/queues?tab=schedules', 'nightly'],
+  ['#/routes', 'archive'],
+  ['#/routes/archive', 'Source partitions'],
   ['#/webhooks', 'invoices'],
   ['#/webhooks/invoices', 'HTTP 422: no total'],
   ['#/cluster', 'leader'],
@@ -57,6 +60,8 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       await job.reject('too late')
       break
     }
+    await cluster.createTopic('archived', { partitions: 1 })
+    await tm.admin.routes.create('archive', { from: 'orders', to: 'archived', filter: 'key=c1', start: 'earliest' })
     const receiver = await Receiver.start()
     receiver.reply = (_, response) => void response.writeHead(422).end('no total')
     await tm.admin.push.create('invoices', { topic: 'orders', url: receiver.url, start: 'earliest' })

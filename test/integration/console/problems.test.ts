@@ -11,13 +11,14 @@ import { deadLetterTopic } from '../../../protocol/dead-letters.ts'
 import { GroupDescription, GroupPartition } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import { PushAttempt, PushDescription, PushProgress, PushSubscription } from '../../../protocol/gen/tidemark/v1/push.ts'
 import { QueueDescription } from '../../../protocol/gen/tidemark/v1/queues.ts'
+import { RouteDescription, RoutePartition } from '../../../protocol/gen/tidemark/v1/routes.ts'
 import { Schedule } from '../../../protocol/gen/tidemark/v1/schedules.ts'
 
 const NOW = Date.parse('2030-01-01T00:00:00Z')
 const NONE = new Uint8Array()
 
 function lines(state: Partial<ClusterState>): string[] {
-  const empty = { nodes: [], health: [], groups: [], queues: [], webhooks: [], schedules: [], deadLetters: new Map() }
+  const empty = { nodes: [], health: [], groups: [], queues: [], webhooks: [], routes: [], schedules: [], deadLetters: new Map() }
   return problemsOf({ nowMs: NOW, partitionTrouble: undefined, ...empty, ...state }).flatMap(({ findings }) =>
     findings.map(({ state, subject, text }) => `${state} ${subject?.name}: ${text}`),
   )
@@ -71,6 +72,19 @@ describe('queues', () => {
     ])
     expect(lines({ health })).toEqual(['warning Node 1: jobs will expire'])
   })
+})
+
+it('reports blocked routes, and paused routes that have a backlog', () => {
+  const route = (name: string, lag: number, fields: Partial<RouteDescription>): RouteDescription => {
+    return { ...RouteDescription.decode(NONE), name, partitions: [{ ...RoutePartition.decode(NONE), lag }], ...fields }
+  }
+  const routes = [
+    route('a', 5, {}),
+    route('b', 0, { paused: true }),
+    route('c', 3, { paused: true }),
+    route('d', 0, { error: 'no target' }),
+  ]
+  expect(lines({ routes })).toEqual(['blocked Route d: no target', 'paused Route c: 3 unread records'])
 })
 
 describe('webhooks', () => {

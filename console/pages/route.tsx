@@ -1,0 +1,127 @@
+/** The page of one route: its progress in each partition, and the buttons that change it. */
+import { useState } from 'preact/hooks'
+import { call } from '../api/call.ts'
+import { lagOf, type TopicRoute, totalOf } from '../api/routes.ts'
+import { usePermissions } from '../api/session.ts'
+import { useLoaded } from '../api/use-loaded.ts'
+import { Dialog } from '../parts/dialog.tsx'
+import { conditionsOf, FilterField } from '../parts/field.tsx'
+import { count, numberOf } from '../parts/format.ts'
+import { Figure, Head, Loading, Problem } from '../parts/notices.tsx'
+import { go, hrefOf } from '../parts/route.ts'
+import { type Column, Table } from '../parts/table.tsx'
+import { lagText, RouteState } from './routes.tsx'
+
+const PARTITIONS: readonly Column<TopicRoute['partitions'][number]>[] = [
+  { title: 'Partition', isNumber: true, value: ({ partition }) => numberOf(partition) },
+  { title: 'Offset', isNumber: true, value: ({ offset }) => numberOf(offset), cell: ({ offset }) => count(offset) },
+  { title: 'Lag', isNumber: true, value: ({ lag }) => numberOf(lag ?? 0), cell: ({ lag }) => lagText(lag) },
+  { title: 'Copied', isNumber: true, value: ({ copied }) => numberOf(copied), cell: ({ copied }) => count(copied) },
+  { title: 'Error', isWide: true, value: ({ error }) => error },
+]
+
+async function loadRoute(name: string, signal: AbortSignal): Promise<TopicRoute> {
+  // The node returns an error for an unknown name, so the list has an element.
+  return (await call('Routes', 'listRoutes', { name }, { signal })).routes[0] as TopicRoute
+}
+
+export function RoutePage({ name }: { readonly name: string }) {
+  const { value: route, error, reload } = useLoaded((signal) => loadRoute(name, signal), [name], 2000)
+  const { canChange } = usePermissions({ group: name })
+  const [change, setChange] = useState<Change>()
+  if (route === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
+  const { source, target, filter, owner } = route
+  const changes: readonly Change[] = canChange('read', 'group') ? [route.paused ? 'Resume' : 'Pause', 'Edit', 'Delete'] : []
+  return (
+    <>
+      <Head title={name}>
+        {changes.map((one) => (
+          <button key={one} type="button" class={one === 'Resume' ? 'primary' : ''} onClick={() => setChange(one)}>
+            {one} …
+          </button>
+        ))}
+      </Head>
+      <Problem error={error} />
+      {route.error !== '' && <p class="notice bad">{route.error}</p>}
+      <dl class="figures">
+        <Figure label="State">
+          <RouteState route={route} />
+        </Figure>
+        <Figure label="Lag">{lagText(lagOf(route))}</Figure>
+        <Figure label="Copied">{count(totalOf(route, 'copied'))}</Figure>
+        <Figure label="Filtered out">{count(totalOf(route, 'filtered'))}</Figure>
+        <Figure label="Lost to retention">{count(totalOf(route, 'lost'))}</Figure>
+      </dl>
+      <p>
+        Copies the records of <a href={hrefOf(['topics', source])}>{source}</a> to <a href={hrefOf(['topics', target])}>{target}</a>
+        {filter.length > 0 && (
+          <>
+            {' '}
+            if they match <code>{filter.join(', ')}</code>
+          </>
+        )}
+        , using the permissions of {owner}. <a href={hrefOf(['groups', name])}>Offsets and lag history</a>
+      </p>
+      <h2>Source partitions</h2>
+      <Table
+        label="Source partitions"
+        columns={PARTITIONS}
+        rows={route.partitions}
+        keyOf={({ partition }) => String(partition)}
+        empty="The progress is not available."
+      />
+      {change !== undefined && <ChangeDialog route={route} change={change} onDone={reload} onClose={() => setChange(undefined)} />}
+    </>
+  )
+}
+
+type Change = 'Pause' | 'Resume' | 'Edit' | 'Delete'
+
+interface ChangeProps {
+  readonly route: TopicRoute
+  readonly change: Change
+  readonly onDone: () => void
+  readonly onClose: () => void
+}
+
+function ChangeDialog({ route, change, onDone, onClose }: ChangeProps) {
+  const { name } = route
+  const [filter, setFilter] = useState(route.filter.join('\n'))
+  const [takeOwnership, setTakeOwnership] = useState(false)
+  const common = { title: `${change} ${name}`, action: change, onClose }
+  switch (change) {
+    case 'Pause':
+      return (
+        <Dialog {...common} onAction={() => call('Routes', 'pauseRoute', { name }).then(onDone)}>
+          <p>No records are copied until the route is resumed. Retention of the source topic continues.</p>
+        </Dialog>
+      )
+    case 'Resume':
+      return (
+        <Dialog {...common} onAction={() => call('Routes', 'resumeRoute', { name }).then(onDone)}>
+          <p>The route continues from where it was paused.</p>
+        </Dialog>
+      )
+    case 'Edit': {
+      const save = () => call('Routes', 'updateRoute', { name, filter: { conditions: conditionsOf(filter) }, takeOwnership }).then(onDone)
+      return (
+        <Dialog {...common} action="Save" onAction={save}>
+          <FilterField value={filter} onValue={setFilter} />
+          <label class="check">
+            <input type="checkbox" checked={takeOwnership} onChange={({ currentTarget }) => setTakeOwnership(currentTarget.checked)} /> Use
+            my permissions from now on
+          </label>
+          <p>The filter applies to the records that the route has not read yet.</p>
+        </Dialog>
+      )
+    }
+    case 'Delete': {
+      const remove = () => call('Routes', 'deleteRoute', { name }).then(() => go(hrefOf(['routes'])))
+      return (
+        <Dialog {...common} onAction={remove} isDangerous confirmName={name}>
+          <p>The route and its position are deleted. The copied records remain in {route.target}.</p>
+        </Dialog>
+      )
+    }
+  }
+}
