@@ -22,6 +22,7 @@ const PAGES = [
   'docs/delays.md',
   'docs/dead-letters.md',
   'docs/webhooks.md',
+  'docs/routes.md',
   'docs/transactions.md',
 ]
 
