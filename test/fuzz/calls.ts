@@ -11,6 +11,8 @@ import { QueueCoordinatorService } from '../../protocol/gen/tidemark/v1/queue_co
 import { QueuesService } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { QuorumService } from '../../protocol/gen/tidemark/v1/quorum.ts'
 import { PushService } from '../../protocol/gen/tidemark/v1/push.ts'
+import { RouteCoordinatorService } from '../../protocol/gen/tidemark/v1/route_coordinator.ts'
+import { RoutesService } from '../../protocol/gen/tidemark/v1/routes.ts'
 import { SchedulesService } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { TransactionAdminService } from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import { TransactionCoordinatorService } from '../../protocol/gen/tidemark/v1/transaction_coordinator.ts'
@@ -53,6 +55,8 @@ const CODECS = new Map(
     DeadLettersService,
     RedriveService,
     PushService,
+    RoutesService,
+    RouteCoordinatorService,
     SchedulesService,
     QuotasService,
     AccessService,

@@ -4,6 +4,7 @@ import { DEAD_LETTERS, REDRIVE } from '../../../broker/transport/grpc/lazy-dead-
 import { GROUPS } from '../../../broker/transport/grpc/lazy-groups-service.ts'
 import { QUEUE_COORDINATOR, QUEUES } from '../../../broker/transport/grpc/lazy-queue-services.ts'
 import { QUOTAS } from '../../../broker/transport/grpc/lazy-quotas-service.ts'
+import { ROUTE_COORDINATOR, ROUTES } from '../../../broker/transport/grpc/lazy-route-services.ts'
 import { TRANSACTION_ADMIN, TRANSACTION_COORDINATOR, TRANSACTIONS } from '../../../broker/transport/grpc/lazy-transaction-services.ts'
 import { AccessService } from '../../../protocol/gen/tidemark/v1/access.ts'
 import { DeadLettersService } from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
@@ -12,6 +13,8 @@ import { QueueCoordinatorService } from '../../../protocol/gen/tidemark/v1/queue
 import { QueuesService } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { QuotasService } from '../../../protocol/gen/tidemark/v1/quotas.ts'
 import { RedriveService } from '../../../protocol/gen/tidemark/v1/redrive.ts'
+import { RouteCoordinatorService } from '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
+import { RoutesService } from '../../../protocol/gen/tidemark/v1/routes.ts'
 import { TransactionAdminService } from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import { TransactionCoordinatorService } from '../../../protocol/gen/tidemark/v1/transaction_coordinator.ts'
 import { TransactionsService } from '../../../protocol/gen/tidemark/v1/transactions.ts'
@@ -24,6 +27,8 @@ it.each([
   [QUEUE_COORDINATOR, QueueCoordinatorService],
   [DEAD_LETTERS, DeadLettersService],
   [REDRIVE, RedriveService],
+  [ROUTES, RoutesService],
+  [ROUTE_COORDINATOR, RouteCoordinatorService],
   [TRANSACTIONS, TransactionsService],
   [TRANSACTION_ADMIN, TransactionAdminService],
   [TRANSACTION_COORDINATOR, TransactionCoordinatorService],

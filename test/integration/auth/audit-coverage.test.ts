@@ -29,7 +29,7 @@ const READ_ONLY = words(`
   Fetch, ListOffsets, OffsetFetch, FindCoordinator, DescribeGroups, ListGroups, SaslHandshake, SaslAuthenticate, ApiVersions,
   OffsetForLeaderEpoch, DescribeAcls, DescribeConfigs, DescribeLogDirs, ListPartitionReassignments, DescribeClientQuotas,
   DescribeUserScramCredentials, DescribeQuorum, DescribeCluster, ConsumerGroupDescribe, ShareGroupDescribe, DescribeShareGroupOffsets,
-  DescribeProducers, DescribeTransactions, ListTransactions`)
+  DescribeProducers, DescribeTransactions, ListTransactions, Routes/ListRoutes`)
 
 /** Producing, consuming and working on queues are not administration. */
 const DATA_PLANE = words(`
@@ -98,6 +98,11 @@ function grpcSteps(receiver: string): Step[] {
     ['Push/TestSubscription', { name: 'hook' }, 'test push hook'],
     ['Push/PauseSubscription', { name: 'hook' }, 'pause push hook'],
     ['Push/DeleteSubscription', { name: 'hook' }, 'delete push hook'],
+    ['Routes/CreateRoute', { name: 'copy', source: 'orders', target: 'begin', filter: [`key=${SECRET}`] }, 'create route copy'],
+    ['Routes/UpdateRoute', { name: 'copy', filter: { conditions: [`value=${SECRET}`] } }, 'alter route copy'],
+    ['Routes/PauseRoute', { name: 'copy' }, 'pause route copy'],
+    ['Routes/ResumeRoute', { name: 'copy' }, 'resume route copy'],
+    ['Routes/DeleteRoute', { name: 'copy' }, 'delete route copy'],
     ['Schedules/CreateSchedule', { schedule: { name: 'nightly', topic: 'orders', cron: '@yearly', record } }, 'create schedule nightly'],
     schedule('PAUSE', 'pause'),
     schedule('RESUME', 'resume'),

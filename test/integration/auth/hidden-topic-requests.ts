@@ -8,6 +8,7 @@ import * as log from '../../../protocol/gen/tidemark/v1/log.ts'
 import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
 import * as queues from '../../../protocol/gen/tidemark/v1/queues.ts'
 import * as quotas from '../../../protocol/gen/tidemark/v1/quotas.ts'
+import * as routes from '../../../protocol/gen/tidemark/v1/routes.ts'
 import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import * as transactionAdmin from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import * as transactions from '../../../protocol/gen/tidemark/v1/transactions.ts'
@@ -33,6 +34,7 @@ const CONTRACT: Readonly<Record<string, unknown>> = {
   ...push,
   ...queues,
   ...quotas,
+  ...routes,
   ...schedules,
   ...transactionAdmin,
   ...transactions,
@@ -78,6 +80,7 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
     PurgeQueues: { partitions: [] },
     ResetQueue: { partitions: [], target: { $case: 'earliest', value: true } },
     DeleteQueue: { group: 'sweep' },
+    CreateRoute: { source: topic, target: 'orders' },
     ChangeSchedule: { action: 1 },
     AlterQuorum: { action: 2, nodeId: 99 },
     CreateToken: { user: 'sweep' },

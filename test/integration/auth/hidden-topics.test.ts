@@ -23,7 +23,7 @@ const HIDDEN = 'merger.plans'
 /** A topic that does not exist. Its name has the same length as `HIDDEN`, so that the responses for both can be compared byte by byte. */
 const ABSENT = 'absent.plans'
 const VALUE = 'confidential'
-const GROUPS = ['named', 'pattern', 'classic', 'shared', 'workers', 'hook']
+const GROUPS = ['copy', 'named', 'pattern', 'classic', 'shared', 'workers', 'hook']
 
 const PAGES = ['/metrics', '/healthz', '/console/session', '/console/rates', '/console/lags'].map((path) => ({ method: 'GET', path }))
 
@@ -96,6 +96,7 @@ async function useHiddenTopic(cluster: Deployment, url: string): Promise<string>
   await producer.send(HIDDEN, { value: VALUE, delay: '1h' })
   await tm.admin.schedules.create('hook', { cron: '@yearly', to: HIDDEN, value: VALUE })
   await tm.admin.push.create('hook', { topic: HIDDEN, url })
+  await tm.admin.routes.create('copy', { from: HIDDEN, to: 'orders', filter: 'key=none' })
   for (const [group, topics] of [
     ['named', [HIDDEN, 'orders']],
     ['pattern', new RegExp(`^${HIDDEN}$`)],
@@ -171,7 +172,7 @@ it('no gRPC call, Kafka API or HTTP route reveals a topic that the user may not 
   for (const group of GROUPS)
     found.push(...containing(await observe({ group, url }, isGroupOperation), HIDDEN).map((one) => one.replace(/ at .*/, '')))
   expect(containing(await observe({ group: 'named', url }, (name) => name === '/metrics'), HIDDEN)).not.toEqual([])
-  const listings = ['Groups/ListGroups', 'Groups/DescribeGroups', 'Queues/DescribeQueues', 'Push/ListSubscriptions']
+  const listings = ['Groups/ListGroups', 'Groups/DescribeGroups', 'Queues/DescribeQueues', 'Push/ListSubscriptions', 'Routes/ListRoutes']
   const ofTransactions = ['TransactionAdmin/ListTransactions', 'TransactionAdmin/ListOpenTransactions', 'DescribeTransactions']
   expect(found).toEqual(
     expect.arrayContaining([

@@ -18,6 +18,7 @@ import * as log from '../../../protocol/gen/tidemark/v1/log.ts'
 import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
 import * as quotas from '../../../protocol/gen/tidemark/v1/quotas.ts'
 import * as queues from '../../../protocol/gen/tidemark/v1/queues.ts'
+import * as routes from '../../../protocol/gen/tidemark/v1/routes.ts'
 import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import * as transactionAdmin from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import * as transactions from '../../../protocol/gen/tidemark/v1/transactions.ts'
@@ -27,7 +28,7 @@ import { retried } from '../transactions/support.ts'
 import { AS_ADMIN, guardedNodes, type Method, PlainClient, rule, showing, tokenOf } from './auth-support.ts'
 
 const PREFIX = 'tidemark.v1.'
-const FOR_NODES = ['Controller', 'Quorum', 'QueueCoordinator', 'Redrive', 'Replica', 'TransactionCoordinator']
+const FOR_NODES = ['Controller', 'Quorum', 'QueueCoordinator', 'Redrive', 'Replica', 'RouteCoordinator', 'TransactionCoordinator']
 
 it('S06 every gRPC call, Kafka API and HTTP route declares its required permissions', () => {
   const calls = new ApiDescriptors().services
@@ -46,6 +47,7 @@ const SERVICES: Readonly<Record<string, object>> = {
   Log: log.LogService,
   Schedules: schedules.SchedulesService,
   Push: push.PushService,
+  Routes: routes.RoutesService,
   Queues: queues.QueuesService,
   Quotas: quotas.QuotasService,
   Access: access.AccessService,
@@ -72,6 +74,7 @@ const partition = (topic: string) => ({ topic, partition: 0 })
 const yearly = (topic: string) => ({ name: topic, topic, cron: '@yearly', record: {} })
 /** No records are written to this webhook's topic, so its URL is never called. */
 const subscription = (topic: string, name: string) => ({ name, topic, url: 'https://localhost/' })
+const route = (topic: string, name: string) => ({ name, source: topic, target: `${topic}-copy` })
 const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Cluster/DescribeCluster': { request: () => ({}) },
   'Cluster/DescribeTopics': { request: (topic) => ({ topics: [topic] }) },
@@ -126,6 +129,12 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Push/ResumeSubscription': { request: (_, group) => ({ name: group }) },
   'Push/TestSubscription': { request: (_, group) => ({ name: group }) },
   'Push/DeleteSubscription': { request: (_, group) => ({ name: group }) },
+  'Routes/CreateRoute': { request: route },
+  'Routes/UpdateRoute': { request: (_, group) => ({ name: group }) },
+  'Routes/ListRoutes': { request: (_, group) => ({ name: group }) },
+  'Routes/PauseRoute': { request: (_, group) => ({ name: group }) },
+  'Routes/ResumeRoute': { request: (_, group) => ({ name: group }) },
+  'Routes/DeleteRoute': { request: (_, group) => ({ name: group }) },
   'Schedules/DelayRecords': { request: (topic) => ({ topic }) },
   'Schedules/CreateSchedule': { request: (topic) => ({ schedule: yearly(topic) }) },
   'Schedules/ListSchedules': {
@@ -218,9 +227,17 @@ describe('S06 a call', () => {
       if (call !== 'Cluster/CreateTopics') await asAdmin('Cluster/CreateTopics', { topics: [{ name: topic, partitions: 1 }] })
       if (call.startsWith('Schedules/')) await asAdmin('Schedules/CreateSchedule', { schedule: yearly(topic) })
       if (call.startsWith('Push/')) await asAdmin('Push/CreateSubscription', { subscription: subscription(topic, group) })
+      if (call.startsWith('Routes/')) {
+        await asAdmin('Cluster/CreateTopics', { topics: [{ name: `${topic}-copy`, partitions: 1 }] })
+        await asAdmin('Routes/CreateRoute', route(topic, group))
+      }
+      if (call === 'Routes/ListRoutes')
+        await client.alterAccess([rule('right', { operation: 'describe', resourceType: 'topic', resourceName: `${topic}-copy` })])
       if (call.startsWith('Groups/')) await asAdmin('Groups/CommitOffsets', { group, partitions: [partition(topic)] })
-      const topicFor = (operation: string): string =>
-        call.startsWith('DeadLetters/') && operation === 'read' ? `${topic}.${group}.dead` : topic
+      const topicFor = (operation: string): string => {
+        if (call.startsWith('Routes/') && operation === 'write') return `${topic}-copy`
+        return call.startsWith('DeadLetters/') && operation === 'read' ? `${topic}.${group}.dead` : topic
+      }
       const named = ({ operation, type }: RequiredPermission, name?: string) => ({
         operation,
         resourceType: type,
@@ -278,7 +295,7 @@ describe('S06 a call', () => {
 /** Fills in the default values of a partial request. */
 function completed(call: string, partial: object): object {
   const name = `${call.split('/')[1]?.replace('Stream', '')}Request`
-  const modules = [access, cluster, groups, letters, log, push, queues, quotas, schedules, transactionAdmin, transactions]
+  const modules = [access, cluster, groups, letters, log, push, queues, quotas, routes, schedules, transactionAdmin, transactions]
   const type: { fromPartial(partial: object): object } = Object.assign({}, ...modules)[name]
   return type.fromPartial(partial)
 }

@@ -15,8 +15,11 @@ export async function send(tm: Tidemark, name: string, ...values: readonly strin
   await Promise.all(values.map((value) => producer.send(name, { key: 'k', value })))
 }
 
-/** Reads all committed records of a topic, as bytes. */
+/** Reads all committed records of a topic, as bytes. Waits for open transactions, whose marker may reach the route's group first. */
 export async function recordsOf(tm: Tidemark, name: string) {
+  const isStable = async (): Promise<boolean> =>
+    (await tm.admin.offsets(name)).every(({ logEnd, highWatermark, lastStableOffset = highWatermark }) => lastStableOffset === logEnd)
+  await expect.poll(isStable, { interval: 20 }).toBe(true)
   await using consumer = tm.consumer(topic(name, { key: 'bytes', value: 'bytes' }), { start: 'earliest', end: 'now' })
   return await Array.fromAsync(consumer)
 }
