@@ -8,6 +8,7 @@ import { KAFKA_MUTANTS } from './kafka-table.ts'
 import type { Mutant, OmittedBug } from './mutant.ts'
 import { QUEUE_MUTANTS } from './queue-table.ts'
 import { SCENARIO_MUTANTS } from './scenario-table.ts'
+import { ROUTE_MUTANTS } from './route-table.ts'
 import { TRANSACTION_MUTANTS } from './transaction-table.ts'
 
 export const MUTANTS: readonly Mutant[] = [
@@ -344,6 +345,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...QUEUE_MUTANTS,
   ...SCENARIO_MUTANTS,
   ...TRANSACTION_MUTANTS,
+  ...ROUTE_MUTANTS,
 ]
 
 /** The known bugs (M01 to M42) that have no mutant. */

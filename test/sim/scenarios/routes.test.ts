@@ -121,7 +121,8 @@ it.each(['RouteCoordinator/CommitRoutePositions', 'Transactions/EndTransaction']
       await s.until('the copier makes the call', () => calls.count > 0)
       const metadata = s.holdMetadata(copier)
       await pipeline.place('logs', successor)
-      await s.cluster.run(pipeline.send(9))
+      // The first batch may also be appended to the deposed leader's log, but the second is not.
+      for (const count of [3, 6]) await s.cluster.run(pipeline.send(count))
       await s.advance(700)
       calls.release()
       // The deposed leader now loads a position beyond the end of its log, which it must not take for a truncation.
