@@ -5,7 +5,6 @@
  * deposed leader and its successor do, only one can therefore commit.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { ClearRoutePositionsResponse, CommitRoutePositionsRequest } from '../../protocol/gen/tidemark/v1/route_coordinator.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
 import type { GroupState } from '../groups/group-state.ts'
 import type { LiveGroup } from '../groups/live-group.ts'
@@ -24,7 +23,7 @@ import { hasPendingOffset } from '../groups/pending-offsets.ts'
 import { nodeContext } from '../records/node-context.ts'
 import { type RoutedCall, THIS_NODE } from '../records/router.ts'
 import { isRouteMetadata } from './position.ts'
-import type { RemoteRoutes, RouteServices } from './services.ts'
+import type { ClearRoutePositionsResponse, CommitRoutePositionsRequest, RemoteRoutes, RouteServices } from './services.ts'
 
 const TIMEOUT_MS = 15_000
 

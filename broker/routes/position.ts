@@ -5,7 +5,6 @@
  * committed atomically with the copies.
  */
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
-import type { RouteOffset } from '../../protocol/gen/tidemark/v1/route_coordinator.ts'
 
 export interface RouteCounts {
   readonly copied: number
@@ -20,6 +19,12 @@ export interface Position extends RouteCounts {
   readonly offset: number
   /** The source's leader epoch when the route reached `offset`, or -1 if the offset was set by a creation or a reset. */
   readonly leaderEpoch: number
+}
+
+/** A position as it is stored in the group. */
+export interface RouteOffset extends Pick<Position, 'offset' | 'leaderEpoch'> {
+  readonly partition: number
+  readonly metadata: string
 }
 
 export const NO_COUNTS: RouteCounts = { copied: 0, filtered: 0, lost: 0 }

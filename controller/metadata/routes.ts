@@ -1,8 +1,7 @@
 /** Route definitions in the cluster metadata. Pure. */
-import { isDeepStrictEqual } from 'node:util'
 import { deadLetterSources } from '../../protocol/dead-letters.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import type { MetadataRecord, StoredRoute } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { type MetadataRecord, StoredRoute } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { AlterRouteRequest } from '../requests.ts'
 import type { Decision } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
@@ -24,8 +23,8 @@ export interface Hop {
 export function alterRoute(image: MetadataImage, { name, before, after }: AlterRouteRequest): Decision<Record<string, never>> {
   const current = image.routes.get(name)
   // The change has already been applied, so this is a retry.
-  if (isDeepStrictEqual(current, after)) return { records: [], response: {} }
-  if (!isDeepStrictEqual(current, before)) throw refusal('INVALID_UPDATE_VERSION', `route ${name} was changed by a concurrent request`)
+  if (isSame(current, after)) return { records: [], response: {} }
+  if (!isSame(current, before)) throw refusal('INVALID_UPDATE_VERSION', `route ${name} was changed by a concurrent request`)
   if (current === undefined && after !== undefined) checkNewRoute(image, after)
   return { records: [...raiseFeatureLevel(image, levelOf('routes')).records, routeRecord(name, after)], response: {} }
 }
@@ -61,6 +60,11 @@ function findPath(routes: Iterable<StoredRoute>, start: string, end: string): Ho
   const path: Hop[] = []
   for (let hop = nextHops.get(start); hop !== undefined; hop = nextHops.get(hop.to)) path.push(hop)
   return path
+}
+
+function isSame(one: StoredRoute | undefined, other: StoredRoute | undefined): boolean {
+  if (one === undefined || other === undefined) return one === other
+  return Buffer.compare(StoredRoute.encode(one).finish(), StoredRoute.encode(other).finish()) === 0
 }
 
 export function routeRecord(name: string, route: StoredRoute | undefined): MetadataRecord {

@@ -1,8 +1,6 @@
 /** Lists routes with their positions, lag and errors. */
 import type { StoredRoute } from '../../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { RouteOffset } from '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
-import type { RouteDescription, RoutePartition } from '../../../protocol/gen/tidemark/v1/routes.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
@@ -10,9 +8,26 @@ import { groupConfigOf } from '../../groups/group-config.ts'
 import type { LogPosition } from '../../records/log-position.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
 import { blockedReason, mayDescribe } from '../permissions.ts'
-import { type Position, positionOf } from '../position.ts'
+import { type Position, positionOf, type RouteCounts, type RouteOffset } from '../position.ts'
 import { collectReports, type ReportDeps } from './reports.ts'
 import { topicAlias, unknownRoute } from './routes.ts'
+
+export interface RoutePartition extends RouteCounts {
+  readonly partition: number
+  readonly offset: number
+  /** Undefined if the partition's leader is unavailable. */
+  readonly lag: number | undefined
+  /** The error that blocks the partition. Empty if there is none. */
+  readonly error: string
+}
+
+export interface RouteDescription extends Pick<StoredRoute, 'name' | 'source' | 'target' | 'filter' | 'owner'> {
+  readonly paused: boolean
+  /** The error that blocks the route, or else that of its first blocked partition. Empty if there is none. */
+  readonly error: string
+  /** Empty if the source does not exist or the coordinator is unavailable. */
+  readonly partitions: RoutePartition[]
+}
 
 interface PartitionPosition {
   readonly route: StoredRoute

@@ -1,10 +1,9 @@
 /** Collects the state of routes from all nodes: positions from the coordinators, and errors from the leaders of the source partitions. */
-import type { CoordinatedRoute, ReportRoutesRequest, ReportRoutesResponse } from '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { partitionOf, topicIdOf } from '../../groups/partition-keys.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import type { Routes } from '../routes.ts'
-import type { RouteServices } from '../services.ts'
+import type { CoordinatedRoute, ReportRoutesRequest, ReportRoutesResponse, RouteServices } from '../services.ts'
 
 export type ReportDeps = RouteServices & { readonly lazyRoutes: LazyCoordinator<Routes> }
 

@@ -5,7 +5,6 @@ import { checkAllNodesSupport } from '../../../controller/metadata/feature-level
 import { checkNewRoute, describeHop, type Hop, type StoredRoute } from '../../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/filter.ts'
-import type { CreateRouteRequest, UpdateRouteRequest } from '../../../protocol/gen/tidemark/v1/routes.ts'
 import { isInternalTopic, QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { validateGroupId, validateTopicName } from '../../../protocol/names.ts'
 import { type Access, authorize } from '../../access/access.ts'
@@ -23,6 +22,18 @@ import { clearPositions } from '../position-store.ts'
 import { awaitApplied, type ReportDeps } from './reports.ts'
 
 export type RouteOperationDeps = ReportDeps & ListQueuesDeps & { readonly lazyQueues: { load(): Promise<unknown> } }
+
+export interface CreateRouteRequest extends Pick<StoredRoute, 'name' | 'source' | 'target' | 'filter'> {
+  /** If true, the existing records of the source are copied too. */
+  readonly fromStart: boolean
+}
+
+export interface UpdateRouteRequest {
+  readonly name: string
+  /** Undefined keeps the filter. */
+  readonly filter: { readonly conditions: string[] } | undefined
+  readonly takeOwnership: boolean
+}
 
 const ROUTE_ID_BYTES = 8
 

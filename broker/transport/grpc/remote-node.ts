@@ -5,12 +5,6 @@ import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type {
-  ClearRoutePositionsResponse,
-  CommitRoutePositionsRequest,
-  ReportRoutesRequest,
-  ReportRoutesResponse,
-} from '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
-import type {
   CancelDelayedRecordsRequest,
   CancelDelayedRecordsResponse,
   CountDelayedRecordsRequest,
@@ -38,6 +32,12 @@ import type { FetchRequest, FetchResult } from '../../records/operations/fetch.t
 import type { ListOffsetsPartition, ListOffsetsResult } from '../../records/operations/logs.ts'
 import type { ProduceRequest } from '../../records/operations/produce.ts'
 import type { Hop } from '../../records/remote-node.ts'
+import type {
+  ClearRoutePositionsResponse,
+  CommitRoutePositionsRequest,
+  ReportRoutesRequest,
+  ReportRoutesResponse,
+} from '../../routes/services.ts'
 import type { ScheduleChange, ScheduleDescription } from '../../schedules/recurring.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
 import type { Registration } from '../../transactions/decisions.ts'
