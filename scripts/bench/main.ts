@@ -23,6 +23,7 @@ import { queue } from './queues.ts'
 import { recovery } from './recovery.ts'
 import { idlePartitions, replication } from './replication.ts'
 import { beginReport, line, publish, publishPart, table, writeReport } from './report.ts'
+import { tableLoad } from './tables.ts'
 import { transactions } from './transactions.ts'
 
 const CASES: readonly Case[] = [
@@ -43,6 +44,7 @@ const CASES: readonly Case[] = [
   recovery,
   queue,
   resultLookup,
+  tableLoad,
   transactions,
   deadLetters,
   delays,

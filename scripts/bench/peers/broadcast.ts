@@ -1,0 +1,109 @@
+/**
+ * Compares the broadcast latency of tidemark and Redis pub/sub in one run: the time from the publish call to a subscriber's handler.
+ *
+ *   node scripts/run.mjs scripts/bench/peers/broadcast.ts [--rounds 4] [--json out.json] [--publish]
+ *
+ * README.md describes how to install Redis, and the method.
+ */
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { countOf, flagsOf, refuse } from '../../flags.ts'
+import { runTool } from '../../tools.ts'
+import { inDirectory, type Result, ratioResult } from '../harness.ts'
+import { beginReport, publish, table, writeReport } from '../report.ts'
+import { type BroadcastLibrary, broadcastClient } from './broadcast-client.ts'
+import { type Peer, turns } from './peer.ts'
+import { redis } from './redis.ts'
+import { tidemark } from './tidemark.ts'
+
+interface Load {
+  readonly subscribers: number
+  readonly perSecond: number
+  /** The messages per round. */
+  readonly count: number
+  /** The messages that are published first, at twice the rate, and are not measured. */
+  readonly warmUpCount: number
+}
+
+interface Server {
+  readonly library: BroadcastLibrary
+  readonly port: number
+}
+
+const LOADS: readonly Load[] = [
+  { subscribers: 1, perSecond: 500, count: 500, warmUpCount: 3000 },
+  { subscribers: 100, perSecond: 50, count: 75, warmUpCount: 200 },
+]
+const PEERS: Readonly<Record<BroadcastLibrary, Peer>> = { tidemark, redis }
+
+const { values } = flagsOf({
+  options: { rounds: { type: 'string', default: '4' }, json: { type: 'string' }, publish: { type: 'boolean' } },
+})
+const rounds = countOf('rounds', values.rounds, 1)
+if (redis.version() === undefined) refuse('redis-server is not installed; see scripts/bench/peers/README.md')
+for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
+if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+
+const report = beginReport()
+console.log(report.heading)
+const results = await inDirectory(async (directory) => {
+  const servers = await Promise.all([start('tidemark', directory), start('redis', directory)])
+  const measured: Result[] = []
+  for (const load of LOADS) measured.push(...(await compare(servers, load)))
+  await Promise.all(servers.map(({ stop }) => stop()))
+  return measured
+})
+const found = report.finish({ results })
+console.log(`\n${table(results)}`)
+console.log(`\nload ${found.load.before.toFixed(1)} before, ${found.load.after.toFixed(1)} after`)
+if (values.json !== undefined) writeReport(values.json, found)
+if (values.publish === true) publish('broadcast', found)
+process.exit()
+
+async function start(library: BroadcastLibrary, directory: string): Promise<Server & { readonly stop: () => Promise<void> }> {
+  mkdirSync(join(directory, library))
+  const launch = await PEERS[library].prepare(join(directory, library), false)
+  const server = launch.start()
+  await server.untilListening(launch.port)
+  return { library, port: launch.port, stop: () => server.stop() }
+}
+
+/** Measures one load on both servers, which take turns. `servers` has tidemark first. */
+async function compare(servers: readonly Server[], load: Load): Promise<Result[]> {
+  const channels = await Promise.all(servers.map((server) => openChannel(server, load)))
+  for (const { run } of channels) await run(load.warmUpCount, 2 * load.perSecond)
+  for (let round = 0; round < rounds; round++)
+    for (const { run, latenciesMs } of turns(channels, round)) latenciesMs.push(...(await run(load.count, load.perSecond)))
+  for (const { close } of channels) close()
+  const [ours = [], theirs = []] = channels.map(({ latenciesMs }) => latenciesMs.sort((a, b) => a - b))
+  return [50, 99].map((percentile) =>
+    ratioResult({
+      name: `broadcast to ${load.subscribers} subscriber${load.subscribers === 1 ? '' : 's'}, ${load.perSecond} messages/s, p${percentile}`,
+      ours: ours[Math.floor((ours.length * percentile) / 100)] as number,
+      baseline: theirs[Math.floor((theirs.length * percentile) / 100)] as number,
+      unit: 'ms',
+      against: `Redis ${redis.version()} pub/sub`,
+      budget: '≤ 3 ×',
+      atMost: 3,
+    }),
+  )
+}
+
+/** Starts a publisher process and a process with all subscribers. */
+async function openChannel({ library, port }: Server, { subscribers }: Load) {
+  const channel = `broadcast-${subscribers}`
+  const [publisher, receiver] = await Promise.all([broadcastClient(library, port), broadcastClient(library, port)])
+  await publisher.call('openPublisher', channel)
+  await receiver.call('subscribe', channel, subscribers)
+  return {
+    latenciesMs: [] as number[],
+    run: async (count: number, perSecond: number): Promise<number[]> => {
+      await publisher.call('publish', count, 1000 / perSecond)
+      return receiver.call('takeLatencies', count * subscribers)
+    },
+    close: (): void => {
+      publisher.close()
+      receiver.close()
+    },
+  }
+}
