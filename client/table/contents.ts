@@ -15,6 +15,7 @@ import { formatSize } from '../../protocol/units.ts'
 import { ARRAY_ELEMENT_BYTES, KeyIndex } from './key-index.ts'
 import { latin1Bytes } from './memory.ts'
 
+const [PARTITION, TIMESTAMP, BYTES, NUMBERS_PER_SLOT] = [0, 1, 2, 3]
 /** A `Version` object, with its share of the array and the map that hold it. */
 const SHADOWED_VERSION_BYTES = 200
 /** The capacity of a `Map` in V8, which bounds the number of keys with several versions. */
@@ -49,9 +50,8 @@ export class Contents {
   /** Maps an id to the index of its winning version in the arrays. */
   readonly #slots: KeyIndex
   readonly #values: unknown[] = []
-  readonly #partitions: number[] = []
-  readonly #timestampsMs: number[] = []
-  readonly #valueBytes: number[] = []
+  /** The partition, the timestamp and the value's memory of each slot. */
+  #numbers = new Float64Array(16 * NUMBERS_PER_SLOT)
   /** The other versions of the keys that have several, in order of precedence. */
   readonly #shadowed = new Map<string, readonly Version[]>()
   #hiddenCount = 0
@@ -75,7 +75,7 @@ export class Contents {
 
   /** The estimated memory usage. */
   get bytes(): number {
-    return this.#dataBytes + this.#slots.bytes + 4 * this.#slots.slotCount * ARRAY_ELEMENT_BYTES
+    return this.#dataBytes + this.#slots.bytes + this.#values.length * ARRAY_ELEMENT_BYTES + this.#numbers.byteLength
   }
 
   /** The ids of all keys, including hidden ones. */
@@ -94,10 +94,10 @@ export class Contents {
     const slot = this.#slots.find(id)
     if (slot < 0) return []
     const winner = {
-      partition: this.#partitions[slot] as number,
-      timestampMs: this.#timestampsMs[slot] as number,
+      partition: this.#number(slot, PARTITION),
+      timestampMs: this.#number(slot, TIMESTAMP),
       value: this.#values[slot],
-      bytes: this.#valueBytes[slot] as number,
+      bytes: this.#number(slot, BYTES),
     }
     return [winner, ...(this.#shadowed.get(id) ?? [])]
   }
@@ -107,7 +107,7 @@ export class Contents {
     const { size } = this.#slots
     const slot = this.#slots.add(id)
     if (this.#slots.size > size) this.#dataBytes += latin1Bytes(id.length)
-    else if (this.#partitions[slot] !== version.partition || (this.#shadowed.size > 0 && this.#shadowed.has(id)))
+    else if (this.#number(slot, PARTITION) !== version.partition || (this.#shadowed.size > 0 && this.#shadowed.has(id)))
       return this.#replaceVersion(id, slot, version.partition, version)
     this.#write(slot, version)
     return true
@@ -130,14 +130,24 @@ export class Contents {
   #write(slot: number, { partition, timestampMs, value, bytes }: Version): void {
     if (slot < this.#values.length) {
       if (this.#values[slot] instanceof Hidden) this.#hiddenCount--
-      this.#dataBytes -= this.#valueBytes[slot] as number
+      this.#dataBytes -= this.#number(slot, BYTES)
     }
     if (value instanceof Hidden) this.#hiddenCount++
     this.#dataBytes += bytes
     this.#values[slot] = value
-    this.#partitions[slot] = partition
-    this.#timestampsMs[slot] = timestampMs
-    this.#valueBytes[slot] = bytes
+    const at = slot * NUMBERS_PER_SLOT
+    if (at === this.#numbers.length) {
+      const grown = new Float64Array(2 * at)
+      grown.set(this.#numbers)
+      this.#numbers = grown
+    }
+    this.#numbers[at + PARTITION] = partition
+    this.#numbers[at + TIMESTAMP] = timestampMs
+    this.#numbers[at + BYTES] = bytes
+  }
+
+  #number(slot: number, field: number): number {
+    return this.#numbers[slot * NUMBERS_PER_SLOT + field] as number
   }
 
   #replaceVersion(id: string, slot: number, partition: number, version: Version | undefined): boolean {

@@ -24,11 +24,6 @@ export class KeyIndex {
     return this.#keys.length - this.#freeSlots.length
   }
 
-  /** The number of slots, including free ones. */
-  get slotCount(): number {
-    return this.#keys.length
-  }
-
   /** The memory of the index, without the keys. */
   get bytes(): number {
     return this.#buckets.byteLength + (this.#keys.length + this.#freeSlots.length) * ARRAY_ELEMENT_BYTES
@@ -44,7 +39,7 @@ export class KeyIndex {
     return (this.#buckets[this.#locate(key, this.#hashOf(key)) + 1] as number) - 1
   }
 
-  /** Returns the slot of a key, and assigns one if the key is new. A slot number is at most the previous `slotCount`. */
+  /** Returns the slot of a key, and assigns one if the key is new. Slots are numbered consecutively, and freed ones are reused. */
   add(key: string): number {
     const hash = this.#hashOf(key)
     const at = this.#locate(key, hash)

@@ -20,6 +20,8 @@ const KNOWN_NAMES_MAX = 1000
 /** Cycle detection starts after this many objects, because most values are small trees for which it would only cost time. */
 const UNTRACKED_OBJECTS_MAX = 64
 
+/** Strings up to this length are assumed to need two bytes per character, because checking costs more than the error. */
+const UNCHECKED_LENGTH_MAX = 12
 const NEEDS_TWO_BYTES = /[\u0100-\uffff]/
 
 /** The size of a string whose characters are all below U+0100. */
@@ -28,7 +30,7 @@ export function latin1Bytes(length: number): number {
 }
 
 export function stringBytes(text: string): number {
-  return latin1Bytes(NEEDS_TWO_BYTES.test(text) ? 2 * text.length : text.length)
+  return latin1Bytes(text.length <= UNCHECKED_LENGTH_MAX || NEEDS_TWO_BYTES.test(text) ? 2 * text.length : text.length)
 }
 
 export function bufferBytes(length: number): number {
@@ -39,10 +41,13 @@ export function bufferBytes(length: number): number {
 export class ValueMeter {
   /** Property names that earlier values had. V8 stores these names and their hidden classes only once. */
   readonly #knownNames = new Set<string>()
+  /** The known names of the previous object, by position. Comparing with them is faster than a lookup. */
+  readonly #lastNames: string[] = []
+  readonly #pending: object[] = []
 
   /** The memory of `root` and of everything that it references. */
   measure(root: unknown): number {
-    const pending: object[] = []
+    const pending = this.#pending
     let visited: Set<object> | undefined
     let bytes = visit(root, pending)
     for (let count = 0, next = pending.pop(); next !== undefined; next = pending.pop()) {
@@ -67,7 +72,8 @@ export class ValueMeter {
     }
     let [bytes, count] = [OBJECT_HEADER_BYTES, 0]
     for (const name in object) {
-      bytes += WORD_BYTES + this.#nameBytes(name) + visit((object as Record<string, unknown>)[name], pending)
+      if (this.#lastNames[count] !== name) bytes += this.#nameBytes(name, count)
+      bytes += WORD_BYTES + visit((object as Record<string, unknown>)[name], pending)
       count++
     }
     // V8 reserves four properties in an empty object.
@@ -75,7 +81,8 @@ export class ValueMeter {
     return count < DICTIONARY_PROPERTIES_MIN ? bytes : bytes + count * DICTIONARY_ENTRY_BYTES
   }
 
-  #nameBytes(name: string): number {
+  #nameBytes(name: string, position: number): number {
+    if (position < DICTIONARY_PROPERTIES_MIN) this.#lastNames[position] = name
     if (this.#knownNames.has(name)) return 0
     // When objects are used as maps, the set fills with names that never repeat. Start again, so that it learns the common ones.
     if (this.#knownNames.size === KNOWN_NAMES_MAX) this.#knownNames.clear()

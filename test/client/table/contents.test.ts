@@ -63,7 +63,7 @@ it('reports every change of a value, and releases the memory of deleted keys', (
     for (const { id, partition } of log) contents.remove(id, partition)
     expect(contents.size).toBe(0)
     // At most four empty slots remain.
-    expect(contents.bytes - load([]).bytes).toBeOneOf([0, 72, 144, 216, 288])
+    expect(contents.bytes - load([]).bytes).toBeOneOf([0, 36, 72, 108, 144])
   })
   fc.assert(property, { seed: 1, numRuns: 200 })
 })
