@@ -162,6 +162,21 @@ export function publishedQueues(): string {
   return `${runOf(report)}${loadWarning(report)}\n\n${queueTable(report)}`
 }
 
+/** The results that docs/tables.md shows: the load of a table from nodes.json, and broadcast.json. */
+export function publishedTables(): string {
+  const [nodes, broadcast] = [readReport(join(BENCHMARKS, 'nodes.json')), readReport(join(BENCHMARKS, 'broadcast.json'))]
+  const load = resultOf(nodes, { name: 'table: load 1,000,000 keys', label: 'Table load' })
+  const rows = [{ ...load, name: `${load.name} (commit \`${load.code ?? nodes.code}\`)` }, ...broadcast.results].map(
+    ({ name, ours, baseline, unit, against }) => [
+      `${name.charAt(0).toUpperCase()}${name.slice(1)}`,
+      `${show(ours)} ${unit}`,
+      `${show(baseline)} ${unit} (${against})`,
+      (ours / baseline).toFixed(2),
+    ],
+  )
+  return `${runOf(broadcast)}${loadWarning(broadcast)}\n\n${markdown(['Benchmark', 'tidemark', 'Baseline', 'tidemark ÷ baseline'], rows)}`
+}
+
 export function readCluster(): ClusterReport {
   return JSON.parse(readFileSync(join(BENCHMARKS, 'cluster.json'), 'utf8')) as ClusterReport
 }

@@ -23,6 +23,7 @@ const PAGES = [
   'docs/dead-letters.md',
   'docs/webhooks.md',
   'docs/routes.md',
+  'docs/tables.md',
   'docs/transactions.md',
 ]
 
