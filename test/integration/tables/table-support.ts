@@ -14,6 +14,9 @@ import type { Deployment } from '../topologies.ts'
 
 export const COMPACT = { 'cleanup.policy': 'compact' }
 
+/** An unusual value, by which the timer of a write that waits to be read back is recognized. */
+const REQUEST_TIMEOUT_MS = 30_001
+
 export type Strings = TopicRef<string, string>
 
 export async function compactedTopic(cluster: Deployment, name: string, partitions = 1, configs = {}): Promise<Strings> {
@@ -47,6 +50,7 @@ export class ControlledClient {
   /** The number of fetch streams opened so far. Each load of a table opens one to each leader. */
   fetchStreamCount = 0
   aheadMs = 0
+  readBackTimeoutMs = REQUEST_TIMEOUT_MS
   /** While true, fetch responses are dropped without an error. */
   dropsFetchResponses = false
   /** Called after a fetch response has been delivered. */
@@ -58,13 +62,15 @@ export class ControlledClient {
     const { probeIntervalMs = 50 } = options
     const { tls, auth } = { ...cluster.security, ...options }
     const bootstrap = [cluster.entry.address]
-    const timers: Timers = { ...nodeTimers, after: (ms, run) => nodeTimers.after(ms === PROBE_INTERVAL_MS ? probeIntervalMs : ms, run) }
+    const delayOf = (ms: number): number =>
+      ms === PROBE_INTERVAL_MS ? probeIntervalMs : ms === REQUEST_TIMEOUT_MS ? this.readBackTimeoutMs : ms
+    const timers: Timers = { ...nodeTimers, after: (ms, run) => nodeTimers.after(delayOf(ms), run) }
     const clock = { now: () => nodeClock.now() + this.aheadMs, monotonic: () => nodeClock.monotonic() + this.aheadMs }
     const runtime = { clock, timers, random: nodeRandom }
     const real = createGrpcTransport(nodeClock, { timers: nodeTimers, bootstrap, tls })
     const controlled: Transport = { connection: (address) => this.#control(real.connection(address)), close: () => real.close() }
     const transport = auth === undefined ? controlled : withAuthentication(controlled, auth, runtime)
-    this.tm = new Tidemark(new ClusterClient({ runtime, transport, bootstrap, requestTimeoutMs: 30_000 }))
+    this.tm = new Tidemark(new ClusterClient({ runtime, transport, bootstrap, requestTimeoutMs: REQUEST_TIMEOUT_MS }))
     clients.push(this.tm)
   }
 

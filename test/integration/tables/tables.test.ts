@@ -82,20 +82,19 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(client.fetchStreamCount).toBe(1)
   })
 
-  it.skipIf(isSecured)('a write behind an open transaction can time out or be cancelled', async () => {
+  it('a write behind an open transaction can time out or be cancelled', async () => {
     const Flags = await compactedTopic(cluster, 'blocked')
     const open = await openTransaction(cluster.tm, Flags, 'open')
-    const table = await (await cluster.connect({ requestTimeout: '1500ms' })).table(Flags)
+    const client = new ControlledClient(cluster)
+    const table = await client.tm.table(Flags)
     const cancel = new AbortController()
-    const [late, cancelled] = [failureOf(table.set('a', '1')), failureOf(table.set('b', '1', { signal: cancel.signal }))]
-    await expect.poll(async () => (await cluster.tm.admin.offsets(Flags))[0]?.highWatermark).toBe(3n)
+    const cancelled = failureOf(table.set('a', '1', { signal: cancel.signal }))
+    await expect.poll(async () => (await cluster.tm.admin.offsets(Flags))[0]?.highWatermark).toBe(2n)
     cancel.abort()
     expect(await cancelled).toMatchObject({ code: 'CANCELLED' })
-    expect(await late).toMatchObject({
-      code: 'REQUEST_TIMED_OUT',
-      outcome: 'indeterminate',
-      message: expect.stringContaining('was written'),
-    })
+    client.readBackTimeoutMs = 10
+    const late = await failureOf(table.set('b', '1'))
+    expect(late).toMatchObject({ code: 'REQUEST_TIMED_OUT', outcome: 'indeterminate', message: expect.stringContaining('was written') })
     await open.abort()
     await expect.poll(() => contentsOf(table)).toEqual({ a: '1', b: '1' })
   })
