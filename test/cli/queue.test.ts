@@ -43,6 +43,17 @@ describe('queue work', () => {
     expect(stderr).toMatch(/^partition 0, offset 1, attempt 1: \S+ exited with status 3$/m)
   })
 
+  it('applies a filter, --latest and a rate, and `queue set-filter` changes the filter', async () => {
+    const topic = await filled('policies', ['a1', 'a2', 'b'])
+    const work = (...flags: string[]) => cli(['queue', 'work', topic, '-g', 'g', '-n', '1', ...flags, ...PROGRAM, READ])
+    expect(await work('--filter', 'value=a*', '--latest', '--rate', '10/s')).toMatchObject({ code: 0, stdout: 'a2 k 1\n' })
+    expect((await work('--filter', 'value=b', '--latest')).stderr).toContain('QUEUE_SETTINGS_CONFLICT')
+    expect(await cli(['queue', 'set-filter', topic, '-g', 'g', '--filter', 'value=b'])).toMatchObject({ code: 0 })
+    expect(await json('queue', 'stats', topic, '-g', 'g')).toMatchObject([
+      { completed: 1, superseded: 1, filtered: 1, filter: ['value=b'] },
+    ])
+  })
+
   it('exits with an error if the command cannot be run', async () => {
     const topic = await filled('unrunnable', ['a'])
     expect(await cli(['queue', 'work', topic, '-g', 'g', '--', '/nonexistent/program'])).toMatchObject({

@@ -129,6 +129,13 @@ async function configure(group: string, settings: Readonly<Record<string, string
 }
 
 describe('a member of a share group', () => {
+  it("acquires only the records that match its queue's filter", async () => {
+    await filled('filtered', 12)
+    await tm.admin.queues.setFilter({ topic: 'filtered', group: 'filtered' }, 'value=1*')
+    const member = await Member.of('filtered', 'm', 'filtered')
+    expect(await member.fetch({ maxWaitMs: 30_000 })).toMatchObject({ ranges: ['1-1×1', '10-11×1'], values: ['1', '10', '11'] })
+  })
+
   it('that starts at the latest offset gets every record of a partition that is added later', async () => {
     await tm.admin.createTopic('grown', { partitions: 1 })
     await tm.producer().send('grown', { value: 'old' })

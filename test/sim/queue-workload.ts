@@ -7,6 +7,8 @@
  * - A job is not delivered after its acknowledgement succeeded.
  * - An acknowledgement does not succeed after the job was redelivered to another worker.
  * - With key ordering (every second queue run), a job is not delivered while an earlier job of its key is unfinished.
+ * - With `ordering: 'latest'` or `limits.perKey`, no more jobs of a key run at once than allowed. Only `latest` may skip a job, and never the
+ *   newest of its key.
  * - A job that is rejected or exhausts its attempts is finished only after it is in the dead-letter topic, unchanged.
  * - In the end, every job was processed or dead-lettered, and the queue reports all jobs as finished.
  */
@@ -16,8 +18,10 @@ import type { Job } from '../../client/queue/types.ts'
 import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
 import { DEAD_HEADERS, deadLetterTopic } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { Ordering } from '../../protocol/queue-policy.ts'
 import { between, type Chance, pick, streamOf } from '../support/random.ts'
 import type { SimClient, SimCluster } from './cluster.ts'
+import { batchesOf } from './peace.ts'
 
 const GROUP = 'crew'
 const WORKERS_MAX = 5
@@ -26,6 +30,7 @@ const LEASE_MS = 1500
 /** Handler concurrency, and the number of jobs received at once. */
 const AT_ONCE = 3
 const ATTEMPTS = 4
+const PER_KEY = 2
 /** Time that a worker is given after a pause to detect that its leases have expired. */
 const AWAKE_MS = 500
 
@@ -60,7 +65,13 @@ class JobChecks {
   /** Jobs that must have been dead-lettered. The job's record in the dead-letter topic must have an offset below the mapped value. */
   readonly #givenUp = new Map<string, number>()
 
-  constructor(broke: (what: string) => void, lettersEnd: ((partition: number) => number) | undefined) {
+  /** The maximum number of running jobs of a key. */
+  readonly #perKey: number
+  /** For each partition and key, a function per delivery that returns whether the job is still running. */
+  readonly #running = new Map<string, (() => boolean)[]>()
+
+  constructor(broke: (what: string) => void, lettersEnd: ((partition: number) => number) | undefined, perKey: number) {
+    this.#perKey = perKey
     this.#broke = broke
     this.#lettersEnd = lettersEnd
   }
@@ -78,6 +89,10 @@ class JobChecks {
     this.#holders.set(name, [...(this.#holders.get(name) ?? []), { worker, attempt: job.attempt, believes }])
     this.#values.set(name, String(job.value))
     if ((this.#failures.get(name) ?? 0) >= ATTEMPTS) this.#broke(`${name} is delivered after ${ATTEMPTS} failed attempts`)
+    const key = `${job.partition} ${String(job.key)}`
+    const running = this.#running.get(key)?.filter((isRunning) => isRunning()) ?? []
+    if (running.length >= this.#perKey) this.#broke(`${name} is delivered while ${running.length} jobs of its key are running`)
+    this.#running.set(key, [...running, believes])
     if (this.#lettersEnd !== undefined) this.#checkOrder(name, job, this.#lettersEnd(job.partition))
   }
 
@@ -119,9 +134,9 @@ class JobChecks {
     this.#givenUp.set(nameOf(job), Number.POSITIVE_INFINITY)
   }
 
-  /** Checks that every job below `endOffset` was processed or dead-lettered. */
-  checkWorked(topic: string, partition: number, endOffset: number, letters: ReadonlyMap<string, Letter>): void {
-    for (let offset = 0; offset < endOffset; offset++) {
+  /** Checks that the jobs at `offsets` were processed or dead-lettered. */
+  checkWorked(topic: string, partition: number, offsets: Iterable<number>, letters: ReadonlyMap<string, Letter>): void {
+    for (const offset of offsets) {
       const name = nameOf({ topic, partition, offset })
       if (!this.#worked.has(name) && !letters.has(name)) this.#broke(`${name} is done, and nobody has worked on it`)
     }
@@ -148,12 +163,12 @@ class SimWorker {
   readonly #checks: JobChecks
   readonly #chance: Chance
   readonly #stop = new AbortController()
-  readonly #ordering: 'none' | 'key'
+  readonly #policy: QueueWorkload['policy']
   #awakeMs = 0
 
-  constructor(cluster: SimCluster, checks: JobChecks, name: string, { topic, ordering }: Pick<QueueWorkload, 'topic' | 'ordering'>) {
+  constructor(cluster: SimCluster, checks: JobChecks, name: string, { topic, policy }: Pick<QueueWorkload, 'topic' | 'policy'>) {
     this.name = name
-    this.#ordering = ordering
+    this.#policy = policy
     this.#cluster = cluster
     this.#checks = checks
     this.#chance = streamOf(cluster.seed, name)
@@ -200,7 +215,7 @@ class SimWorker {
     }
     return queue.work(handler, {
       concurrency: AT_ONCE,
-      ordering: this.#ordering,
+      ...this.#policy,
       lease: this.#leaseMs,
       retry: { attempts: ATTEMPTS, backoff: '50ms', backoffMax: '1s' },
       closeTimeout: '1s',
@@ -210,7 +225,7 @@ class SimWorker {
   }
 
   async #receive(queue: Queue<Buffer, Buffer>): Promise<void> {
-    const options = { max: AT_ONCE, ordering: this.#ordering, lease: this.#leaseMs, attempts: ATTEMPTS }
+    const options = { max: AT_ONCE, ...this.#policy, lease: this.#leaseMs, attempts: ATTEMPTS }
     for await (const job of queue.receive(options)) {
       this.#checks.given(this.name, job, () => false)
       await this.#pass(this.#workMs())
@@ -246,7 +261,7 @@ class SimWorker {
    * where they block other jobs.
    */
   #workMs(): number {
-    const isLong = this.#chance() < (this.#ordering === 'key' ? 0.01 : 0.05)
+    const isLong = this.#chance() < (this.#policy.ordering === 'key' || this.#policy.limits !== undefined ? 0.01 : 0.05)
     return between(this.#chance, 0, isLong ? 2 * this.#leaseMs : 50)
   }
 
@@ -263,7 +278,7 @@ class SimWorker {
 
 export class QueueWorkload {
   readonly topic: string
-  readonly ordering: 'none' | 'key'
+  readonly policy: { readonly ordering: Ordering; readonly limits?: { readonly perKey: number } }
   readonly #checks: JobChecks
   readonly #cluster: SimCluster
   readonly #chance: Chance
@@ -275,12 +290,14 @@ export class QueueWorkload {
     this.#cluster = cluster
     this.#chance = chance
     this.topic = topic
-    this.ordering = cluster.seed % 8 === 1 ? 'key' : 'none'
+    const ordering = cluster.seed % 8 === 1 ? 'key' : cluster.seed % 16 === 3 ? 'latest' : 'none'
+    this.policy = { ordering, ...(cluster.seed % 16 === 11 && { limits: { perKey: PER_KEY } }) }
+    const perKey = ordering === 'latest' ? 1 : (this.policy.limits?.perKey ?? Number.POSITIVE_INFINITY)
     const lettersEnd = (partition: number): number => {
       const dead = cluster.image.topics.get(deadLetterTopic(topic, GROUP))
       return dead === undefined ? 0 : cluster.oracles.committed(dead.topicId, partition)
     }
-    this.#checks = new JobChecks((what) => cluster.oracles.broke(`queue: ${what}`), this.ordering === 'key' ? lettersEnd : undefined)
+    this.#checks = new JobChecks((what) => cluster.oracles.broke(`queue: ${what}`), ordering === 'key' ? lettersEnd : undefined, perKey)
   }
 
   start(): void {
@@ -312,9 +329,20 @@ export class QueueWorkload {
       ends.push(endOffset)
     }
     const letters = await this.#letters()
-    for (const [partition, endOffset] of ends.entries()) this.#checks.checkWorked(topic, partition, endOffset, letters)
+    for (const [partition, endOffset] of ends.entries())
+      this.#checks.checkWorked(topic, partition, await this.#requiredOffsets(partition, endOffset), letters)
     this.#checks.checkLetters(letters)
     return undefined
+  }
+
+  /** The offsets of the jobs that must have run: all of them, or with `ordering: 'latest'` the newest of each key. */
+  async #requiredOffsets(number: number, endOffset: number): Promise<Iterable<number>> {
+    if (this.policy.ordering !== 'latest') return Array(endOffset).keys()
+    const leader = this.#cluster.leaderOf(this.topic, number)
+    const partition = leader && this.#cluster.partitionOf(leader, this.topic, number)
+    if (partition === undefined) throw new Error(`${this.topic}-${number} has no leader`)
+    const records = await Promise.all((await batchesOf(partition.log, endOffset)).map((batch) => readRecords(batch)))
+    return new Map(records.flat().map(({ key, offset }) => [key?.toString() ?? offset, offset])).values()
   }
 
   /** Reads the dead-letter topic. Returns the first record for each job, keyed by the job's `topic-partition@offset`. */

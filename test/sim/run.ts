@@ -97,7 +97,7 @@ async function play(
   if (seed % 3 !== 0) operator.start()
   const group = seed % 2 === 0 ? new GroupWorkload(cluster, streamOf(seed, 'group'), TOPICS) : undefined
   group?.start()
-  const queue = seed % 4 === 1 ? new QueueWorkload(cluster, streamOf(seed, 'queue'), 'orders') : undefined
+  const queue = seed % 4 === 1 || seed % 8 === 3 ? new QueueWorkload(cluster, streamOf(seed, 'queue'), 'orders') : undefined
   queue?.start()
   const accounting = hasAccounting(seed) ? new JobAccounting(cluster) : undefined
   await accounting?.start()

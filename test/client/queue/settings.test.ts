@@ -25,6 +25,7 @@ describe('a queue rejects', () => {
     [{ group: '' }, /group id "" is empty/],
     [{}, /requires the group option/],
     [{ group: 'g', start: 'begin' }, /start is "begin"/],
+    [{ group: 'g', filter: 'total>5' }, /invalid filter condition "total>5"/],
     [{ group: 'g', grup: 1 }, /no option "grup"; did you mean group\?/],
   ])('%j', (options, message) => {
     expect(() => tm.queue('jobs', options as QueueOptions)).toThrow(message)
@@ -36,7 +37,7 @@ describe('work rejects', () => {
     await expect(queue.work(undefined as never)).rejects.toMatchObject({ code: 'USAGE' })
   })
 
-  it.each([
+  it.each<readonly [object, RegExp]>([
     [{ lease: '365d' }, /lease is 365d, expected 1s to 12h/],
     [{ lease: 10 }, /lease is 10ms, expected 1s to 12h/],
     [{ lease: 'long' }, /lease is "long", expected a duration/],
@@ -47,6 +48,13 @@ describe('work rejects', () => {
     [{ retry: { backoff: '400d' } }, /retry.backoff is 400d, expected 0ms to 366d/],
     [{ retry: { pause: 1 } }, /retry has no option "pause"/],
     [{ timeout: 0 }, /timeout is 0ms/],
+    [{ limits: 2 }, /limits is 2, expected an object/],
+    [{ limits: { perkey: 2 } }, /unknown limit "perkey", expected perKey or rate/],
+    [{ limits: { perKey: 0 } }, /limits.perKey is 0, expected a whole number from 1 to 10000/],
+    [{ limits: { perKey: 2 }, ordering: 'key' }, /limits.perKey cannot be combined with ordering 'key'/],
+    ...[60, '60', '0/s', '1/0s', '1.5/s', '60/min', '1/2d', '2000000/s'].map(
+      (rate) => [{ limits: { rate } }, /limits.rate is .*such as 10\/s/] as const,
+    ),
   ])('%j', async (options, message) => {
     await expect(queue.work(() => {}, options as never)).rejects.toThrow(message)
   })

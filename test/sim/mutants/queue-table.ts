@@ -131,4 +131,19 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     replace: 'else if (backlog !== undefined && draft.trackedCountOf(key) > 1) draft',
     tests: ['test/broker/queues/intake.test.ts'],
   },
+  {
+    id: 'Q30',
+    what: 'the newest waiting job of a key is superseded instead of the older ones',
+    file: 'broker/queues/policies/latest.ts',
+    find: 'const newest = offsets.pop()',
+    replace: 'const newest = offsets.shift()',
+  },
+  {
+    id: 'Q31',
+    what: 'a key gets one more lease than its limit allows',
+    file: 'broker/queues/policies/key-limits.ts',
+    find: 'return count < this.perKey',
+    replace: 'return count <= this.perKey',
+    tests: ['test/broker/queues/policies.test.ts'],
+  },
 ]

@@ -141,6 +141,101 @@ describe('records that reuse the offsets of lost records', () => {
   )
 })
 
+describe("ordering: 'latest'", () => {
+  it('runs the newest remaining record of a key after an unclean election lost the record that superseded it', () =>
+    play(
+      { nodeCount: 5, controllerCount: 3, replicas: 2, configs: { 'min.insync.replicas': '1' }, config: { replicaLagMaxMs: 500 } },
+      async (s) => {
+        await s.place(4, 5)
+        const { tm } = s.cluster.openClient('a')
+        const producer = tm.producer()
+        const send = (value: string) => s.cluster.run(producer.send(TOPIC, { key: 'k', value }))
+        const started: string[] = []
+        const running = Promise.withResolvers<void>()
+        const handler = ({ value }: Job<Buffer, Buffer>): Promise<void> => {
+          started.push(String(value))
+          return running.promise
+        }
+        void tm.queue(TOPIC, { group: 'crew' }).work(handler, { ordering: 'latest', concurrency: 2, lease: HOUR_MS })
+        await send('first')
+        await until(s, () => started.length === 1)
+        for (const value of ['old', 'remaining']) await send(value)
+        s.node(5).kill()
+        await until(s, () => s.state.isr.length === 1)
+        await send('lost')
+        await s.advance(1000)
+        expect(await s.cluster.run(s.admin.queues.describe({ topic: TOPIC }))).toMatchObject([{ superseded: 2 }])
+        s.node(4).kill()
+        await until(s, () => s.state.leader === -1)
+        s.node(5).start()
+        await until(s, () => s.node(5).isUp)
+        s.acceptLoss()
+        await s.cluster.run(s.admin.cluster.electLeaders([{ topic: TOPIC }], { unclean: true }))
+        running.resolve()
+        await until(s, () => started.length === 2)
+        expect(started).toEqual(['first', 'remaining'])
+      },
+    ))
+})
+
+describe('a rate limit', () => {
+  /** Starts workers on a topic with a backlog in each partition. Returns the times at which jobs start. */
+  async function startsOf(s: Scenario, rate: string, workerCount: number, concurrency: number, workMs: () => number): Promise<number[]> {
+    await s.cluster.run(s.admin.createTopic('wide', { partitions: 4, replicas: 3 }))
+    const records = Array.from({ length: 2000 }, (_, at) => ({ value: '', partition: at % 4 }))
+    await s.cluster.run(s.cluster.openClient('p').tm.producer().send('wide', records))
+    const starts: number[] = []
+    for (let count = 0; count < workerCount; count++) {
+      const { tm, process } = s.cluster.openClient(`w${count}`)
+      const handler = (): Promise<void> => {
+        starts.push(s.cluster.time.nowMs)
+        return new Promise((resolve) => void process.timers.after(workMs(), resolve))
+      }
+      void tm.queue('wide', { group: 'crew' }).work(handler, { concurrency, limits: { rate } })
+    }
+    await until(s, () => starts.length > 0)
+    return starts
+  }
+
+  const mostWithin = (starts: readonly number[], ms: number): number =>
+    Math.max(...starts.map((fromMs) => starts.filter((atMs) => atMs >= fromMs && atMs < fromMs + ms).length))
+
+  it('holds across workers and partitions while every node fails in turn', () =>
+    play({}, async (s) => {
+      const starts = await startsOf(s, '60/m', 3, 8, () => 1)
+      for (const node of s.cluster.nodes) {
+        node.kill()
+        const count = starts.length
+        await until(s, () => starts.length >= count + 6)
+        node.start()
+        await until(s, () => s.cluster.isWhole)
+        await s.advance(3000)
+      }
+      expect(mostWithin(starts, 500)).toBeLessThanOrEqual(2)
+      expect(mostWithin(starts, 10_000)).toBeLessThanOrEqual(11)
+      expect(mostWithin(starts, 10_000)).toBeGreaterThanOrEqual(9)
+    }))
+
+  it('is reached by workers that are often busy', () =>
+    play({}, async (s) => {
+      const starts = await startsOf(s, '1/s', 5, 1, () => 3500)
+      await s.advance(20_000)
+      expect(starts.length).toBeGreaterThanOrEqual(19)
+      expect(starts.length).toBeLessThanOrEqual(21)
+    }))
+
+  it('allows no burst when a slow worker becomes fast', () =>
+    play({}, async (s) => {
+      let workMs = 900
+      const starts = await startsOf(s, '100/s', 1, 4, () => workMs)
+      await s.advance(2000)
+      workMs = 0
+      await s.advance(3000)
+      expect(mostWithin(starts, 1000)).toBeLessThanOrEqual(110)
+      expect(mostWithin(starts, 1000)).toBeGreaterThanOrEqual(50)
+    }))
+})
+
 describe('a job', () => {
   it('is delivered promptly if the coordinator that leased it dies before responding', () =>
     play({ config: { queues: { max: 10, leases: 10, unfinished: 10, statePartitions: 1 } } }, async (s) => {
