@@ -1,0 +1,156 @@
+/** Stores a group's offsets in the application's SQLite database. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { GroupBatch, GroupMessage } from '../group/types.ts'
+import { checkKnown } from '../known-options.ts'
+import { reasonOf } from '../reason.ts'
+import { transact } from './claim.ts'
+import {
+  type DatabaseOffsetStore,
+  databaseError,
+  endedTransactionError,
+  fencedError,
+  type OffsetChange,
+  type OffsetRow,
+  type OffsetTable,
+  quoteIdentifier,
+  StoreError,
+  TABLE,
+  TABLE_NAME_DEFAULT,
+} from './table.ts'
+
+/** The methods that the store uses of a `DatabaseSync` from `node:sqlite`, or of a better-sqlite3 `Database`. */
+export interface SqliteDatabase {
+  exec(sql: string): unknown
+  prepare(sql: string): SqliteStatement
+}
+
+interface SqliteStatement {
+  get(...parameters: (string | number | bigint | null)[]): unknown
+}
+
+export interface SqliteOffsetsOptions {
+  /** The name of the offsets table, which is created if it does not exist. Default `tidemark_offsets`. */
+  readonly table?: string
+}
+
+/** Any value except a promise. */
+type Synchronous = void | null | boolean | number | bigint | string | (object & { readonly then?: never })
+
+/** An offset store in SQLite. Pass it as the `offsets` option of a group consumer. */
+export interface SqliteOffsetStore extends DatabaseOffsetStore {
+  /**
+   * Calls `work`, which must be synchronous, and stores the offset after the message or batch, in one database transaction. If `work`
+   * throws, the transaction is rolled back and the error is rethrown.
+   *
+   * Returns true if this call committed. Returns false if the records were already applied or will be redelivered.
+   */
+  transaction(records: GroupMessage<unknown, unknown> | GroupBatch<unknown, unknown>, work: () => Synchronous): boolean
+}
+
+const NAME_BYTES_MAX = 1024
+
+/** Creates an offset store on an open SQLite database. The application still owns the handle and closes it. */
+export function sqliteOffsets(db: SqliteDatabase, options: SqliteOffsetsOptions = {}): SqliteOffsetStore {
+  checkKnown(options, { table: true }, 'sqliteOffsets')
+  if (typeof db?.exec !== 'function' || typeof db.prepare !== 'function')
+    throw new TidemarkError('USAGE', 'sqliteOffsets requires a DatabaseSync from node:sqlite or a better-sqlite3 Database')
+  const table = new SqliteTable(db, quoteIdentifier(options.table ?? TABLE_NAME_DEFAULT, 'table', NAME_BYTES_MAX))
+  return { [TABLE]: table, transaction: (records, work) => transact(table, records, (change) => table.advance(change, work)) as boolean }
+}
+
+class SqliteTable implements OffsetTable {
+  readonly #db: SqliteDatabase
+  readonly #name: string
+  #update: SqliteStatement | undefined
+
+  constructor(db: SqliteDatabase, name: string) {
+    this.#db = db
+    this.#name = name
+  }
+
+  claim({ group, topic, topicId, partition, owner }: OffsetRow): bigint | null {
+    const row = this.#inTransaction(() => {
+      this.#db.exec(`CREATE TABLE IF NOT EXISTS ${this.#name} (
+        group_id TEXT NOT NULL, topic TEXT NOT NULL, topic_id TEXT NOT NULL, partition INTEGER NOT NULL, next_offset INTEGER, owner TEXT,
+        PRIMARY KEY (group_id, topic_id, partition)) STRICT`)
+      // Reading the offset as text makes it exact, whatever the integer settings of the handle.
+      const upsert = this.#db.prepare(`INSERT INTO ${this.#name} (group_id, topic, topic_id, partition, owner) VALUES (?, ?, ?, ?, ?)
+        ON CONFLICT (group_id, topic_id, partition) DO UPDATE SET owner = excluded.owner RETURNING CAST(next_offset AS TEXT)`)
+      return upsert.get(group, topic, topicId, partition, owner) as Record<string, string | null>
+    })
+    // The handle may return rows as objects or as arrays.
+    const [offset = null] = Object.values(row)
+    return offset === null ? null : BigInt(offset)
+  }
+
+  advance(change: OffsetChange, work?: () => unknown): void {
+    const { group, topicId, partition, owner, from, to } = change
+    if (Object.prototype.toString.call(work) === '[object AsyncFunction]') throw asynchronousError()
+    this.#inTransaction(() => {
+      this.#update ??= this.#db.prepare(`UPDATE ${this.#name} SET next_offset = ?
+        WHERE group_id = ? AND topic_id = ? AND partition = ? AND owner = ? AND next_offset IS ? RETURNING 1`)
+      if (this.#update.get(to, group, topicId, partition, owner, from) === undefined) throw fencedError(change)
+    }, work)
+  }
+
+  /** Runs the store's own statements and then the application's in one transaction. */
+  #inTransaction<Result>(own: () => Result, work?: () => unknown): Result {
+    this.#begin(work !== undefined)
+    let isOwnStatement = true
+    try {
+      const result = own()
+      isOwnStatement = work === undefined
+      rejectPromise(work?.())
+      this.#db.exec('COMMIT')
+      return result
+    } catch (error) {
+      this.#rollBack()
+      if (error instanceof StoreError) throw error
+      if (reasonOf(error).includes('no transaction is active')) throw endedTransactionError()
+      const kind = kindOf(error)
+      throw isOwnStatement || kind !== 'other' ? databaseError('SQLite', error, kind === 'locked') : error
+    }
+  }
+
+  #begin(isFromHandler: boolean): void {
+    try {
+      this.#db.exec('BEGIN IMMEDIATE')
+    } catch (error) {
+      const isNested = reasonOf(error).includes('within a transaction')
+      if (isNested && isFromHandler)
+        throw new StoreError('USAGE', '`offsets.transaction` was called while the SQLite handle had an open transaction')
+      // A claim or checkpoint can run at any time, so it must wait for the application's own transaction to end.
+      throw databaseError('SQLite', error, isNested || kindOf(error) === 'locked')
+    }
+  }
+
+  #rollBack(): void {
+    try {
+      this.#db.exec('ROLLBACK')
+    } catch {
+      // Some errors roll the transaction back automatically.
+    }
+  }
+}
+
+function rejectPromise(result: unknown): void {
+  if (typeof (result as Partial<PromiseLike<unknown>> | null | undefined)?.then !== 'function') return
+  // The usage error is reported instead. A later rejection must not crash the process.
+  if (result instanceof Promise) result.catch(() => {})
+  throw asynchronousError()
+}
+
+function asynchronousError(): StoreError {
+  const advice = 'await other work before the transaction'
+  return new StoreError('USAGE', `the callback of \`offsets.transaction\` must be synchronous with SQLite; ${advice}`)
+}
+
+/** Classifies an error by SQLite's result code, which `node:sqlite` reports as a number and better-sqlite3 as a name. */
+function kindOf(error: unknown): 'locked' | 'storage' | 'other' {
+  const { code, errcode } = (error ?? {}) as { readonly code?: unknown; readonly errcode?: unknown }
+  const name = typeof errcode === 'number' ? RESULT_CODES[errcode & 0xff] : /^SQLITE_([A-Z]+)/.exec(String(code))?.[1]
+  if (name === 'BUSY' || name === 'LOCKED') return 'locked'
+  return name === 'IOERR' || name === 'CORRUPT' || name === 'FULL' ? 'storage' : 'other'
+}
+
+const RESULT_CODES: Readonly<Record<number, string>> = { 5: 'BUSY', 6: 'LOCKED', 10: 'IOERR', 11: 'CORRUPT', 13: 'FULL' }
