@@ -12,6 +12,7 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { PartitionFetch } from '../consumer/partition-fetch.ts'
 import type { Reader } from '../consumer/reader.ts'
 import type { GroupCalls } from '../group-calls.ts'
+import type { ClaimHolder } from '../offset-stores/claim.ts'
 import { waitAtMost, backoffMs, sleep, untilAborted } from '../../protocol/retry.ts'
 import { type Commits, isFencing } from './commits.ts'
 import type { GroupEmitter } from './events.ts'
@@ -193,6 +194,38 @@ export class Assignment<K, V> {
     for (const assigned of [...this.#partitions.values()]) this.#remove(assigned)
   }
 
+  #holderOf(assigned: PartitionState): ClaimHolder {
+    return {
+      signal: assigned.signal,
+      restart: (error, offset) => void this.#restart(assigned, error, offset),
+      fail: (error) => {
+        assigned.abort(error)
+        this.#parts.failed(error)
+      },
+    }
+  }
+
+  /**
+   * Drops a partition whose offset could not be stored, and starts it again after a backoff. Repeated failures at the same offset count as
+   * one start, so that the watchdog reports them after `stallTimeout`.
+   */
+  async #restart(failed: PartitionState, error: TidemarkError, offset: bigint): Promise<void> {
+    const { client, reader, leaving } = this.#parts
+    const { clock, random, timers } = client.runtime
+    failed.abort(error)
+    if (failed.state !== 'reading' || reader.isClosed) return
+    const { count, sinceMs } = failed.restarts?.offset === offset ? failed.restarts : { count: 0, sinceMs: clock.monotonic() }
+    const assigned = new PartitionState(failed)
+    assigned.restarts = { offset, count: count + 1, sinceMs }
+    this.lose([failed.key], error)
+    this.#partitions.set(assigned.key, assigned)
+    await failed.drained()
+    assigned.startingSinceMs = sinceMs
+    assigned.startError = error
+    await sleep(backoffMs(count + 1, random), timers, leaving).catch(() => {})
+    await this.#start([assigned])
+  }
+
   async #start(partitions: readonly PartitionState[]): Promise<void> {
     const { client, calls, leaving, failed } = this.#parts
     for (let attempt = 1; ; attempt++) {
@@ -203,7 +236,7 @@ export class Assignment<K, V> {
       const timer = live.length === 1 ? undefined : client.runtime.timers.after(SHARED_LOOKUP_TIMEOUT_MS, () => late.abort())
       try {
         const points = await withAnySignal([leaving, late.signal], (signal) =>
-          untilAborted(startingPoints(live, { ...this.#parts, signal }), signal),
+          untilAborted(startingPoints(live, { ...this.#parts, signal, holderOf: (assigned) => this.#holderOf(assigned) }), signal),
         )
         timer?.cancel()
         await this.#commitStartOffsets(live, points)
@@ -244,13 +277,14 @@ export class Assignment<K, V> {
     const { client, reader, emitter, isPaused, failed } = this.#parts
     const started = partitions.flatMap((assigned, index) => {
       if (assigned.state !== 'starting') return []
-      const { offset } = points[index] as StartingPoint
+      const { offset, claim } = points[index] as StartingPoint
       const fetch = new PartitionFetch(assigned.topic, assigned.partition, offset, client.runtime.clock.monotonic())
       fetch.topicId = assigned.topicId
       fetch.deliveredOffset = offset
       fetch.isPaused = isPaused()
       assigned.startAt(offset)
       assigned.fetch = fetch
+      assigned.claim = claim
       assigned.state = 'reading'
       this.#byFetch.set(fetch, assigned)
       reader.add(fetch)

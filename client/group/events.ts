@@ -12,7 +12,10 @@ export interface GroupEvents {
    * commits are still accepted.
    */
   readonly revoked: { readonly partitions: readonly AssignedPartition[] }
-  /** These partitions were lost without a handover, because the session expired or their offsets were reset. Commits are rejected. */
+  /**
+   * These partitions were lost without a handover, because the session expired, their offsets were reset, or a write to the offset store
+   * failed. Commits are rejected.
+   */
   readonly lost: { readonly partitions: readonly AssignedPartition[]; readonly error: TidemarkError }
   /** The member became a standby because the group has more members than partitions (`isIdle` is true), or stopped being one. */
   readonly idle: { readonly isIdle: boolean }

@@ -2,6 +2,7 @@
 import type { TidemarkError } from '../../protocol/errors.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { PartitionFetch } from '../consumer/partition-fetch.ts'
+import type { Claim } from '../offset-stores/claim.ts'
 import type { AssignedPartition } from './types.ts'
 import { Watermark, type WorkRange } from './watermark.ts'
 
@@ -47,6 +48,10 @@ export class PartitionState implements MemberPartition {
   /** When the lookup of the start offset began (monotonic), and its last error. */
   startingSinceMs: number | undefined
   startError: TidemarkError | undefined
+  /** The claim on the partition's row in a built-in offset store. */
+  claim: Claim | undefined
+  /** Set if the partition was restarted: the offset that could not be stored, how often in a row, and since when (monotonic). */
+  restarts: { readonly offset: bigint; readonly count: number; readonly sinceMs: number } | undefined
   /** Tracks the offset below which all work is finished. That offset is -1 until reading starts, so that nothing is committed. */
   watermark: Watermark = new Watermark(-1)
   /** With manual commits, the offset up to which the application has called `commit`. See also `manualLimit`. */

@@ -13,6 +13,7 @@ import type { PartitionFetch } from '../consumer/partition-fetch.ts'
 import { toOffset } from '../consumer/positions.ts'
 import { Reader, type TakenBatch } from '../consumer/reader.ts'
 import { GroupCalls } from '../group-calls.ts'
+import { CLAIMED, type ClaimedWork } from '../offset-stores/claim.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 import { waitAtMost, untilAborted } from '../../protocol/retry.ts'
 import { ENLIST, type Enlistable, type Enlistments } from '../transactions/enlistment.ts'
@@ -34,7 +35,7 @@ import { findStuck, findUncommitted } from './watchdog.ts'
 const LAST_COMMIT_MS = 2000
 
 /** The properties that a group adds to a message or batch. */
-type Deliverable = Enlistable & Pick<GroupMessage<unknown, unknown>, 'epoch' | 'commit'>
+type Deliverable = Enlistable & Pick<GroupMessage<unknown, unknown>, 'epoch' | 'commit'> & { readonly [CLAIMED]?: ClaimedWork }
 
 export class GroupSession<K, V> {
   readonly reader: Reader<K, V>
@@ -315,6 +316,8 @@ export class GroupSession<K, V> {
     delivered.epoch = work.assigned.epoch
     delivered.commit = (options = {}) => this.commit(work, options.metadata)
     delivered[ENLIST] = (enlistments) => this.#enlist(work, enlistments)
+    const { claim } = work.assigned
+    if (claim !== undefined) delivered[CLAIMED] = { claim, work, isOrderedByKey: this.isOrderedByKey }
     return delivered
   }
 
@@ -388,6 +391,7 @@ export class GroupSession<K, V> {
     else if (this.#settings.delivery !== 'at-most-once') await this.#commitFinished(assigned)
     await this.#commits.settled(assigned)
     await this.#storeProgress?.flush(assigned, this.#style === 'manual')
+    await assigned.claim?.checkpoint(assigned.offsetToCommit(false))
   }
 
   /** The periodic watchdog check. Fails the session if it has stalled. */
@@ -411,6 +415,7 @@ export class GroupSession<K, V> {
     for (const assigned of this.assigned) {
       if (isManual && assigned.manualLimit > assigned.manualOffset) void this.#commitFinished(assigned)
       void this.#storeProgress?.save(assigned, isManual)
+      void assigned.claim?.checkpoint(assigned.offsetToCommit(false))
     }
   }
 

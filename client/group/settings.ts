@@ -4,6 +4,7 @@ import { validateGroupId } from '../../protocol/names.ts'
 import { parseDuration, UINT32_MAX } from '../../protocol/units.ts'
 import { checkStart, type ConsumerSettings, KNOWN_READING, readingSettings } from '../consumer/settings.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
+import { type DatabaseOffsetStore, type OffsetTable, TABLE } from '../offset-stores/table.ts'
 import type { Delivery, GroupConsumerOptions, OffsetStore, TransactionalConsumerOptions } from './types.ts'
 
 /** The default `stallTimeout`. It is longer than most handlers run, but short enough that a stuck consumer is reported promptly. */
@@ -15,7 +16,10 @@ export interface GroupSettings extends ConsumerSettings {
   readonly instanceId: string
   readonly assignor: string
   readonly delivery: Delivery
+  /** The `offsets` option, if the application implements the store. */
   readonly offsets: OffsetStore | undefined
+  /** The table of the `offsets` option, if it is a built-in store. */
+  readonly offsetTable: OffsetTable | undefined
   /** True for effectively-once delivery without `offsets`: offsets are committed in transactions, with the output of the handlers. */
   readonly isTransactional: boolean
   /** When to commit offsets. If undefined, the default depends on whether the application uses `run` or the iterator. */
@@ -67,7 +71,7 @@ export function groupSettings(options: GroupConsumerOptions | TransactionalConsu
     instanceId: options.instanceId ?? '',
     assignor: options.assignor ?? '',
     delivery,
-    offsets: options.offsets,
+    ...offsetSettings(options.offsets),
     isTransactional,
     commit: commitSetting(options.commit),
     sessionTimeoutMs: Math.min(parseDuration(options.sessionTimeout ?? 0, 'sessionTimeout'), UINT32_MAX),
@@ -80,6 +84,14 @@ export function groupSettings(options: GroupConsumerOptions | TransactionalConsu
 export function transactionalUsageError(feature: string): TidemarkError {
   const why = "its `run` commits each offset together with the handler's `tx`"
   return new TidemarkError('USAGE', `an effectively-once consumer without \`offsets\` does not support ${feature}: ${why}`)
+}
+
+function offsetSettings(offsets: GroupConsumerOptions['offsets']): Pick<GroupSettings, 'offsets' | 'offsetTable'> {
+  if (offsets !== undefined && TABLE in Object(offsets)) return { offsets: undefined, offsetTable: (offsets as DatabaseOffsetStore)[TABLE] }
+  const own = offsets as OffsetStore | undefined
+  if (own !== undefined && typeof own?.load !== 'function')
+    throw new TidemarkError('USAGE', '`offsets` must be sqliteOffsets(db), postgresOffsets(pool), or an object with a `load` method')
+  return { offsets: own, offsetTable: undefined }
 }
 
 function commitSetting(style: GroupConsumerOptions['commit']): CommitSetting | undefined {

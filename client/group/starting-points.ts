@@ -4,9 +4,12 @@
  */
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { encodeUuid } from '../../protocol/ids.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { startOffsets, toOffset } from '../consumer/positions.ts'
 import type { GroupCalls } from '../group-calls.ts'
+import { Claim, type ClaimHolder } from '../offset-stores/claim.ts'
+import type { OffsetTable } from '../offset-stores/table.ts'
 import { inRequests } from '../transport/transport.ts'
 import type { PartitionState } from './partition-state.ts'
 import type { GroupSettings } from './settings.ts'
@@ -15,6 +18,7 @@ export interface StartingPoint {
   readonly offset: number
   /** The group's committed offset, if any. */
   readonly committed: number | undefined
+  readonly claim?: Claim
 }
 
 export interface StartingPointParts {
@@ -27,10 +31,12 @@ export interface StartingPointParts {
   readonly isNew: (assigned: PartitionState) => boolean
   /** Whether the topic was created, or access to it was granted, while this member ran. Its log may start after offset 0. */
   readonly isNewTopic: (assigned: PartitionState) => boolean
+  readonly holderOf: (assigned: PartitionState) => ClaimHolder
 }
 
 /** Resolves the offset at which to start reading each partition. The results are in the same order as `partitions`. */
 export async function startingPoints(partitions: readonly PartitionState[], parts: StartingPointParts): Promise<StartingPoint[]> {
+  if (parts.settings.offsetTable !== undefined) return claimedPoints(partitions, parts.settings.offsetTable, parts)
   const stored = await Promise.all(partitions.map(async ({ publicView }) => parts.settings.offsets?.load(publicView)))
   const committed = await committedOffsets(partitions, parts)
   // If the application has an offset store but it has no offset for a partition, ignore the group's committed offset: the store has no
@@ -46,6 +52,36 @@ export async function startingPoints(partitions: readonly PartitionState[], part
     offset: known[index] ?? (starts.get(assigned) as number),
     committed: committed[index],
   }))
+}
+
+/** Claims the partitions in a built-in offset store, and stores the start offset of those that have no offset there. */
+async function claimedPoints(
+  partitions: readonly PartitionState[],
+  table: OffsetTable,
+  parts: StartingPointParts,
+): Promise<StartingPoint[]> {
+  const { settings, memberId, signal, holderOf } = parts
+  // This request comes first because it confirms the assignment. A member that has lost a partition must not fence the new owner.
+  const committed = await committedOffsets(partitions, parts)
+  const points = await Promise.all(
+    partitions.map(async (assigned, index) => {
+      const { topic, topicId, partition, epoch } = assigned
+      const row = { group: settings.group, topic, topicId: encodeUuid(topicId), partition, owner: `${memberId}/${epoch}` }
+      const claim = await Claim.take(table, row, holderOf(assigned))
+      const adopted = settings.start === 'committed' || committed[index] === 0 ? committed[index] : undefined
+      return { assigned, claim, known: claim.offset === undefined ? adopted : Number(claim.offset) }
+    }),
+  )
+  const missing = points.flatMap(({ assigned, known }) => (known === undefined ? [assigned] : []))
+  const starts = await newOffsets(missing, parts)
+  signal.throwIfAborted()
+  return Promise.all(
+    points.map(async ({ assigned, claim, known }, index) => {
+      const offset = known ?? (starts.get(assigned) as number)
+      await claim.initialize(offset)
+      return { offset, committed: committed[index], claim }
+    }),
+  )
 }
 
 /**

@@ -2,6 +2,7 @@
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { Duration } from '../../protocol/units.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
+import type { DatabaseOffsetStore } from '../offset-stores/table.ts'
 import type { Transaction } from '../transactions/types.ts'
 import type { Message, ReadingOptions, StartPosition } from '../types.ts'
 
@@ -38,7 +39,10 @@ export interface AssignedPartition extends TopicPartition {
   readonly epoch: number
 }
 
-/** Offsets that the application stores with its own results, in the same transaction. */
+/**
+ * Offsets that the application stores with its own results, in the same transaction. For SQLite and PostgreSQL, use `sqliteOffsets` or
+ * `postgresOffsets` instead of implementing this interface.
+ */
 export interface OffsetStore {
   /**
    * Returns the offset at which to resume a newly assigned partition: the offset after the last record whose result is stored, or undefined
@@ -97,7 +101,7 @@ interface GroupOptions extends ReadingOptions {
 export type GroupConsumerOptions = GroupOptions &
   (
     | { readonly delivery?: 'at-most-once' | 'at-least-once'; readonly offsets?: never }
-    | { readonly delivery: 'effectively-once'; readonly offsets: OffsetStore }
+    | { readonly delivery: 'effectively-once'; readonly offsets: OffsetStore | DatabaseOffsetStore }
   )
 
 /** The options of a `TransactionalConsumer`, which commits the records that its handler sends together with the offsets. */
