@@ -49,6 +49,15 @@ export type {
   ResetTarget,
 } from './admin/group-descriptions.ts'
 export { JsonNumber } from './lossless-json.ts'
+export {
+  type PostgresClient,
+  type PostgresOffsetStore,
+  postgresOffsets,
+  type PostgresOffsetsOptions,
+  type PostgresPool,
+} from './offset-stores/postgres.ts'
+export { type SqliteDatabase, type SqliteOffsetStore, sqliteOffsets, type SqliteOffsetsOptions } from './offset-stores/sqlite.ts'
+export type { DatabaseOffsetStore } from './offset-stores/table.ts'
 export type { Producer } from './producer/producer.ts'
 export type { CreatePushOptions, PushAdmin, PushAttempt, PushDescription, PushSettings, UpdatePushOptions } from './admin/webhook-admin.ts'
 export type {
