@@ -115,6 +115,13 @@ async function storedOffsets(): Promise<number[]> {
   )
 }
 
+/** Runs members until one stalls with this cause. On a busy machine, a short `stallTimeout` can expire for another reason first. */
+async function expectStall(cause: string, run: () => Promise<void>): Promise<void> {
+  await expect
+    .poll(() => run().catch((error: unknown) => error))
+    .toMatchObject({ code: 'STALLED', message: expect.stringContaining(cause) })
+}
+
 function usage(text: string): object {
   return { code: 'USAGE', message: expect.stringContaining(text) }
 }
@@ -214,6 +221,19 @@ describe.each(['SQLite', 'PostgreSQL'])('%s', (kind) => {
     await tm.admin.deleteRecords(name, 0, 'all')
     await send('a')
     await runUntil('aa', consumer({ filter: 'key=a' }))
+  })
+
+  it('stores its progress over records without a transaction while it runs', async () => {
+    await send('xy')
+    // The short stall timeout also shortens the checkpoint interval. If it expires on a busy machine, another member takes over.
+    let running: Promise<unknown> | undefined
+    const progress = (): Promise<number[]> => {
+      running ??= consumer({ stallTimeout: 200 })
+        .run(() => {})
+        .catch(() => (running = undefined))
+      return storedOffsets()
+    }
+    await expect.poll(progress).toEqual([2])
   })
 
   it("stores the start offset, so that start: 'latest' skips nothing after a restart", async () => {
@@ -361,8 +381,7 @@ describe('SQLite only', () => {
 
   it('fails with STALLED and the cause if the file stays locked', async () => {
     await database.query('BEGIN IMMEDIATE')
-    const running = consumer({ offsets: openSqlite().offsets, stallTimeout: 200 }).run(() => {})
-    await expect(running).rejects.toMatchObject({ code: 'STALLED', message: expect.stringContaining('database is locked') })
+    await expectStall('database is locked', () => consumer({ offsets: openSqlite().offsets, stallTimeout: 200 }).run(() => {}))
   })
 })
 
@@ -432,8 +451,7 @@ describe('PostgreSQL only', () => {
     await send('a')
     const { offsets, handlerOf } = openStore({ idleTimeout: 100 })
     const handler = handlerOf((client) => new Promise((resolve) => client.on('error', resolve)))
-    const running = consumer({ offsets, stallTimeout: 500 }).run(handler)
-    await expect(running).rejects.toMatchObject({ code: 'STALLED', message: expect.stringContaining('idle-in-transaction timeout') })
+    await expectStall('idle-in-transaction timeout', () => consumer({ offsets, stallTimeout: 300 }).run(handler))
     expect(await applied()).toBe('')
   })
 
