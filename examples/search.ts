@@ -5,7 +5,7 @@
  * services use it.
  */
 import { DatabaseSync } from 'node:sqlite'
-import { json, topic } from 'tidemark'
+import { json, sqliteOffsets, topic } from 'tidemark'
 import { openCluster } from './support/cluster.ts'
 
 await using cluster = await openCluster()
@@ -39,12 +39,13 @@ async function indexReviews(): Promise<void> {
   }
 }
 
+/** Counting a review twice would be wrong, so the counter stores its offsets in the same transaction as its counts. */
 async function countReviews(): Promise<void> {
   const increment = db.prepare('INSERT INTO counts VALUES (?, 1) ON CONFLICT DO UPDATE SET reviews = reviews + 1')
   let remaining = reviews.length
-  for await (const message of tm.consumer(Reviews, { group: named('counter'), start: 'earliest' })) {
-    increment.run(message.key)
-    await message.commit()
+  const offsets = sqliteOffsets(db)
+  for await (const message of tm.consumer(Reviews, { group: named('counter'), start: 'earliest', delivery: 'effectively-once', offsets })) {
+    offsets.transaction(message, () => increment.run(message.key))
     if (--remaining === 0) break
   }
 }

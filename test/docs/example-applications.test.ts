@@ -39,6 +39,15 @@ const OUTPUTS: Readonly<Record<string, readonly (string | RegExp)[]>> = {
     /^web-[12]: shows the banner "Maintenance at 22:00"$/,
     /^web-[12]: shows the banner "Maintenance at 22:00"$/,
   ],
+  clicks: [
+    'Sent 180 clicks',
+    'The consumer starts with 0 clicks counted',
+    'The consumer was killed by SIGKILL',
+    'The consumer starts with 99 clicks counted',
+    'The consumer exited with status 0',
+    ...[1, 2, 3].flatMap(() => [/^ {2}[\d-]{10}T\d\d:\d\d Home +45$/, /^ {2}[\d-]{10}T\d\d:\d\d Pricing 15$/]),
+    'Total: 180',
+  ],
   alerts: [
     'Created a route for value.level=error or value.level=fatal',
     'Wrote 6 log entries',
