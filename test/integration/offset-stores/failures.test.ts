@@ -109,8 +109,11 @@ it.for(TOPOLOGIES)('each record is applied once when members are killed and stal
     expect(await zombie.nextLine()).toBe('fault')
     const { offsets } = database
     const successor = tm.consumer('events', { group, start: 'earliest', delivery: 'effectively-once', offsets })
+    const assigned = new Promise((resolve) => successor.on('assigned', resolve))
     const running = successor.run(async (message) => void (await database.apply(message)))
     onTestFinished(() => successor.close())
+    // Wait for the takeover, because a new coordinator would extend the zombie's session by a grace period.
+    await Promise.race([assigned, running])
     const isComplete = async (): Promise<void> =>
       await expect.poll(() => appliedValues(database), { message: group }).toEqual(sent.toSorted())
     return { zombie, successor, running, isComplete }
