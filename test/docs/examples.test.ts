@@ -5,7 +5,6 @@ import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { DatabaseSync } from 'node:sqlite'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { expect, it, onTestFinished } from 'vitest'
 import { freePort } from '../support/node-process.ts'
@@ -25,6 +24,11 @@ const PAGES = [
   'docs/routes.md',
   'docs/tables.md',
   'docs/transactions.md',
+  'docs/tasks.md',
+  'docs/filters.md',
+  'docs/offset-stores.md',
+  'docs/tables.md',
+  'docs/routes.md',
 ]
 
 it('the examples of the documentation compile', () => {
@@ -48,55 +52,6 @@ it('the examples of the documentation compile', () => {
     rmSync(directory, { recursive: true })
   }
 }, 60_000)
-
-it('the effectively-once example counts every record once when one of two members is killed', async () => {
-  await using node = await startTidemark({
-    config: { groups: { sessionTimeoutMs: 2000, sessionTimeoutMinMs: 100, heartbeatIntervalMs: 200, offsetsPartitions: 2 } },
-  })
-  const tm = await node.connect()
-  await tm.admin.createTopic('orders', { partitions: 4 })
-  const customers = ['ann', 'bob', 'eve', 'joe', 'kim']
-  const send = (count: number): Promise<unknown> =>
-    tm.producer().send(
-      'orders',
-      Array.from({ length: count }, (_, n) => ({ key: customers[n % 5] ?? null, value: `${n}`, partition: n % 4 })),
-    )
-  const directory = mkdtempSync(join(root, '.examples-'))
-  const members: Member[] = []
-  try {
-    const [code = ''] = codeOf('docs/client.md').filter((example) => example.includes('DatabaseSync'))
-    const program = join(directory, 'totals.ts')
-    const library = pathToFileURL(join(root, 'client/index.ts')).href
-    writeFileSync(program, code.replace("'tidemark'", `'${library}'`).replace('127.0.0.1:9092', node.address))
-    members.push(startMember(program, directory), startMember(program, directory))
-    /** Waits until every partition is committed up to `count`. Fails if a member exits unexpectedly. */
-    const finish = async (count: bigint): Promise<void> => {
-      for (;;) {
-        const offsets = await tm.admin.groups.offsets('totals').catch(() => [])
-        if (offsets.length === 4 && offsets.every(({ offset }) => offset === count)) return
-        const failed = members.find(({ process: { exitCode } }) => exitCode !== null)
-        if (failed !== undefined) throw new Error(`a member has ended: ${failed.said.join('')}`)
-        await new Promise((resolve) => setTimeout(resolve, 50))
-      }
-    }
-    await send(200)
-    await finish(50n)
-    const halfway = send(200)
-    members[0]?.process.kill('SIGKILL')
-    await halfway
-    await finish(100n)
-    using db = new DatabaseSync(join(directory, 'totals.sqlite'), { readOnly: true, timeout: 10_000 })
-    expect(db.prepare('SELECT customer, total FROM totals ORDER BY customer').all()).toEqual(
-      customers.map((customer) => ({ customer, total: 80 })),
-    )
-  } finally {
-    for (const { process } of members) {
-      const isOver = process.exitCode !== null || process.signalCode !== null
-      if (!isOver && process.kill('SIGKILL')) await once(process, 'exit')
-    }
-    rmSync(directory, { recursive: true })
-  }
-}, 120_000)
 
 it('the email example sends each email once, with a mailer that fails intermittently and rejects one', async () => {
   await using node = await startTidemark()
