@@ -2,6 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { deleteState, purge, restart } from '../../../broker/queues/finish-jobs.ts'
 import { endAcks } from '../../../broker/queues/pending-acks.ts'
+import { Archiver } from '../../../broker/queues/results/archiver.ts'
 import { dropExpiredPages, indexStep, nextStep, relocate } from '../../../broker/queues/results/archive-decisions.ts'
 import { type IndexPage, PAGE_OFFSETS, positionIn, withEntries } from '../../../broker/queues/results/index-page.ts'
 import { cancelJob, lookUpJob } from '../../../broker/queues/results/job-status.ts'
@@ -165,6 +166,15 @@ it('reuses the keys of its state records, and frees the index as results expire'
   ])
   queue.write(relocate(queue.state, { topicId: 'new', partition: 0 }))
   expect([queue.state.results.pages.size, queue.show(PAGE_OFFSETS + 1)]).toEqual([0, 'expired'])
+})
+
+it('a node refuses results beyond 256 MiB that are not archived, until its queues have drained', () => {
+  const shards = [{ entities: new Map() }, { entities: new Map() }] as never[]
+  const archiver = new Archiver({ shards: () => shards, runtime: { clock: { monotonic: () => 0 } } } as never)
+  for (let at = 0; at < 256; at++) archiver.admit(shards[at % 2]!, 1024 * 1024)
+  expect(() => archiver.admit(shards[0]!, 1)).toThrow(/holds 268435456 bytes of results/)
+  archiver.tick(shards[1]!)
+  expect(() => archiver.admit(shards[0]!, 1)).not.toThrow()
 })
 
 it('a reset keeps the results of jobs that do not run again, and a deletion leaves no state', () => {

@@ -131,6 +131,30 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await expect.poll(warnings).toEqual([])
   })
 
+  it.skipIf(topology.isSecured)('stops leasing while 16 MiB of results are not archived, and loses none', async () => {
+    const { topic, send, resultsTopic } = await newQueue(cluster())
+    const { admin } = cluster().admin
+    await admin.createTopic(resultsTopic, { configs: { 'max.message.bytes': '1KiB' } })
+    const queue = cluster().tm.queue(topic, { group: 'g', results: 'bytes' })
+    const receipts = await Promise.all(Array.from({ length: 18 }, (_, at) => send(`${at}`)))
+    const jobs = queue.receive()
+    const run = async (count: number): Promise<void> => {
+      for (let at = 0; at < count; at++) {
+        const { value: job } = await jobs.next()
+        await job?.ack(Buffer.alloc(RESULT_BYTES_MAX, Number(job.offset)))
+      }
+    }
+    await run(16)
+    const receive = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"group":"g","wait":"300ms"}' }
+    // The response to the last acknowledgement has already leased one more job.
+    await run(1)
+    expect(await (await cluster().fetch(`/queues/${topic}/receive`, receive)).json()).toEqual({ jobs: [] })
+    await admin.alterConfigs(resultsTopic, { set: { 'max.message.bytes': '2MiB' } })
+    await run(1)
+    const results = await Promise.all(receipts.map((receipt) => queue.result(receipt)))
+    expect(results.map((result) => [result.length, result.at(-1)])).toEqual(receipts.map((_, at) => [RESULT_BYTES_MAX, at]))
+  })
+
   it('stores the result of a transactional worker, and none for a transaction that aborts', async () => {
     const { queue, topic, send } = await newQueue(cluster())
     const { tm } = cluster()
