@@ -46,6 +46,20 @@ async function expectRefused(tm: Tidemark, directory: string, upgraded: NodeProc
   expect(await segments()).toEqual(before)
 }
 
+/** The features of level 5 are refused too, whichever node leads the topic. An older node would ignore their options. */
+async function expectApplicationsRefused(tm: Tidemark): Promise<void> {
+  const queue = tm.queue('orders', { group: 'g', results: 'string' })
+  const attempts = [
+    queue.work(() => 'result'),
+    queue.cancel({ partition: 0, offset: 0 }),
+    tm.queue('orders', { group: 'g', filter: 'key=k' }).work(() => {}),
+    tm.queue('orders', { group: 'g' }).work(() => {}, { ordering: 'latest' }),
+    tm.admin.routes.create('copier', { from: 'orders', to: 'stock' }),
+  ]
+  const codes = await Promise.all(attempts.map((attempt) => attempt.catch(({ code }) => code)))
+  expect(codes).toEqual(attempts.map(() => expect.stringMatching(/^(UPGRADE_REQUIRED|UNSUPPORTED)$/)))
+}
+
 async function expectDowngradeRefused(directory: string, node: NodeProcess, sources: string): Promise<void> {
   const before = await logFilesOf(directory, 3)
   node.sources = sources
@@ -75,6 +89,7 @@ it('transactions wait for the last node of a rolling upgrade, and their first us
 
   await upgrade(first)
   await upgrade(second)
+  await expectApplicationsRefused(tm)
   await expectRefused(tm, directory, first, last)
   await last.stop()
   await expectRefused(tm, directory, first, last)
