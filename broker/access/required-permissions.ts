@@ -198,4 +198,8 @@ export const HTTP_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'POST /queues/{topic}/retry': WORK,
   'POST /queues/{topic}/reject': WORK,
   'POST /queues/{topic}/extend': WORK,
+  'POST /queues/{topic}/progress': WORK,
+  'POST /queues/{topic}/cancel': WORK,
+  'GET /queues/{topic}/status': [group('describe'), topic('read')],
+  'GET /queues/{topic}/result': [group('describe'), topic('read')],
 }

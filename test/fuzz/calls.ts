@@ -6,6 +6,7 @@ import { ControllerService } from '../../protocol/gen/tidemark/v1/controller.ts'
 import { DeadLettersService } from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { RedriveService } from '../../protocol/gen/tidemark/v1/redrive.ts'
 import { GroupsService } from '../../protocol/gen/tidemark/v1/groups.ts'
+import { JobsService } from '../../protocol/gen/tidemark/v1/jobs.ts'
 import { QuotasService } from '../../protocol/gen/tidemark/v1/quotas.ts'
 import { QueueCoordinatorService } from '../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import { QueuesService } from '../../protocol/gen/tidemark/v1/queues.ts'
@@ -52,6 +53,7 @@ const CODECS = new Map(
     ClusterService,
     GroupsService,
     QueuesService,
+    JobsService,
     DeadLettersService,
     RedriveService,
     PushService,

@@ -29,13 +29,14 @@ const READ_ONLY = words(`
   Fetch, ListOffsets, OffsetFetch, FindCoordinator, DescribeGroups, ListGroups, SaslHandshake, SaslAuthenticate, ApiVersions,
   OffsetForLeaderEpoch, DescribeAcls, DescribeConfigs, DescribeLogDirs, ListPartitionReassignments, DescribeClientQuotas,
   DescribeUserScramCredentials, DescribeQuorum, DescribeCluster, ConsumerGroupDescribe, ShareGroupDescribe, DescribeShareGroupOffsets,
-  DescribeProducers, DescribeTransactions, ListTransactions, Routes/ListRoutes`)
+  DescribeProducers, DescribeTransactions, ListTransactions, Routes/ListRoutes, Jobs/DescribeJobs, GET /queues/{topic}/status,
+  GET /queues/{topic}/result`)
 
 /** Producing, consuming and working on queues are not administration. */
 const DATA_PLANE = words(`
   Cluster/InitProducer, Log/Produce, Log/ProduceStream, Groups/Heartbeat, Groups/CommitOffsets, Queues/Work, Queues/WorkStream,
   Schedules/DelayRecords, POST /topics/{topic}/records, POST /queues/{topic}/receive, POST /queues/{topic}/ack,
-  POST /queues/{topic}/retry, POST /queues/{topic}/reject, POST /queues/{topic}/extend,
+  POST /queues/{topic}/retry, POST /queues/{topic}/reject, POST /queues/{topic}/extend, POST /queues/{topic}/progress,
   Produce, InitProducerId, OffsetCommit, JoinGroup, Heartbeat, LeaveGroup, SyncGroup, ConsumerGroupHeartbeat, ShareGroupHeartbeat,
   ShareFetch, ShareAcknowledge, AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, EndTxn,
   Transactions/InitTransactions, Transactions/HeartbeatTransaction, Transactions/EndTransaction, POST /transactions`)
@@ -81,6 +82,8 @@ function grpcSteps(receiver: string): Step[] {
     ['Groups/DeleteOffsets', { ...GROUP, topics: [{ topic: 'orders' }] }, 'delete-offsets group readers', GROUP],
     RESET,
     ['Groups/DeleteGroups', { groups: ['readers'] }, 'delete group readers', GROUP],
+    ['Jobs/CancelJob', { group: 'cancellers', topic: 'orders' }, 'cancel-job group cancellers'],
+    ['POST /queues/{topic}/cancel', { group: 'cancellers', partition: 0, offset: 0 }, 'cancel-job group cancellers'],
     ['Queues/PurgeQueues', { group: 'workers', topic: 'orders' }, 'purge group workers'],
     ['DeadLetters/RedriveDeadLetters', { group: 'failing', topic: 'orders', pageSize: 1 }, 'redrive-dead-letters group failing'],
     [
@@ -177,7 +180,8 @@ it('every gRPC call, HTTP route and Kafka request is read-only, part of the data
 
 async function callGrpc(cluster: Deployment, node: TestNode, call: string, request: object): Promise<{ ok: boolean; text: string }> {
   const headers = { ...cluster.user?.headers, 'content-type': 'application/json' }
-  const response = await fetch(cluster.url(`/tidemark.v1.${call}`, node), { method: 'POST', headers, body: JSON.stringify(request) })
+  const path = call.startsWith('POST ') ? call.slice('POST '.length).replace('{topic}', 'orders') : `/tidemark.v1.${call}`
+  const response = await fetch(cluster.url(path, node), { method: 'POST', headers, body: JSON.stringify(request) })
   return { ok: response.ok, text: await response.text() }
 }
 

@@ -4,6 +4,7 @@ import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
 import * as cluster from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import * as letters from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import * as groups from '../../../protocol/gen/tidemark/v1/groups.ts'
+import * as jobs from '../../../protocol/gen/tidemark/v1/jobs.ts'
 import * as log from '../../../protocol/gen/tidemark/v1/log.ts'
 import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
 import * as queues from '../../../protocol/gen/tidemark/v1/queues.ts'
@@ -31,6 +32,7 @@ const CONTRACT: Readonly<Record<string, unknown>> = {
   ...groups,
   ...letters,
   ...log,
+  ...jobs,
   ...push,
   ...queues,
   ...quotas,
@@ -80,6 +82,8 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
     PurgeQueues: { partitions: [] },
     ResetQueue: { partitions: [], target: { $case: 'earliest', value: true } },
     DeleteQueue: { group: 'sweep' },
+    DescribeJobs: { offsets: [0] },
+    CancelJob: { offset: 1e9 },
     CreateRoute: { source: topic, target: 'orders' },
     ChangeSchedule: { action: 1 },
     AlterQuorum: { action: 2, nodeId: 99 },
@@ -129,6 +133,8 @@ export function kafkaRequest(api: string, { topic, topicId = NO_ID, group }: Tar
 /** Builds the URL and the `fetch` options for an HTTP route. `path` is a path of the route table, with the placeholder `{topic}`. */
 export function httpRequest(method: string, path: string, { topic = 'orders', group }: Target): [string, RequestInit] {
   const url = path.replace('{topic}', topic)
+  if (method === 'GET' && path.startsWith('/queues/')) return [`${url}?group=${group}&partition=0&offset=0`, {}]
+  if (path.endsWith('/cancel')) return [url, { method, body: JSON.stringify({ group, partition: 0, offset: 1e9 }) }]
   if (method === 'GET') return [url.startsWith('/console/') ? `${url}?${new URLSearchParams({ topic, group }).toString()}` : url, {}]
   if (path === '/transactions') return [url, { method, body: JSON.stringify({ records: [{ topic, value: 'sweep' }] }) }]
   const body = path.endsWith('/records') ? { value: 'sweep' } : path.endsWith('/receive') ? { group } : { receipts: [] }

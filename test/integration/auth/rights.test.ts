@@ -14,6 +14,7 @@ import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
 import * as cluster from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import * as letters from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import * as groups from '../../../protocol/gen/tidemark/v1/groups.ts'
+import * as jobs from '../../../protocol/gen/tidemark/v1/jobs.ts'
 import * as log from '../../../protocol/gen/tidemark/v1/log.ts'
 import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
 import * as quotas from '../../../protocol/gen/tidemark/v1/quotas.ts'
@@ -49,6 +50,7 @@ const SERVICES: Readonly<Record<string, object>> = {
   Push: push.PushService,
   Routes: routes.RoutesService,
   Queues: queues.QueuesService,
+  Jobs: jobs.JobsService,
   Quotas: quotas.QuotasService,
   Access: access.AccessService,
   Transactions: transactions.TransactionsService,
@@ -117,6 +119,8 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Queues/ResetQueue': { request: (topic, group) => ({ topic, group, target: { $case: 'earliest', value: true }, dryRun: true }) },
   'Queues/DeleteQueue': { request: (topic, group) => ({ topic, group }) },
   'Queues/PeekJobs': { request: (topic, group) => ({ topic, group }) },
+  'Jobs/DescribeJobs': { request: (topic, group) => ({ topic, group, offsets: [0] }) },
+  'Jobs/CancelJob': { request: (topic, group) => ({ topic, group }) },
   'Queues/PurgeQueues': { request: (topic, group) => ({ topic, group }) },
   'DeadLetters/ListDeadLetters': { request: (topic, group) => ({ topic, group }) },
   'DeadLetters/RedriveDeadLetters': { request: (topic, group) => ({ topic, group }) },
@@ -274,16 +278,23 @@ describe('S06 a call', () => {
       })
     await post('/topics/{topic}/records', { value: 'a job' }, AS_ADMIN)
     const received = await post('/queues/{topic}/receive', { group, wait: '50s', lease: '10m' }, AS_ADMIN)
-    const { jobs } = (await received.json()) as { jobs: { receipt: string }[] }
-    const settlement = { receipt: jobs[0]?.receipt, ...(path.endsWith('extend') && { lease: '1m' }) }
-    const bodies: Record<string, object> = { records: { value: 1 }, receive: { group }, transactions: { records: [{ topic, value: 1 }] } }
+    const { receipt } = ((await received.json()) as { jobs: [{ receipt: string }] }).jobs[0]
+    if (path.endsWith('result')) await post('/queues/{topic}/ack', { receipt, result: 'done' }, AS_ADMIN)
+    const query = path.startsWith('/queues/') && method === 'GET' ? `?group=${group}&partition=0&offset=0` : ''
+    const settlement = { receipt, ...(path.endsWith('extend') && { lease: '1m' }), ...(path.endsWith('progress') && { progress: 1 }) }
+    const bodies: Record<string, object> = {
+      records: { value: 1 },
+      receive: { group },
+      cancel: { group, partition: 0, offset: 0 },
+      transactions: { records: [{ topic, value: 1 }] },
+    }
     const body = bodies[path.split('/').at(-1) ?? ''] ?? settlement
     const statusWith = async (granted: readonly RequiredPermission[]): Promise<number> => {
       const acls = granted.map(({ operation, type }) =>
         rule('part', { operation, resourceType: type, resourceName: type === 'topic' ? topic : group }),
       )
       await client.alterAccess(acls)
-      const { status } = await post(path, method === 'GET' ? undefined : body, showing('tmk_part'))
+      const { status } = await post(path + query, method === 'GET' ? undefined : body, showing('tmk_part'))
       await client.alterAccess(acls.map((acl) => ({ ...acl, removed: true })))
       return status
     }
@@ -295,7 +306,7 @@ describe('S06 a call', () => {
 /** Fills in the default values of a partial request. */
 function completed(call: string, partial: object): object {
   const name = `${call.split('/')[1]?.replace('Stream', '')}Request`
-  const modules = [access, cluster, groups, letters, log, push, queues, quotas, routes, schedules, transactionAdmin, transactions]
+  const modules = [access, cluster, groups, jobs, letters, log, push, queues, quotas, routes, schedules, transactionAdmin, transactions]
   const type: { fromPartial(partial: object): object } = Object.assign({}, ...modules)[name]
   return type.fromPartial(partial)
 }
