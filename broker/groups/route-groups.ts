@@ -5,7 +5,7 @@ import { checkIndirect } from '../access/topic-visibility.ts'
 import { invalidRequest } from '../limits/request-checks.ts'
 import { groupConfigOf } from './group-config.ts'
 
-/** Throws if the group belongs to a route. Call it before a client joins, commits to or deletes a group. */
+/** Throws if the group belongs to a route. Call it before a client joins, commits to or deletes a group, or uses it as a queue. */
 export function checkNotRouteGroup({ routes }: Pick<MetadataImage, 'routes'>, group: string): void {
   if (routes.has(group))
     throw invalidRequest(`group ${group} stores the position of route ${group}: use another group, or delete the route`, 'INVALID_GROUP_ID')

@@ -14,6 +14,7 @@ import { consumeCold, consumeTail } from './consume.ts'
 import { deadLetters } from './dead-letters.ts'
 import { delays } from './delays.ts'
 import { failover } from './failover.ts'
+import { filters } from './filters.ts'
 import { idleCpu, idleMemory, manyPartitions, parkedConsumers, parkedFetches, startUp } from './footprint.ts'
 import type { Case, Result } from './harness.ts'
 import { resultLookup } from './job-results.ts'
@@ -23,6 +24,7 @@ import { queue } from './queues.ts'
 import { recovery } from './recovery.ts'
 import { idlePartitions, replication } from './replication.ts'
 import { beginReport, line, publish, publishPart, table, writeReport } from './report.ts'
+import { routes } from './routes.ts'
 import { tableLoad } from './tables.ts'
 import { transactions } from './transactions.ts'
 
@@ -45,6 +47,8 @@ const CASES: readonly Case[] = [
   queue,
   resultLookup,
   tableLoad,
+  filters,
+  routes,
   transactions,
   deadLetters,
   delays,

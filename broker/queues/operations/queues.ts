@@ -12,6 +12,7 @@ import { validateGroupId } from '../../../protocol/names.ts'
 import { PER_KEY_MAX, START_INTERVAL_MAX_MS, START_INTERVAL_MIN_MS, type WorkerPolicy } from '../../../protocol/queue-policy.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
 import { authorize, type Permission } from '../../access/access.ts'
+import { checkNotRouteGroup } from '../../groups/route-groups.ts'
 import { checkLength, checkRange, invalidRequest } from '../../limits/request-checks.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
@@ -169,6 +170,7 @@ export function workPermissions({ group, topic }: Pick<PartitionWorkRequest, 'gr
 function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: PartitionWorkRequest): Omit<JobRequest, 'check'> {
   const { group, topic, worker, settlements, maxJobs, isOrdered, fromEnd, retryNow } = request
   validateGroupId(group)
+  checkNotRouteGroup(view.image, group)
   if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal and cannot be read as a queue`)
   if (worker === '') throw invalidRequest('the worker id is empty')
   checkLength('worker', worker, WORKER_ID_LENGTH_MAX)

@@ -8,6 +8,7 @@ import type { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
 import { ERRORS } from '../../../protocol/errors.ts'
 import { JOB_STATE_NAMES } from '../../../protocol/job-states.ts'
 import { type CallSchema, type JsonSchema, schemasOf } from '../../../protocol/json-schema.ts'
+import { PER_KEY_MAX } from '../../../protocol/queue-policy.ts'
 import { isForClients } from './connect-calls.ts'
 
 const text: JsonSchema = { type: 'string' }
@@ -217,7 +218,12 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
           wait: duration,
           lease: duration,
           attempts: described(nonNegativeInteger, 'The number of attempts before a job is dead-lettered. Default: 5.'),
-          ordering: { type: 'string', enum: ['none', 'key'] },
+          ordering: { type: 'string', enum: ['none', 'key', 'latest'] },
+          filter: described({ oneOf: [text, { type: 'array', items: text }] }, 'The conditions that a record must match to become a job.'),
+          limits: object({
+            perKey: described({ type: 'integer', minimum: 1, maximum: PER_KEY_MAX }, 'The number of jobs with one key that run at a time.'),
+            rate: described(text, 'The number of job starts per period across all workers, such as `10/s`.'),
+          }),
           start: { type: 'string', enum: ['earliest', 'latest'] },
           results: described({ type: 'boolean' }, 'The worker reports results, so the queue also stores the outcomes of failed jobs.'),
         },

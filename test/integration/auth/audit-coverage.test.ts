@@ -82,8 +82,8 @@ function grpcSteps(receiver: string): Step[] {
     ['Groups/DeleteOffsets', { ...GROUP, topics: [{ topic: 'orders' }] }, 'delete-offsets group readers', GROUP],
     RESET,
     ['Groups/DeleteGroups', { groups: ['readers'] }, 'delete group readers', GROUP],
-    ['Jobs/CancelJob', { group: 'cancellers', topic: 'orders' }, 'cancel-job group cancellers'],
-    ['POST /queues/{topic}/cancel', { group: 'cancellers', partition: 0, offset: 0 }, 'cancel-job group cancellers'],
+    ['Jobs/CancelJob', { group: 'cancellers', topic: 'jobs' }, 'cancel-job group cancellers'],
+    ['POST /queues/{topic}/cancel', { group: 'cancellers', partition: 0, offset: 1 }, 'cancel-job group cancellers'],
     ['Queues/PurgeQueues', { group: 'workers', topic: 'orders' }, 'purge group workers'],
     ['DeadLetters/RedriveDeadLetters', { group: 'failing', topic: 'orders', pageSize: 1 }, 'redrive-dead-letters group failing'],
     [
@@ -180,7 +180,7 @@ it('every gRPC call, HTTP route and Kafka request is read-only, part of the data
 
 async function callGrpc(cluster: Deployment, node: TestNode, call: string, request: object): Promise<{ ok: boolean; text: string }> {
   const headers = { ...cluster.user?.headers, 'content-type': 'application/json' }
-  const path = call.startsWith('POST ') ? call.slice('POST '.length).replace('{topic}', 'orders') : `/tidemark.v1.${call}`
+  const path = call.startsWith('POST ') ? call.slice('POST '.length).replace('{topic}', 'jobs') : `/tidemark.v1.${call}`
   const response = await fetch(cluster.url(path, node), { method: 'POST', headers, body: JSON.stringify(request) })
   return { ok: response.ok, text: await response.text() }
 }
@@ -255,6 +255,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await admin.createTopic('orders.failing.dead', { partitions: 1 })
     const letter = forgedLetter({ topic: 'orders', group: 'failing' }, { key: SECRET })
     await cluster.admin.producer().send('orders.failing.dead', [letter, letter])
+    await cluster.createTopic('jobs', { partitions: 1 })
+    await cluster.admin.producer().send('jobs', [{ value: 'first' }, { value: 'second' }])
     await admin.schedules.create('setup', { cron: '@yearly', to: 'orders', value: 'x' })
     await Promise.all([admin.schedules.list(), admin.queues.describe()])
     await cluster.createTopic('pending', { partitions: 1 })

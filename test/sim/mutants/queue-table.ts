@@ -66,15 +66,9 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q09',
     what: 'a dead job counts as deleted while the high watermark of its leader is behind',
-    file: 'broker/queues/dead-letters.ts',
-    find: `    const present = requireLeaderPartition(this.#broker, { topic: source.name, topicId: source.topicId, partition })
-    if (offset < present.log.logStartOffset) return []
-    if (offset >= present.stableOffset) throw notCommittedError(offset, present.stableOffset)
-`,
-    replace: `    const present = this.#broker.partitions.find(source.name, partition, source.topicId)
-    present.checkLeadership(undefined)
-    if (offset < present.log.logStartOffset || offset >= present.stableOffset) return []
-`,
+    file: 'broker/queues/batch-at.ts',
+    find: '  if (offset >= stableOffset) throw notCommittedError(offset, stableOffset)',
+    replace: '  if (offset >= stableOffset) return []',
     tests: ['test/broker/queues/dead-letters.test.ts'],
   },
   {

@@ -436,7 +436,7 @@ const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'XQ02',
     what: 'a job is settled again while its acknowledgement is pending',
     file: 'broker/queues/settle-jobs.ts',
-    find: "job.transaction !== undefined && outcome.kind !== 'extend'",
+    find: 'job.transaction !== undefined && !keepsLease',
     replace: 'job.transaction !== undefined && offset < 0',
     tests: PENDING_ACKS,
   },
