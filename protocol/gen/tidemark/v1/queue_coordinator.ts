@@ -954,7 +954,7 @@ export const WorkerCall: MessageFns<WorkerCall> = {
       writer.uint32(56).bool(message.reportsStart);
     }
     if (message.reportsResults !== false) {
-      writer.uint32(320).bool(message.reportsResults);
+      writer.uint32(64).bool(message.reportsResults);
     }
     return writer;
   },
@@ -1028,8 +1028,8 @@ export const WorkerCall: MessageFns<WorkerCall> = {
             message.reportsStart = reader.bool();
             continue;
           }
-          case 40: {
-            if (tag !== 320) {
+          case 8: {
+            if (tag !== 64) {
               break;
             }
 
@@ -1263,7 +1263,7 @@ export const WorkerAnswer: MessageFns<WorkerAnswer> = {
       writer.join();
     }
     if (message.cancelled.length !== 0) {
-      writer.uint32(322).fork();
+      writer.uint32(34).fork();
       for (const v of message.cancelled) {
         writer.uint32(v);
       }
@@ -1329,14 +1329,14 @@ export const WorkerAnswer: MessageFns<WorkerAnswer> = {
 
             break;
           }
-          case 40: {
-            if (tag === 320) {
+          case 4: {
+            if (tag === 32) {
               message.cancelled.push(reader.uint32());
 
               continue;
             }
 
-            if (tag === 322) {
+            if (tag === 34) {
               const end2 = reader.uint32() + reader.pos;
               while (reader.pos < end2) {
                 message.cancelled.push(reader.uint32());
@@ -1833,7 +1833,7 @@ export const QueueSummary: MessageFns<QueueSummary> = {
       writer.uint32(104).bool(message.fromEnd);
     }
     if (message.isProvisional !== undefined) {
-      writer.uint32(320).bool(message.isProvisional);
+      writer.uint32(120).bool(message.isProvisional);
     }
     if (message.hasBacklogs !== undefined) {
       writer.uint32(112).bool(message.hasBacklogs);
@@ -1958,8 +1958,8 @@ export const QueueSummary: MessageFns<QueueSummary> = {
             message.fromEnd = reader.bool();
             continue;
           }
-          case 40: {
-            if (tag !== 320) {
+          case 15: {
+            if (tag !== 120) {
               break;
             }
 

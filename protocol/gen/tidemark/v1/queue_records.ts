@@ -345,13 +345,13 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
         writer.uint32(40).uint64(message.subject.value);
         break;
       case "results":
-        writer.uint32(320).bool(message.subject.value);
+        writer.uint32(48).bool(message.subject.value);
         break;
       case "outcomes":
-        writer.uint32(328).uint64(message.subject.value);
+        writer.uint32(56).uint64(message.subject.value);
         break;
       case "resultPage":
-        writer.uint32(336).uint64(message.subject.value);
+        writer.uint32(64).uint64(message.subject.value);
         break;
     }
     return writer;
@@ -410,24 +410,24 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
             message.subject = { $case: "block", value: longToNumber(reader.uint64()) };
             continue;
           }
-          case 40: {
-            if (tag !== 320) {
+          case 6: {
+            if (tag !== 48) {
               break;
             }
 
             message.subject = { $case: "results", value: reader.bool() };
             continue;
           }
-          case 41: {
-            if (tag !== 328) {
+          case 7: {
+            if (tag !== 56) {
               break;
             }
 
             message.subject = { $case: "outcomes", value: longToNumber(reader.uint64()) };
             continue;
           }
-          case 42: {
-            if (tag !== 336) {
+          case 8: {
+            if (tag !== 64) {
               break;
             }
 
@@ -542,7 +542,7 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
       writer.uint32(80).bool(message.fromEnd);
     }
     if (message.isProvisional !== undefined) {
-      writer.uint32(320).bool(message.isProvisional);
+      writer.uint32(112).bool(message.isProvisional);
     }
     if (message.keying !== undefined) {
       QueueKeying.encode(message.keying, writer.uint32(90).fork()).join();
@@ -649,8 +649,8 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
             message.fromEnd = reader.bool();
             continue;
           }
-          case 40: {
-            if (tag !== 320) {
+          case 14: {
+            if (tag !== 112) {
               break;
             }
 
@@ -992,7 +992,7 @@ export const QueueTotals: MessageFns<QueueTotals> = {
       writer.uint32(88).uint64(message.superseded);
     }
     if (message.cancelled !== 0) {
-      writer.uint32(320).uint64(message.cancelled);
+      writer.uint32(96).uint64(message.cancelled);
     }
     return writer;
   },
@@ -1098,8 +1098,8 @@ export const QueueTotals: MessageFns<QueueTotals> = {
             message.superseded = longToNumber(reader.uint64());
             continue;
           }
-          case 40: {
-            if (tag !== 320) {
+          case 12: {
+            if (tag !== 96) {
               break;
             }
 

@@ -474,7 +474,7 @@ export const WorkRequest: MessageFns<WorkRequest> = {
       JobPolicy.encode(message.policy, writer.uint32(138).fork()).join();
     }
     if (message.reportsResults !== false) {
-      writer.uint32(320).bool(message.reportsResults);
+      writer.uint32(144).bool(message.reportsResults);
     }
     return writer;
   },
@@ -628,8 +628,8 @@ export const WorkRequest: MessageFns<WorkRequest> = {
             message.policy = JobPolicy.decode(reader, reader.uint32());
             continue;
           }
-          case 40: {
-            if (tag !== 320) {
+          case 18: {
+            if (tag !== 144) {
               break;
             }
 
@@ -865,10 +865,10 @@ export const Settlement: MessageFns<Settlement> = {
       JobTransaction.encode(message.transaction, writer.uint32(66).fork()).join();
     }
     if (message.result !== undefined) {
-      JobResult.encode(message.result, writer.uint32(322).fork()).join();
+      JobResult.encode(message.result, writer.uint32(74).fork()).join();
     }
     if (message.progress !== undefined) {
-      writer.uint32(330).string(message.progress);
+      writer.uint32(82).string(message.progress);
     }
     return writer;
   },
@@ -950,16 +950,16 @@ export const Settlement: MessageFns<Settlement> = {
             message.transaction = JobTransaction.decode(reader, reader.uint32());
             continue;
           }
-          case 40: {
-            if (tag !== 322) {
+          case 9: {
+            if (tag !== 74) {
               break;
             }
 
             message.result = JobResult.decode(reader, reader.uint32());
             continue;
           }
-          case 41: {
-            if (tag !== 330) {
+          case 10: {
+            if (tag !== 82) {
               break;
             }
 
@@ -1543,7 +1543,7 @@ export const LostJob: MessageFns<LostJob> = {
       writer.uint32(24).bool(message.blocked);
     }
     if (message.cancelled !== false) {
-      writer.uint32(320).bool(message.cancelled);
+      writer.uint32(32).bool(message.cancelled);
     }
     return writer;
   },
@@ -1585,8 +1585,8 @@ export const LostJob: MessageFns<LostJob> = {
             message.blocked = reader.bool();
             continue;
           }
-          case 40: {
-            if (tag !== 320) {
+          case 4: {
+            if (tag !== 32) {
               break;
             }
 
@@ -1845,7 +1845,7 @@ export const QueueDescription: MessageFns<QueueDescription> = {
       writer.uint32(192).uint64(message.unchecked);
     }
     if (message.cancelled !== 0) {
-      writer.uint32(320).uint64(message.cancelled);
+      writer.uint32(200).uint64(message.cancelled);
     }
     return writer;
   },
@@ -2055,8 +2055,8 @@ export const QueueDescription: MessageFns<QueueDescription> = {
             message.unchecked = longToNumber(reader.uint64());
             continue;
           }
-          case 40: {
-            if (tag !== 320) {
+          case 25: {
+            if (tag !== 200) {
               break;
             }
 
