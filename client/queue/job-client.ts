@@ -89,7 +89,7 @@ export class JobClient<Result> {
     { offset, state: number, attempts, progress, result, reason, finishedMs }: JobStatusMessage,
   ): Promise<JobStatus<Result>> {
     const state = JOB_STATE_NAMES[number] ?? 'finished'
-    if (state === 'unknown') throw missingResultError({ ...this.#queue, partition, offset }, { state, reason })
+    if (state === 'unknown') throw missingResultError({ ...this.#queue, partition, offset }, { state, reason }) as TidemarkError
     const decoded = result && (await decodeField(this.#codec, result, this.#queue.topic, partition, offset, 'result'))
     return {
       state,

@@ -1,5 +1,5 @@
 /** A table, a route, job results and `ordering: 'latest'` on one stream of records, while each of three secured nodes is killed in turn. */
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { json, topic } from '../../client/index.ts'
 import { startSecuredProcesses } from './secured-processes.ts'
 
@@ -35,7 +35,7 @@ it('no record, copy or result is lost or repeated after kill -9', async () => {
   const settings = new Map<string, unknown>()
   const receipts: Parameters<typeof doublers.result>[0][] = []
   const results: Promise<number>[] = []
-  let isWriting = true
+  const stopWriting = new AbortController()
   const step = async (): Promise<void> => {
     const records = Array.from({ length: RECORDS_PER_STEP }, (_, at) => written.length + at).map((number) => ({
       key: `key-${number % KEYS}`,
@@ -53,11 +53,11 @@ it('no record, copy or result is lost or repeated after kill -9', async () => {
     await results.at(-5 * RECORDS_PER_STEP)
   }
   const writing = (async () => {
-    while (isWriting) await step()
+    while (!stopWriting.signal.aborted) await step()
   })()
   const progress = async (): Promise<void> => {
     const target = written.length + 3 * RECORDS_PER_STEP
-    await Promise.race([writing, working, expect.poll(() => written.length).toBeGreaterThan(target)])
+    await Promise.race([writing, working, vi.waitUntil(() => written.length > target, { timeout: 60_000 })])
   }
   const isInSync = async () => (await tm.admin.listTopics()).every(({ partitions }) => partitions.every(({ isr }) => isr.length === 3))
   await progress()
@@ -68,7 +68,7 @@ it('no record, copy or result is lost or repeated after kill -9', async () => {
     await node.start()
     await expect.poll(isInSync).toBe(true)
   }
-  isWriting = false
+  stopWriting.abort()
   await writing
 
   const doubled = written.map(({ value }) => 2 * value.number)

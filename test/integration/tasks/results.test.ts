@@ -55,7 +55,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const errors: unknown[] = []
     work(
       async ({ value }, { signal }) => {
-        events.push(`start ${value}`)
+        events.push(`start ${String(value)}`)
         if (String(value) !== 'running') return 'done'
         events.push(((await aborted(signal)) as { code: string }).code)
         await queue.status(last)
@@ -65,9 +65,9 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       { concurrency: 4, ordering: 'key', lease: '2s', onError: (error) => errors.push(error) },
     )
     await expect.poll(() => events).toEqual(['start running'])
-    const waiting = expect(queue.result(running)).rejects.toMatchObject({ code: 'JOB_CANCELLED' })
+    const waiting = queue.result(running).catch((error: unknown) => error)
     expect([await queue.cancel(blocked), await queue.cancel(running), await queue.cancel(running)]).toEqual([true, true, true])
-    await waiting
+    expect(await waiting).toMatchObject({ code: 'JOB_CANCELLED' })
     expect(await queue.result(last)).toBe('done')
     expect(events).toEqual(['start running', 'JOB_CANCELLED', 'stopped', 'start last'])
     expect(errors).toEqual([])
@@ -260,10 +260,10 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const canRead = { operation: 'read', topic } as const
     const { name, token } = await cluster().createUser('submitter', [canRead, { operation: 'describe', group: 'g' }])
     const queue = (await cluster().connect({ auth: { token } })).queue(topic, { group: 'g' })
-    const waiting = expect(queue.result(receipt)).rejects.toMatchObject({ code: 'TOPIC_AUTHORIZATION_FAILED' })
+    const waiting = queue.result(receipt).catch((error: unknown) => error)
     await expect(queue.cancel(receipt)).rejects.toMatchObject({ code: 'GROUP_AUTHORIZATION_FAILED' })
     expect((await queue.status(receipt)).state).toBe('waiting')
     await cluster().admin.admin.rules.remove([{ ...canRead, user: name }])
-    await waiting
+    expect(await waiting).toMatchObject({ code: 'TOPIC_AUTHORIZATION_FAILED' })
   })
 })

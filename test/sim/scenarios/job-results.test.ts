@@ -8,12 +8,9 @@ const JOBS = 150
 
 /** Like `SimCluster.run`, but also lets the nodes import the queue modules, which takes real time. */
 async function settle<T>(s: Scenario, promise: Promise<T>): Promise<T> {
-  let isSettled = false
-  void promise.then(
-    () => (isSettled = true),
-    () => (isSettled = true),
-  )
-  for (const untilMs = s.cluster.time.nowMs + 180_000; !isSettled; await vi.dynamicImportSettled()) {
+  const outcomes: unknown[] = []
+  void Promise.allSettled([promise]).then((outcome) => outcomes.push(outcome))
+  for (const untilMs = s.cluster.time.nowMs + 180_000; outcomes.length === 0; await vi.dynamicImportSettled()) {
     if (s.cluster.time.nowMs > untilMs) throw new Error('not within three minutes')
     await s.advance(50)
   }
