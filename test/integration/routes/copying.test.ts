@@ -183,7 +183,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await untilRoute(tm, 'guarded', { copied: 1 })
     const refusal = 'stores the position of route guarded'
     await expect(Array.fromAsync(tm.consumer(from, { group: 'guarded', start: 'earliest' }))).rejects.toThrow(refusal)
-    await expect(tm.queue(from, { group: 'guarded' }).receive()).rejects.toThrow(refusal)
+    await expect(Array.fromAsync(tm.queue(from, { group: 'guarded' }).receive())).rejects.toThrow(refusal)
     await expect(groups.delete('guarded')).rejects.toThrow(refusal)
     await expect(groups.deleteOffsets('guarded', [{ topic: from }])).rejects.toThrow(refusal)
     const body = JSON.stringify({ group: 'guarded', partitions: [{ topic: from, offset: 9 }] })
