@@ -16,7 +16,15 @@ import { TOPIC_SETTINGS } from '../protocol/topic-config.ts'
 import { type Figures, type PublishedFigures, publishedFigures, sumOfFigures, textOfFigures } from '../test/support/figures.ts'
 import { CLIENTS } from '../test/kafka-clients/clients.ts'
 import { clusterChart } from './cluster-tables.ts'
-import { nodeTable, publishedCluster, publishedPeers, publishedQueues, publishedTables, readCluster } from './performance-tables.ts'
+import {
+  nodeTable,
+  publishedApplications,
+  publishedBroadcast,
+  publishedCluster,
+  publishedPeers,
+  publishedQueues,
+  readCluster,
+} from './performance-tables.ts'
 
 const root = dirname(import.meta.dirname)
 const pages: Readonly<Record<string, string>> = {
@@ -24,7 +32,6 @@ const pages: Readonly<Record<string, string>> = {
   'docs/kafka.md': withBlock('docs/kafka.md', 'clients', clientList(), withBlock('docs/kafka.md', 'apis', kafkaTable())),
   'docs/configuration.md': configurationPage(),
   'docs/performance.md': performancePage(),
-  'docs/tables.md': withBlock('docs/tables.md', 'benchmarks', publishedTables()),
   'docs/benchmarks/cluster.svg': clusterChart(readCluster()),
   'docs/security.md': withBlock('docs/security.md', 'permissions', permissionsTable()),
   'docs/reliability.md': withBlock('docs/reliability.md', 'figures', figuresOfLongRuns()),
@@ -49,7 +56,15 @@ function withBlock(path: string, name: string, text: string, page = readFileSync
 
 function performancePage(): string {
   const path = 'docs/performance.md'
-  const blocks = { cluster: publishedCluster(), peers: publishedPeers(), queues: publishedQueues(), nodes: nodeTable() }
+  const blocks = {
+    cluster: publishedCluster(),
+    peers: publishedPeers(),
+    queues: publishedQueues('queues.json'),
+    'job-results': publishedQueues('job-results.json'),
+    broadcast: publishedBroadcast(),
+    applications: publishedApplications(),
+    nodes: nodeTable(),
+  }
   return Object.entries(blocks).reduce((page, [name, text]) => withBlock(path, name, text, page), readFileSync(join(root, path), 'utf8'))
 }
 

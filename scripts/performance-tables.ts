@@ -157,24 +157,32 @@ export function queueTable({ figures }: QueueReport, ranges?: 'with ranges'): st
   return markdown(['Server', 'fsync enabled by', 'Throughput (100 workers, 200 B jobs)', 'Server CPU time per job'], rows)
 }
 
-export function publishedQueues(): string {
-  const report = JSON.parse(readFileSync(join(BENCHMARKS, 'queues.json'), 'utf8')) as QueueReport
+export function publishedQueues(file: 'queues.json' | 'job-results.json'): string {
+  const report = JSON.parse(readFileSync(join(BENCHMARKS, file), 'utf8')) as QueueReport
   return `${runOf(report)}${loadWarning(report)}\n\n${queueTable(report)}`
 }
 
-/** The results that docs/tables.md shows: the load of a table from nodes.json, and broadcast.json. */
-export function publishedTables(): string {
-  const [nodes, broadcast] = [readReport(join(BENCHMARKS, 'nodes.json')), readReport(join(BENCHMARKS, 'broadcast.json'))]
-  const load = resultOf(nodes, { name: 'table: load 1,000,000 keys', label: 'Table load' })
-  const rows = [{ ...load, name: `${load.name} (commit \`${load.code ?? nodes.code}\`)` }, ...broadcast.results].map(
-    ({ name, ours, baseline, unit, against }) => [
-      `${name.charAt(0).toUpperCase()}${name.slice(1)}`,
-      `${show(ours)} ${unit}`,
-      `${show(baseline)} ${unit} (${against})`,
-      (ours / baseline).toFixed(2),
-    ],
-  )
-  return `${runOf(broadcast)}${loadWarning(broadcast)}\n\n${markdown(['Benchmark', 'tidemark', 'Baseline', 'tidemark ÷ baseline'], rows)}`
+export function publishedBroadcast(): string {
+  const report = readReport(join(BENCHMARKS, 'broadcast.json'))
+  return `${runOf(report)}${loadWarning(report)}\n\n${ratioTable(report.results)}`
+}
+
+/** The results of tables, job result lookups, filters and routes, from nodes.json. */
+export function publishedApplications(): string {
+  const report = readReport(join(BENCHMARKS, 'nodes.json'))
+  const results = report.results.filter(({ name }) => /^(table:|job result lookup|route,)|filter, 1% matching$/.test(name))
+  const commits = new Set(results.map(({ code = report.code }) => `\`${code}\``))
+  return `Commit ${[...commits].join(', ')}, on one node.\n\n${ratioTable(results)}`
+}
+
+function ratioTable(results: readonly Result[]): string {
+  const rows = results.map(({ name, ours, baseline, unit, against }) => [
+    `${name.charAt(0).toUpperCase()}${name.slice(1)}`,
+    `${show(ours)} ${unit}`,
+    `${show(baseline)} ${unit} (${against})`,
+    (ours / baseline).toFixed(2),
+  ])
+  return markdown(['Benchmark', 'tidemark', 'Baseline', 'tidemark ÷ baseline'], rows)
 }
 
 export function readCluster(): ClusterReport {
