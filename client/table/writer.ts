@@ -27,6 +27,8 @@ export class TableWriter {
   }
 
   set(id: string, value: Buffer | Promise<Buffer>, options: TableWriteOptions): Promise<void> {
+    // Encoding may fail while the write still waits for its turn. Avoid an unhandled rejection.
+    if (value instanceof Promise) value.catch(() => {})
     return this.#enqueue(id, options, async () => {
       // The new record must supersede the key's versions in other partitions, even if their writers' clocks were ahead.
       const home = this.#partitionOf(id)

@@ -70,6 +70,14 @@ describe('keys and values', () => {
     expect(contentsOf(table)).toEqual({ k0: 297, k1: 298, k3: 7 })
     expect((await failureOf(cluster.tm.table(topic('asynchronous', { key: slow })))).message).toContain('requires a synchronous one')
   })
+
+  it('fails only the write whose value cannot be encoded, also behind a pending write of its key', async () => {
+    await compactedTopic(cluster, 'unencodable')
+    const encode = async (text: string) => (text === 'bad' ? Promise.reject(new Error('refused')) : Buffer.from(text))
+    await using table = await cluster.tm.table(topic('unencodable', { key: 'string', value: { encode, decode: String } }))
+    const [, failure] = await Promise.all([table.set('k', 'good'), failureOf(table.set('k', 'bad'))])
+    expect([failure.code, table.get('k')]).toEqual(['SERIALIZATION_FAILED', 'good'])
+  })
 })
 
 describe('filter', () => {
