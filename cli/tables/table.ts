@@ -64,13 +64,13 @@ function get(topic: string, text: string, flags: KeyFlags & { readonly raw?: boo
   })
 }
 
-/** Produces the record without opening a table, so that the time does not depend on the size of the topic. */
+/** Reads the key first, because the new record must supersede those that the key has in other partitions. */
 async function set(topic: string, key: Buffer, text: string | undefined, flags: SetFlags, options: GlobalOptions): Promise<void> {
   const headers = headersOf(flags.header ?? [])
   const value = await readValue(text, flags)
   await withClient(options, async (tm) => {
     await ensureCompacted(tm, topic)
-    await tm.producer({ deliveryTimeout: options.timeout }).send(topic, { key, value, headers })
+    await (await tm.table(topic, { keys: [key] })).set(key, value, { headers })
   })
 }
 

@@ -20,6 +20,15 @@ it('sets, gets and deletes a key, creates the topic as compacted, and preserves 
   expect(await cli(['table', 'get', 'flags', 'a*'])).toEqual({ code: 3, stdout: '', stderr: 'error: table flags has no key "a*"\n' })
 })
 
+it('supersedes a record with a later timestamp in the partition that the key had before the topic grew', async () => {
+  const tm = await node().connect()
+  await tm.admin.createTopic('grown', { ...COMPACT, partitions: 4 })
+  const records = [0, 1, 2, 3].map((partition) => ({ partition, key: 'a', value: 'old', timestamp: Date.now() + 600_000 }))
+  await tm.producer().send('grown', records)
+  await cli(['table', 'set', 'grown', 'a', 'new'])
+  expect((await cli(['table', 'get', 'grown', 'a'])).stdout).toBe('new\n')
+})
+
 it('preserves binary keys and values', async () => {
   const value = Buffer.from([0, 0xff, 0x0d, 0x0a, 0x80])
   expect(await cli(['table', 'set', 'binary', '/w==', '--key-base64', '--file', '-'], value)).toMatchObject({ code: 0 })
