@@ -86,12 +86,14 @@ export class Tidemark implements AsyncDisposable {
     options: ConsumerOptions | GroupConsumerOptions | TransactionalConsumerOptions,
   ): Consumer<K, V> | GroupConsumer<K, V> | TransactionalConsumer<K, V> {
     if (options?.group !== undefined) {
-      const member = new GroupConsumer<K, V>(this.#client, topics, options)
+      const member = new GroupConsumer<K, V>(this.#client, topics, options, emitWarning)
       this.#members.add(member)
       void member.ended.then(() => this.#members.delete(member))
       return member
     }
     if (topics instanceof RegExp) throw new TidemarkError('USAGE', 'subscribing by regular expression requires a consumer group')
+    if (options && ('delivery' in options || 'offsets' in options))
+      throw new TidemarkError('USAGE', 'the options `delivery` and `offsets` require `group`')
     return new Consumer<K, V>(this.#client, topics, options)
   }
 

@@ -13,6 +13,7 @@ import { PartitionFetch } from '../consumer/partition-fetch.ts'
 import type { Reader } from '../consumer/reader.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import type { ClaimHolder } from '../offset-stores/claim.ts'
+import { StoreError } from '../offset-stores/table.ts'
 import { waitAtMost, backoffMs, sleep, untilAborted } from '../../protocol/retry.ts'
 import { type Commits, isFencing } from './commits.ts'
 import type { GroupEmitter } from './events.ts'
@@ -252,6 +253,9 @@ export class Assignment<K, V> {
           failed(caught)
           return
         }
+        // The partitions were never assigned, so there is no `lost` event that could report the failure.
+        if (error instanceof StoreError && ![...this.all].some(({ state, startError }) => state === 'starting' && startError !== undefined))
+          this.#parts.settings.warn(`group ${this.#parts.settings.group} cannot start reading yet, and keeps trying: ${error.message}`)
         for (const assigned of live) assigned.startError = error
         await sleep(backoffMs(attempt, client.runtime.random, error.retryAfterMs), client.runtime.timers, leaving).catch(() => {})
         if (live.length === 1 || (isFencing(error) && attempt === 1)) continue

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
-import { beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
+import { beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import {
   type DatabaseOffsetStore,
   type GroupConsumer,
@@ -376,6 +376,17 @@ describe('SQLite only', () => {
     await expect.poll(() => lost).toMatchObject([{ code: 'UNAVAILABLE', message: expect.stringContaining('database is locked') }])
     await database.query('COMMIT')
     await untilApplied('aa')
+    await stop()
+  })
+
+  it('warns if the file is locked when the consumer starts, and starts once it is free', async () => {
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+    onTestFinished(() => warn.mockRestore())
+    await database.query('BEGIN IMMEDIATE')
+    const { assigned, stop } = start(consumer({ offsets: openSqlite().offsets }), () => {})
+    await expect.poll(() => warn.mock.calls).toEqual([[expect.stringMatching(/cannot start.*database is locked/), 'TidemarkWarning']])
+    await database.query('COMMIT')
+    await assigned
     await stop()
   })
 
