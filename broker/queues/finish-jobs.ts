@@ -111,8 +111,8 @@ function blockTombstones(state: QueueState): QueueRecord[] {
 }
 
 /**
- * Restarts the queue at `offset`, discarding its jobs and totals but not its results. As in `deleteState`, the progress record comes last, so that the records
- * can be written in several batches.
+ * Restarts the queue at `offset`, discarding its jobs, its totals and the outcomes of the jobs that will run again. As in `deleteState`, the
+ * progress record comes last, so that the records can be written in several batches.
  */
 export function restart(state: QueueState, offset: number, partitionCount: number): readonly QueueRecord[] {
   const { progress, queueId } = state
@@ -125,5 +125,6 @@ export function restart(state: QueueState, offset: number, partitionCount: numbe
     totals: NO_TOTALS,
     backlogs: [],
   }
-  return [...blockTombstones(state), { kind: 'progress', ...queueId, value }]
+  const results = state.results.truncation(offset).map((record): QueueRecord => ({ ...queueId, ...record }))
+  return [...results, ...blockTombstones(state), { kind: 'progress', ...queueId, value }]
 }

@@ -27,7 +27,9 @@ export function settle(
   }
   const keepsLease = outcome.kind === 'extend' || outcome.kind === 'progress'
   if (job.isCancelled === true) {
-    if (!keepsLease) finishCancelled(draft, offset)
+    // The lease can still be extended, so that the job blocks its key for as long as its handler runs.
+    if (outcome.kind === 'extend') draft.set(offset, { ...job, timeMs: nowMs + outcome.leaseMs, leaseMs: outcome.leaseMs })
+    else if (!keepsLease) finishCancelled(draft, offset)
     return new TidemarkError('JOB_CANCELLED', `job ${offset} was cancelled`, { outcome: 'failed' })
   }
   if (job.transaction !== undefined && !keepsLease) {

@@ -2,11 +2,11 @@
 import { isUtf8 } from 'node:buffer'
 import type { Command } from 'commander'
 import type { JobId, Queue } from '../../client/index.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
 import { printable } from '../../protocol/printable.ts'
 import { isoOf } from '../../protocol/times.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { durationOf, wholeNumber } from '../terminal/arguments.ts'
+import { EXIT } from '../terminal/exit-codes.ts'
 import { note, printOne, write } from '../terminal/output.ts'
 
 interface JobFlags {
@@ -54,5 +54,6 @@ const result: JobAction = async (queue, job, { wait }) => {
 const cancel: JobAction = async (queue, job) => {
   if (await queue.cancel(job)) return note('the job is cancelled')
   const { state } = await queue.status(job)
-  throw new TidemarkError('INVALID_RECORD_STATE', `the job cannot be cancelled, because it has finished (state: ${state})`)
+  note(`error: the job cannot be cancelled, because it has finished (state: ${state})`)
+  process.exitCode = EXIT.refused
 }

@@ -38,7 +38,7 @@ interface Wait {
   /** The last progress that `onProgress` has received, as JSON text. */
   progress: string
   poll: Poll | undefined
-  readonly end: (outcome: { readonly status: JobStatus } | { readonly error: TidemarkError }) => void
+  readonly end: (outcome: { readonly status: JobStatus } | { readonly error: Error }) => void
 }
 
 interface Poll {
@@ -169,6 +169,6 @@ function deliver(wait: Wait, status: JobStatus | undefined): void {
   try {
     wait.onProgress?.(JSON.parse(status.progress))
   } catch (error) {
-    wait.end({ error: TidemarkError.from(error) })
+    wait.end({ error: error instanceof Error ? error : TidemarkError.from(error) })
   }
 }

@@ -377,7 +377,7 @@ export class Worker {
     for (const settlement of settlements) {
       const { lease, outcome } = settlement
       const lost = response.lost.find(({ offset, attempt }) => offset === lease.record.offset && attempt === lease.attempt)
-      if (lost?.cancelled === true) this.#onCancelled(settlement)
+      if (lost?.cancelled === true) this.#onCancelled(settlement, sentMs)
       // An extension or a report is never blocked. Such an entry belongs to another settlement of the same lease.
       else if (lost?.blocked === true && outcome !== JobOutcome.EXTEND && outcome !== JobOutcome.PROGRESS) blocked.push(settlement)
       else this.#completeSettlement(settlement, lost?.blocked === false, sentMs)
@@ -389,10 +389,10 @@ export class Worker {
     this.#backOff(partition)
   }
 
-  /** Aborts a cancelled job. While its handler runs, the worker keeps the rest of the lease, which blocks the job's key. */
-  #onCancelled({ lease, outcome, reject }: PendingSettlement): void {
+  /** Aborts a cancelled job. While its handler runs, the worker keeps extending the lease, which blocks the job's key. */
+  #onCancelled({ lease, outcome, afterMs, reject }: PendingSettlement, sentMs: number): void {
     const error = new TidemarkError('JOB_CANCELLED', `${this.#nameOf(lease)} was cancelled`, { outcome: 'failed' })
-    lease.isAutoExtended = false
+    if (outcome === JobOutcome.EXTEND) lease.untilMs = sentMs + afterMs
     lease.abort(error)
     if (outcome === JobOutcome.DONE_IN_TRANSACTION) this.#endLease(lease, () => error)
     else if (lease.state === 'waiting') this.release(lease)

@@ -22,5 +22,5 @@ it('queue work --results stores standard output, which status and result show; c
   ])
   expect(status).toEqual({ state: 'completed', attempts: 1, finishedAt: expect.any(Number), result: 'HÉLLO' })
   expect(failed).toMatchObject({ code: 1, stderr: expect.stringMatching(/RESULT_TOO_LARGE.*JOB_FAILED/s) })
-  expect(late).toMatchObject({ code: 1, stderr: expect.stringContaining('it has finished (state: completed)') })
+  expect(late).toMatchObject({ code: 4, stderr: expect.stringContaining('it has finished (state: completed)') })
 })

@@ -62,11 +62,8 @@ export async function describeJobs(
 ): Promise<readonly JobStatus[]> {
   const { router, queues, quotas, runtime, config } = broker
   const permissions = describePermissions(request)
-  const check = (): void => {
-    broker.checkServing()
-    authorize(context.access, permissions)
-  }
-  check()
+  broker.checkServing()
+  authorize(context.access, permissions)
   checkCount('offsets', request.offsets.length, DESCRIBED_JOBS_MAX)
   checkAllNodesSupport(broker.view.image, 'job-results')
   if (request.offsets.length === 0) return []
@@ -75,6 +72,13 @@ export async function describeJobs(
     request,
     [...new Set(request.offsets)].sort((a, b) => a - b),
   )
+  const check = (): void => {
+    broker.checkServing()
+    authorize(context.access, permissions)
+    // The offsets would identify other jobs in a new topic with the same name.
+    if (broker.view.image.topics.get(request.topic)?.topicId !== query.source.topicId)
+      throw invalidRequest(`topic ${request.topic} was deleted, and its jobs with it`, 'UNKNOWN_TOPIC')
+  }
   const waitMs = Math.min(request.maxWaitMs, config.limits.fetchMaxWaitMs)
   const untilMs = runtime.clock.monotonic() + waitMs
   const local = async (): Promise<readonly JobStatus[]> => {
@@ -94,7 +98,10 @@ export async function describeJobs(
     timeoutMs: waitMs + LONG_POLL_GRACE_MS,
     retryMs: waitMs + router.failoverMs,
     local,
-    remote: (node) => node.describeJobs({ ...request, maxWaitMs: Math.max(0, Math.ceil(untilMs - runtime.clock.monotonic())) }),
+    remote: (node) => {
+      check()
+      return node.describeJobs({ ...request, maxWaitMs: Math.max(0, Math.ceil(untilMs - runtime.clock.monotonic())) })
+    },
   })
 }
 

@@ -53,6 +53,12 @@ export function withEntries(page: IndexPage | undefined, entries: Iterable<reado
   return { base, end: Math.max(...positions.values()) + 1, runs: Float64Array.from(runs) }
 }
 
+/** Returns the page without the jobs from `index` on, or null if none remains. */
+export function truncatePage(page: IndexPage, index: number): IndexPage | null {
+  const kept = [...entriesOf(page)].filter(([other]) => other < index)
+  return kept.length === 0 ? null : withEntries(undefined, kept)
+}
+
 function* entriesOf({ base, runs }: IndexPage): Generator<[index: number, position: number]> {
   for (let at = 0; at < runs.length; at += 3) {
     const [index = 0, count = 0, position = 0] = runs.subarray(at, at + 3)

@@ -56,20 +56,25 @@ export class JobRequests {
 
   async describe(query: JobQuery, wait: WaitOptions): Promise<JobStatus[]> {
     const keys = new Map<number, number>()
-    let endOffset = 0
+    let [startOffset, endOffset] = [0, 0]
     for (;;) {
+      wait.check()
       const snapshot = await this.#lookUp(query, keys)
       const { queue, jobs } = snapshot
       endOffset = Math.max(endOffset, queue.watch.knownEndOffset, queue.state.progress?.nextOffset ?? 0)
       if (jobs.some(({ offset, state }) => state === 'waiting' && offset >= endOffset)) {
-        endOffset = (await this.#rangeOf(query)).highWatermark
-        queue.watch.knownEndOffset = endOffset
+        const range = await this.#rangeOf(query)
+        // A queue that exists finishes the jobs of deleted records itself.
+        if (queue.isGone) startOffset = range.logStartOffset
+        queue.watch.knownEndOffset = endOffset = range.highWatermark
       }
-      const known = jobs.map((job) => (job.state === 'waiting' && job.offset >= endOffset ? plainStatus(job.offset, 'unknown') : job))
+      const known = jobs.map((job) => {
+        if (job.state !== 'waiting' || (job.offset >= startOffset && job.offset < endOffset)) return job
+        return plainStatus(job.offset, job.offset < startOffset ? 'finished' : 'unknown')
+      })
       const isOver = wait.signal.aborted || this.#broker.runtime.clock.monotonic() >= wait.untilMs
       if (isOver || known.some((job) => isFinal(job) || job.state === 'unknown')) return this.#resolve(query, { ...snapshot, jobs: known })
       await this.#waitForChange(query, queue, keys, wait)
-      wait.check()
     }
   }
 

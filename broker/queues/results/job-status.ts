@@ -46,7 +46,7 @@ export function statusOfOutcome({ state, ...outcome }: JobOutcome): JobStatus {
   return state === 'withdrawn' ? plainStatus(outcome.offset, 'finished') : { ...outcome, state, progress: '' }
 }
 
-/** An unfinished job takes precedence over a stored outcome, which may predate a reset of the queue or await a transaction. */
+/** An unfinished job takes precedence over a stored outcome, which may await a transaction. */
 export function lookUpJob(state: QueueState, offset: number, keys: KeyHashes): JobLookup {
   const job = state.job(offset)
   if (job === undefined) {

@@ -4,7 +4,7 @@
  * An outcome is first stored in the state log, in the same batch as the change that finishes its job, so neither can be lost without the
  * other. `archiver.ts` then moves it to the queue's results topic, and only its position remains here, in an index page.
  */
-import { type IndexPage, pageOf, positionIn } from './index-page.ts'
+import { endIndexOf, type IndexPage, PAGE_OFFSETS, pageOf, positionIn, truncatePage } from './index-page.ts'
 
 export interface JobOutcome {
   readonly offset: number
@@ -99,6 +99,25 @@ export class ResultState {
       ...Array.from(this.#pages.keys(), (page): ResultRecord => ({ kind: 'result-page', page, value: null })),
       ...(this.#location === undefined ? [] : [{ kind: 'results', value: null } as const]),
     ]
+  }
+
+  /** The records that forget the outcomes of the jobs from `offset` on. They can be written in several batches. */
+  truncation(offset: number): ResultRecord[] {
+    const records: ResultRecord[] = []
+    for (const [slot, outcomes] of this.#slots) {
+      if (outcomes.every((outcome) => outcome.offset < offset)) continue
+      // The slot becomes the newest one, so it must not keep an outcome that another slot has replaced.
+      const kept = outcomes.filter((outcome) => outcome.offset < offset && this.#unarchived.get(outcome.offset) === outcome)
+      records.push({ kind: 'outcomes', slot, value: kept.length === 0 ? null : kept })
+    }
+    for (const [page, value] of this.#pages) {
+      const index = offset - page * PAGE_OFFSETS
+      if (index < endIndexOf(value)) records.push({ kind: 'result-page', page, value: index > 0 ? truncatePage(value, index) : null })
+    }
+    const location = this.#location
+    if (location !== undefined && location.expiredUpTo > offset)
+      records.push({ kind: 'results', value: { ...location, expiredUpTo: offset } })
+    return records
   }
 
   #setSlot(slot: number, outcomes: readonly JobOutcome[] | null): void {

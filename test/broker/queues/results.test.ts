@@ -177,6 +177,18 @@ it('a node refuses results beyond 256 MiB that are not archived, until its queue
   expect(() => archiver.admit(shards[0]!, 1)).not.toThrow()
 })
 
+it.each([0, 1, 2, 3, 4, 5, 6])('a reset to offset %i forgets the archived and unarchived outcomes of the jobs that run again', (offset) => {
+  const queue = new Tasks(6)
+  queue.run(3)
+  queue.archiveAll()
+  queue.run(3)
+  queue.write(restart(queue.state, offset, 1))
+  queue.run(6, () => ({ kind: 'done' }))
+  queue.archiveAll()
+  const offsets = [0, 1, 2, 3, 4, 5]
+  expect(offsets.map((one) => queue.show(one))).toEqual(offsets.map((one) => (one < offset ? `result ${one}` : 'finished')))
+})
+
 it('a reset keeps the results of jobs that do not run again, and a deletion leaves no state', () => {
   const queue = new Tasks(3)
   queue.run(2)

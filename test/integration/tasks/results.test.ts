@@ -1,4 +1,5 @@
 /** Results, progress and cancellation of jobs through the library. */
+import { setTimeout } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { json, Reject } from '../../../client/index.ts'
 import { RESULT_BYTES_MAX } from '../../../protocol/job-results.ts'
@@ -47,6 +48,18 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await expect(queue.result(flaky, { signal: AbortSignal.abort() })).rejects.toMatchObject({ code: 'CANCELLED' })
   })
 
+  it('ends a wait when the topic is deleted, and reports a deleted record before the queue exists', async () => {
+    const { queue, topic, send } = await newQueue(cluster())
+    const [deleted, waiting] = [await send('deleted'), await send('waiting')]
+    await cluster().admin.admin.deleteRecords(topic, 0, 1n)
+    await expect(queue.result(deleted)).rejects.toMatchObject({ code: 'RESULT_NOT_RECORDED' })
+    const failure = queue.result(waiting).catch((error: unknown) => error)
+    await queue.status(waiting)
+    await cluster().admin.admin.deleteTopic(topic)
+    await cluster().createTopic(topic, { partitions: 1 })
+    expect(await failure).toMatchObject({ code: 'UNKNOWN_TOPIC' })
+  })
+
   it('cancels waiting and running jobs, and keeps the key blocked until the handler has returned', async () => {
     const { queue, topic, send, work } = await newQueue(cluster())
     const [early, running, blocked, last] = [await send('early'), await send('running', 'k'), await send('x', 'k'), await send('last', 'k')]
@@ -58,7 +71,8 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
         events.push(`start ${String(value)}`)
         if (String(value) !== 'running') return 'done'
         events.push(((await aborted(signal)) as { code: string }).code)
-        await queue.status(last)
+        // Outlast the lease, which the worker must keep extending.
+        await setTimeout(2500)
         events.push('stopped')
         return 'too late'
       },
