@@ -10,6 +10,8 @@ export type KnownOptions<Options> = Readonly<Record<keyof Options, true>>
  * producer`.
  */
 export function checkKnown<Options extends object>(options: Options, known: KnownOptions<Options>, owner: string): void {
+  if (options === undefined || options === null)
+    throw new TidemarkError('USAGE', `the options of ${owner} are ${String(options)}, expected an object`)
   for (const name of Object.keys(options)) {
     if (Object.hasOwn(known, name)) continue
     const nearest = nearestName(name, Object.keys(known))

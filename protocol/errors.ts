@@ -118,7 +118,7 @@ export const ERRORS = {
     grpc: GRPC.DEADLINE_EXCEEDED,
     retriable: true,
     text: 'the request timed out',
-    help: 'Retry, or increase the timeout. The node may still have executed the request; an idempotent producer can retry safely.',
+    help: 'Retry, or increase the timeout. The node may still have executed the request. Reads, and the sends of an idempotent producer, can be retried safely.',
   },
 
   // Topics.
@@ -371,7 +371,7 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the group has active members',
-    help: 'Stop its consumers or workers first.',
+    help: 'Stop its consumers or workers, or pause its route, first.',
   },
   GROUP_MAX_SIZE_REACHED: {
     number: 81,
@@ -692,7 +692,7 @@ export const ERRORS = {
     grpc: GRPC.NOT_FOUND,
     retriable: false,
     text: 'the job has finished, but its outcome was not recorded',
-    help: 'Give the workers the `results` option. Jobs that the queue skips have no result either.',
+    help: 'Give the workers the `results` option; over HTTP, send `result` with each `ack`. Jobs that the queue skips have no result either.',
   },
   RESULT_TOO_LARGE: {
     number: 1060,
@@ -785,7 +785,7 @@ export const ERRORS = {
     grpc: GRPC.RESOURCE_EXHAUSTED,
     retriable: false,
     text: 'a table has exceeded its memory limit',
-    help: 'Raise `maxBytes`, or load a part of the topic with `filter`.',
+    help: 'Raise the memory limit, or load a part of the topic with a filter.',
   },
   TOPIC_NOT_COMPACTED: {
     number: 1064,

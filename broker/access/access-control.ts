@@ -147,6 +147,8 @@ export class AccessControl {
 /** Suggests the command that grants the permission. Returns an empty string if a name contains characters that a shell could interpret. */
 function grantHint(user: string, operation: AclOperation, type: ResourceType, name: string): string {
   if (![user, name].every((word) => /^[\w.:@-]+$/.test(word))) return ''
+  // A producer is refused this operation only if it may write to no topic.
+  if (operation === 'idempotent-write') return `; \`tidemark acl grant ${user} --write --topic TOPIC\` allows it`
   // The first permission that a producer or consumer fails on is `describe`. Suggest `read` or `write` instead: the client needs one of
   // them next, and both imply `describe`.
   const describes = operation === 'describe' && (type === 'topic' || type === 'group')

@@ -57,6 +57,7 @@ export const FILTER_CASES: readonly FilterCase[] = [
   { filter: ['value=*"Berlin"}'], matches: ['bom'] },
   { filter: ['value.city=*'], matches: ['berlin', 'vienna', 'unicode', 'large'] },
   { filter: ['value.customer.city=Berlin', 'value.items.0.sku=A7'], matches: ['nested'] },
+  { filter: ['value.items.length=1'], matches: ['nested'] },
   { filter: ['value.customer=*'], matches: [] },
   { filter: ['value.tags=eu'], matches: ['berlin', 'large'] },
   { filter: ['value.paid=false'], matches: ['vienna'] },
