@@ -17,7 +17,7 @@ import { environmentWithNode, fetchNode, olderNode, root, run, runOk, Server, te
 /**
  * The size limit of the packed package. It is slightly above the current size, so that an accidentally bundled dependency fails the test.
  */
-const PACKED_MAX_BYTES = 2_350_000
+const PACKED_MAX_BYTES = 2_600_000
 
 /** The minimum Node.js version in the `engines` field of package.json. */
 const OLDEST_NODE = '22.15.0'
@@ -57,7 +57,7 @@ describe('the packed package', () => {
 
   afterAll(() => directory?.[Symbol.asyncDispose]())
 
-  it('contains only the built code, the .proto files and the documentation', async () => {
+  it('contains only the built code, the .proto files, the documentation and the examples', async () => {
     const { stdout } = await runOk('tar', ['-tzf', tarball], { cwd: directory.path })
     const files = stdout
       .trim()
@@ -74,13 +74,13 @@ describe('the packed package', () => {
       expect(files).toContain(file)
     }
     const expected =
-      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png|svg)|package\.json|dist\/.+\.(js|d\.ts|mjs|cjs)|dist\/cli\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.(br|gz)|protocol\/proto\/.+\.(proto|yaml))$/
+      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png|svg)|examples\/.+\.(md|ts)|package\.json|dist\/.+\.(js|d\.ts|mjs|cjs)|dist\/cli\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.(br|gz)|protocol\/proto\/.+\.(proto|yaml))$/
     expect(files.filter((file) => !expected.test(file))).toEqual([])
     expect((await stat(tarball)).size).toBeLessThan(PACKED_MAX_BYTES)
   })
 
   it('has no broken link in its pages', async () => {
-    const pages = (await readdir(installed, { recursive: true })).filter((path) => /^([^/]+|docs\/.+)\.md$/.test(path))
+    const pages = (await readdir(installed, { recursive: true })).filter((path) => /^([^/]+|(docs|examples)\/.+)\.md$/.test(path))
     expect(pages).toContain('docs/client.md')
     const isPacked = (path: string): boolean => existsSync(join(installed, path))
     for (const page of pages) expect(checkLinks(page, await readFile(join(installed, page), 'utf8'), isPacked)).toEqual([])
