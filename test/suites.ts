@@ -58,7 +58,7 @@ export const ISOLATED = [
 export const MOCKING = ['test/integration/grpc-inside.test.ts', 'test/integration/auth/plaintext-passwords.test.ts']
 
 /** Minutes of pure computation in child processes. `.ci/run` runs them at low priority beside the other tests. */
-export const SEARCHES = ['test/sim/exhaustive/{raft,replica}-search.test.ts', 'test/crash/crash.test.ts']
+export const SEARCHES = ['test/sim/exhaustive/{raft,replica}-search.test.ts', 'test/crash/{crash,level}.test.ts']
 
 /** Tests that clone, install and pack the project as a user would. */
 export const E2E = ['test/e2e/**/*.test.ts']

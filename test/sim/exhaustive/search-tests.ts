@@ -7,6 +7,9 @@ import type { SearchMutant } from './search-mutant.ts'
 /** A generous test timeout, so that the searches also finish on a busy machine. */
 export const TIMEOUT_MS = 3_600_000
 
+/** `.ci/run` omits the largest search, to stay within its time limit. */
+const SKIPPED_SEARCH = process.env['TIDEMARK_SKIPPED_SEARCH']
+
 export interface SearchTests {
   /** Name of the model, for output. */
   readonly what: string
@@ -27,6 +30,7 @@ export function testSearches({ what, suite, command, searches, statesMin, mutant
       let states = 0
       let events = 0
       for (const [name, { about }] of Object.entries(searches)) {
+        if (name === SKIPPED_SEARCH) continue
         const { outcome, path } = await runChild(command, [name])
         console.log(
           `${what}, ${name}: ${Number(outcome.states)} states, ${Number(outcome.transitions)} events, depth ${Number(outcome.depth)} (${about})`,
