@@ -1,7 +1,7 @@
 /** The Vitest projects. `test/suites.ts` lists their files. */
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
-import { E2E, HEAVY, INTEGRATION, ISOLATED, MOCKING, SEARCHES, SLOW_UNIT, SMOKE, UNIT } from './test/suites.ts'
+import { E2E, EXTENDED, HEAVY, INTEGRATION, ISOLATED, MOCKING, SEARCHES, SLOW_UNIT, SMOKE, UNIT } from './test/suites.ts'
 
 /** The longest files. If they started last, one worker would run them while the others are idle. */
 const LONG = /(\w+-search|crash\/(crash|level)|chaos\/run|integration\/cluster|e2e\/\w+)\.test\.ts$/
@@ -41,12 +41,13 @@ export default defineConfig({
       // Without isolation, a worker loads the project's modules once instead of once per file.
       project('unit', { include: UNIT, exclude: [...SLOW_UNIT, ...SEARCHES], isolate: false }),
       project('smoke', { include: SMOKE, isolate: false }),
-      project('slow-unit', { include: SLOW_UNIT, exclude: SEARCHES, isolate: false }),
-      project('integration', { include: INTEGRATION, exclude: [...SMOKE, ...ISOLATED, ...MOCKING], isolate: false }),
-      project('isolated', { include: ISOLATED, exclude: [...SMOKE, ...HEAVY, ...MOCKING] }),
+      project('slow-unit', { include: SLOW_UNIT, exclude: [...SEARCHES, ...EXTENDED], isolate: false }),
+      project('integration', { include: INTEGRATION, exclude: [...SMOKE, ...ISOLATED, ...MOCKING, ...EXTENDED], isolate: false }),
+      project('isolated', { include: ISOLATED, exclude: [...SMOKE, ...HEAVY, ...MOCKING, ...EXTENDED] }),
       project('mocking', { include: MOCKING, experimental: { viteModuleRunner: true } }),
       project('searches', { include: SEARCHES, testTimeout: 3_600_000 }),
-      project('e2e', { include: E2E, testTimeout: 900_000, hookTimeout: 900_000 }),
+      project('e2e', { include: E2E, exclude: EXTENDED, testTimeout: 900_000, hookTimeout: 900_000 }),
+      project('extended', { include: EXTENDED, testTimeout: 900_000, hookTimeout: 900_000 }),
       ...(process.env['TIDEMARK_HEAVY_TESTS'] === undefined ? [] : [heavy]),
     ],
   },

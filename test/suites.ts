@@ -63,6 +63,16 @@ export const SEARCHES = ['test/sim/exhaustive/{raft,replica}-search.test.ts', 't
 /** Tests that clone, install and pack the project as a user would. */
 export const E2E = ['test/e2e/**/*.test.ts']
 
+/** Slow tests that `.ci/run` omits to stay within its time limit. Run them after a change that affects them. */
+export const EXTENDED = [
+  'test/chaos/packets.test.ts',
+  'test/e2e/prepare.test.ts',
+  'test/integration/table-memory.test.ts',
+  'test/log/compaction-crash.test.ts',
+  // `applications-kill.test.ts` kills nodes under all three features at once.
+  'test/integration/{table-kills,routes/kills,queues/latest-kills}.test.ts',
+]
+
 /** Tests that need the whole machine for minutes. Only `npm run test:faults` runs them. */
 export const HEAVY = ['test/faults/heavy/**/*.test.ts']
 
