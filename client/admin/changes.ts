@@ -86,7 +86,7 @@ export class Attempts {
   readonly onAttempt = (): void => void this.count++
 
   /** Whether `error` has this code and an earlier attempt may have caused it, such as `TOPIC_ALREADY_EXISTS` after a retried create. */
-  mayHaveCaused(error: ErrorDetail | undefined, code: ErrorCode): boolean {
+  mayHaveCaused(error: Pick<ErrorDetail, 'code'> | undefined, code: ErrorCode): boolean {
     return error?.code === code && this.count > 1
   }
 

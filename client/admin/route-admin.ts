@@ -123,7 +123,7 @@ export class RouteAdmin {
     } catch (caught) {
       const error = TidemarkError.from(caught)
       // `UNKNOWN_ROUTE` on a retry counts as success: an earlier attempt deleted the route, but its response was lost.
-      if (error.code !== 'UNKNOWN_ROUTE' || attempts.count <= 1) throw error
+      if (!attempts.mayHaveCaused(error, 'UNKNOWN_ROUTE')) throw error
     }
   }
 }

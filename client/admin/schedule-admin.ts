@@ -129,7 +129,7 @@ export class ScheduleAdmin {
     } catch (caught) {
       const error = TidemarkError.from(caught)
       // An earlier attempt deleted the schedule, but its response was lost.
-      if (action === ScheduleAction.DELETE && error.code === 'UNKNOWN_SCHEDULE' && attempts.count > 1) return
+      if (action === ScheduleAction.DELETE && attempts.mayHaveCaused(error, 'UNKNOWN_SCHEDULE')) return
       throw error
     }
   }

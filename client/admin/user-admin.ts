@@ -79,7 +79,7 @@ export class UserAdmin {
     try {
       await change(this.#client, attempts, () => this.#client.call('removeToken', { user, name }, attempts))
     } catch (error) {
-      const isGone = TidemarkError.is(error) && error.code === 'UNKNOWN_USER' && attempts.count > 1
+      const isGone = TidemarkError.is(error) && attempts.mayHaveCaused(error, 'UNKNOWN_USER')
       if (!isGone) throw error
     }
   }

@@ -193,7 +193,7 @@ export class PushAdmin {
     } catch (caught) {
       const error = TidemarkError.from(caught)
       // `UNKNOWN_SUBSCRIPTION` on a retry counts as success: an earlier attempt deleted the webhook, but its response was lost.
-      if (error.code !== 'UNKNOWN_SUBSCRIPTION' || attempts.count <= 1) throw error
+      if (!attempts.mayHaveCaused(error, 'UNKNOWN_SUBSCRIPTION')) throw error
     }
   }
 
