@@ -21,7 +21,7 @@ import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { Marker } from '../transactions/markers.ts'
 import { type DeadLetterWriter, LETTERS_MAX } from './dead-letters.ts'
-import { applyTimeouts, cancelledSettlements, decideRound, refusedSettlements } from './decide-round.ts'
+import { applyTimeouts, decideRound, refusedSettlements } from './decide-round.ts'
 import { type DeadJobResult, deleteState, expireJobs, finishDead, purge, restart } from './finish-jobs.ts'
 import { rescanOffset } from './intake.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
@@ -205,7 +205,6 @@ export class QueueCoordinator {
       ...queueStatus(state, nowMs, settings),
       answers: results.map((result) => ({
         ...refusedSettlements(result),
-        cancelled: cancelledSettlements(result),
         leased: result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast }) => ({
           offset,
           attempt,

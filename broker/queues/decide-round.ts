@@ -2,7 +2,7 @@
  * Decides a round, which is a batch of worker requests: applies timeouts and settlements, turns newly scanned records into jobs, and leases
  * jobs. Pure: returns the state records to write.
  */
-import { TidemarkError } from '../../protocol/errors.ts'
+import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { Draft } from './draft.ts'
 import { admit, expire, type IntakeLimits, refill } from './intake.ts'
 import { type GrantedLease, grantedLeaseOf, type LeaseContext, leaseJobs } from './lease-jobs.ts'
@@ -99,18 +99,16 @@ export function applyTimeouts(state: QueueState, nowMs: number): readonly QueueR
 }
 
 /** The indexes of the settlements that had no effect. */
-export function refusedSettlements({ errors }: WorkerResult): Required<Pick<RoundAnswer, 'lost' | 'blocked'>> {
+export function refusedSettlements({ errors }: WorkerResult): Readonly<Record<'lost' | 'blocked' | 'cancelled', readonly number[]>> {
   const lost = errors.flatMap((error, index) => (error === undefined ? [] : [index]))
-  return { lost, blocked: lost.filter((index) => errors[index]?.code === 'CONCURRENT_TRANSACTIONS') }
-}
-
-/** The indexes of the settlements whose job was cancelled. A replayed round reports them only as lost. */
-export function cancelledSettlements({ errors }: WorkerResult): number[] {
-  return errors.flatMap((error, index) => (error?.code === 'JOB_CANCELLED' ? [index] : []))
+  const withCode = (code: ErrorCode): number[] => lost.filter((index) => errors[index]?.code === code)
+  return { lost, blocked: withCode('CONCURRENT_TRANSACTIONS'), cancelled: withCode('JOB_CANCELLED') }
 }
 
 function toStoredResult(result: WorkerResult): RoundAnswer {
-  return { ...refusedSettlements(result), leased: result.leased.map(({ offset }) => offset) }
+  // A replayed round reports cancelled jobs only as lost.
+  const { lost, blocked } = refusedSettlements(result)
+  return { lost, blocked, leased: result.leased.map(({ offset }) => offset) }
 }
 
 /** Rebuilds the results for a retried round whose first response was lost. Omits the jobs whose leases have expired in the meantime. */

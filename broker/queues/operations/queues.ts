@@ -139,7 +139,7 @@ export function work(
       done(TidemarkError.from(error))
     }
   }
-  if (usesResults(request) && broker.view.image.featureLevel < levelOf('job-results'))
+  if (broker.view.image.featureLevel < levelOf('job-results') && usesResults(request))
     enableFeature(broker, 'job-results').then(resume, (error: unknown) => done(TidemarkError.from(error)))
   else begin()
   return {
