@@ -1,8 +1,8 @@
 /**
  * Loads and commits the positions of routes at the coordinators of their groups.
  *
- * Every commit is a compare-and-set, and a partition has at most one pending position. Of several nodes that copy the same records, as a
- * deposed leader and its successor do, only one can therefore commit.
+ * Every commit is a compare-and-set, and a partition has at most one pending position. If several nodes copy the same records, such as
+ * a former leader and its successor, only one of them can commit.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
