@@ -875,6 +875,36 @@ export const ERRORS = {
     help: 'None of its records, offsets or acknowledgements took effect. Fix the cause given in the message, and run the transaction again.',
   },
 
+  // The archive.
+  ARCHIVE_UNAVAILABLE: {
+    number: 1067,
+    grpc: GRPC.UNAVAILABLE,
+    retriable: true,
+    text: 'the object store is unreachable or failing',
+    help: 'Check the object store and the network. Nodes keep all records that are not archived, and resume when the store returns.',
+  },
+  ARCHIVE_MISCONFIGURED: {
+    number: 1068,
+    grpc: GRPC.FAILED_PRECONDITION,
+    retriable: false,
+    text: 'the archive is not configured, or the object store rejects its settings',
+    help: 'Check `archive.url`, `archive.endpoint`, `archive.region` and the credentials on every node, and that the bucket exists.',
+  },
+  ARCHIVE_CORRUPT: {
+    number: 1069,
+    grpc: GRPC.DATA_LOSS,
+    retriable: false,
+    text: 'an object in the archive is missing, truncated or corrupt',
+    help: 'Run `tidemark archive verify` to list the affected offsets. Restore the object from a bucket version or replica, or seek past them.',
+  },
+  NOT_IN_ARCHIVE: {
+    number: 1070,
+    grpc: GRPC.NOT_FOUND,
+    retriable: false,
+    text: 'the archive does not contain the cluster or topic to restore',
+    help: 'Check the URL and the name. Deleted topics are kept for `archive.kept`.',
+  },
+
   // Bugs and unexpected failures.
   INTERNAL: {
     number: 1099,

@@ -47,6 +47,7 @@ export const BROKER_LAYERS: readonly string[] = [
   'schedules',
   'webhooks',
   'routes',
+  'archive',
   'monitoring',
   'broker.ts',
   'transport',
