@@ -19,6 +19,7 @@ export interface ByteRange {
  * - `ARCHIVE_UNAVAILABLE`: the store is unreachable, stalled, throttling or failing.
  * - `ARCHIVE_MISCONFIGURED`: credentials are missing or rejected, the bucket does not exist, or the region or endpoint is wrong.
  * - `ARCHIVE_CORRUPT`: an object is shorter than the requested range.
+ * - `INVALID_REQUEST`: a key is malformed, or an object is larger than 5 GiB.
  */
 export interface ObjectStore {
   readonly url: string
@@ -34,6 +35,8 @@ export interface ObjectStore {
   delete(key: string, signal: AbortSignal): Promise<void>
   /** Copies an object, inside the store if possible. Returns false if the source does not exist. */
   copy(source: ObjectStore, sourceKey: string, key: string, signal: AbortSignal): Promise<boolean>
+  /** Releases the store's sockets. Requests in flight fail. */
+  close(): void
 }
 
 export interface StoreOptions {

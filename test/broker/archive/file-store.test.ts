@@ -1,0 +1,95 @@
+import { existsSync, mkdtempSync, readdirSync, renameSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import type { ObjectStore } from '../../../broker/archive/store/object-store.ts'
+import { openStore } from '../../../broker/archive/store/open-store.ts'
+import { nodeRuntime } from '../../../runtime/node.ts'
+import type { Files } from '../../../runtime/runtime.ts'
+import { MemoryFiles } from '../../../testing/memory-files.ts'
+import { describeStoreContract, getText, keysIn, putText, signal } from './store-contract.ts'
+
+function temporaryDirectory(): string {
+  const directory = mkdtempSync(join(tmpdir(), 'tidemark-file-store-'))
+  onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
+  return directory
+}
+
+function open(directory: string, files: Files = nodeRuntime().files): Promise<ObjectStore> {
+  return openStore({ url: pathToFileURL(directory).href, endpoint: undefined, region: undefined }, { ...nodeRuntime(), files })
+}
+
+describe('the file store', () => {
+  describeStoreContract((_, name = 'archive') => open(join(temporaryDirectory(), name)))
+
+  it('keeps a completed put and a completed delete across a power failure', async () => {
+    const files = new MemoryFiles()
+    const store = await open('/archive', files)
+    for (const key of ['a/b/c/kept', 'a/deleted']) await putText(store, key)
+    await store.delete('a/deleted', signal)
+    const recovered = await open('/archive', files.crash())
+    expect(await keysIn(recovered, '')).toEqual(['a/b/c/kept'])
+    expect(await getText(recovered, 'a/b/c/kept')).toBe('a/b/c/kept')
+  })
+
+  it.each(['write', 'datasync', 'rename'] as const)('leaves no file behind when %s fails', async (operation) => {
+    const files = new MemoryFiles()
+    const store = await open('/archive', files)
+    files.inject({ operation, code: 'ENOSPC', tornBytes: 2 })
+    await expect(putText(store, 'a/b')).rejects.toMatchObject({ code: 'ARCHIVE_UNAVAILABLE', message: expect.stringContaining('ENOSPC') })
+    expect(await keysIn(store, '')).toEqual([])
+    expect([files.usedBytes, files.openHandleCount]).toEqual([0, 0])
+  })
+
+  it('hides temporary files, and removes only the stale ones', async () => {
+    const root = temporaryDirectory()
+    await putText(await open(root), 'first')
+    const temporaries = join(root, '.tidemark-tmp')
+    for (const name of ['stale', 'active']) writeFileSync(join(temporaries, name), 'partial')
+    utimesSync(join(temporaries, 'stale'), 0, 0)
+    const store = await open(root)
+    expect([await keysIn(store, ''), await store.listFolders('', signal)]).toEqual([['first'], []])
+    await putText(store, 'second')
+    expect(readdirSync(temporaries)).toEqual(['active'])
+  })
+
+  it('lets several stores write the same key at once', async () => {
+    const root = join(temporaryDirectory(), 'shared')
+    const texts = ['a', 'b', 'c', 'd'].map((letter) => letter.repeat(100_000))
+    await Promise.all(texts.map(async (text) => putText(await open(root), 'x/y/key', text)))
+    expect(texts).toContain(await getText(await open(root), 'x/y/key'))
+  })
+})
+
+describe('the root directory of the file store', () => {
+  it('is created by the first write, not by a read', async () => {
+    const root = join(temporaryDirectory(), 'archive')
+    const store = await open(root)
+    expect([await getText(store, 'a'), existsSync(root)]).toEqual([undefined, false])
+    await putText(store, 'a')
+    expect(existsSync(root)).toBe(true)
+  })
+
+  it.each([
+    ['missing/archive', 'missing does not exist'],
+    ['file', 'file is not a directory'],
+  ])('is misconfigured at %s', async (path, message) => {
+    const directory = temporaryDirectory()
+    writeFileSync(join(directory, 'file'), '')
+    const store = await open(join(directory, path))
+    for (const call of [() => putText(store, 'a'), () => getText(store, 'a'), () => keysIn(store, 'a/')])
+      await expect(call()).rejects.toMatchObject({ code: 'ARCHIVE_MISCONFIGURED', message: expect.stringContaining(message) })
+  })
+
+  it('makes the store unavailable, not empty, while it is missing', async () => {
+    const root = join(temporaryDirectory(), 'archive')
+    const store = await open(root)
+    await putText(store, 'a/b')
+    renameSync(root, `${root}.unmounted`)
+    for (const call of [() => putText(store, 'a/c'), () => getText(store, 'a/b'), () => keysIn(store, 'a/')])
+      await expect(call()).rejects.toMatchObject({ code: 'ARCHIVE_UNAVAILABLE' })
+    renameSync(`${root}.unmounted`, root)
+    expect(await keysIn(store, 'a/')).toEqual(['a/b'])
+  })
+})
