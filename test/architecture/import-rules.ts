@@ -17,7 +17,19 @@ export const MODULES: Readonly<Record<string, Module>> = {
   controller: { modules: ['protocol', 'runtime'], packages: ['@grpc/grpc-js', 'level'] },
   broker: {
     modules: ['log', 'controller', 'protocol', 'runtime'],
-    packages: ['@grpc/grpc-js', 'croner', 'ipaddr.js', 'jose', 'pino', 'prom-client', 're2js'],
+    packages: [
+      '@grpc/grpc-js',
+      'croner',
+      'ipaddr.js',
+      'jose',
+      'pino',
+      'prom-client',
+      're2js',
+      '@aws-sdk/credential-provider-node',
+      '@rgrove/parse-xml',
+      '@smithy/core',
+      '@smithy/signature-v4',
+    ],
   },
   client: { modules: ['protocol', 'runtime'], packages: ['@grpc/grpc-js'] },
   cli: { modules: ['client', 'protocol', 'runtime', 'broker', 'log'], packages: ['*'] },
@@ -129,6 +141,12 @@ const RESTRICTIONS: readonly Restriction[] = [
     why: 'random bytes come from random.bytes of the Runtime',
   },
   { from: /^controller\/(?!level-raft-store\.ts)/, to: /^level$/, why: 'only controller/level-raft-store.ts may use LevelDB' },
+  {
+    from: /^broker\/(?!archive\/store\/s3-)/,
+    to: /^(@aws-sdk\/|@smithy\/|@rgrove\/|broker\/archive\/store\/s3-)/,
+    unless: ({ isDynamic, isTypeOnly }) => isDynamic || isTypeOnly,
+    why: 'the S3 client and its libraries are loaded only for an s3:// URL; use openStore',
+  },
   {
     from: /^scripts\//,
     to: /^test\/(?!support\/|suites\.ts|kafka-clients\/clients\.ts)/,

@@ -100,7 +100,8 @@ class SeaweedServer implements S3Server {
     this.endpoint = this.#urlOf('s3')
     const [accessKey, secretKey] = ['tidemark-test-key', randomBytes(20).toString('hex')]
     this.env = { ...NO_AWS_CREDENTIALS, AWS_ACCESS_KEY_ID: accessKey, AWS_SECRET_ACCESS_KEY: secretKey, AWS_REGION: 'us-east-1' }
-    const identity = { name: 'test', credentials: [{ accessKey, secretKey }], actions: ['Admin', 'Read', 'Write', 'List'] }
+    // With the Admin action, SeaweedFS would create a missing bucket on the first upload.
+    const identity = { name: 'test', credentials: [{ accessKey, secretKey }], actions: ['Read', 'Write', 'List'] }
     writeFileSync(join(this.#directory, 's3.json'), JSON.stringify({ identities: [identity] }))
   }
 

@@ -29,7 +29,10 @@ export interface ObjectStore {
   get(key: string, range: ByteRange | undefined, signal: AbortSignal): Promise<Buffer | undefined>
   /** Yields every object whose key starts with `folder`, which ends with `/`, in no particular order. */
   list(folder: string, signal: AbortSignal): AsyncIterable<ObjectInfo>
-  /** Returns the names of the folders directly inside `folder`, which is empty or ends with `/`. */
+  /**
+   * Returns the names of the folders directly inside `folder`, which is empty or ends with `/`. Some S3 servers, such as SeaweedFS, still
+   * list a folder for a while after its last object is deleted.
+   */
   listFolders(folder: string, signal: AbortSignal): Promise<string[]>
   /** Deletes an object. An object that does not exist is not an error. */
   delete(key: string, signal: AbortSignal): Promise<void>

@@ -1,5 +1,4 @@
 /** Opens the object store for a URL, and loads only the implementation that it needs. */
-import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import { parseArchiveUrl } from '../../config/archive-url.ts'
 import type { ObjectStore, StoreOptions } from './object-store.ts'
@@ -11,5 +10,6 @@ export async function openStore(options: StoreOptions, runtime: Runtime): Promis
     const { FileStore } = await import('./file-store.ts')
     return new FileStore(location, runtime)
   }
-  throw new TidemarkError('ARCHIVE_MISCONFIGURED', `cannot open ${location.url}: only file:// URLs are supported`)
+  const { openS3Store } = await import('./s3-store.ts')
+  return openS3Store(location, options, runtime)
 }

@@ -23,6 +23,13 @@ function open(directory: string, files: Files = nodeRuntime().files): Promise<Ob
 describe('the file store', () => {
   describeStoreContract((_, name = 'archive') => open(join(temporaryDirectory(), name)))
 
+  it('does not list a folder whose objects were deleted', async () => {
+    const store = await open(temporaryDirectory())
+    for (const key of ['a/deep/1', 'b/deep/2']) await putText(store, key)
+    await store.delete('b/deep/2', signal)
+    expect(await store.listFolders('', signal)).toEqual(['a'])
+  })
+
   it('keeps a completed put and a completed delete across a power failure', async () => {
     const files = new MemoryFiles()
     const store = await open('/archive', files)

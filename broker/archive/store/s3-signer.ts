@@ -1,0 +1,124 @@
+/** Finds the region and the credentials where the AWS tools find them, and signs requests with Signature Version 4. */
+import { defaultProvider } from '@aws-sdk/credential-provider-node'
+import { Sha256 } from '@smithy/core/checksum'
+import { loadConfig } from '@smithy/core/config'
+import { SignatureV4 } from '@smithy/signature-v4'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { untilAborted } from '../../../protocol/retry.ts'
+import type { Runtime } from '../../../runtime/runtime.ts'
+import { parseArchiveRegion } from '../../config/archive-url.ts'
+
+type CredentialProvider = ReturnType<typeof defaultProvider>
+export type Credentials = Awaited<ReturnType<CredentialProvider>>
+
+/** The region that S3-compatible servers accept by default. */
+const DEFAULT_REGION = 'us-east-1'
+const CREDENTIALS_TIMEOUT_MS = 30_000
+
+export interface UnsignedRequest {
+  readonly method: string
+  /** The encoded path. */
+  readonly path: string
+  readonly query: Readonly<Record<string, string>>
+  /** Includes `host` and `x-amz-content-sha256`. */
+  readonly headers: Readonly<Record<string, string>>
+}
+
+/** Returns the configured region, or else that of the environment or the profile. Makes no request. */
+export async function resolveRegion(configured: string | undefined): Promise<string> {
+  if (configured !== undefined) return parseArchiveRegion(configured)
+  const load = loadConfig({
+    environmentVariableSelector: (env) => env['AWS_REGION'] || env['AWS_DEFAULT_REGION'] || undefined,
+    configFileSelector: (profile) => profile['region'],
+    default: DEFAULT_REGION,
+  })
+  return parseArchiveRegion(await load(), 'the region in AWS_REGION or the AWS profile')
+}
+
+export class S3Signer {
+  readonly #region: string
+  readonly #isAmazon: boolean
+  readonly #runtime: Runtime
+  #provider: CredentialProvider | undefined
+
+  constructor(region: string, isAmazon: boolean, runtime: Runtime) {
+    this.#region = region
+    this.#isAmazon = isAmazon
+    this.#runtime = runtime
+  }
+
+  /** Returns the current credentials. The provider caches them, and refreshes temporary ones before they expire. */
+  async credentials(signal: AbortSignal): Promise<Credentials> {
+    this.#provider ??= this.#createProvider()
+    const timeout = Promise.withResolvers<never>()
+    const timer = this.#runtime.timers.after(CREDENTIALS_TIMEOUT_MS, () => {
+      this.forgetCredentials()
+      timeout.reject(
+        new TidemarkError('ARCHIVE_UNAVAILABLE', `the credential source did not respond in ${CREDENTIALS_TIMEOUT_MS / 1000} s`),
+      )
+    })
+    try {
+      return checkCredentials(await untilAborted(Promise.race([this.#provider(), timeout.promise]), signal))
+    } catch (error) {
+      throw credentialsError(error)
+    } finally {
+      timer.cancel()
+    }
+  }
+
+  /** Makes the next request load the credentials again, because they may have been rotated. */
+  forgetCredentials(): void {
+    this.#provider = undefined
+  }
+
+  /** Returns the request's headers with the signature added. */
+  async sign(request: UnsignedRequest, credentials: Credentials): Promise<Record<string, string>> {
+    const signer = new SignatureV4({ service: 's3', region: this.#region, credentials, sha256: Sha256, uriEscapePath: false })
+    // The signature covers the `host` header, not `protocol` and `hostname`.
+    const signed = await signer.sign({ ...request, protocol: '', hostname: '' }, { signingDate: new Date(this.#runtime.clock.now()) })
+    return signed.headers
+  }
+
+  #createProvider(): CredentialProvider {
+    const ignore = (): void => {}
+    const warn = (message: unknown): void => this.#runtime.log.warn('archive.credentials-warned', { detail: safeMessage(String(message)) })
+    return defaultProvider({
+      ignoreCache: true,
+      logger: { debug: ignore, info: ignore, error: ignore, warn },
+      // The region of another store, such as `auto`, has no AWS Security Token Service.
+      ...(this.#isAmazon && { clientConfig: { region: this.#region } }),
+    })
+  }
+}
+
+/** The key id and the token are sent in headers. A trailing newline, as from a secret file, is a common mistake. */
+function checkCredentials(credentials: Credentials): Credentials {
+  if (/^[!-~]+$/.test(credentials.accessKeyId + (credentials.sessionToken ?? ''))) return credentials
+  throw new TidemarkError(
+    'ARCHIVE_MISCONFIGURED',
+    'the access key id or the session token contains whitespace or a non-ASCII character; check for a trailing newline',
+  )
+}
+
+/** The original error is not attached as the cause, because it may contain a secret. */
+function credentialsError(error: unknown): TidemarkError {
+  if (TidemarkError.is(error)) return error
+  const { message } = TidemarkError.from(error)
+  if (message.includes('from any providers'))
+    return new TidemarkError(
+      'ARCHIVE_MISCONFIGURED',
+      'no credentials were found; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or AWS_PROFILE, or check that the node has a role and can reach its credential endpoint',
+    )
+  const isTransient =
+    error instanceof Error && ('syscall' in error || error.name === 'TimeoutError' || ('$fault' in error && error.$fault === 'server'))
+  return new TidemarkError(
+    isTransient ? 'ARCHIVE_UNAVAILABLE' : 'ARCHIVE_MISCONFIGURED',
+    `cannot load credentials: ${safeMessage(message)}`,
+  )
+}
+
+/** Replaces the messages that quote the output or the command line of a credential source. */
+function safeMessage(message: string): string {
+  if (message.includes('Command failed')) return 'the credential_process of the profile failed'
+  return message.includes('JSON') ? 'the credential source returned invalid JSON' : message
+}

@@ -1,0 +1,181 @@
+/** An object store in a bucket of Amazon S3 or a compatible server. */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { Runtime } from '../../../runtime/runtime.ts'
+import { parseArchiveEndpoint, type S3Location } from '../../config/archive-url.ts'
+import type { ByteRange, ObjectInfo, ObjectStore, StoreOptions } from './object-store.ts'
+import { encodeKey } from './s3-address.ts'
+import { isSuccess, S3Client, type S3Request } from './s3-client.ts'
+import { getObject, isMissingKey } from './s3-download.ts'
+import { isAmbiguous, notS3 } from './s3-errors.ts'
+import { resolveRegion } from './s3-signer.ts'
+import { invalidListing, type ListPage, parseDocument, parseListPage } from './s3-xml.ts'
+import { checkFolder, checkKey, checkRange, checkSize, copyThroughMemory, isValidKey, sizeOf } from './store-rules.ts'
+
+type Query = Readonly<Record<string, string>>
+
+const NO_BYTES: ByteRange = { start: 0, length: 0 }
+
+export async function openS3Store(location: S3Location, options: StoreOptions, runtime: Runtime): Promise<ObjectStore> {
+  const endpoint = options.endpoint === undefined ? undefined : parseArchiveEndpoint(options.endpoint)
+  return new S3Store(location, endpoint, new S3Client(location.bucket, endpoint, await resolveRegion(options.region), runtime))
+}
+
+class S3Store implements ObjectStore {
+  readonly url: string
+  readonly #bucket: string
+  readonly #prefix: string
+  readonly #endpoint: string | undefined
+  readonly #client: S3Client
+
+  constructor(location: S3Location, endpoint: string | undefined, client: S3Client) {
+    this.url = location.url
+    this.#bucket = location.bucket
+    this.#prefix = location.prefix
+    this.#endpoint = endpoint
+    this.#client = client
+  }
+
+  async put(key: string, parts: readonly Buffer[], signal: AbortSignal): Promise<void> {
+    checkKey(key)
+    checkSize(`${this.url}/${key}`, sizeOf(parts))
+    const request: S3Request<void> = {
+      ...this.#target('PutObject', key),
+      method: 'PUT',
+      headers: { 'content-type': 'application/octet-stream' },
+      body: parts,
+      // A server that responds 200 to every request must not be mistaken for one that has stored the object.
+      interpret: (response) => (isSuccess(response) && response.headers.etag !== undefined ? { result: undefined } : undefined),
+    }
+    try {
+      await this.#client.send(request, signal)
+    } catch (error) {
+      if (!TidemarkError.is(error) || !isAmbiguous(error)) throw error
+      // A read of the same key is likely to fail for the same reason, and to report it.
+      const probed = await this.get(key, NO_BYTES, signal).catch((probeError: unknown) => probeError)
+      signal.throwIfAborted()
+      if (!TidemarkError.is(probed) || probed.code !== 'ARCHIVE_MISCONFIGURED') throw error
+      throw new TidemarkError(probed.code, `${request.description} failed, and so did ${probed.message}`)
+    }
+  }
+
+  async get(key: string, range: ByteRange | undefined, signal: AbortSignal): Promise<Buffer | undefined> {
+    checkKey(key)
+    if (range !== undefined) checkRange(range)
+    if (range?.length !== 0) return await this.#client.send(getObject(this.#client.origin, this.#bucket, this.#prefix + key, range), signal)
+    // HTTP has no empty range, so read one byte. HEAD would not distinguish a missing key from a missing bucket.
+    try {
+      return (await this.get(key, { start: Math.max(0, range.start - 1), length: 1 }, signal))?.subarray(0, 0)
+    } catch (error) {
+      if (range.start === 0 && TidemarkError.is(error) && error.code === 'ARCHIVE_CORRUPT') return Buffer.alloc(0)
+      throw error
+    }
+  }
+
+  async *list(folder: string, signal: AbortSignal): AsyncGenerator<ObjectInfo> {
+    for await (const { objects } of this.#pages(folder, {}, signal))
+      for (const object of objects) {
+        const key = object.key.slice(this.#prefix.length)
+        // This skips the folder markers that other tools create, whose keys end with a slash.
+        if (isValidKey(key)) yield { ...object, key }
+      }
+  }
+
+  async listFolders(folder: string, signal: AbortSignal): Promise<string[]> {
+    const names = new Set<string>()
+    for await (const { prefixes } of this.#pages(folder, { delimiter: '/' }, signal))
+      for (const prefix of prefixes) names.add(prefix.slice(this.#prefix.length + folder.length, -1))
+    return [...names].filter(isValidKey).sort()
+  }
+
+  async delete(key: string, signal: AbortSignal): Promise<void> {
+    checkKey(key)
+    const request: S3Request<void> = {
+      ...this.#target('DeleteObject', key),
+      method: 'DELETE',
+      interpret: (response) =>
+        (isSuccess(response) && response.body.length === 0) || isMissingKey(response) ? { result: undefined } : undefined,
+    }
+    await this.#client.send(request, signal)
+  }
+
+  async copy(source: ObjectStore, sourceKey: string, key: string, signal: AbortSignal): Promise<boolean> {
+    checkKey(sourceKey)
+    checkKey(key)
+    if (!(source instanceof S3Store) || source.#endpoint !== this.#endpoint) return copyThroughMemory(source, sourceKey, this, key, signal)
+    const sourceExists = async (): Promise<boolean> => (await source.get(sourceKey, NO_BYTES, signal)) !== undefined
+    // S3 refuses to copy an object onto itself.
+    if (`${source.url}/${sourceKey}` === `${this.url}/${key}`) return sourceExists()
+    const outcome = await this.#client.send(this.#copyObject(source, sourceKey, key), signal).catch(async (error: unknown) => {
+      // Not every server reports a missing source as NoSuchKey, and NoSuchBucket does not say which bucket is missing.
+      if (TidemarkError.is(error) && error.code === 'ARCHIVE_MISCONFIGURED' && !(await sourceExists())) return 'missing'
+      throw error
+    })
+    return outcome === 'unsupported' ? copyThroughMemory(source, sourceKey, this, key, signal) : outcome === 'copied'
+  }
+
+  close(): void {
+    this.#client.close()
+  }
+
+  #copyObject(source: S3Store, sourceKey: string, key: string): S3Request<'copied' | 'missing' | 'unsupported'> {
+    return {
+      ...this.#target(`CopyObject ${source.url}/${sourceKey} to`, key),
+      method: 'PUT',
+      headers: { 'x-amz-copy-source': encodeKey(`/${source.#bucket}/${source.#prefix}${sourceKey}`) },
+      interpret(response) {
+        if (isMissingKey(response)) return { result: 'missing' }
+        if (response.status === 501) return { result: 'unsupported' }
+        if (!isSuccess(response)) return undefined
+        // S3 sends the status 200 when the copy starts. Only the body tells whether it succeeded.
+        const root = parseDocument(response.body)
+        if (root === undefined) throw new TidemarkError('ARCHIVE_UNAVAILABLE', 'the response ended before the copy was confirmed')
+        return root.name === 'CopyObjectResult' ? { result: 'copied' } : undefined
+      },
+    }
+  }
+
+  async *#pages(folder: string, options: Query, signal: AbortSignal): AsyncGenerator<ListPage> {
+    checkFolder(folder)
+    let position: Query | undefined = {}
+    let lastKey: string | undefined
+    let resumedAfter: string | undefined
+    while (position !== undefined) {
+      const page: ListPage = await this.#client.send(this.#listObjects(folder, { ...options, ...position }), signal)
+      yield page
+      const pageEnd = page.prefixes.at(-1) ?? page.objects.at(-1)?.key
+      lastKey = pageEnd ?? lastKey
+      if (page.nextToken !== undefined) position = { 'continuation-token': page.nextToken }
+      else if (pageEnd === undefined && lastKey !== undefined && lastKey !== resumedAfter) {
+        // SeaweedFS 4.09 issues tokens that lead to an empty last page although more keys exist, so confirm the end without a token.
+        position = { 'start-after': lastKey }
+        resumedAfter = lastKey
+      } else position = undefined
+    }
+  }
+
+  #listObjects(folder: string, options: Query): S3Request<ListPage> {
+    const token = options['continuation-token']
+    const prefix = this.#prefix + folder
+    return {
+      description: `ListObjectsV2 ${this.url}/${folder}`,
+      method: 'GET',
+      key: undefined,
+      query: { 'list-type': '2', 'encoding-type': 'url', prefix, ...options },
+      interpret: (response) => {
+        if (!isSuccess(response)) return undefined
+        const root = parseDocument(response.body)
+        if (root?.name !== 'ListBucketResult') throw notS3(this.#client.origin, 'the response is not a bucket listing')
+        const page = parseListPage(root)
+        if (token !== undefined && page.nextToken === token) throw invalidListing('the same continuation token as the previous page')
+        if (page.objects.some(({ key }) => key === options['start-after'])) throw invalidListing('a key that start-after excludes')
+        if (![...page.objects.map(({ key }) => key), ...page.prefixes].every((key) => key.startsWith(prefix)))
+          throw invalidListing('a key outside the requested prefix')
+        return { result: page }
+      },
+    }
+  }
+
+  #target(operation: string, key: string): Pick<S3Request<unknown>, 'description' | 'key'> {
+    return { description: `${operation} ${this.url}/${key}`, key: this.#prefix + key }
+  }
+}
