@@ -13,6 +13,8 @@ import { type Access, FULL_ACCESS } from './access/access.ts'
 import type { Audit } from './access/audit/audit.ts'
 import type { Guard } from './access/guard.ts'
 import { Quotas } from './access/quotas.ts'
+import type { Archive } from './archive/archive.ts'
+import type { OpenStore } from './archive/store/object-store.ts'
 import type { ConfigSourceEntry } from './config/config.ts'
 import type { NodeConfig } from './config/node-config.ts'
 import { LazyCoordinator } from './coordinator/lazy-coordinator.ts'
@@ -27,7 +29,7 @@ import { MetadataCatchUp } from './membership/metadata-catch-up.ts'
 import { ProducerIds } from './membership/producer-ids.ts'
 import type { NodeStatus, ServingState } from './monitoring/node-status.ts'
 import { AckTimeouts } from './partitions/ack-timeouts.ts'
-import type { Partition } from './partitions/partition.ts'
+import type { ArchiveLink, Partition } from './partitions/partition.ts'
 import type { PartitionRegistry } from './partitions/partition-registry.ts'
 import { Purgatory } from './partitions/purgatory.ts'
 import type { DamageView, PartitionServices } from './partitions/services.ts'
@@ -97,7 +99,9 @@ export interface BrokerParts {
   readonly controllerId: () => number
   readonly producerIds: ProducerIds
   /** Creates the registry of local partitions. A partition calls `onWaiting` when a write starts to wait for its acknowledgement. */
-  readonly createPartitions: (onWaiting: (partition: Partition) => void) => PartitionRegistry
+  readonly createPartitions: (onWaiting: (partition: Partition) => void, archive: ArchiveLink) => PartitionRegistry
+  /** Replaces the object stores that `archive.url` and restores name. */
+  readonly openStore?: OpenStore | undefined
   readonly connect: RouterParts<RemoteBroker>['connect']
   readonly createGroups: (partitions: PartitionRegistry) => Promise<GroupCoordinator>
   readonly createQueues: (broker: Broker) => Promise<Queues>
@@ -135,6 +139,10 @@ export class Broker implements PartitionServices {
     const [{ Routes }] = await Promise.all([import('./routes/routes.ts'), this.lazyGroups.load(), this.lazyTransactions.load()])
     return new Routes(this)
   })
+  readonly lazyArchive: LazyCoordinator<Archive> = new LazyCoordinator(async () => {
+    const { Archive } = await import('./archive/archive.ts')
+    return new Archive(this, this.#openStore)
+  })
   readonly router: Router<RemoteBroker>
   readonly purgatory: Purgatory
   readonly producerIds: ProducerIds
@@ -147,6 +155,7 @@ export class Broker implements PartitionServices {
   readonly counters: Counters = new Counters()
   readonly #connections = new Map<string, ByteBudget>()
   readonly #ackTimeouts: AckTimeouts
+  readonly #openStore: OpenStore | undefined
   readonly #drains = new Set<() => void>()
   #state: ServingState = 'starting'
 
@@ -165,7 +174,12 @@ export class Broker implements PartitionServices {
     this.catchUp = new MetadataCatchUp(parts.controller, parts.view, runtime.timers)
     this.controllerId = parts.controllerId
     this.#ackTimeouts = new AckTimeouts(runtime, () => this.isStopping)
-    this.partitions = parts.createPartitions((partition) => this.#ackTimeouts.watch(partition))
+    this.#openStore = parts.openStore
+    this.partitions = parts.createPartitions((partition) => this.#ackTimeouts.watch(partition), {
+      isConfigured: config.archive.url !== '',
+      of: async (partition) => (this.lazyArchive.present ?? (await this.lazyArchive.load())).ledBy(partition),
+      behind: (partition) => this.lazyArchive.present?.reviewSoon(partition),
+    })
     this.lazyGroups = new LazyCoordinator(() => parts.createGroups(this.partitions))
     this.lazyQueues = new LazyCoordinator(() => parts.createQueues(this))
     this.lazySchedules = new LazyCoordinator(() => parts.createSchedules(this))
@@ -255,6 +269,7 @@ export class Broker implements PartitionServices {
       load(featureLevel >= levelOf('transactions'), 'transactions.not-loaded', this.lazyTransactions)
       load(pushes.size > 0, 'push.not-loaded', this.lazyWebhooks)
       load(routes.size > 0, 'routes.not-loaded', this.lazyRoutes)
+      load(this.config.archive.url !== '' || featureLevel >= levelOf('archive'), 'archive.not-loaded', this.lazyArchive)
     }
     this.view.subscribe(loadCoordinators)
     loadCoordinators()
@@ -273,6 +288,7 @@ export class Broker implements PartitionServices {
     this.lazyWebhooks.close(reason)
     this.lazyRoutes.close(reason)
     this.lazyShares.close(reason)
+    this.lazyArchive.close(reason)
     for (const drain of [...this.#drains]) drain()
   }
 

@@ -24,6 +24,8 @@ import { raiseFeatureLevel } from './metadata/feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './metadata/image.ts'
 import { fenceNodes } from './metadata/node-states.ts'
 import { allocateProducerIds, heartbeat, isCurrentIncarnation, assignClusterId, registerNode } from './metadata/nodes.ts'
+import { commitArchives } from './metadata/archives.ts'
+import { restoreMetadata } from './metadata/restore.ts'
 import { alterRoute } from './metadata/routes.ts'
 import { alterPush } from './metadata/webhooks.ts'
 import { listReassignments, reassign } from './metadata/reassign.ts'
@@ -153,6 +155,15 @@ export class Controller implements requests.ControllerCalls {
 
   alterRoute(request: requests.AlterRouteRequest, signal?: AbortSignal): Promise<requests.Empty> {
     return this.#decideForClient((image) => alterRoute(image, request), signal)
+  }
+
+  commitArchives(request: requests.CommitArchivesRequest): Promise<requests.CommitArchivesResponse> {
+    // These requests can wait, so they must not delay heartbeats and ISR changes.
+    return this.#decideForClient((image) => commitArchives(image, request))
+  }
+
+  restoreMetadata(request: requests.RequestOf<'restoreMetadata'>, signal?: AbortSignal): Promise<requests.Empty> {
+    return this.#decideForClient((image) => restoreMetadata(image, request), signal)
   }
 
   raiseFeatureLevel({ level }: { readonly level: number }, signal?: AbortSignal): Promise<requests.Empty> {

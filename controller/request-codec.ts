@@ -89,6 +89,18 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
     decodeResponse: throwIfError,
   },
   alterRoute: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: () => ({}) },
+  commitArchives: {
+    encodeRequest: ({ nodeId, commits }) => ({ nodeId, commits: [...commits] }),
+    decodeRequest: same,
+    encodeResponse: ({ results }) => ({ results: results.map(encodeEntry) }),
+    decodeResponse: ({ results }) => ({ results: results.map(decodeEntry) }),
+  },
+  restoreMetadata: {
+    encodeRequest: (request) => request,
+    decodeRequest: (request) => request,
+    encodeResponse: same,
+    decodeResponse: () => ({}),
+  },
   raiseFeatureLevel: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: () => ({}) },
   readMetadataVersion: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: same },
 

@@ -5,6 +5,7 @@
  * response. Responses list entries in request order.
  */
 import type { TidemarkError } from '../protocol/errors.ts'
+import type { ArchiveCommit, RestoreMetadataRequest } from '../protocol/gen/tidemark/v1/controller.ts'
 import type { AccessRecord, PartitionRecord, StoredRoute, StoredSubscription } from '../protocol/gen/tidemark/v1/metadata.ts'
 
 export interface ControllerCalls {
@@ -18,6 +19,8 @@ export interface ControllerCalls {
    * Removes corrupt or incomplete replicas from the ISR and the eligible leader replicas (ELR) until they have caught up with the leader.
    */
   distrustReplicas(request: DistrustReplicasRequest): Promise<DistrustReplicasResponse>
+  /** Changes the archive states of partitions, at their leader's request. */
+  commitArchives(request: CommitArchivesRequest): Promise<CommitArchivesResponse>
   /** Allocates a block of unused producer ids. */
   allocateProducerIds(request: NodeIncarnation): Promise<ProducerIdBlock>
   /** Returns a metadata version that includes every change committed before the call. */
@@ -29,6 +32,8 @@ export interface ControllerCalls {
   alterPush(request: AlterPushRequest, signal?: AbortSignal): Promise<Empty>
   /** Creates, updates or deletes a route. */
   alterRoute(request: AlterRouteRequest, signal?: AbortSignal): Promise<Empty>
+  /** Atomically creates restored topics, and adds restored metadata that the cluster does not have yet. */
+  restoreMetadata(request: RestoreMetadataRequest, signal?: AbortSignal): Promise<Empty>
   /** Raises the feature level of the cluster, if every registered node supports the level. */
   raiseFeatureLevel(request: { readonly level: number }, signal?: AbortSignal): Promise<Empty>
   createTopics(request: CreateTopicsRequest, signal?: AbortSignal): Promise<CreateTopicsResponse>
@@ -195,6 +200,15 @@ export interface DistrustReplicasResponse {
 export interface DistrustReplicaResult extends Outcome {
   readonly topicId: string
   readonly partition: number
+}
+
+export interface CommitArchivesRequest {
+  readonly nodeId: number
+  readonly commits: readonly ArchiveCommit[]
+}
+
+export interface CommitArchivesResponse {
+  readonly results: readonly Outcome[]
 }
 
 /** The ids `[firstProducerId, nextProducerId)`. */

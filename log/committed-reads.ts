@@ -16,12 +16,12 @@ import {
 } from '../protocol/batch-header.ts'
 import { withoutRecords } from '../protocol/batch-rewrite.ts'
 import { readMarker } from '../protocol/control-batch.ts'
-import { type AbortedTransaction, indexOfMarker } from './aborted-index.ts'
-import type { TransactionState } from './transaction-state.ts'
+import { type AbortedIndex, type AbortedTransaction, indexOfMarker } from './aborted-index.ts'
 
 /** The members of `PartitionLog` that these reads use. */
 export interface TransactionalLog {
-  readonly transactions: TransactionState | undefined
+  /** Undefined unless the log has had a transactional batch. */
+  readonly transactions: { readonly aborted: Pick<AbortedIndex, 'dropCount' | 'findInMemory'> } | undefined
   read(offset: number, maxBytes: number, endOffset: number, isSuspect?: boolean): Promise<Buffer[]>
   readCached(offset: number, maxBytes: number, endOffset: number): Buffer[] | undefined
   findAborted(from: number, endOffset: number): Promise<AbortedTransaction[]>

@@ -28,6 +28,7 @@ export class LogCompactor {
   #running: Promise<unknown> | undefined
   #failure: TidemarkError | undefined
   #replicatedBelow = 0
+  #pauseCount = 0
 
   constructor(parts: CompactionParts) {
     this.#parts = parts
@@ -51,11 +52,26 @@ export class LogCompactor {
     this.#replicatedBelow = offset
   }
 
+  get isRunning(): boolean {
+    return this.#running !== undefined
+  }
+
+  /** Runs `work` while no compaction can start, so that it reads one version of the log. No compaction may be running. */
+  async paused<T>(work: () => Promise<T>): Promise<T> {
+    invariant(!this.isRunning, 'compaction is paused between runs')
+    this.#pauseCount++
+    try {
+      return await work()
+    } finally {
+      this.#pauseCount--
+    }
+  }
+
   /** Returns the dirty ratio below `highWatermark` if compaction is due, otherwise undefined. */
   async dirtyRatioIfDue(highWatermark: number): Promise<number | undefined> {
     const { config, health, segments } = this.#parts
     const isPossible = this.#failure === undefined && !this.#stop.signal.aborted && health.failure === undefined && !health.isFull
-    if (!isPossible || this.#running !== undefined || !isCompacted(config())) return undefined
+    if (!isPossible || this.#running !== undefined || this.#pauseCount > 0 || !isCompacted(config())) return undefined
     const { removalCount } = segments
     return this.#guarded(() => this.#dirtyRatioIfDue(highWatermark)).catch((error: unknown) => {
       // Retention removed a segment while it was being read.
@@ -66,10 +82,11 @@ export class LogCompactor {
 
   /**
    * Compacts the whole cleanable range regardless of the dirty ratio. Throws `CORRUPT_LOG`, `DISK_FULL`, or `CANCELLED` if the log was
-   * changed or closed. A failure leaves the log consistent.
+   * changed or closed, or compaction is paused. A failure leaves the log consistent.
    */
   run(highWatermark: number, limits: CompactionLimits): Promise<CompactionResult> {
     invariant(this.#running === undefined, 'only one compaction of a log runs at a time')
+    if (this.#pauseCount > 0) return Promise.reject(new TidemarkError('CANCELLED', `compaction of ${this.#parts.directory} is paused`))
     const running = this.#guarded(() => this.#run(highWatermark, limits)).finally(() => {
       this.#running = undefined
     })

@@ -37,7 +37,7 @@ import type { ProducerBatch, ProducerState, ProducerSummary } from './producer-s
 import type { RecoveredLog } from './recovery.ts'
 import { LogRetention } from './retention.ts'
 import { type ScrubCursor, type ScrubStep, scrubStep } from './scrub.ts'
-import { isLate } from './segment.ts'
+import { isLate, type Segment } from './segment.ts'
 import { findMaxTimestamp, findTimestamp, type OffsetRange, type TimedOffset } from './time-lookup.ts'
 import type { TransactionState } from './transaction-state.ts'
 
@@ -78,6 +78,16 @@ export interface LogDescription {
   readonly flushedOffset: number
   readonly sizeBytes: number
   readonly segmentCount: number
+}
+
+/** Throws `OFFSET_OUT_OF_RANGE` unless `offset` is between `startOffset` and the end offset of the log, inclusive. */
+export function checkOffsetIn(log: PartitionLog, offset: number, startOffset: number): void {
+  const { logEndOffset } = log
+  if (offset >= startOffset && offset <= logEndOffset) return
+  throw new TidemarkError(
+    'OFFSET_OUT_OF_RANGE',
+    `offset ${offset} of ${log.topic}-${log.partition} is outside ${startOffset} to ${logEndOffset}`,
+  )
 }
 
 export class PartitionLog {
@@ -173,6 +183,11 @@ export class PartitionLog {
     return this.#epochs
   }
 
+  /** The leader epoch of the last batch, or -1 if it is unknown. */
+  get latestEpoch(): number {
+    return this.#epochs.latest
+  }
+
   get compactor(): LogCompactor {
     return this.#compactor
   }
@@ -218,6 +233,19 @@ export class PartitionLog {
     const segments = this.#segments.all
     const sizeBytes = segments.reduce((sum, segment) => sum + segment.sizeBytes, this.#writer.journaledBytes)
     return { logStartOffset, logEndOffset, flushedOffset, sizeBytes, segmentCount: segments.length }
+  }
+
+  /** Estimates the size of the records from `offset` on, assuming that the records of a segment have equal sizes. Reads no file. */
+  estimateBytesFrom(offset: number): number {
+    const segments = this.#segments.all
+    let [bytes, endOffset] = [0, this.#logEndOffset]
+    for (let at = segments.length - 1; at >= 0 && offset < endOffset; at--) {
+      const { baseOffset, sizeBytes } = segments[at] as Segment
+      const size = sizeBytes + (at === segments.length - 1 ? this.#writer.journaledBytes : 0)
+      bytes += offset <= baseOffset ? size : Math.ceil((size * (endOffset - offset)) / (endOffset - baseOffset))
+      endOffset = baseOffset
+    }
+    return bytes
   }
 
   /**
@@ -290,12 +318,7 @@ export class PartitionLog {
 
   /** Throws `OFFSET_OUT_OF_RANGE` unless `offset` is between the log start offset and the log end offset, inclusive. */
   checkOffset(offset: number): void {
-    const { logStartOffset, logEndOffset } = this
-    if (offset >= logStartOffset && offset <= logEndOffset) return
-    throw new TidemarkError(
-      'OFFSET_OUT_OF_RANGE',
-      `offset ${offset} of ${this.topic}-${this.partition} is outside ${logStartOffset} to ${logEndOffset}`,
-    )
+    checkOffsetIn(this, offset, this.logStartOffset)
   }
 
   /** Like `read`, but synchronous and from the tail cache only. Returns undefined on a cache miss. */
@@ -454,9 +477,9 @@ export class PartitionLog {
     return this.#retention.apply(highWatermark)
   }
 
-  /** Returns the offset below which retention would delete records if its limits were multiplied by `share`. Deletes nothing. */
-  retentionOffset(highWatermark: number, share: number): Promise<number> {
-    return this.#retention.offsetAt(highWatermark, share)
+  /** Returns the offset below which retention under `config` would delete records if its limits were multiplied by `share`. */
+  retentionOffset(highWatermark: number, share: number, config: TopicConfig = this.#config): Promise<number> {
+    return this.#retention.offsetAt(highWatermark, share, config)
   }
 
   /** Writes a checkpoint, which reduces the amount of data that recovery has to scan. */

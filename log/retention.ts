@@ -69,9 +69,9 @@ export class LogRetention {
     return deleteCount
   }
 
-  /** The offset below which `apply` would delete records if the time and size limits were multiplied by `share`. */
-  async offsetAt(highWatermark: number, share: number): Promise<number> {
-    const { config, logStartOffset } = this.#log
+  /** The offset below which `apply` would delete records under `config`, with the time and size limits multiplied by `share`. */
+  async offsetAt(highWatermark: number, share: number, config: TopicConfig): Promise<number> {
+    const { logStartOffset } = this.#log
     if (this.#segments.active === undefined || !isRetentionLimited(config)) return logStartOffset
     const limits = { ...config, retentionMs: config.retentionMs * share, retentionBytes: config.retentionBytes * share }
     let offset = logStartOffset

@@ -73,9 +73,9 @@ async function scanForMax(segments: readonly Segment[], range: OffsetRange, inte
 }
 
 /** Returns the first matching record in the range, without decoding keys or values. */
-async function findInBatch(
+export async function findInBatch(
   batch: Buffer,
-  { startOffset, endOffset }: OffsetRange,
+  { startOffset, endOffset }: Omit<OffsetRange, 'sparseBelow'>,
   matches: (offset: number, timestampMs: number) => boolean,
 ): Promise<TimedOffset | undefined> {
   let found: TimedOffset | undefined

@@ -26,12 +26,6 @@ const THROTTLED_REPLICAS: KeptSetting = {
   note: 'The replicas that the replication throttle applies to, as partition:node pairs, or * for all.',
 }
 
-const LOCAL_RETENTION: KeptSetting = {
-  kind: 'long',
-  defaultText: '-2',
-  note: 'Ignored: only retention.ms and retention.bytes delete records.',
-}
-
 export const KEPT_SETTINGS: Readonly<Record<string, KeptSetting>> = {
   'compression.gzip.level': { kind: 'integer', defaultText: '-1' },
   'compression.lz4.level': { kind: 'integer', defaultText: '9' },
@@ -52,8 +46,6 @@ export const KEPT_SETTINGS: Readonly<Record<string, KeptSetting>> = {
   'follower.replication.throttled.replicas': THROTTLED_REPLICAS,
   'internal.segment.bytes': { kind: 'integer', defaultText: undefined },
   'leader.replication.throttled.replicas': THROTTLED_REPLICAS,
-  'local.retention.bytes': LOCAL_RETENTION,
-  'local.retention.ms': LOCAL_RETENTION,
   'message.downconversion.enable': {
     kind: 'boolean',
     defaultText: undefined,
@@ -72,12 +64,10 @@ export const KEPT_SETTINGS: Readonly<Record<string, KeptSetting>> = {
   preallocate: { kind: 'boolean', defaultText: 'false' },
   'remote.copy.lag.bytes': { kind: 'long', defaultText: '-1' },
   'remote.copy.lag.ms': { kind: 'long', defaultText: '0' },
-  'remote.log.copy.disable': { kind: 'boolean', defaultText: 'false' },
-  'remote.log.delete.on.disable': { kind: 'boolean', defaultText: 'false' },
-  'remote.storage.enable': {
+  'remote.log.copy.disable': {
     kind: 'boolean',
     defaultText: 'false',
-    note: 'Ignored: there is no tiered storage. Records stay on the local disks for the whole retention, so size the disks for it.',
+    note: 'Ignored: remote.storage.enable=false stops copying to the archive.',
   },
   'segment.index.bytes': { kind: 'integer', defaultText: '10485760' },
   'segment.jitter.ms': { kind: 'long', defaultText: '0' },

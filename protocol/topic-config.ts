@@ -36,6 +36,10 @@ export interface TopicConfig {
   readonly retentionMs: number
   readonly retentionBytes: number
   readonly holdsUnfinished: boolean
+  readonly isArchived: boolean
+  readonly deletesArchiveOnDisable: boolean
+  readonly localRetentionMs: number
+  readonly localRetentionBytes: number
   readonly segmentBytes: number
   readonly segmentMs: number
   readonly indexIntervalBytes: number
@@ -163,6 +167,32 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     type: { kind: 'boolean' },
     defaultText: 'false',
     text: 'If true, retention deletes a record only after every queue of the topic (workers, share groups, webhooks) has finished processing it, and deletes nothing while the topic has no queue. Consumer groups do not delay retention, and compaction is not affected.',
+  },
+  'remote.storage.enable': {
+    field: 'isArchived',
+    type: { kind: 'boolean' },
+    defaultText: 'true',
+    text: 'Whether the topic is copied to the archive, if the nodes have an archive.url. If false, records that are only in the archive stay readable until retention deletes them.',
+  },
+  'remote.log.delete.on.disable': {
+    field: 'deletesArchiveOnDisable',
+    type: { kind: 'boolean' },
+    defaultText: 'false',
+    text: 'If true, remote.storage.enable=false deletes the records that are only in the archive.',
+  },
+  'local.retention.ms': {
+    field: 'localRetentionMs',
+    type: { kind: 'duration', min: 0, max: YEARS_MS, unlimited: true },
+    accepted: atLeast(Number.NEGATIVE_INFINITY),
+    defaultText: '-2',
+    text: 'Segments older than this are deleted from the disks once they are archived, and are then read from the archive. With -2 or unlimited, only retention.ms applies. Ignored for compacted topics.',
+  },
+  'local.retention.bytes': {
+    field: 'localRetentionBytes',
+    type: { kind: 'size', min: 0, max: Number.MAX_SAFE_INTEGER, unlimited: true },
+    accepted: atLeast(Number.NEGATIVE_INFINITY),
+    defaultText: '-2',
+    text: 'The size of a partition on disk beyond which its oldest archived segments are deleted from the disks. With -2 or unlimited, only retention.bytes applies. Ignored for compacted topics.',
   },
   'segment.bytes': {
     field: 'segmentBytes',

@@ -6,6 +6,7 @@
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nearestName } from '../../protocol/nearest-name.ts'
+import { parseArchiveEndpoint, parseArchiveRegion, parseArchiveUrl } from './archive-url.ts'
 import type { GroupSettings, Limits, NodeConfig, OidcSettings, QueueSettings, TlsSettings } from './node-config.ts'
 import { NODE_SETTINGS, type Section } from './node-settings.ts'
 import { isLoopback, isSafeUrl, isWildcard, parseValue } from './setting-values.ts'
@@ -77,6 +78,7 @@ export function loadNodeConfig(sources: ConfigSources): LoadedConfig {
   checkCluster(config)
   checkAuth(config)
   checkReachable(config)
+  checkArchive(config)
   return { config, entries }
 }
 
@@ -90,6 +92,12 @@ function checkTls(values: Readonly<Record<string, unknown>>, entries: readonly C
   if (isGiven('tls.cert') && !isGiven('tls.key')) throw invalid('tls.cert requires tls.key, the file with its private key')
   if (values['tls.client_auth'] !== 'none' && !isGiven('tls.ca'))
     throw invalid(`tls.client_auth=${String(values['tls.client_auth'])} requires tls.ca, the CAs to trust for client certificates`)
+}
+
+function checkArchive({ archive: { url, endpoint, region } }: NodeConfig): void {
+  if (url !== '') parseArchiveUrl(url)
+  if (endpoint !== '') parseArchiveEndpoint(endpoint)
+  if (region !== '') parseArchiveRegion(region)
 }
 
 /** Rejects addresses that other nodes and clients could not connect to. */
@@ -158,7 +166,8 @@ function checkCluster({
     throw invalid('groups.rebalance_timeout must not exceed groups.rebalance_timeout_max')
 }
 
-export type ConfigOverrides = Partial<Omit<NodeConfig, 'limits' | 'groups' | 'queues' | 'transactions'>> & {
+export type ConfigOverrides = Partial<Omit<NodeConfig, 'limits' | 'groups' | 'queues' | 'transactions' | 'archive'>> & {
+  readonly archive?: Partial<NodeConfig['archive']>
   readonly limits?: Partial<Limits>
   readonly groups?: Partial<GroupSettings>
   readonly queues?: Partial<QueueSettings>
@@ -175,6 +184,7 @@ export function defaultNodeConfig(overrides: ConfigOverrides = {}): NodeConfig {
     groups: Object.freeze({ ...config.groups, ...overrides.groups }),
     queues: Object.freeze({ ...config.queues, ...overrides.queues }),
     transactions: Object.freeze({ ...config.transactions, ...overrides.transactions }),
+    archive: Object.freeze({ ...config.archive, ...overrides.archive }),
   })
 }
 
@@ -187,6 +197,7 @@ function configOf(values: Record<string, unknown>): NodeConfig {
     groups: {},
     queues: {},
     transactions: {},
+    archive: {},
     limits: {},
   }
   for (const [key, { field }] of Object.entries(NODE_SETTINGS)) {

@@ -22,6 +22,7 @@ export interface Limits {
   readonly fetchParkedMax: number
   readonly readMemoryBytes: number
   readonly tailCacheBytes: number
+  readonly archiveCacheBytes: number
   readonly journalBytes: number
   readonly journalPartitionsMin: number
   readonly compactionMemoryBytes: number
@@ -70,6 +71,19 @@ export interface TransactionSettings {
   readonly timeoutMaxMs: number
   /** Partition count used when `__transaction_state` is created. */
   readonly statePartitions: number
+}
+
+export interface ArchiveSettings {
+  /** The object store. Empty if archiving is off. */
+  readonly url: string
+  /** The URL of an S3-compatible server. Empty for Amazon S3. */
+  readonly endpoint: string
+  /** Empty to take the region from the environment or the profile. */
+  readonly region: string
+  /** The longest time that a record waits for its upload to start. */
+  readonly everyMs: number
+  /** How long deleted records and topics remain restorable. */
+  readonly keptMs: number
 }
 
 /** TLS for the node's listeners and its connections to other nodes. `cert`, `key` and `ca` are file paths. */
@@ -155,5 +169,6 @@ export interface NodeConfig {
   readonly groups: GroupSettings
   readonly queues: QueueSettings
   readonly transactions: TransactionSettings
+  readonly archive: ArchiveSettings
   readonly limits: Limits
 }

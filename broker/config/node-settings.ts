@@ -7,7 +7,7 @@ const GIB = 1024 ** 3
 const DAY_MS = 86_400_000
 
 /** The nested objects of `NodeConfig`. */
-export type Section = 'auth' | 'groups' | 'queues' | 'transactions' | 'limits'
+export type Section = 'auth' | 'groups' | 'queues' | 'transactions' | 'archive' | 'limits'
 
 /** The path of a field in `NodeConfig`. `tls` and `auth.oidc` are excluded, because `config.ts` builds each from several settings. */
 type Field = Exclude<keyof NodeConfig | { [S in Section]: `${S}.${keyof NodeConfig[S] & string}` }[Section], Section | 'tls' | 'auth.oidc'>
@@ -180,6 +180,36 @@ const ROWS = {
     type: integer(0, 100),
     defaultText: '0',
     text: 'Default replication factor for new topics. With 0, topics get three replicas if the cluster has at least three nodes, and otherwise one.',
+  },
+  'archive.url': {
+    field: 'archive.url',
+    type: { kind: 'string' },
+    defaultText: '',
+    text: 'The object store to which all topics and the metadata are copied: `s3://bucket/prefix`, or `file:///directory` for a directory that all nodes share. Use the same value on every node. If empty, archiving is off.',
+  },
+  'archive.endpoint': {
+    field: 'archive.endpoint',
+    type: { kind: 'string' },
+    defaultText: '',
+    text: 'The URL of an S3-compatible server. If empty, Amazon S3 is used.',
+  },
+  'archive.region': {
+    field: 'archive.region',
+    type: { kind: 'string' },
+    defaultText: '',
+    text: 'The region of the bucket. If empty, it is taken from `AWS_REGION` or the AWS profile.',
+  },
+  'archive.every': {
+    field: 'archive.everyMs',
+    type: duration(100, DAY_MS),
+    defaultText: '10m',
+    text: 'The longest time that a record waits for its upload to start. A partition is uploaded sooner when 16 MiB are waiting.',
+  },
+  'archive.kept': {
+    field: 'archive.keptMs',
+    type: duration(0, 3650 * DAY_MS),
+    defaultText: '7d',
+    text: 'How long deleted records and deleted topics can still be restored from the archive.',
   },
   retention_check: {
     field: 'retentionCheckMs',
@@ -428,6 +458,12 @@ const ROWS = {
     type: integer(1, 10_000_000),
     defaultText: '100000',
     text: 'Maximum number of fetch requests waiting at the same time; further requests get BUSY.',
+  },
+  'limits.archive_cache': {
+    field: 'limits.archiveCacheBytes',
+    type: size(4 * 1024 * 1024, 64 * GIB),
+    defaultText: '64MiB',
+    text: 'Memory for records that were downloaded from the archive for readers, including downloads in progress.',
   },
   'limits.read_memory': {
     field: 'limits.readMemoryBytes',

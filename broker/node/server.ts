@@ -20,6 +20,7 @@ import { createDeferred } from '../../runtime/deferred.ts'
 import type { Log, Runtime } from '../../runtime/runtime.ts'
 import type { Guard } from '../access/guard.ts'
 import type { NodeSecret } from '../access/node-secret.ts'
+import type { OpenStore } from '../archive/store/object-store.ts'
 import { Broker } from '../broker.ts'
 import type { ConfigSourceEntry } from '../config/config.ts'
 import type { NodeConfig } from '../config/node-config.ts'
@@ -32,7 +33,7 @@ import type { NodeAudit } from '../monitoring/node-audit.ts'
 import type { NodeStatus, PortStats } from '../monitoring/node-status.ts'
 import { Traffic } from '../monitoring/traffic.ts'
 import { CompactionLoop } from '../partitions/compaction-loop.ts'
-import type { Partition } from '../partitions/partition.ts'
+import type { ArchiveLink, Partition } from '../partitions/partition.ts'
 import { PartitionRegistry } from '../partitions/partition-registry.ts'
 import { NetworkReplicaChannel } from '../partitions/replication/replica-channel.ts'
 import { NodeReplication } from '../partitions/replication/node-replication.ts'
@@ -89,6 +90,8 @@ export interface StartOptions {
   readonly snapshotEvery?: number
   /** The network on which the node listens and connects to other nodes. Defaults to TCP. */
   readonly network?: NodeNetwork
+  /** Replaces the object stores of the archive. Used by the simulation. */
+  readonly openStore?: OpenStore
   /** Loads the console's static files on the first console request. Omit it to run without a console. */
   readonly openConsole?: () => Promise<ConsoleFiles>
   /** Aborts a startup in progress. `startNode` then closes everything and rejects with `SHUTTING_DOWN`. */
@@ -357,7 +360,8 @@ class Node implements RunningNode {
       guard: this.#guard,
       audit: this.#audit?.audit,
       damage: () => this.#replication?.damage,
-      createPartitions: (waiting) => this.#createPartitions(dataDir, cluster, waiting),
+      createPartitions: (waiting, archive) => this.#createPartitions(dataDir, cluster, waiting, archive),
+      openStore: this.#options.openStore,
       connect: (hop) => new GrpcRemoteNode(hop, cluster.registeredAddress(hop.nodeId), () => cluster.loadChannels()),
       createGroups: async (partitions) => {
         await this.#startLagHistory()
@@ -402,7 +406,12 @@ class Node implements RunningNode {
     }
   }
 
-  #createPartitions(dataDir: DataDir, cluster: NodeLifecycle, waiting: (partition: Partition) => void): PartitionRegistry {
+  #createPartitions(
+    dataDir: DataDir,
+    cluster: NodeLifecycle,
+    waiting: (partition: Partition) => void,
+    archive: ArchiveLink,
+  ): PartitionRegistry {
     const { nodeId, replicaLagMaxMs, limits } = this.#config
     const host = new NodeReplication({
       nodeId,
@@ -421,7 +430,7 @@ class Node implements RunningNode {
     })
     this.#replication = host
     const partitionBudgetBytes = limits.produceInflightBytesPerPartitionMax
-    const partitions = new PartitionRegistry({ dataDir, runtime: this.#runtime, partitionBudgetBytes, host })
+    const partitions = new PartitionRegistry({ dataDir, runtime: this.#runtime, partitionBudgetBytes, host, archive })
     return partitions
   }
 
@@ -452,6 +461,7 @@ class Node implements RunningNode {
     await this.#listening?.drain(CALL_GRACE_MS)
     await this.#audit?.audit.close(AUDIT_GRACE_MS)
     for (const loop of this.#backgroundTasks) await loop.close()
+    await this.#broker?.lazyArchive.present?.finished()
     this.#unsubscribe?.()
     await this.#replication?.close()
     this.#broker?.partitions.retireAll(new TidemarkError('SHUTTING_DOWN'))

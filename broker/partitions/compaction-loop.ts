@@ -63,6 +63,8 @@ export class CompactionLoop {
     let ratioMax = -1
     for (const partition of this.#partitions.all()) {
       if (!isCompacted(partition.config) || partition.isChanging || partition.isRetired || done.has(partition)) continue
+      // Compaction could remove a tombstone whose key has older records in the archive.
+      if (partition.isTiered) continue
       if (this.#pace.shouldYield) await this.#pace.pause(NEVER)
       const ratio = await partition.log.compactor
         .dirtyRatioIfDue(partition.highWatermark)

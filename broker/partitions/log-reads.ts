@@ -1,4 +1,4 @@
-/** Reads batches from a local log for the node's own use: coordinator replay, queues, dead letters, schedules and offset lookups. */
+/** Reads batches from a local partition for the node's own use: coordinator replay, queues, dead letters, schedules and offset lookups. */
 import { readCommitted, type TransactionalLog } from '../../log/committed-reads.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
 

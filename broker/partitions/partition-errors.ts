@@ -139,3 +139,8 @@ export function notHere(requested: {
   const code = topicId === undefined ? 'UNKNOWN_TOPIC' : 'UNKNOWN_TOPIC_ID'
   return new TidemarkError(code, `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
 }
+
+export function loadingFromArchive(name: string): TidemarkError {
+  const message = `${name} is being loaded from the archive; \`tidemark archive status\` shows the progress`
+  return new TidemarkError('LEADER_NOT_AVAILABLE', message, { retryAfterMs: 50, outcome: 'failed' })
+}

@@ -15,7 +15,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import { ByteBudget } from '../limits/backpressure.ts'
-import { Partition, type PartitionHost } from './partition.ts'
+import { type ArchiveLink, Partition, type PartitionHost } from './partition.ts'
 import { notHere, type RemotePartition, replicaCorrupt } from './partition-errors.ts'
 import { mayBeOpenedNow, NEVER_REPORTED, openOrQuarantine } from './replication/damaged-replicas.ts'
 import type { Throttles } from './replication/throttle.ts'
@@ -65,6 +65,7 @@ export class PartitionRegistry {
   readonly #dataDir: DataDir
   readonly #runtime: Runtime
   readonly #host: RegistryHost
+  readonly #archive: ArchiveLink | undefined
   readonly #partitionBudgetBytes: number
   /** Keyed by topic name, then by partition number. */
   readonly #topics = new Map<string, Map<number, Slot>>()
@@ -80,7 +81,9 @@ export class PartitionRegistry {
     readonly runtime: Runtime
     readonly partitionBudgetBytes: number
     readonly host: RegistryHost
+    readonly archive?: ArchiveLink
   }) {
+    this.#archive = parts.archive
     this.#dataDir = parts.dataDir
     this.#runtime = parts.runtime
     this.#partitionBudgetBytes = parts.partitionBudgetBytes
@@ -286,6 +289,8 @@ export class PartitionRegistry {
         metadata: opening.latest.metadata,
         budget: new ByteBudget(`produce bytes in flight of ${topic.name}-${number}`, this.#partitionBudgetBytes, this.#runtime.clock),
         host: this.#host,
+        archive: this.#archive,
+        archiveState: opening.latest.topic.archives?.get(number),
       })
       if (partition.config !== opening.latest.topic.config) partition.configure(opening.latest.topic.config)
       slot = { state: 'open', topicId: topic.topicId, partition }
@@ -365,6 +370,7 @@ export class PartitionRegistry {
   }
 
   #update(partition: Partition, topic: TopicMetadata, metadata: PartitionMetadata): void {
+    partition.setArchiveState(topic.archives?.get(partition.partition))
     if (partition.config !== topic.config) partition.configure(topic.config)
     if (metadata.partitionEpoch <= partition.metadata.partitionEpoch) return
     partition.applyMetadata(metadata)

@@ -6,6 +6,7 @@
  * followers receive it in fetch responses.
  */
 
+import { type ArchiveState, isTiered } from '../../controller/metadata/archives.ts'
 import type { PartitionMetadata } from '../../controller/metadata/image.ts'
 import { minInsyncOf } from '../../controller/metadata/lookup.ts'
 import type { Appended, LogListener, PartitionLog } from '../../log/partition-log.ts'
@@ -20,6 +21,7 @@ import * as errors from './partition-errors.ts'
 import type { FetchWatcher, ParkingPlace } from './purgatory.ts'
 import { type IsrProposal, type IsrState, LeaderState, type ReplicaFetched } from './replication/leader-state.ts'
 import { ReplicaStarts } from './replication/replica-starts.ts'
+import { continuesArchive, type LedArchive, type PartitionRecords, TieredLog } from './tiered-log.ts'
 
 /** The node services that a partition depends on. */
 export interface PartitionHost {
@@ -40,6 +42,16 @@ export interface PartitionHost {
   flushed(partition: Partition): void
 }
 
+/** Connects the partitions to the node's archive service, which is loaded on demand. */
+export interface ArchiveLink {
+  /** True if the node has an `archive.url`. */
+  readonly isConfigured: boolean
+  /** Returns the archive of a partition. Rejects unless this node leads it. */
+  of(partition: Partition): Promise<LedArchive>
+  /** Called when this node is elected, but cannot lead until the log continues the archive. */
+  behind(partition: Partition): void
+}
+
 export class Partition implements LogListener, ParkingPlace {
   readonly budget: ByteBudget
   readonly parked: Set<FetchWatcher> = new Set()
@@ -55,6 +67,9 @@ export class Partition implements LogListener, ParkingPlace {
   #isChanging = false
   readonly #acks = new Acknowledgements()
   #retired: TidemarkError | undefined
+  readonly #archive: ArchiveLink | undefined
+  #archiveState: ArchiveState | undefined
+  #tiered: TieredLog | undefined
 
   constructor(parts: {
     readonly log: PartitionLog
@@ -62,20 +77,47 @@ export class Partition implements LogListener, ParkingPlace {
     readonly metadata: PartitionMetadata
     readonly budget: ByteBudget
     readonly host: PartitionHost
+    readonly archive?: ArchiveLink | undefined
+    readonly archiveState?: ArchiveState | undefined
   }) {
     this.#log = parts.log
     this.budget = parts.budget
     this.#config = parts.config
     this.#metadata = parts.metadata
     this.#host = parts.host
+    this.#archive = parts.archive
+    this.setArchiveState(parts.archiveState)
     // Recovery has made the whole log durable, but the progress of the other replicas is not known yet.
     this.#highWatermark = parts.metadata.replicas.length === 1 ? parts.log.logEndOffset : parts.log.logStartOffset
     parts.log.setListener(this)
     this.#takeRole(parts.metadata)
   }
 
+  /** The local log. Readers use `records` instead. */
   get log(): PartitionLog {
     return this.#log
+  }
+
+  /** All retained records, including those that are only in the archive. */
+  get records(): PartitionRecords {
+    return this.#tiered ?? this.#log
+  }
+
+  get archiveState(): ArchiveState | undefined {
+    return this.#archiveState
+  }
+
+  /** True if some retained records are only in the archive, or are about to be. */
+  get isTiered(): boolean {
+    const state = this.#archiveState
+    return state !== undefined && (isTiered(state) || this.records.logStartOffset < this.#log.logStartOffset)
+  }
+
+  /** True if this node is the elected leader, but does not lead yet because its log does not continue the archive. */
+  get isBehindArchive(): boolean {
+    const state = this.#archiveState
+    const isWaiting = this.#metadata.leader === this.#host.nodeId && this.#leader === undefined && !this.#isChanging
+    return state !== undefined && isWaiting && !continuesArchive(this.#log, state)
   }
 
   get topic(): string {
@@ -160,6 +202,22 @@ export class Partition implements LogListener, ParkingPlace {
     this.#failIfUnderMinIsr()
   }
 
+  setArchiveState(state: ArchiveState | undefined): void {
+    const archive = this.#archive
+    this.#archiveState = state
+    if (archive !== undefined && (state !== undefined || archive.isConfigured)) this.#tiered ??= new TieredLog(this, () => archive.of(this))
+  }
+
+  /** Resolves when the batch at `offset`, which is below the start of the local log, can be read without waiting for the object store. */
+  async download(offset: number): Promise<void> {
+    await this.#tiered?.download(offset)
+  }
+
+  /** Starts leading if this node is elected and its log has caught up with the archive. */
+  reviewRole(): void {
+    if (this.#retired === undefined) this.#takeRole(this.#metadata)
+  }
+
   /** Applies new partition metadata from the controller. Stale metadata is ignored. */
   applyMetadata(metadata: PartitionMetadata): void {
     if (metadata.partitionEpoch <= this.#metadata.partitionEpoch) return
@@ -224,6 +282,7 @@ export class Partition implements LogListener, ParkingPlace {
   /** Records the progress that a follower reported in a fetch. Throws `INELIGIBLE_REPLICA` if that node is not a replica. */
   replicaFetched(fetched: ReplicaFetched): void {
     if (this.#leader?.isReplica(fetched.nodeId) !== true) throw errors.noReplica(this.name, fetched.nodeId)
+    this.#releaseArchived()
     this.#leader.logStartOffsetMax = this.#starts.logStartOffsetMax(this.#log)
     this.#leader.fetched(fetched, this.#log.writtenOffset, countsFlushed(this.#config))
     this.reviewIsr()
@@ -243,6 +302,7 @@ export class Partition implements LogListener, ParkingPlace {
     nodeId,
     logStartOffset,
   }: Pick<ReplicaFetched, 'nodeId' | 'logStartOffset'>): { readonly isCountedOn: boolean } | undefined {
+    this.#releaseArchived()
     if (this.#leader === undefined || !this.#starts.isTooLate(this.#log, logStartOffset)) return undefined
     return { isCountedOn: this.#leader.isCountedOn(nodeId) }
   }
@@ -340,6 +400,10 @@ export class Partition implements LogListener, ParkingPlace {
       if (wasLeader) this.#failPending(this.#notLeader())
       return
     }
+    if (this.isBehindArchive) {
+      this.#archive?.behind(this)
+      return
+    }
     if (this.#leader?.leaderEpoch === metadata.leaderEpoch) this.#leader.update(metadata)
     else {
       this.#starts = new ReplicaStarts()
@@ -349,6 +413,11 @@ export class Partition implements LogListener, ParkingPlace {
     }
     this.advanced()
     this.#failIfUnderMinIsr()
+  }
+
+  #releaseArchived(): void {
+    const state = this.#archiveState
+    if (state !== undefined) this.#starts.release(Math.max(state.startOffset, state.localStartOffset))
   }
 
   /** Fails the requests that wait for a commit if the ISR is too small. Their records are in the log and may still be committed. */
@@ -369,6 +438,7 @@ export class Partition implements LogListener, ParkingPlace {
   }
 
   #notLeader(): TidemarkError {
+    if (this.isBehindArchive) return errors.loadingFromArchive(this.name)
     return errors.notLeader(this.name, this.#host.nodeId, this.#metadata, this.#host.addressOf(this.#metadata.leader))
   }
 

@@ -73,6 +73,6 @@ export class RetentionLoop {
  * Applies retention while the cluster has no queues. No job can have been finished then, so a topic that is configured to retain unfinished
  * jobs keeps all of its records.
  */
-function applyWithoutQueues({ log, highWatermark }: Partition): Promise<number> {
-  return log.applyRetention(log.config.holdsUnfinished ? log.logStartOffset : highWatermark)
+function applyWithoutQueues({ records, config, highWatermark }: Partition): Promise<number> {
+  return records.applyRetention(config.holdsUnfinished ? records.logStartOffset : highWatermark)
 }

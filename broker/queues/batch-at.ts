@@ -33,7 +33,7 @@ export async function batchAt(broker: BatchAtDeps, topic: TopicMetadata, partiti
 }
 
 async function localBatchAt(broker: BatchAtDeps, topic: TopicMetadata, partition: number, offset: number): Promise<readonly Buffer[]> {
-  const { log, stableOffset } = requireLeaderPartition(broker, { topic: topic.name, topicId: topic.topicId, partition })
+  const { records: log, stableOffset } = requireLeaderPartition(broker, { topic: topic.name, topicId: topic.topicId, partition })
   if (offset < log.logStartOffset) return []
   if (offset >= stableOffset) throw notCommittedError(offset, stableOffset)
   return readLog(log, offset, stableOffset, 1).catch((error: unknown) => {

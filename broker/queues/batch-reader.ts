@@ -28,7 +28,7 @@ export class BatchReader {
    * `AHEAD_BYTES`.
    */
   async ahead(from: number, count: number): Promise<{ readonly upTo: number; readonly offsets: readonly number[] }> {
-    const { log, stableOffset } = this.#partition
+    const { records: log, stableOffset } = this.#partition
     const offsets: number[] = []
     let upTo = from
     for (let readBytes = 0; offsets.length < count && upTo < stableOffset && readBytes < AHEAD_BYTES; ) {
@@ -48,7 +48,7 @@ export class BatchReader {
 
   /** Returns the batches that contain the given offsets, skipping deleted ones. `offsets` must be sorted. */
   async at(offsets: readonly number[]): Promise<readonly Buffer[]> {
-    const { log, stableOffset } = this.#partition
+    const { records: log, stableOffset } = this.#partition
     const found: Buffer[] = []
     let read: readonly Buffer[] = []
     for (const offset of offsets) {

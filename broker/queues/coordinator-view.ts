@@ -62,7 +62,7 @@ export class CoordinatorView {
   leaderInfo(): LeaderInfo {
     const storedEpoch = this.#status?.leaderEpoch
     if (storedEpoch === undefined || this.isLeaderAccepted) return { epoch: this.#leaderEpoch }
-    return { epoch: this.#leaderEpoch, inherited: { epoch: storedEpoch, upTo: this.#partition.log.epochEnd(storedEpoch).endOffset } }
+    return { epoch: this.#leaderEpoch, inherited: { epoch: storedEpoch, upTo: this.#partition.records.epochEnd(storedEpoch).endOffset } }
   }
 
   invalidate(): void {

@@ -72,7 +72,7 @@ export class JobReader {
   /** Scans the log for new jobs: as many as the requests want, minus the jobs that the coordinator already has ready. */
   async scan(status: QueueStatus, demand: ScanDemand): Promise<ScannedRange> {
     const { requests, hasMixedOrdering, policy, filter } = demand
-    const from = Math.max(status.nextOffset, this.#partition.log.logStartOffset)
+    const from = Math.max(status.nextOffset, this.#partition.records.logStartOffset)
     const isOrdered = status.hasBacklogs || hasMixedOrdering || (policy?.perKey ?? 0) > 0 || requests.some((request) => request.isOrdered)
     const isLatest = policy?.ordering === 'latest'
     const missingCount = this.#missingCount(status, demand, isOrdered)
@@ -101,7 +101,7 @@ export class JobReader {
 
   /** Scans the records that the coordinator needs to refill the backlog of a key, or for a recheck. */
   async rescan(offset: number, filter: Filter | undefined, needsDigests: boolean): Promise<ScannedRange> {
-    const start = Math.max(offset, this.#partition.log.logStartOffset)
+    const start = Math.max(offset, this.#partition.records.logStartOffset)
     const range = await this.#scanRecords(this.#rescanner, start, ORDERED_SCAN_RECORDS, filter, needsDigests ? withDigest : withKey)
     // Allow the rescanner's cache to be evicted, because `#records` may be waiting for that memory.
     this.#rescanner.idle()

@@ -299,7 +299,7 @@ export class PartitionQueue {
         fromEnd: requests.some(({ fromEnd }) => fromEnd),
         hasMixedOrdering: this.#ordering.isMixed,
         policy,
-        logStartOffset: partition.log.logStartOffset,
+        logStartOffset: partition.records.logStartOffset,
         leader,
         round: Math.floor(random.float() * ROUND_IDS),
       })
@@ -385,7 +385,7 @@ export class PartitionQueue {
    */
   async #initialRange(requests: readonly JobRequest[]): Promise<ScannedRange> {
     const { partition } = this.#parts
-    const start = requests.some(({ fromEnd }) => fromEnd) ? partition.stableOffset : partition.log.logStartOffset
+    const start = requests.some(({ fromEnd }) => fromEnd) ? partition.stableOffset : partition.records.logStartOffset
     // Start at offset 0 in a partition that was added after the group started. All its records are jobs, and those that retention has
     // already deleted count as expired.
     const from = start > 0 && (await this.#parts.isAddedLater()) ? 0 : start

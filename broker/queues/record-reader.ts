@@ -79,7 +79,7 @@ export class RecordReader {
    */
   async at(offsets: readonly number[], maxBytes: number, mayWait: boolean): Promise<FoundRecords> {
     const lease = this.#foundLease
-    const { log, stableOffset } = this.#partition
+    const { records: log, stableOffset } = this.#partition
     const records = new Map<number, RecordView>()
     const selection = { offsets: new Set(offsets), upTo: (offsets.at(-1) ?? 0) + 1 }
     const windowBytes = maxBytes + offsets.length * RECORD_OVERHEAD_BYTES
@@ -131,7 +131,7 @@ export class RecordReader {
   }
 
   async #read(lease: ReadLease, stepBytes: number, endOffset: number, selection: Selection): Promise<Decoded> {
-    const { log } = this.#partition
+    const { records: log } = this.#partition
     const { logReads } = lease.memory
     await logReads.acquire()
     try {

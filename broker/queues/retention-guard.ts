@@ -54,10 +54,10 @@ export class RetentionGuard {
 
   /** Applies retention to one partition, taking its unfinished jobs into account. Returns how many segments were deleted. */
   async applyRetention(partition: Partition): Promise<number> {
-    const { log, highWatermark } = partition
-    const atRiskOffset = await log.retentionOffset(highWatermark, RISK_SHARE)
-    const isUnchanged = log.logStartOffset === (this.#reportedStart.get(partition) ?? 0)
-    if (atRiskOffset <= log.logStartOffset && isUnchanged) return log.applyRetention(log.logStartOffset)
+    const { log, records, highWatermark } = partition
+    const atRiskOffset = await records.retentionOffset(highWatermark, RISK_SHARE)
+    const isUnchanged = records.logStartOffset === (this.#reportedStart.get(partition) ?? 0)
+    if (atRiskOffset <= records.logStartOffset && isUnchanged) return records.applyRetention(records.logStartOffset)
     const isHeld = log.config.holdsUnfinished
     this.#listed ??= this.#list()
     const listed = await this.#listed
@@ -67,9 +67,9 @@ export class RetentionGuard {
     const queues = listed?.get(partitionKey(partition)) ?? []
     if (!isHeld) for (const queue of queues) if (queue.startOffset < atRiskOffset) this.#warn(partition, queue)
     const limit = isHeld ? this.#holdOffset(partition, listed && queues, atRiskOffset) : highWatermark
-    const origins = { added: 0, earliest: log.logStartOffset, unknown: undefined }
-    const deletedCount = await log.applyRetention(Math.min(highWatermark, limit))
-    const { logStartOffset } = log
+    const origins = { added: 0, earliest: records.logStartOffset, unknown: undefined }
+    const deletedCount = await records.applyRetention(Math.min(highWatermark, limit))
+    const { logStartOffset } = records
     const report = { logStartOffset, atRiskOffset: isHeld ? 0 : atRiskOffset, validMs: VALID_CHECKS * this.#broker.config.retentionCheckMs }
     const affected = queues.filter(({ startOffset }) => startOffset < Math.max(logStartOffset, report.atRiskOffset))
     const reported = await Promise.all(
@@ -93,17 +93,21 @@ export class RetentionGuard {
    * The offset up to which retention may delete: that of the oldest unfinished job. If the partition has no queue, or the queues could not
    * be listed, nothing may be deleted.
    */
-  #holdOffset({ topic, partition, name, log }: Partition, queues: readonly PartitionSummary[] | undefined, atRiskOffset: number): number {
+  #holdOffset(
+    { topic, partition, name, records }: Partition,
+    queues: readonly PartitionSummary[] | undefined,
+    atRiskOffset: number,
+  ): number {
     const { group, startOffset = 0 } = queues?.toSorted((a, b) => a.startOffset - b.startOffset)[0] ?? {}
-    const offset = Math.max(startOffset, log.logStartOffset)
+    const offset = Math.max(startOffset, records.logStartOffset)
     if (queues !== undefined && offset < atRiskOffset && this.#shouldLog(`held ${name} ${group}`))
       this.#broker.runtime.log.info('retention.held', { topic, partition, group, offset })
     return offset
   }
 
-  #warn({ topic, partition, name, log }: Partition, { group, startOffset }: PartitionSummary): void {
+  #warn({ topic, partition, name, records }: Partition, { group, startOffset }: PartitionSummary): void {
     if (!this.#shouldLog(`risk ${name} ${group}`)) return
-    const hint = retentionRiskMessage({ group, partition: name }, Math.max(startOffset, log.logStartOffset))
+    const hint = retentionRiskMessage({ group, partition: name }, Math.max(startOffset, records.logStartOffset))
     this.#broker.runtime.log.warn('queue.retention-risk', { group, topic, partition, hint })
   }
 

@@ -49,7 +49,7 @@ export class OffsetLookups {
 
   /** The first committed record at `offset` or after it. */
   async recordAt(partition: Partition, offset: number): Lookup {
-    const from = Math.max(offset, partition.log.logStartOffset)
+    const from = Math.max(offset, partition.records.logStartOffset)
     if (from >= partition.stableOffset) return undefined
     if (isCompacted(partition.config)) return this.runLimited(() => this.#read(partition, from))
     const key = `${partition.topicId}/${partition.partition}/${partition.leaderEpoch}/${from}`
@@ -67,7 +67,7 @@ export class OffsetLookups {
     }
   }
 
-  async #read({ log, stableOffset }: Partition, from: number): Lookup {
+  async #read({ records: log, stableOffset }: Partition, from: number): Lookup {
     let found: TimedOffset | undefined
     const select = (offset: number, timestampMs: number): 'skip' | 'stop' => {
       if (offset < from) return 'skip'

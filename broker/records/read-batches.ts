@@ -81,8 +81,8 @@ export async function readLocalBatches(
   isolation: ReadIsolation = 'committed',
 ): Promise<Buffer[]> {
   try {
-    if (isolation === 'uncommitted') return (await partition.log.read(offset, maxBytes, endOffset)).flatMap(splitBatches)
-    return await readLog(partition.log, offset, endOffset, maxBytes)
+    if (isolation === 'uncommitted') return (await partition.records.read(offset, maxBytes, endOffset)).flatMap(splitBatches)
+    return await readLog(partition.records, offset, endOffset, maxBytes)
   } catch (error) {
     throw TidemarkError.from(error).code === 'OFFSET_OUT_OF_RANGE' ? notAvailable(partition, offset) : error
   }

@@ -86,7 +86,7 @@ export class TransactionalLookups {
   /** Finds the first record at or after `offset`, and counts the records from there to the end. */
   async recordsFrom(view: LogView, offset: number): Promise<RecordsFrom> {
     const { partition, endOffset, isUncommitted } = view
-    const from = Math.max(offset, partition.log.logStartOffset)
+    const from = Math.max(offset, partition.records.logStartOffset)
     if (from >= endOffset) return { found: undefined, recordCount: 0 }
     const key = `${partition.topicId}/${partition.partition}/${partition.leaderEpoch}/${from}/${isUncommitted}`
     const known = this.#tallies.get(key)?.catch(() => tallyAt(from)) ?? Promise.resolve(tallyAt(from))
@@ -105,7 +105,7 @@ export class TransactionalLookups {
   /** The first record whose timestamp is `timestampMs` or later. */
   atTimestamp(view: LogView, timestampMs: number): Promise<TimedOffset | undefined> {
     return this.#runLimited(async () => {
-      const candidate = await view.partition.log.offsetForTimestamp(timestampMs, view.endOffset)
+      const candidate = await view.partition.records.offsetForTimestamp(timestampMs, view.endOffset)
       if (candidate === undefined) return undefined
       for await (const { batches } of stepsOf(view, candidate.offset)) {
         const recent = batches.filter((batch) => readMaxTimestamp(batch) >= timestampMs)
@@ -137,7 +137,7 @@ export class TransactionalLookups {
 
   /** The offset at which the last `count` records before `beforeOffset` start, or the log start offset if there are fewer. */
   startOfLast(view: LogView, count: number, beforeOffset: number): Promise<number> {
-    const { log } = view.partition
+    const { records: log } = view.partition
     return this.#runLimited(async () => {
       let [upTo, missingCount, countedBytes] = [Math.min(beforeOffset, view.endOffset), count, 0]
       let windowOffsets = WINDOW_OFFSETS_MIN
@@ -208,7 +208,7 @@ async function spansOf(view: LogView, from: number, upTo: number): Promise<{ spa
 }
 
 /** Reads from `from` to the end of the view. Skips the offsets that retention deletes meanwhile. */
-async function* stepsOf({ partition: { log }, endOffset, isUncommitted }: LogView, from: number): AsyncGenerator<Step> {
+async function* stepsOf({ partition: { records: log }, endOffset, isUncommitted }: LogView, from: number): AsyncGenerator<Step> {
   for (let nextOffset = from; nextOffset < endOffset; ) {
     const offset = Math.max(nextOffset, log.logStartOffset)
     const read = await readWithAborted(log, offset, READ_STEP_BYTES, endOffset).catch((error: unknown) => {

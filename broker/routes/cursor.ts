@@ -97,7 +97,7 @@ export class Cursor {
 
   /** Moves past the records that retention or a deletion has removed, and counts them as lost. */
   #skipDeleted(): void {
-    const { logStartOffset } = this.partition.log
+    const { logStartOffset } = this.partition.records
     this.#advance(logStartOffset, { lost: this.position.lost + logStartOffset - this.position.offset })
   }
 
@@ -114,7 +114,7 @@ export class Cursor {
       // Compaction has removed every remaining record.
       if (batches.length === 0) return { records: [], nextOffset: endOffset }
       const decoded = await decodeRecords(lease, batches, { from, maxBytes, needsFirst: copies.length === 0 }).catch(async (error) => {
-        await verifyRead(partition.log, from, endOffset, READ_STEP_BYTES)
+        await verifyRead(partition.records, from, endOffset, READ_STEP_BYTES)
         throw error
       })
       // Markers and aborted batches have no records, but must count too, so that a round over many of them ends.

@@ -45,6 +45,6 @@ export async function loadCursors(
  * The offset up to which the log still has the records that it had at `position`. It is below the position only if committed records were
  * lost, which an unclean leader election or `durability=none` allows.
  */
-function retainedEnd({ log }: Partition, { leaderEpoch }: Position): number {
+function retainedEnd({ records: log }: Partition, { leaderEpoch }: Position): number {
   return leaderEpoch < 0 ? log.logEndOffset : Math.max(log.logStartOffset, log.epochEnd(leaderEpoch).endOffset)
 }

@@ -130,6 +130,8 @@ class ImageDraft {
         return this.#setPush(record.value)
       case 'route':
         return this.#setRoute(record.value)
+      case 'archive':
+        return this.#topicOfId(record.value.topicId).setArchive(record.value)
       default:
         unreachable(record)
     }

@@ -5,7 +5,7 @@
  * given, in fields that older nodes skip, and as the closest value that they accept.
  */
 import type { MetadataRecord, TopicConfigRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { keptSetting } from '../../protocol/kept-settings.ts'
+import { type KeptSetting, keptSetting } from '../../protocol/kept-settings.ts'
 import { parseTopicSetting, topicSetting } from '../../protocol/topic-config.ts'
 import { checkAllNodesSupport, type Feature, levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
@@ -18,6 +18,14 @@ const NO_CHANGE: Fields = { key: '', value: undefined }
 
 /** Topic settings introduced at feature level 2. They are stored in record fields that nodes at level 1 skip. */
 const LEVEL_2_SETTINGS: ReadonlyMap<string, Feature> = new Map([['retention.hold.unfinished', 'retention-hold']])
+
+/** Topic settings that nodes below feature level 6 store without applying them, and the kind of value that they expect. */
+const ARCHIVE_SETTINGS: ReadonlyMap<string, KeptSetting['kind']> = new Map([
+  ['local.retention.bytes', 'long'],
+  ['local.retention.ms', 'long'],
+  ['remote.log.delete.on.disable', 'boolean'],
+  ['remote.storage.enable', 'boolean'],
+])
 
 /** Topic settings unknown to nodes below feature level 3. */
 const LEVEL_3_SETTINGS: ReadonlySet<string> = new Set([
@@ -119,14 +127,19 @@ function topicRecord(topicId: string, fields: Fields): MetadataRecord {
 
 function oldFields(key: string, value: string | undefined): Fields {
   if (LEVEL_2_SETTINGS.has(key)) return { ...NO_CHANGE, addedKey: key, addedValue: value }
-  return OLD_ONLY_VALUES.has(key) || keptSetting(key) !== undefined ? { ...NO_CHANGE, keptKey: key, keptValue: value } : { key, value }
+  return OLD_ONLY_VALUES.has(key) || oldKeptKind(key) !== undefined ? { ...NO_CHANGE, keptKey: key, keptValue: value } : { key, value }
+}
+
+/** The kind of a setting that older nodes store without applying it. Undefined for other settings. */
+function oldKeptKind(key: string): KeptSetting['kind'] | undefined {
+  return keptSetting(key)?.kind ?? ARCHIVE_SETTINGS.get(key)
 }
 
 /** Returns the closest value that nodes below feature level 3 accept, or undefined if they should use their default. */
 function oldValue(key: string, text: string): string | undefined {
   if (OLD_ONLY_VALUES.has(key)) return OLD_ONLY_VALUES.get(key) === text ? text : undefined
-  const kept = keptSetting(key)
-  if (kept !== undefined) return OLD_KEPT_SYNTAX[kept.kind].test(text) ? text : undefined
+  const kind = oldKeptKind(key)
+  if (kind !== undefined) return OLD_KEPT_SYNTAX[kind].test(text) ? text : undefined
   const setting = topicSetting(key)
   const type: SettingType = { ...setting.type, ...OLD_LIMITS[key] }
   if (isAccepted(key, type, text)) return text

@@ -7,6 +7,7 @@ import { validateGroupId } from '../../protocol/names.ts'
 import { checkTopicConfig, topicSetting } from '../../protocol/topic-config.ts'
 import type { AlterConfig, AlterConfigResult, AlterConfigsRequest, AlterConfigsResponse } from '../requests.ts'
 import { applyBatch } from './apply.ts'
+import { checkCompactable } from './archives.ts'
 import { checkSettingsSupported, configRecord, implicitMinIsrRecord, isConsumerSetting, withRequiredLevel } from './config-records.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import { checkAllNodesSupport } from './feature-levels.ts'
@@ -97,6 +98,7 @@ function alterTopicConfig(image: MetadataImage, topic: TopicMetadata, { set, res
       throw new TidemarkError('INVALID_CONFIG', `${key} is fixed when a topic is created`)
   }
   checkNewSettings(image, set)
+  checkCompactable(topic, set)
   checkMinIsrSupported(image, set, Math.min(...topic.partitions.map((state) => targetReplicas(state).length)))
   const { topicId } = topic
   const resetRecord = (key: string): MetadataRecord =>

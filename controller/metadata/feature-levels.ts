@@ -41,6 +41,7 @@ const FEATURES = {
   routes: { level: 5, title: 'routes' },
   'queue-policies': { level: 5, title: "filters, limits and ordering: 'latest' in queues" },
   'job-results': { level: 5, title: 'the results, progress and cancellation of jobs' },
+  archive: { level: 6, title: 'the archive' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

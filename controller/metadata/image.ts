@@ -4,7 +4,7 @@
  * The same records produce the same image on every node. Applying records creates a new image that shares its unchanged parts with the old
  * one.
  */
-import type { PartitionRecord, StoredRoute, StoredSubscription } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import type { ArchiveState, PartitionRecord, StoredRoute, StoredSubscription } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import type { AccessChange, AccessEntry } from './access-entry.ts'
 import { NOTHING_REMOVED, type RemovedTopics } from './removed-topics.ts'
@@ -86,6 +86,8 @@ export interface TopicMetadata {
   readonly config: TopicConfig
   /** Indexed by partition number. */
   readonly partitions: readonly PartitionMetadata[]
+  /** The archive states, by partition number. Absent if no partition has one. */
+  readonly archives?: ReadonlyMap<number, ArchiveState>
 }
 
 export interface MetadataImage {

@@ -2,6 +2,7 @@
 import type { MetadataRecord, MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { compareAccess } from './access.ts'
 import { applyBatch } from './apply.ts'
+import { archiveRecord } from './archives.ts'
 import { configRecord, implicitMinIsrRecord } from './config-records.ts'
 import { EMPTY_IMAGE, type MetadataDelta, type MetadataImage, type NodeMetadata, partitionRecord, type TopicMetadata } from './image.ts'
 import { nodeConfigRecords } from './node-configs.ts'
@@ -92,6 +93,7 @@ function topicRecords({
   configs,
   hasImplicitMinIsr,
   partitions,
+  archives,
 }: TopicMetadata): MetadataRecord[] {
   return [
     { record: { $case: 'topic', value: { name, topicId, internal, changedVersion } } },
@@ -102,5 +104,6 @@ function topicRecords({
     ...partitions.map(
       (state, partition): MetadataRecord => ({ record: { $case: 'partition', value: partitionRecord(topicId, partition, state) } }),
     ),
+    ...[...(archives ?? [])].sort(([a], [b]) => a - b).map(([partition, state]) => archiveRecord(topicId, partition, state)),
   ]
 }

@@ -1,5 +1,5 @@
 /** A copy-on-write draft of a topic. It copies the partitions and parses the settings at most once, regardless of the number of records. */
-import type { PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import type { ArchiveRecord, ArchiveState, PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { DEFAULT_TOPIC_CONFIG } from '../../protocol/topic-config.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import type { PartitionMetadata, TopicMetadata } from './image.ts'
@@ -10,6 +10,7 @@ export class TopicDraft {
   #changedVersion: number
   #partitions: PartitionMetadata[] | undefined
   #configs: Map<string, string> | undefined
+  #archives: Map<number, ArchiveState> | undefined
   #hasImplicitMinIsr: boolean
   readonly changedPartitions = new Set<number>()
 
@@ -50,6 +51,13 @@ export class TopicDraft {
     this.changedPartitions.add(partition)
   }
 
+  setArchive({ partition, state }: ArchiveRecord): void {
+    invariant((this.#partitions ?? this.#base.partitions)[partition] !== undefined, `partition ${partition} of ${this.name} exists`)
+    this.#archives ??= new Map(this.#base.archives)
+    if (state === undefined) this.#archives.delete(partition)
+    else this.#archives.set(partition, state)
+  }
+
   setConfig(key: string, value: string | undefined, version: number): void {
     this.#changed(version)
     this.#configs ??= new Map(Object.entries(this.#base.configs))
@@ -68,8 +76,11 @@ export class TopicDraft {
    * setting.
    */
   finish(clusterConfigs: Readonly<Record<string, string>>, hasNewDefaults: boolean): TopicMetadata {
+    const { archives: before, ...base } = this.#base
+    const archives = this.#archives ?? before
     const topic = {
-      ...this.#base,
+      ...base,
+      ...(archives !== undefined && archives.size > 0 && { archives }),
       configs: this.#configs === undefined ? this.#base.configs : Object.fromEntries(this.#configs),
       hasImplicitMinIsr: this.#hasImplicitMinIsr,
       changedVersion: this.#changedVersion,

@@ -59,6 +59,10 @@ const CHANGES: { readonly [Call in ControllerCall]?: ChangesOf<Call> } = {
   ],
   alterPush: (request) => [changeOfWebhook(request)],
   alterRoute: (request) => [changeOfRoute(request)],
+  restoreMetadata: ({ topics, records }) => [
+    ...topics.map(({ name, configs }) => ({ action: 'restore', type: 'topic', name, details: settings(configs) })),
+    ...(records.length === 0 ? [] : [{ action: 'restore', type: 'cluster', name: '', details: `${records.length} metadata entries` }]),
+  ],
   electLeaders: ({ type }) => [{ action: 'elect-leaders', type: 'cluster', name: '', details: type }],
 }
 

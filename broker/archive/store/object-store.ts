@@ -50,3 +50,5 @@ export interface StoreOptions {
   /** Undefined to take the region from the environment or the profile. */
   readonly region: string | undefined
 }
+
+export type OpenStore = (options: StoreOptions) => Promise<ObjectStore>

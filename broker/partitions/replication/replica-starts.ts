@@ -16,6 +16,11 @@ export class ReplicaStarts {
   #tooLateFrom: number = Number.POSITIVE_INFINITY
   #isChecking = false
 
+  /** Records that replicas need not keep the records below `offset`, because they are archived or deleted. */
+  release(offset: number): void {
+    this.#expiredBelow = Math.max(this.#expiredBelow, offset)
+  }
+
   /** The highest log start offset at which a replica is known to lack no retained records. */
   logStartOffsetMax({ logStartOffset }: LeaderLog): number {
     return Math.max(logStartOffset, this.#expiredBelow)

@@ -100,7 +100,7 @@ export class KeyIndex {
    */
   async catchUp(deadlineMs: number): Promise<boolean> {
     const { clock, timers } = this.#runtime
-    const { log } = this.#partition
+    const { records: log } = this.#partition
     while (!this.isCurrent) {
       if (clock.monotonic() > deadlineMs) return false
       const from = Math.max(this.#next, log.logStartOffset)

@@ -91,7 +91,7 @@ export class Originals {
   async inspect(request: InspectRequest): Promise<Inspection> {
     this.#broker.checkServing()
     const partition = requireLeaderPartition(this.#broker, request)
-    const { highWatermark, stableOffset, log } = partition
+    const { highWatermark, stableOffset, records: log } = partition
     const { claims, checkKeys } = request
     const isInLog = (offset: number): boolean => offset >= log.logStartOffset && offset < stableOffset
     const offsets = claims.map(({ offset }) => offset).filter(isInLog)
@@ -149,7 +149,7 @@ export class Originals {
    * keys. Returns the offset at which to continue.
    */
   async #checkUnindexed(partition: Partition, from: number, keys: ReadonlyMap<number, Buffer | null | undefined>): Promise<number> {
-    const { logStartOffset, logEndOffset } = partition.log
+    const { logStartOffset, logEndOffset } = partition.records
     const wanted = new Set(keys.values().map((key) => key?.toString('latin1')))
     const batches = await readLocalBatches(partition, Math.max(from, logStartOffset), READ_STEP_BYTES, logEndOffset, 'uncommitted')
     for (const batch of batches)

@@ -160,7 +160,7 @@ export async function peekJobs(
     remote: (node) => node.peekQueue(queueId, max),
   })
   const reader = new RecordReader(partition, broker.readMemory)
-  const from = Math.max(nextOffset ?? 0, partition.log.logStartOffset)
+  const from = Math.max(nextOffset ?? 0, partition.records.logStartOffset)
   const unscanned: ReadAhead = async (count, mayWait) => {
     const filter = new Filter(hasPolicies(broker) ? (await callShared(broker, { ...queueId, topic }, {})).filter : [])
     if (filter.isEmpty) return (await reader.ahead(from, count, mayWait)).records

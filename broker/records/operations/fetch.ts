@@ -6,6 +6,9 @@
  *
  * Batches are never split. The first batch is returned even if it exceeds the limits, so that a large record cannot block a consumer.
  *
+ * A fetch does not wait for the object store while it has other records to return. It starts the downloads that it needs and is parked
+ * until one ends, even beyond `maxWaitMs`: an empty response would look like the end of the partition.
+ *
  * By default a fetch is read-committed: it ends at the last stable offset, and returns aborted batches and markers without their records.
  */
 import {
@@ -33,6 +36,12 @@ export type FetchDeps = Pick<
 
 /** The response size for requests without `maxBytes`. By default, gRPC clients reject messages larger than 4 MiB. */
 const DEFAULT_RESPONSE_BYTES = 3 * 1024 * 1024
+
+/** Maximum number of partitions for which one read waits for a download from the archive. */
+const DOWNLOADS_MAX = 16
+
+/** How long a fetch is parked at a time while it waits for a download. Each download ends or fails sooner. */
+const DOWNLOAD_WAIT_MS = 10_000
 
 /** Maximum partitions per request. A client with more must send several requests. */
 export const FETCH_PARTITIONS_MAX = 10_000
@@ -148,6 +157,8 @@ class FetchOperation implements PendingFetch {
   #parked: ParkedFetch | undefined
   /** Bytes that the caller's quota currently allows. At 0, not even a first batch is returned. */
   #quotaBytes = Number.POSITIVE_INFINITY
+  /** The downloads from the archive that the current read waits for. Undefined if there are none. */
+  #downloads: { count: number; hasEnded: boolean } | undefined
   #isDone = false
 
   constructor(
@@ -192,6 +203,7 @@ class FetchOperation implements PendingFetch {
     this.#memory.whenRoom(() => {
       if (this.#isDone || this.#waitForQuota()) return
       this.#partitions = this.#request.session?.select(this.#context.access) ?? this.#partitions
+      this.#downloads = undefined
       this.#read(0, [], 0)
     })
   }
@@ -251,7 +263,7 @@ class FetchOperation implements PendingFetch {
       partition.checkLeadership(entry.leaderEpoch)
       partition.checkWatermarkKnown()
       if (isBeyondEnd(partition, entry)) return undefined
-      partition.log.checkOffset(entry.offset)
+      partition.records.checkOffset(entry.offset)
       checkNotTruncated(partition, entry)
       const endOffset = this.#endOffsetOf(partition)
       if (entry.offset >= endOffset || (budgetBytes <= 0 && !isFirst)) return resultOf(partition, endOffset, [])
@@ -264,7 +276,26 @@ class FetchOperation implements PendingFetch {
 
   #readAsync(entry: FetchPartition, budgetBytes: number, isFirst: boolean): Promise<FetchResult> {
     const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
-    return isBeyondEnd(partition, entry) ? this.#confirmOutOfRange(entry) : this.#readFromDisk(entry, budgetBytes, isFirst)
+    if (entry.offset < partition.log.logStartOffset) return this.#readFromArchive(partition, entry, budgetBytes, isFirst)
+    return isBeyondEnd(partition, entry) ? this.#confirmOutOfRange(entry) : this.#readFromLog(partition, entry, budgetBytes, isFirst)
+  }
+
+  /** Returns the batches if they have been downloaded. Otherwise starts the download, and returns a result without batches. */
+  async #readFromArchive(partition: Partition, entry: FetchPartition, budgetBytes: number, isFirst: boolean): Promise<FetchResult> {
+    if ((this.#downloads?.count ?? 0) < DOWNLOADS_MAX) {
+      // A failed download is reported by the read that follows it.
+      const download = partition.download(entry.offset).then(isTrue, isTrue)
+      const nextTurn = new Promise<boolean>((resolve) => this.#broker.runtime.timers.nextTurn(() => resolve(false)))
+      if (await Promise.race([download, nextTurn])) return this.#readFromLog(partition, entry, budgetBytes, isFirst)
+      this.#downloads ??= { count: 0, hasEnded: false }
+      const downloads = this.#downloads
+      downloads.count++
+      void download.then(() => {
+        downloads.hasEnded = true
+        if (this.#downloads === downloads) this.#parked?.wake()
+      })
+    }
+    return resultOf(partition, this.#endOffsetOf(partition), [])
   }
 
   /**
@@ -278,18 +309,17 @@ class FetchOperation implements PendingFetch {
       partition.checkLeadership(entry.leaderEpoch)
       partition.checkWatermarkKnown()
       if (!isCurrent) throw leadershipUnknown(partition.name, this.#broker.config.nodeId)
-      partition.log.checkOffset(entry.offset)
+      partition.records.checkOffset(entry.offset)
       return resultOf(partition, this.#endOffsetOf(partition), [])
     } catch (error) {
       return failedResult(entry, TidemarkError.from(error))
     }
   }
 
-  async #readFromDisk(entry: FetchPartition, budgetBytes: number, isFirst: boolean): Promise<FetchResult> {
+  async #readFromLog(partition: Partition, entry: FetchPartition, budgetBytes: number, isFirst: boolean): Promise<FetchResult> {
     // Reserve the memory before reading, so that many concurrent disk reads stay within the budget.
     this.#memory.take(budgetBytes)
     try {
-      const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
       const read = await readWithAborted(this.#logOf(partition), entry.offset, budgetBytes, this.#endOffsetOf(partition), entry.isSuspect)
       this.#broker.counters.coldReadCount++
       return this.#resultOf(partition, read, budgetBytes, isFirst)
@@ -303,7 +333,7 @@ class FetchOperation implements PendingFetch {
   }
 
   /** The log to read. An uncommitted fetch does not need the aborted transactions, whose lookup may read files. */
-  #logOf({ log }: Partition): TransactionalLog {
+  #logOf({ records: log }: Partition): TransactionalLog {
     if (this.#request.isolation !== 'uncommitted' || log.transactions === undefined) return log
     return { transactions: undefined, read: log.read.bind(log), readCached: log.readCached.bind(log), findAborted: async () => [] }
   }
@@ -314,7 +344,7 @@ class FetchOperation implements PendingFetch {
 
   #resultOf(partition: Partition, read: BatchesWithAborted, budgetBytes: number, isFirst: boolean): FetchResult {
     const { isolation = 'committed' } = this.#request
-    const isFiltered = isolation === 'committed' && partition.log.transactions !== undefined
+    const isFiltered = isolation === 'committed' && partition.records.transactions !== undefined
     const batches = withinBudget(isFiltered ? withoutAborted(read) : read.batches, budgetBytes, isFirst)
     const result = resultOf(partition, this.#endOffsetOf(partition), batches)
     return isolation === 'client-filtered' && read.aborted.length > 0 ? { ...result, aborted: read.aborted } : result
@@ -326,7 +356,9 @@ class FetchOperation implements PendingFetch {
       results.length === 0 ||
       results.some(({ error }) => error !== undefined) ||
       (bytes > 0 && results.some((result, index) => isCutShort(result, this.#partitions[index] as FetchPartition)))
-    if (isDue || this.#broker.runtime.clock.monotonic() >= this.#deadlineMs || this.#broker.isStopping) {
+    const nowMs = this.#broker.runtime.clock.monotonic()
+    const untilMs = this.#downloads === undefined ? this.#deadlineMs : nowMs + DOWNLOAD_WAIT_MS
+    if (isDue || nowMs >= untilMs || this.#broker.isStopping) {
       this.#respond(results, bytes)
       return
     }
@@ -336,12 +368,13 @@ class FetchOperation implements PendingFetch {
       const { session } = this.#request
       if (
         session?.isChanged === true ||
+        this.#downloads?.hasEnded === true ||
         partitions.some((partition, index) => this.#endOffsetOf(partition) !== results[index]?.highWatermark)
       ) {
         this.#readWhenMemoryAvailable()
         return
       }
-      this.#park(session === undefined ? partitions : [session], this.#minBytes - bytes, this.#deadlineMs)
+      this.#park(session === undefined ? partitions : [session], this.#downloads === undefined ? this.#minBytes - bytes : 1, untilMs)
     } catch (error) {
       this.#respondWithError(TidemarkError.from(error))
     }
@@ -372,15 +405,19 @@ class FetchOperation implements PendingFetch {
   }
 }
 
+function isTrue(): boolean {
+  return true
+}
+
 function isBeyondEnd({ log }: Partition, { offset }: FetchPartition): boolean {
   return offset > log.logEndOffset
 }
 
 /** Throws `LOG_TRUNCATED` if the log has diverged from what the consumer read, which happens when it is truncated and then grows again. */
-function checkNotTruncated({ log, name }: Partition, { offset, lastEpoch }: FetchPartition): void {
+function checkNotTruncated({ records: log, name }: Partition, { offset, lastEpoch }: FetchPartition): void {
   if (lastEpoch === undefined || offset <= log.logStartOffset) return
   const { endOffset } = log.epochEnd(lastEpoch)
-  if (endOffset >= offset && lastEpoch <= log.leaderEpochs.latest) return
+  if (endOffset >= offset && lastEpoch <= log.latestEpoch) return
   throw new TidemarkError(
     'LOG_TRUNCATED',
     `the records read from ${name} up to offset ${offset} in leader epoch ${lastEpoch} were truncated: the log diverges at offset ${Math.min(endOffset, offset)}`,
@@ -410,10 +447,10 @@ function resultOf(partition: Partition, endOffset: number, batches: readonly Buf
     partition: partition.partition,
     error: undefined,
     highWatermark: endOffset,
-    logStartOffset: partition.log.logStartOffset,
+    logStartOffset: partition.records.logStartOffset,
     batches,
   }
-  if (partition.log.transactions === undefined) return result
+  if (partition.records.transactions === undefined) return result
   return { ...result, watermarks: { highWatermark: partition.highWatermark, lastStableOffset: partition.stableOffset } }
 }
 

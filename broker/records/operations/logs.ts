@@ -139,7 +139,7 @@ export async function findOffsets(broker: LogsDeps, partitions: readonly ListOff
 type Found = Pick<ListOffsetsResult, 'found' | 'highWatermark' | 'recordCount'>
 
 async function findOffset({ offsetLookups }: LogsDeps, partition: Partition, target: OffsetTarget, isUncommitted: boolean): Promise<Found> {
-  const { log, highWatermark } = partition
+  const { records: log, highWatermark } = partition
   if (target.kind === 'earliest') return atOffset(log.logStartOffset)
   partition.checkWatermarkKnown()
   if (target.kind === 'unknown') throw new TidemarkError('INVALID_REQUEST', `unknown offset position ${target.name}`)
@@ -213,7 +213,7 @@ export async function epochEnds({ access }: RequestContext, broker: LogsDeps, qu
       const partition = broker.partitions.find(topic, number, undefined)
       partition.checkLeadership(leaderEpoch)
       const isKnown = epoch >= 0 && epoch <= partition.leaderEpoch
-      return { partition: number, error: undefined, end: isKnown ? partition.log.epochEnd(epoch) : undefined }
+      return { partition: number, error: undefined, end: isKnown ? partition.records.epochEnd(epoch) : undefined }
     } catch (error) {
       return { partition: number, error: TidemarkError.from(error), end: undefined }
     }
@@ -237,7 +237,7 @@ export async function deleteRecords(
         await broker.catchUp.ensureAll([{ topic, topicId, partition: number }])
         const partition = broker.partitions.find(topic, number, topicId)
         partition.checkLeadership(undefined)
-        const logStartOffset = await partition.log.deleteRecordsBefore(newLogStart(partition, before))
+        const logStartOffset = await partition.records.deleteRecordsBefore(newLogStart(partition, before))
         // Audit now: the records are deleted on the leader even if waiting for the followers fails.
         const details = `partition ${number} below ${logStartOffset}`
         broker.audit?.changed(context, { action: 'delete-records', type: 'topic', name: topic, details })
@@ -329,8 +329,9 @@ export function describePartition(partition: Partition): PartitionLogDescription
     partition: partition.partition,
     error: highWatermarkError(partition),
     highWatermark: partition.highWatermark,
-    ...(partition.log.transactions !== undefined && { lastStableOffset: partition.stableOffset }),
+    ...(partition.records.transactions !== undefined && { lastStableOffset: partition.stableOffset }),
     ...partition.log.describe(),
+    logStartOffset: partition.records.logStartOffset,
   }
 }
 

@@ -170,7 +170,7 @@ function appendOne(
         partition: entry.partition,
         error,
         baseOffset: appended.baseOffset,
-        logStartOffset: partition.log.logStartOffset,
+        logStartOffset: partition.records.logStartOffset,
         logAppendTimeMs: appended.appendTimeMs,
         partitionCount: partitionCountOf(broker, entry.topic),
       })

@@ -27,6 +27,14 @@ export function createControllerService({ controllerNode, isRefusedBy }: Cluster
       toWireHandler('alterRoute', async (request) => existing().controller.alterRoute(request)),
       () => existing().controller.image.version,
     ),
+    commitArchives: unary(
+      toWireHandler('commitArchives', async (request) => existing().controller.commitArchives(request)),
+      () => existing().controller.image.version,
+    ),
+    restoreMetadata: unary(
+      toWireHandler('restoreMetadata', async (request) => existing().controller.restoreMetadata(request)),
+      () => existing().controller.image.version,
+    ),
     alterPush: unary(
       toWireHandler('alterPush', async (request) => existing().controller.alterPush(request)),
       () => existing().controller.image.version,

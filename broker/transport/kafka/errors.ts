@@ -69,6 +69,9 @@ const MAPPED_CODES: Partial<Readonly<Record<ErrorCode, number>>> = {
   BUSY: KAFKA_CODE.requestTimedOut,
   DISK_FULL: KAFKA_CODE.storageError,
   CORRUPT_LOG: KAFKA_CODE.storageError,
+  ARCHIVE_UNAVAILABLE: KAFKA_CODE.storageError,
+  ARCHIVE_MISCONFIGURED: KAFKA_CODE.storageError,
+  ARCHIVE_CORRUPT: KAFKA_CODE.storageError,
   LIMIT_EXCEEDED: KAFKA_CODE.invalidRequest,
   UNAUTHENTICATED: KAFKA_CODE.saslAuthenticationFailed,
 }

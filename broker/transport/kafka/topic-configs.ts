@@ -48,7 +48,12 @@ export interface KafkaConfig {
 }
 
 /** The settings for which Kafka expresses "no limit" as -1. For all other settings it uses the largest Java long. */
-const MINUS_ONE_IS_UNLIMITED: ReadonlySet<string> = new Set(['retention.ms', 'retention.bytes'])
+const MINUS_ONE_IS_UNLIMITED: ReadonlySet<string> = new Set([
+  'retention.ms',
+  'retention.bytes',
+  'local.retention.ms',
+  'local.retention.bytes',
+])
 
 function unlimitedOf(key: string): string {
   return MINUS_ONE_IS_UNLIMITED.has(key) ? '-1' : LONG_MAX

@@ -198,7 +198,7 @@ function partitionResponse(call: KafkaCall, { isolationLevel }: Request, entry: 
  */
 function divergenceOf({ broker }: KafkaCall, { topic, partition, topicId, lastEpoch = -1 }: FetchPartition): Partial<PartitionResponse> {
   try {
-    const { log, highWatermark, stableOffset } = broker.partitions.find(topic, partition, topicId)
+    const { records: log, highWatermark, stableOffset } = broker.partitions.find(topic, partition, topicId)
     const { logStartOffset } = log
     return { divergingEpoch: log.epochEnd(lastEpoch), highWatermark, lastStableOffset: stableOffset, logStartOffset }
   } catch {

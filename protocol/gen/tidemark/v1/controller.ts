@@ -7,7 +7,9 @@ import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-j
 import { ErrorDetail } from "./errors.ts";
 import {
   AccessRecord,
+  ArchiveState,
   MetadataBatch,
+  MetadataRecord,
   MetadataSnapshot,
   PartitionRecord,
   StoredRoute,
@@ -289,6 +291,69 @@ export interface AlterRouteRequest {
 
 /** The result of AlterRoute. */
 export interface AlterRouteResponse {
+}
+
+/** Changes to archive states. Each succeeds or fails individually. */
+export interface CommitArchivesRequest {
+  nodeId: number;
+  commits: ArchiveCommit[];
+}
+
+/** A change to the archive state of one partition. */
+export interface ArchiveCommit {
+  topicId: string;
+  partition: number;
+  leaderEpoch: number;
+  /** The new state, or unset to remove it. The two start offsets never decrease. */
+  state:
+    | ArchiveState
+    | undefined;
+  /** The manifest that `state` replaces. If unset, only the two start offsets of `state` are applied. */
+  replacedManifest?: string | undefined;
+}
+
+/** The results of CommitArchives, in request order. */
+export interface CommitArchivesResponse {
+  results: ArchiveCommitResult[];
+}
+
+/** The result of one ArchiveCommit. */
+export interface ArchiveCommitResult {
+  error: ErrorDetail | undefined;
+}
+
+/** Metadata from an archive. */
+export interface RestoreMetadataRequest {
+  topics: RestoredTopic[];
+  /** Access entries, group settings, cluster settings, webhooks and routes. */
+  records: MetadataRecord[];
+  /** No producer id below this one is allocated afterwards. */
+  nextProducerId: number;
+}
+
+/** A topic to create from an archive. It is skipped if a topic with its id exists. It replaces an internal topic with its name. */
+export interface RestoredTopic {
+  name: string;
+  topicId: string;
+  replicas: number;
+  configs: { [key: string]: string };
+  /** Indexed by partition number. */
+  partitions: RestoredPartition[];
+}
+
+export interface RestoredTopic_ConfigsEntry {
+  key: string;
+  value: string;
+}
+
+/** The initial state of a restored partition. */
+export interface RestoredPartition {
+  leaderEpoch: number;
+  archive: ArchiveState | undefined;
+}
+
+/** The result of RestoreMetadata. */
+export interface RestoreMetadataResponse {
 }
 
 /** Requests the metadata log from an offset. */
@@ -2591,6 +2656,662 @@ export const AlterRouteResponse: MessageFns<AlterRouteResponse> = {
   },
 };
 
+function createBaseCommitArchivesRequest(): CommitArchivesRequest {
+  return { nodeId: 0, commits: [] };
+}
+
+export const CommitArchivesRequest: MessageFns<CommitArchivesRequest> = {
+  encode(message: CommitArchivesRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.nodeId !== 0) {
+      writer.uint32(8).int32(message.nodeId);
+    }
+    for (const v of message.commits) {
+      ArchiveCommit.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CommitArchivesRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCommitArchivesRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.nodeId = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.commits.push(ArchiveCommit.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<CommitArchivesRequest>, I>>(base?: I): CommitArchivesRequest {
+    return CommitArchivesRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<CommitArchivesRequest>, I>>(object: I): CommitArchivesRequest {
+    const message = createBaseCommitArchivesRequest();
+    message.nodeId = object.nodeId ?? 0;
+    message.commits = object.commits?.map((e) => ArchiveCommit.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseArchiveCommit(): ArchiveCommit {
+  return { topicId: "", partition: 0, leaderEpoch: 0, state: undefined, replacedManifest: undefined };
+}
+
+export const ArchiveCommit: MessageFns<ArchiveCommit> = {
+  encode(message: ArchiveCommit, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).int32(message.partition);
+    }
+    if (message.leaderEpoch !== 0) {
+      writer.uint32(24).int32(message.leaderEpoch);
+    }
+    if (message.state !== undefined) {
+      ArchiveState.encode(message.state, writer.uint32(34).fork()).join();
+    }
+    if (message.replacedManifest !== undefined) {
+      writer.uint32(42).string(message.replacedManifest);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ArchiveCommit {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseArchiveCommit();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.leaderEpoch = reader.int32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.state = ArchiveState.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.replacedManifest = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ArchiveCommit>, I>>(base?: I): ArchiveCommit {
+    return ArchiveCommit.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ArchiveCommit>, I>>(object: I): ArchiveCommit {
+    const message = createBaseArchiveCommit();
+    message.topicId = object.topicId ?? "";
+    message.partition = object.partition ?? 0;
+    message.leaderEpoch = object.leaderEpoch ?? 0;
+    message.state = (object.state !== undefined && object.state !== null)
+      ? ArchiveState.fromPartial(object.state)
+      : undefined;
+    message.replacedManifest = object.replacedManifest ?? undefined;
+    return message;
+  },
+};
+
+function createBaseCommitArchivesResponse(): CommitArchivesResponse {
+  return { results: [] };
+}
+
+export const CommitArchivesResponse: MessageFns<CommitArchivesResponse> = {
+  encode(message: CommitArchivesResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.results) {
+      ArchiveCommitResult.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CommitArchivesResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCommitArchivesResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.results.push(ArchiveCommitResult.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<CommitArchivesResponse>, I>>(base?: I): CommitArchivesResponse {
+    return CommitArchivesResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<CommitArchivesResponse>, I>>(object: I): CommitArchivesResponse {
+    const message = createBaseCommitArchivesResponse();
+    message.results = object.results?.map((e) => ArchiveCommitResult.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseArchiveCommitResult(): ArchiveCommitResult {
+  return { error: undefined };
+}
+
+export const ArchiveCommitResult: MessageFns<ArchiveCommitResult> = {
+  encode(message: ArchiveCommitResult, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.error !== undefined) {
+      ErrorDetail.encode(message.error, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ArchiveCommitResult {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseArchiveCommitResult();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.error = ErrorDetail.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ArchiveCommitResult>, I>>(base?: I): ArchiveCommitResult {
+    return ArchiveCommitResult.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ArchiveCommitResult>, I>>(object: I): ArchiveCommitResult {
+    const message = createBaseArchiveCommitResult();
+    message.error = (object.error !== undefined && object.error !== null)
+      ? ErrorDetail.fromPartial(object.error)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseRestoreMetadataRequest(): RestoreMetadataRequest {
+  return { topics: [], records: [], nextProducerId: 0 };
+}
+
+export const RestoreMetadataRequest: MessageFns<RestoreMetadataRequest> = {
+  encode(message: RestoreMetadataRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.topics) {
+      RestoredTopic.encode(v!, writer.uint32(10).fork()).join();
+    }
+    for (const v of message.records) {
+      MetadataRecord.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.nextProducerId !== 0) {
+      writer.uint32(24).uint64(message.nextProducerId);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RestoreMetadataRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRestoreMetadataRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topics.push(RestoredTopic.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.records.push(MetadataRecord.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.nextProducerId = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RestoreMetadataRequest>, I>>(base?: I): RestoreMetadataRequest {
+    return RestoreMetadataRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RestoreMetadataRequest>, I>>(object: I): RestoreMetadataRequest {
+    const message = createBaseRestoreMetadataRequest();
+    message.topics = object.topics?.map((e) => RestoredTopic.fromPartial(e)) || [];
+    message.records = object.records?.map((e) => MetadataRecord.fromPartial(e)) || [];
+    message.nextProducerId = object.nextProducerId ?? 0;
+    return message;
+  },
+};
+
+function createBaseRestoredTopic(): RestoredTopic {
+  return { name: "", topicId: "", replicas: 0, configs: {}, partitions: [] };
+}
+
+export const RestoredTopic: MessageFns<RestoredTopic> = {
+  encode(message: RestoredTopic, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(18).string(message.topicId);
+    }
+    if (message.replicas !== 0) {
+      writer.uint32(24).uint32(message.replicas);
+    }
+    globalThis.Object.entries(message.configs).forEach(([key, value]: [string, string]) => {
+      RestoredTopic_ConfigsEntry.encode({ key: key as any, value }, writer.uint32(34).fork()).join();
+    });
+    for (const v of message.partitions) {
+      RestoredPartition.encode(v!, writer.uint32(42).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RestoredTopic {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRestoredTopic();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.replicas = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            const entry4 = RestoredTopic_ConfigsEntry.decode(reader, reader.uint32());
+            if (entry4.value !== undefined) {
+              message.configs[entry4.key] = entry4.value;
+            }
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.partitions.push(RestoredPartition.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RestoredTopic>, I>>(base?: I): RestoredTopic {
+    return RestoredTopic.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RestoredTopic>, I>>(object: I): RestoredTopic {
+    const message = createBaseRestoredTopic();
+    message.name = object.name ?? "";
+    message.topicId = object.topicId ?? "";
+    message.replicas = object.replicas ?? 0;
+    message.configs = (globalThis.Object.entries(object.configs ?? {}) as [string, string][]).reduce(
+      (acc: { [key: string]: string }, [key, value]: [string, string]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.String(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    message.partitions = object.partitions?.map((e) => RestoredPartition.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseRestoredTopic_ConfigsEntry(): RestoredTopic_ConfigsEntry {
+  return { key: "", value: "" };
+}
+
+export const RestoredTopic_ConfigsEntry: MessageFns<RestoredTopic_ConfigsEntry> = {
+  encode(message: RestoredTopic_ConfigsEntry, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RestoredTopic_ConfigsEntry {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRestoredTopic_ConfigsEntry();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.value = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RestoredTopic_ConfigsEntry>, I>>(base?: I): RestoredTopic_ConfigsEntry {
+    return RestoredTopic_ConfigsEntry.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RestoredTopic_ConfigsEntry>, I>>(object: I): RestoredTopic_ConfigsEntry {
+    const message = createBaseRestoredTopic_ConfigsEntry();
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseRestoredPartition(): RestoredPartition {
+  return { leaderEpoch: 0, archive: undefined };
+}
+
+export const RestoredPartition: MessageFns<RestoredPartition> = {
+  encode(message: RestoredPartition, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.leaderEpoch !== 0) {
+      writer.uint32(8).int32(message.leaderEpoch);
+    }
+    if (message.archive !== undefined) {
+      ArchiveState.encode(message.archive, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RestoredPartition {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRestoredPartition();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.leaderEpoch = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.archive = ArchiveState.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RestoredPartition>, I>>(base?: I): RestoredPartition {
+    return RestoredPartition.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RestoredPartition>, I>>(object: I): RestoredPartition {
+    const message = createBaseRestoredPartition();
+    message.leaderEpoch = object.leaderEpoch ?? 0;
+    message.archive = (object.archive !== undefined && object.archive !== null)
+      ? ArchiveState.fromPartial(object.archive)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseRestoreMetadataResponse(): RestoreMetadataResponse {
+  return {};
+}
+
+export const RestoreMetadataResponse: MessageFns<RestoreMetadataResponse> = {
+  encode(_: RestoreMetadataResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RestoreMetadataResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRestoreMetadataResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RestoreMetadataResponse>, I>>(base?: I): RestoreMetadataResponse {
+    return RestoreMetadataResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RestoreMetadataResponse>, I>>(_: I): RestoreMetadataResponse {
+    const message = createBaseRestoreMetadataResponse();
+    return message;
+  },
+};
+
 function createBaseFetchMetadataRequest(): FetchMetadataRequest {
   return { clusterId: "", nodeId: 0, fromOffset: 0, maxWaitMs: 0 };
 }
@@ -2998,6 +3719,30 @@ export const ControllerService = {
     responseSerialize: (value: AlterRouteResponse): Buffer => Buffer.from(AlterRouteResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AlterRouteResponse => AlterRouteResponse.decode(value),
   },
+  /** Changes the archive states of partitions, at their leader's request. */
+  commitArchives: {
+    path: "/tidemark.v1.Controller/CommitArchives" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: CommitArchivesRequest): Buffer =>
+      Buffer.from(CommitArchivesRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): CommitArchivesRequest => CommitArchivesRequest.decode(value),
+    responseSerialize: (value: CommitArchivesResponse): Buffer =>
+      Buffer.from(CommitArchivesResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): CommitArchivesResponse => CommitArchivesResponse.decode(value),
+  },
+  /** Atomically creates restored topics, and adds restored metadata that the cluster does not have yet. */
+  restoreMetadata: {
+    path: "/tidemark.v1.Controller/RestoreMetadata" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RestoreMetadataRequest): Buffer =>
+      Buffer.from(RestoreMetadataRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RestoreMetadataRequest => RestoreMetadataRequest.decode(value),
+    responseSerialize: (value: RestoreMetadataResponse): Buffer =>
+      Buffer.from(RestoreMetadataResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): RestoreMetadataResponse => RestoreMetadataResponse.decode(value),
+  },
   /** Raises the feature level of the cluster. Fails with UPGRADE_REQUIRED unless every registered node supports the level. */
   raiseFeatureLevel: {
     path: "/tidemark.v1.Controller/RaiseFeatureLevel" as const,
@@ -3052,6 +3797,10 @@ export interface ControllerServer extends UntypedServiceImplementation {
   alterPush: handleUnaryCall<AlterPushRequest, AlterPushResponse>;
   /** Creates, updates or deletes a route. */
   alterRoute: handleUnaryCall<AlterRouteRequest, AlterRouteResponse>;
+  /** Changes the archive states of partitions, at their leader's request. */
+  commitArchives: handleUnaryCall<CommitArchivesRequest, CommitArchivesResponse>;
+  /** Atomically creates restored topics, and adds restored metadata that the cluster does not have yet. */
+  restoreMetadata: handleUnaryCall<RestoreMetadataRequest, RestoreMetadataResponse>;
   /** Raises the feature level of the cluster. Fails with UPGRADE_REQUIRED unless every registered node supports the level. */
   raiseFeatureLevel: handleUnaryCall<RaiseFeatureLevelRequest, RaiseFeatureLevelResponse>;
   /** Reads the committed metadata log from an offset. Long polls at the end of the log. */

@@ -29,6 +29,7 @@ export interface MetadataRecord {
     | { $case: "featureLevel"; value: FeatureLevelRecord }
     | { $case: "nodeConfig"; value: NodeConfigRecord }
     | { $case: "route"; value: RouteRecord }
+    | { $case: "archive"; value: ArchiveRecord }
     | undefined;
 }
 
@@ -292,6 +293,41 @@ export interface StoredRoute {
   startOffsets: number[];
 }
 
+/** Sets or removes the archive state of a partition. Requires feature level 6. */
+export interface ArchiveRecord {
+  topicId: string;
+  partition: number;
+  /** Unset to remove the state. */
+  state: ArchiveState | undefined;
+}
+
+/** What every node must know about the archive of a partition without asking the object store. */
+export interface ArchiveState {
+  /** The log start offset that readers see. */
+  startOffset: number;
+  /** Replicas may have deleted the records below this offset. */
+  localStartOffset: number;
+  /** The name of the current manifest, or empty if there is none. The fields below summarize it. */
+  manifest: string;
+  /** One past the last archived record. */
+  endOffset: number;
+  /** The most recent leader epochs of the archived records, oldest first. */
+  epochs: EpochStart[];
+  hasTransactions: boolean;
+  sizeBytes: number;
+  /** For a restored partition: the size of the objects that are not copied yet, and the ids of the topics that own them. */
+  borrowedBytes: number;
+  lenderIds: string[];
+  /** For a restored partition: its end offset when it was restored. */
+  restoredOffset: number;
+}
+
+/** The offset of the first record of a leader epoch. */
+export interface EpochStart {
+  epoch: number;
+  startOffset: number;
+}
+
 /** Allocates a block of producer ids. All ids below next_producer_id are then in use. */
 export interface ProducerIdBlockRecord {
   /** The node that assigns the ids in the block. */
@@ -423,6 +459,9 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
         break;
       case "route":
         RouteRecord.encode(message.record.value, writer.uint32(122).fork()).join();
+        break;
+      case "archive":
+        ArchiveRecord.encode(message.record.value, writer.uint32(130).fork()).join();
         break;
     }
     return writer;
@@ -561,6 +600,14 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
             message.record = { $case: "route", value: RouteRecord.decode(reader, reader.uint32()) };
             continue;
           }
+          case 16: {
+            if (tag !== 130) {
+              break;
+            }
+
+            message.record = { $case: "archive", value: ArchiveRecord.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -666,6 +713,12 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
       case "route": {
         if (object.record?.value !== undefined && object.record?.value !== null) {
           message.record = { $case: "route", value: RouteRecord.fromPartial(object.record.value) };
+        }
+        break;
+      }
+      case "archive": {
+        if (object.record?.value !== undefined && object.record?.value !== null) {
+          message.record = { $case: "archive", value: ArchiveRecord.fromPartial(object.record.value) };
         }
         break;
       }
@@ -2857,6 +2910,328 @@ export const StoredRoute: MessageFns<StoredRoute> = {
     message.ownerHost = object.ownerHost ?? "";
     message.sourceId = object.sourceId ?? "";
     message.startOffsets = object.startOffsets?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseArchiveRecord(): ArchiveRecord {
+  return { topicId: "", partition: 0, state: undefined };
+}
+
+export const ArchiveRecord: MessageFns<ArchiveRecord> = {
+  encode(message: ArchiveRecord, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).int32(message.partition);
+    }
+    if (message.state !== undefined) {
+      ArchiveState.encode(message.state, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ArchiveRecord {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseArchiveRecord();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.state = ArchiveState.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ArchiveRecord>, I>>(base?: I): ArchiveRecord {
+    return ArchiveRecord.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ArchiveRecord>, I>>(object: I): ArchiveRecord {
+    const message = createBaseArchiveRecord();
+    message.topicId = object.topicId ?? "";
+    message.partition = object.partition ?? 0;
+    message.state = (object.state !== undefined && object.state !== null)
+      ? ArchiveState.fromPartial(object.state)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseArchiveState(): ArchiveState {
+  return {
+    startOffset: 0,
+    localStartOffset: 0,
+    manifest: "",
+    endOffset: 0,
+    epochs: [],
+    hasTransactions: false,
+    sizeBytes: 0,
+    borrowedBytes: 0,
+    lenderIds: [],
+    restoredOffset: 0,
+  };
+}
+
+export const ArchiveState: MessageFns<ArchiveState> = {
+  encode(message: ArchiveState, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.startOffset !== 0) {
+      writer.uint32(8).uint64(message.startOffset);
+    }
+    if (message.localStartOffset !== 0) {
+      writer.uint32(16).uint64(message.localStartOffset);
+    }
+    if (message.manifest !== "") {
+      writer.uint32(26).string(message.manifest);
+    }
+    if (message.endOffset !== 0) {
+      writer.uint32(32).uint64(message.endOffset);
+    }
+    for (const v of message.epochs) {
+      EpochStart.encode(v!, writer.uint32(42).fork()).join();
+    }
+    if (message.hasTransactions !== false) {
+      writer.uint32(48).bool(message.hasTransactions);
+    }
+    if (message.sizeBytes !== 0) {
+      writer.uint32(56).uint64(message.sizeBytes);
+    }
+    if (message.borrowedBytes !== 0) {
+      writer.uint32(64).uint64(message.borrowedBytes);
+    }
+    for (const v of message.lenderIds) {
+      writer.uint32(74).string(v!);
+    }
+    if (message.restoredOffset !== 0) {
+      writer.uint32(80).uint64(message.restoredOffset);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ArchiveState {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseArchiveState();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.startOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.localStartOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.manifest = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.endOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.epochs.push(EpochStart.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.hasTransactions = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.sizeBytes = longToNumber(reader.uint64());
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.borrowedBytes = longToNumber(reader.uint64());
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.lenderIds.push(reader.string());
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.restoredOffset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ArchiveState>, I>>(base?: I): ArchiveState {
+    return ArchiveState.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ArchiveState>, I>>(object: I): ArchiveState {
+    const message = createBaseArchiveState();
+    message.startOffset = object.startOffset ?? 0;
+    message.localStartOffset = object.localStartOffset ?? 0;
+    message.manifest = object.manifest ?? "";
+    message.endOffset = object.endOffset ?? 0;
+    message.epochs = object.epochs?.map((e) => EpochStart.fromPartial(e)) || [];
+    message.hasTransactions = object.hasTransactions ?? false;
+    message.sizeBytes = object.sizeBytes ?? 0;
+    message.borrowedBytes = object.borrowedBytes ?? 0;
+    message.lenderIds = object.lenderIds?.map((e) => e) || [];
+    message.restoredOffset = object.restoredOffset ?? 0;
+    return message;
+  },
+};
+
+function createBaseEpochStart(): EpochStart {
+  return { epoch: 0, startOffset: 0 };
+}
+
+export const EpochStart: MessageFns<EpochStart> = {
+  encode(message: EpochStart, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.epoch !== 0) {
+      writer.uint32(8).int32(message.epoch);
+    }
+    if (message.startOffset !== 0) {
+      writer.uint32(16).uint64(message.startOffset);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): EpochStart {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseEpochStart();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.epoch = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.startOffset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<EpochStart>, I>>(base?: I): EpochStart {
+    return EpochStart.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<EpochStart>, I>>(object: I): EpochStart {
+    const message = createBaseEpochStart();
+    message.epoch = object.epoch ?? 0;
+    message.startOffset = object.startOffset ?? 0;
     return message;
   },
 };

@@ -1,0 +1,214 @@
+/** The archive service of a node. It schedules the work of the partitions that the node leads, and reports its progress. */
+import { enableFeature } from '../../controller/enable-feature.ts'
+import { levelOf } from '../../controller/metadata/feature-levels.ts'
+import type { MetadataImage } from '../../controller/metadata/image.ts'
+import { toErrorDetail } from '../../protocol/error-wire.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { ReportArchiveResponse } from '../../protocol/gen/tidemark/v1/archive_reports.ts'
+import type { Log, Timer } from '../../runtime/runtime.ts'
+import { Semaphore } from '../../runtime/semaphore.ts'
+import { quietLog } from '../limits/quiet-log.ts'
+import type { Partition } from '../partitions/partition.ts'
+import { ClusterBackup } from './cluster-backup.ts'
+import { CommitBatcher } from './commit-batcher.ts'
+import { DownloadCache } from './download-cache.ts'
+import { PartitionArchive, type Step } from './partition-archive.ts'
+import type { ArchiveDeps, ArchiveServices } from './services.ts'
+import type { OpenStore } from './store/object-store.ts'
+import { openStore } from './store/open-store.ts'
+import { Stores } from './stores.ts'
+
+const TICK_MS = 1000
+
+/** The number of objects in memory for uploads, 16 MiB each. */
+const UPLOADS_MAX = 4
+
+/** How many steps of each kind run at a time. A step that needs only the controller must not wait for one that needs the store. */
+const STEPS_MAX: Readonly<Record<Step, number>> = { reset: 256, release: 256, download: 8, upload: 16, sweep: 4, adopt: 4 }
+
+export interface ArchiveStats {
+  readonly uploadedBytes: number
+  readonly downloadedBytes: number
+  readonly failureCount: number
+  readonly cacheBytes: number
+}
+
+export class Archive implements ArchiveServices {
+  readonly node: ArchiveDeps
+  readonly stores: Stores
+  readonly cache: DownloadCache
+  readonly commits: CommitBatcher
+  readonly uploads: Semaphore = new Semaphore(UPLOADS_MAX)
+  readonly counters = { uploadedBytes: 0, failureCount: 0 }
+  readonly #backup: ClusterBackup
+  readonly #log: Log
+  readonly #closed = new AbortController()
+  readonly #timer: Timer
+  readonly #unsubscribe: () => void
+  /** The partitions for which this node is the elected leader. Those that have waited longest for a step come first. */
+  readonly #led = new Map<Partition, PartitionArchive>()
+  /** A partition stays here until its step has ended, even if its leader epoch has changed. */
+  readonly #running = new Map<Partition, Promise<void>>()
+  readonly #stepCounts = new Map<Step, number>()
+  /** The partitions whose due steps are all at their limit. */
+  readonly #queued = new Set<Partition>()
+  #lenders: { readonly image: MetadataImage; readonly ids: ReadonlySet<string> } | undefined
+  #clusterWork: Promise<void> | undefined
+  #error: TidemarkError | undefined
+
+  constructor(node: ArchiveDeps, open: OpenStore = (options) => openStore(options, node.runtime)) {
+    const { runtime, config, view } = node
+    this.node = node
+    this.stores = new Stores(config, open, this.#closed.signal)
+    this.cache = new DownloadCache(runtime, config.limits.archiveCacheBytes)
+    this.commits = new CommitBatcher(node)
+    this.#backup = new ClusterBackup(this)
+    this.#log = quietLog(runtime.log, runtime.clock)
+    this.#timer = runtime.timers.every(Math.min(TICK_MS, config.archive.everyMs / 2), () => this.#tick())
+    this.#unsubscribe = view.subscribe((_, { changedPartitions, removedTopics }) => {
+      if (changedPartitions.length + removedTopics.length > 0) this.#endLostEpochs()
+    })
+    runtime.timers.nextTurn(() => this.#tick())
+  }
+
+  get stats(): ArchiveStats {
+    return { ...this.counters, downloadedBytes: this.stores.downloadedBytes, cacheBytes: this.cache.bytes }
+  }
+
+  isActive(): boolean {
+    return this.node.config.archive.url !== '' && this.node.view.image.featureLevel >= levelOf('archive')
+  }
+
+  isLender(topicId: string): boolean {
+    const { image } = this.node.view
+    if (this.#lenders?.image !== image) {
+      const states = image.topics.values().flatMap(({ archives }) => archives?.values() ?? [])
+      this.#lenders = { image, ids: new Set(states.flatMap(({ lenderIds }) => lenderIds)) }
+    }
+    return this.#lenders.ids.has(topicId)
+  }
+
+  /** Returns the archive of a partition. Throws unless this node leads it. */
+  ledBy(partition: Partition): PartitionArchive {
+    this.#closed.signal.throwIfAborted()
+    partition.checkLeadership(undefined)
+    return this.#archiveOf(partition)
+  }
+
+  /** Starts the partition's next step without waiting for the periodic check. */
+  reviewSoon(partition: Partition): void {
+    this.node.runtime.timers.nextTurn(() => this.#review(partition))
+  }
+
+  /** The progress of the partitions that this node leads, of the given topics or of all. */
+  report(topics: readonly string[] = []): ReportArchiveResponse {
+    const names = new Set(topics)
+    const partitions = [...this.node.partitions.open()]
+      .filter((partition) => this.#isElected(partition) && (names.size === 0 || names.has(partition.topic)))
+      .map((one) => ({ topic: one.topic, partition: one.partition, progress: this.#archiveOf(one).progress }))
+      .filter(({ progress }) => progress !== undefined)
+    return { partitions, metadata: this.#backup.status, error: toErrorDetail(this.#error ?? this.#backup.error) }
+  }
+
+  close(reason: TidemarkError): void {
+    this.#closed.abort(reason)
+    this.#timer.cancel()
+    this.#unsubscribe()
+    for (const archive of this.#led.values()) archive.end(reason)
+    this.#led.clear()
+    this.cache.close(reason)
+    this.stores.close()
+  }
+
+  /** Resolves when the steps that `close` has aborted no longer use the logs. */
+  async finished(): Promise<void> {
+    await Promise.all(this.#running.values())
+  }
+
+  #isElected({ metadata, isRetired }: Partition): boolean {
+    return metadata.leader === this.node.config.nodeId && !isRetired && !this.#closed.signal.aborted
+  }
+
+  #archiveOf(partition: Partition): PartitionArchive {
+    const known = this.#led.get(partition)
+    if (known?.leaderEpoch === partition.leaderEpoch) return known
+    known?.end(leadershipChanged(partition))
+    const archive = new PartitionArchive(this, partition)
+    this.#led.set(partition, archive)
+    return archive
+  }
+
+  #endLostEpochs(): void {
+    for (const [partition, archive] of this.#led) {
+      if (this.#isElected(partition) && archive.leaderEpoch === partition.leaderEpoch) continue
+      archive.end(leadershipChanged(partition))
+      this.#led.delete(partition)
+    }
+  }
+
+  #tick(): void {
+    if (this.#closed.signal.aborted) return
+    this.#endLostEpochs()
+    for (const partition of this.node.partitions.open()) if (this.#isElected(partition)) this.#archiveOf(partition)
+    for (const partition of [...this.#led.keys()]) this.#review(partition)
+    if (this.node.config.archive.url === '') return
+    this.#clusterWork ??= this.#workForCluster().finally(() => {
+      this.#clusterWork = undefined
+    })
+  }
+
+  async #workForCluster(): Promise<void> {
+    try {
+      await enableFeature(this.node, 'archive', this.#closed.signal)
+      this.#error = undefined
+    } catch (error) {
+      this.#error = TidemarkError.from(error)
+      this.#failed(this.#error, {})
+      return
+    }
+    const error = await this.#backup.runIfDue()
+    if (error !== undefined) this.#failed(error, {})
+  }
+
+  /** Starts the partition's most urgent step that is within its limit. */
+  #review(partition: Partition): void {
+    if (!this.#isElected(partition)) return
+    const archive = this.#archiveOf(partition)
+    const due = archive.dueSteps(this.node.runtime.clock.monotonic())
+    if (this.#running.has(partition)) return
+    const step = due.find((one) => (this.#stepCounts.get(one) ?? 0) < STEPS_MAX[one])
+    if (step === undefined) {
+      if (due.length > 0) this.#queued.add(partition)
+      return
+    }
+    this.#queued.delete(partition)
+    this.#led.delete(partition)
+    this.#led.set(partition, archive)
+    this.#stepCounts.set(step, (this.#stepCounts.get(step) ?? 0) + 1)
+    this.#running.set(partition, this.#run(partition, archive, step))
+  }
+
+  async #run(partition: Partition, archive: PartitionArchive, step: Step): Promise<void> {
+    const result = await archive.run(step)
+    if (typeof result !== 'boolean') this.#failed(result, { topic: partition.topic, partition: partition.partition, step })
+    this.#running.delete(partition)
+    const freeCount = (this.#stepCounts.get(step) ?? 1) - 1
+    this.#stepCounts.set(step, freeCount)
+    for (const next of [...this.#queued.values().take(STEPS_MAX[step])]) {
+      this.#queued.delete(next)
+      this.#review(next)
+      if (this.#stepCounts.get(step) !== freeCount) break
+    }
+    if (result === true) this.#review(partition)
+  }
+
+  #failed({ code, message }: TidemarkError, fields: Readonly<Record<string, unknown>>): void {
+    if (this.#closed.signal.aborted) return
+    this.counters.failureCount++
+    this.#log.warn('archive.failed', { ...fields, reason: code, error: message })
+  }
+}
+
+function leadershipChanged({ name }: Partition): TidemarkError {
+  return new TidemarkError('NOT_LEADER', `the leadership of ${name} has changed`, { retryAfterMs: 50 })
+}

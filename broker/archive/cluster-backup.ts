@@ -1,0 +1,109 @@
+/**
+ * The work that one node does for the whole cluster: it copies the metadata to the store, and purges deleted topics. That node is the
+ * available broker with the lowest id. It is harmless if two nodes briefly do the work at once.
+ */
+import { createHash } from 'node:crypto'
+import type { MetadataImage } from '../../controller/metadata/image.ts'
+import { brokersOf, isAvailable } from '../../controller/metadata/lookup.ts'
+import { imageToSnapshot } from '../../controller/metadata/snapshot.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { MetadataArchiveStatus } from '../../protocol/gen/tidemark/v1/archive.ts'
+import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { purgeDeletedTopics } from './deleted-topics.ts'
+import { encodeDocument } from './documents.ts'
+import { isSnapshotKey, snapshotFolder, snapshotKey } from './layout.ts'
+import { type ArchiveServices, sweepPeriodMs } from './services.ts'
+
+/** Changed metadata is written at least this often, or every `archive.every` if that is shorter. */
+const SNAPSHOT_PERIOD_MS = 60_000
+
+/** The interval between attempts while the store fails. */
+const RETRY_MS = 5000
+
+/** Older snapshots are deleted. The spare ones replace a corrupt newest one. */
+const SNAPSHOTS_KEPT = 3
+
+export class ClusterBackup {
+  readonly #services: ArchiveServices
+  #written: { readonly digest: string; readonly atMs: number } | undefined
+  /** The digest of the last image that was examined. */
+  #examined: { readonly version: number; readonly digest: string } | undefined
+  #snapshotAtMs = 0
+  #purgeAtMs = 0
+  #purging: Promise<void> | undefined
+  #snapshotError: TidemarkError | undefined
+  #purgeError: TidemarkError | undefined
+
+  constructor(services: ArchiveServices) {
+    this.#services = services
+  }
+
+  /** Undefined unless this node does the work. */
+  get status(): MetadataArchiveStatus | undefined {
+    if (!this.#isResponsible) return undefined
+    return { archivedMs: this.#written?.atMs ?? 0, pending: this.#written?.digest !== this.#digest() }
+  }
+
+  get error(): TidemarkError | undefined {
+    return this.#isResponsible ? (this.#snapshotError ?? this.#purgeError) : undefined
+  }
+
+  /** Returns the error if writing the snapshot has failed. */
+  async runIfDue(): Promise<TidemarkError | undefined> {
+    const { runtime, config } = this.#services.node
+    const nowMs = runtime.clock.monotonic()
+    if (!this.#isResponsible || nowMs < this.#snapshotAtMs) return undefined
+    try {
+      await this.#writeSnapshot()
+      this.#snapshotError = undefined
+    } catch (error) {
+      this.#snapshotError = TidemarkError.from(error)
+    }
+    this.#snapshotAtMs = nowMs + Math.min(config.archive.everyMs, this.#snapshotError === undefined ? SNAPSHOT_PERIOD_MS : RETRY_MS)
+    // Purging a large topic takes long, and must not delay the snapshots.
+    if (this.#snapshotError === undefined && nowMs >= this.#purgeAtMs) this.#purging ??= this.#purge()
+    return this.#snapshotError
+  }
+
+  get #isResponsible(): boolean {
+    const { view, config } = this.#services.node
+    const ids = brokersOf(view.image).flatMap((node) => (isAvailable(node) ? [node.nodeId] : []))
+    return this.#services.isActive() && Math.min(...ids) === config.nodeId
+  }
+
+  async #writeSnapshot(): Promise<void> {
+    const { node, stores } = this.#services
+    const { image } = node.view
+    const digest = this.#digest()
+    if (digest === this.#written?.digest) return
+    const store = await stores.at()
+    await store.put(snapshotKey(image.clusterId, image.version), encodeDocument(MetadataSnapshot, restorableSnapshot(image)), stores.signal)
+    this.#written = { digest, atMs: node.runtime.clock.now() }
+    const objects = await Array.fromAsync(store.list(snapshotFolder(image.clusterId), stores.signal))
+    const keys = objects.map(({ key }) => key).filter(isSnapshotKey)
+    for (const key of keys.sort().slice(0, -SNAPSHOTS_KEPT)) await store.delete(key, stores.signal)
+  }
+
+  async #purge(): Promise<void> {
+    const { runtime, config } = this.#services.node
+    this.#purgeError = await purgeDeletedTopics(this.#services).then(() => undefined, TidemarkError.from)
+    if (this.#purgeError === undefined) this.#purgeAtMs = runtime.clock.monotonic() + sweepPeriodMs(config)
+    this.#purging = undefined
+  }
+
+  /** Identifies the content of the current image. The commits of the archive itself do not change it. */
+  #digest(): string {
+    const { image } = this.#services.node.view
+    if (this.#examined?.version !== image.version) {
+      const encoded = MetadataSnapshot.encode({ ...restorableSnapshot(image), version: 0 }).finish()
+      this.#examined = { version: image.version, digest: createHash('sha256').update(encoded).digest('hex') }
+    }
+    return this.#examined.digest
+  }
+}
+
+/** The snapshot without the archive states. A restore takes those from the manifests, which are more recent. */
+function restorableSnapshot(image: MetadataImage): MetadataSnapshot {
+  const snapshot = imageToSnapshot(image)
+  return { ...snapshot, records: snapshot.records.filter(({ record }) => record?.$case !== 'archive') }
+}

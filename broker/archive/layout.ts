@@ -1,0 +1,91 @@
+/**
+ * The keys in the object store. Pure.
+ *
+ * ```
+ * <cluster id>/metadata/<metadata version>.snapshot
+ * <cluster id>/deleted/<topic id>
+ * <cluster id>/topics/<topic id>/<partition>/<base offset>-<leader epoch>-<random>.log or .page
+ * <cluster id>/topics/<topic id>/<partition>/manifests/<leader epoch>-<number>
+ * ```
+ * Numbers are padded, so the largest name is the newest. A cluster writes and deletes only under its own id.
+ */
+
+const EPOCH_DIGITS = 10
+const NUMBER_DIGITS = 16
+
+const MANIFEST_NAME = /^(\d{10})-\d{16}$/
+const PARTITION_OBJECT = /^(?:manifests\/(\d{10})-\d{16}|\d{16}-(\d{10})-[\da-f]+\.(?:log|page))$/
+
+/** The number of the manifest that a restore writes before it creates the topic. */
+export const RESTORE_MANIFEST_NUMBER = 0
+
+export function snapshotFolder(clusterId: string): string {
+  return `${clusterId}/metadata/`
+}
+
+export function snapshotKey(clusterId: string, version: number): string {
+  return `${snapshotFolder(clusterId)}${padded(version, NUMBER_DIGITS)}.snapshot`
+}
+
+export function isSnapshotKey(key: string): boolean {
+  return /\/\d{16}\.snapshot$/.test(key)
+}
+
+export function deletionFolder(clusterId: string): string {
+  return `${clusterId}/deleted/`
+}
+
+export function topicsFolder(clusterId: string): string {
+  return `${clusterId}/topics/`
+}
+
+export function topicFolder(clusterId: string, topicId: string): string {
+  return `${topicsFolder(clusterId)}${topicId}/`
+}
+
+export function partitionFolder(clusterId: string, topicId: string, partition: number): string {
+  return `${topicFolder(clusterId, topicId)}${partition}/`
+}
+
+/** The id of the topic under which a partition's object is stored. */
+export function topicIdOfKey(key: string): string {
+  return key.split('/')[2] ?? ''
+}
+
+export function manifestFolder(folder: string): string {
+  return `${folder}manifests/`
+}
+
+export function manifestName(leaderEpoch: number, number: number): string {
+  return `${padded(leaderEpoch, EPOCH_DIGITS)}-${padded(number, NUMBER_DIGITS)}`
+}
+
+/** The leader epoch in which a manifest was written. Undefined if `name` is not the name of a manifest. */
+export function epochOfManifest(name: string): number | undefined {
+  const [, epoch] = MANIFEST_NAME.exec(name) ?? []
+  return epoch === undefined ? undefined : Number(epoch)
+}
+
+export function isRestoreManifest(key: string): boolean {
+  return key.endsWith(`-${padded(RESTORE_MANIFEST_NUMBER, NUMBER_DIGITS)}`)
+}
+
+export function objectName(kind: 'log' | 'page', baseOffset: number, leaderEpoch: number, random: Buffer): string {
+  return `${padded(baseOffset, NUMBER_DIGITS)}-${padded(leaderEpoch, EPOCH_DIGITS)}-${random.toString('hex')}.${kind}`
+}
+
+/** The leader epoch in which an object in a partition's folder was written. Undefined for an object that tidemark did not write. */
+export function epochOfKey(folder: string, key: string): number | undefined {
+  const [, manifest, object] = PARTITION_OBJECT.exec(key.slice(folder.length)) ?? []
+  const epoch = manifest ?? object
+  return epoch === undefined ? undefined : Number(epoch)
+}
+
+/** Whether `key` has the form of an object with records. A manifest is input, and must not make a node copy other files. */
+export function isRecordsKey(key: string): boolean {
+  return /^[\w-]{22}\/topics\/[\w-]{22}\/\d+\/[\da-f-]+\.log$/.test(key)
+}
+
+function padded(number: number, digits: number): string {
+  return String(number).padStart(digits, '0')
+}

@@ -1,0 +1,64 @@
+/**
+ * Makes the log of an elected replica continue the archive, after a restore or after an election that has lost archived records. The log
+ * restarts empty at the end of the archive. A compacted partition is downloaded instead, because compaction needs all of its records.
+ */
+import { type ArchiveState, archivedBelow, isTiered } from '../../controller/metadata/archives.ts'
+import { withoutAborted } from '../../log/committed-reads.ts'
+import { NO_PRODUCER } from '../../protocol/batch-builder.ts'
+import { patchProducer, readBaseOffset, readLastOffset } from '../../protocol/batch-header.ts'
+import { splitBatches } from '../../protocol/batch-reader.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { isCompacted } from '../../protocol/topic-config.ts'
+import { ManifestIndex } from './manifest-index.ts'
+import type { ManifestWriter } from './manifest-writer.ts'
+
+export function needsDownload({ partition }: ManifestWriter, state: ArchiveState): boolean {
+  return isCompacted(partition.config) && !isTiered(state) && state.endOffset > state.startOffset
+}
+
+export async function loadLog(writer: ManifestWriter, state: ArchiveState): Promise<void> {
+  const { partition } = writer
+  const { logStartOffset, logEndOffset } = partition.log
+  const fields = { topic: partition.topic, partition: partition.partition, logEndOffset, archivedOffset: archivedBelow(state) }
+  if (needsDownload(writer, state)) await download(writer, state)
+  else {
+    await writer.commitOffsets(state.startOffset, archivedBelow(state))
+    await reset(writer, archivedBelow(state))
+  }
+  writer.services.node.runtime.log[logEndOffset > logStartOffset ? 'warn' : 'info']('archive.log-loaded', fields)
+  partition.reviewRole()
+  // Coordinators check for leadership when the metadata changes.
+  await writer.commitOffsets(state.startOffset, 0)
+}
+
+async function reset({ services, partition, signal, leaderEpoch }: ManifestWriter, offset: number): Promise<void> {
+  signal.throwIfAborted()
+  if (!partition.isBehindArchive || partition.leaderEpoch !== leaderEpoch)
+    throw new TidemarkError('CANCELLED', `the leadership of ${partition.name} has changed`)
+  await services.node.partitions.reset(partition, offset)
+}
+
+async function download(writer: ManifestWriter, { startOffset, endOffset }: ArchiveState): Promise<void> {
+  const { services, partition, leaderEpoch } = writer
+  const manifest = await writer.load()
+  let isReset = false
+  for await (const ref of new ManifestIndex(manifest, services.stores).chunks(startOffset, endOffset)) {
+    const { batches: stored, aborted } = await services.stores.chunk(ref)
+    const batches = withoutAborted({ batches: [stored], aborted }).flatMap(splitBatches)
+    const retained = batches.filter((batch) => readLastOffset(batch) >= startOffset)
+    // Keep the old log until the store has responded.
+    if (!isReset) await reset(writer, Math.min(startOffset, readBaseOffset(retained[0] as Buffer)))
+    isReset = true
+    const { log, metadata } = partition
+    if (metadata.leaderEpoch !== leaderEpoch) throw new TidemarkError('CANCELLED', `the leadership of ${partition.name} has changed`)
+    const lateAppendMs = Math.max(ref.object.retainedFromMs, ref.baseOffset < manifest.restoredOffset ? manifest.restoredMs : 0)
+    for (const batch of retained) {
+      // A producer's sequence numbers from another topic or cluster would make its new batches look like duplicates.
+      patchProducer(batch, 0, NO_PRODUCER)
+      log.appendAsFollower(batch, leaderEpoch, endOffset, lateAppendMs)
+    }
+    await log.flush()
+  }
+  if (!isReset || partition.log.logEndOffset < endOffset)
+    throw new TidemarkError('ARCHIVE_CORRUPT', `the manifest of ${partition.name} has no object for offset ${endOffset - 1}`)
+}

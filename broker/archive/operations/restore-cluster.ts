@@ -1,0 +1,148 @@
+/**
+ * Restores another cluster into this one, in several calls. Each call compares the archive with the metadata and adds the next missing
+ * part, so any node can continue an interrupted restore:
+ *
+ * 1. cluster settings, which the topics inherit;
+ * 2. the topics, with their original ids, by which groups and queues refer to them;
+ * 3. the internal topics, adjusted to where the other topics end;
+ * 4. users, ACLs, group settings, webhooks and routes.
+ */
+import { enableFeature } from '../../../controller/enable-feature.ts'
+import type { MetadataImage } from '../../../controller/metadata/image.ts'
+import { topicById, undrainedBrokers } from '../../../controller/metadata/lookup.ts'
+import { imageToSnapshot } from '../../../controller/metadata/snapshot.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RestoreClusterRequest, RestoreClusterResponse, RestoredTopicInfo } from '../../../protocol/gen/tidemark/v1/archive.ts'
+import type { RestoreMetadataRequest } from '../../../protocol/gen/tidemark/v1/controller.ts'
+import type { MetadataRecord } from '../../../protocol/gen/tidemark/v1/metadata.ts'
+import { AUDIT_TOPIC, isInternalTopic, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { CLUSTER_NAME } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { visibleTo } from '../../access/topic-visibility.ts'
+import type { ArchivedTopic, Catalog } from '../catalog.ts'
+import { inParallel } from '../parallel.ts'
+import { correctionFor, restoredEnd } from '../restore/corrections.ts'
+import { prepareTopic } from '../restore/prepare-topic.ts'
+import type { ArchiveServices } from '../services.ts'
+import { type ArchiveOperationDeps, beginOperation, findSource, openCatalog } from './source.ts'
+
+/** One call restores whole topics until it has reached this many partitions. */
+const STEP_PARTITIONS = 256
+
+const RECORDS_PER_REQUEST = 2000
+
+/** The lost cluster may have allocated producer ids after its last snapshot. */
+const PRODUCER_ID_MARGIN = 1_000_000_000
+
+interface Restore {
+  readonly context: RequestContext
+  readonly services: ArchiveServices
+  readonly catalog: Catalog
+  readonly replicasMax: number
+}
+
+export async function restoreCluster(
+  context: RequestContext,
+  broker: ArchiveOperationDeps,
+  request: RestoreClusterRequest,
+): Promise<RestoreClusterResponse> {
+  const services = await beginOperation(context, broker)
+  const catalog = await openCatalog(services, await findSource(services, request.source ?? {}, false, context.signal), context.signal)
+  const restore = { context, services, catalog, replicasMax: request.replicas || Number.POSITIVE_INFINITY }
+  // Transactions that were in progress have no coordinator in the new cluster, and are aborted.
+  const topics = (await catalog.topics()).filter(({ isDeleted, name }) => !isDeleted && name !== TRANSACTION_STATE_TOPIC)
+  const { image } = broker.view
+  checkTarget(restore, image, topics)
+  await enableFeature(broker, 'archive', context.signal)
+  const { records } = imageToSnapshot(catalog.image)
+  const nextProducerId = catalog.image.nextProducerId + PRODUCER_ID_MARGIN
+  await send(restore, { records: records.filter(({ record }) => record?.$case === 'nodeConfig'), nextProducerId })
+
+  const missing = topics.filter(({ topicId }) => !image.topicNamesById.has(topicId))
+  const ordinary = missing.filter(({ name }) => !isInternalTopic(name))
+  const keepsAudit = image.topics.has(AUDIT_TOPIC) && missing.some(({ name }) => name === AUDIT_TOPIC)
+  const internal = missing.filter(({ name }) => isInternalTopic(name) && !(keepsAudit && name === AUDIT_TOPIC))
+  const step = ordinary.length > 0 ? firstStep(ordinary) : internal
+  const restored = await restoreTopics(restore, step)
+  const done = ordinary.length === 0
+  if (done) await restoreEntries(restore, records)
+  const warnings = [
+    ...step.flatMap(({ name, configs }) =>
+      configs['remote.storage.enable']?.toLowerCase() === 'false' && visibleTo(context.access)(name)
+        ? [`topic ${name} had remote.storage.enable=false, so its records are missing`]
+        : [],
+    ),
+    ...(done && catalog.image.version === 0 ? ['the archive has no metadata snapshot, so users, ACLs and settings are missing'] : []),
+    ...(done && keepsAudit ? [`this cluster keeps its own ${AUDIT_TOPIC}; restore the archived one under another name`] : []),
+  ]
+  return {
+    clusterId: catalog.clusterId,
+    topics: restored,
+    remainingTopics: ordinary.length + internal.length - step.length,
+    done,
+    warnings,
+  }
+}
+
+function checkTarget({ catalog, context, replicasMax }: Restore, image: MetadataImage, topics: readonly ArchivedTopic[]): void {
+  const refusal = (problem: string): TidemarkError =>
+    new TidemarkError('INVALID_REQUEST', `cannot restore cluster ${catalog.clusterId}: ${problem}`, { outcome: 'failed' })
+  if (catalog.clusterId === image.clusterId) throw refusal('it is this cluster; restore its topics one at a time')
+  const ids = new Set(topics.map(({ topicId }) => topicId))
+  const own = [...image.topics.values()].filter(({ internal, topicId }) => !internal && !ids.has(topicId))
+  const example = own.find(({ name }) => visibleTo(context.access)(name))?.name
+  if (own.length > 0)
+    throw refusal(
+      `this cluster must be empty, but has ${own.length} topics of its own${example === undefined ? '' : `, such as ${example}`}`,
+    )
+  const needed = Math.min(
+    replicasMax,
+    topics.reduce((max, { replicas }) => Math.max(max, replicas), 0),
+  )
+  const available = undrainedBrokers(image).length
+  if (needed <= available) return
+  const message = `the archived topics have up to ${needed} replicas, but this cluster has ${available} brokers; start more, or set a lower number of replicas`
+  throw new TidemarkError('INVALID_REPLICATION_FACTOR', message, { outcome: 'failed' })
+}
+
+function firstStep(topics: readonly ArchivedTopic[]): ArchivedTopic[] {
+  let count = 0
+  return topics.filter(({ partitions }) => {
+    count += partitions
+    return count - partitions < STEP_PARTITIONS
+  })
+}
+
+async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[]): Promise<RestoredTopicInfo[]> {
+  const { context, services, catalog, replicasMax } = restore
+  const prepared = await inParallel(topics, (source) => {
+    const { name, topicId } = source
+    // The cluster's defaults are restored too, so a topic needs only its own settings.
+    const configs = { ...(topicById(catalog.image, topicId)?.configs ?? source.configs) }
+    const target = { name, topicId, replicas: Math.min(source.replicas, replicasMax), configs }
+    const correction = correctionFor(name, services.node.view.image)
+    return prepareTopic(services, { catalog, source, target, correction, signal: context.signal })
+  })
+  if (prepared.length > 0) await send(restore, { topics: prepared.map(({ topic }) => topic) })
+  return prepared.map(({ info }) => info).filter(({ name }) => visibleTo(context.access)(name))
+}
+
+async function restoreEntries(restore: Restore, snapshot: readonly MetadataRecord[]): Promise<void> {
+  const { image } = restore.services.node.view
+  const records = snapshot.flatMap(({ record }): MetadataRecord[] => {
+    if (record?.$case === 'access' || record?.$case === 'groupConfig' || record?.$case === 'push') return [{ record }]
+    if (record?.$case !== 'route' || record.value.route === undefined) return []
+    const { name, route } = record.value
+    const startOffsets = route.startOffsets.map((offset, partition) => Math.min(offset, restoredEnd(image, route.sourceId, partition)))
+    return [{ record: { $case: 'route', value: { name, route: { ...route, startOffsets } } } }]
+  })
+  // Access entries come last, because a restored ACL may deny the caller further requests.
+  const ordered = records.toSorted((a, b) => Number(a.record?.$case === 'access') - Number(b.record?.$case === 'access'))
+  for (let at = 0; at < ordered.length; at += RECORDS_PER_REQUEST)
+    await send(restore, { records: ordered.slice(at, at + RECORDS_PER_REQUEST) })
+}
+
+async function send({ context, services }: Restore, request: Partial<RestoreMetadataRequest>): Promise<void> {
+  context.access.check('alter', 'cluster', CLUSTER_NAME)
+  await services.node.controller.send('restoreMetadata', { topics: [], records: [], nextProducerId: 0, ...request }, context)
+}

@@ -1,0 +1,94 @@
+/** Restores one topic, under its own name or a new one. */
+import { createHash } from 'node:crypto'
+import { enableFeature } from '../../../controller/enable-feature.ts'
+import { topicById } from '../../../controller/metadata/lookup.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RestoreTopicRequest, RestoreTopicResponse } from '../../../protocol/gen/tidemark/v1/archive.ts'
+import { encodeUuid } from '../../../protocol/ids.ts'
+import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { authorize } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { ArchivedTopic, Catalog } from '../catalog.ts'
+import { prepareTopic } from '../restore/prepare-topic.ts'
+import type { ArchiveServices } from '../services.ts'
+import { type ArchiveOperationDeps, beginOperation, findSource, notInArchive, openCatalog } from './source.ts'
+
+export async function restoreTopic(
+  context: RequestContext,
+  broker: ArchiveOperationDeps,
+  request: RestoreTopicRequest,
+): Promise<RestoreTopicResponse> {
+  const { access, signal } = context
+  const name = request.target || request.topic
+  const services = await beginOperation(context, broker)
+  const permissions = [
+    ['read', 'topic', request.topic],
+    ['create', 'topic', name],
+  ] as const
+  authorize(access, permissions)
+  if (isInternalTopic(name))
+    throw new TidemarkError('INVALID_REQUEST', `topic ${name} is internal: restore it under another name, or restore the whole cluster`)
+  const topicId = newTopicId(services, request)
+  const created = topicById(broker.view.image, topicId)
+  if (created !== undefined) {
+    const partitions = created.partitions.map((_, partition) => {
+      const { startOffset = 0, restoredOffset = 0, sizeBytes = 0 } = created.archives?.get(partition) ?? {}
+      return { partition, startOffset, endOffset: restoredOffset, sizeBytes }
+    })
+    return { topic: { name, partitions }, warnings: [] }
+  }
+  const found = await findSource(services, request.source ?? {}, !request.source?.url, signal)
+  const hasOnlyOwn = found.clusters.length === 1 && found.clusters[0]?.clusterId === broker.view.image.clusterId
+  const catalog = await openCatalog(services, hasOnlyOwn ? { ...found, clusterId: broker.view.image.clusterId } : found, signal)
+  const source = await findTopic(catalog, request)
+  const { 'remote.storage.enable': _enabled, 'remote.log.delete.on.disable': _deleted, ...configs } = source.configs
+  const target = { name, topicId, replicas: request.replicas || source.replicas, configs: { ...configs, ...request.configs } }
+  await enableFeature(broker, 'archive', signal)
+  await checkCreatable(context, broker, { ...target, partitions: source.partitions })
+  const { untilMs, includeDeleted } = request
+  const { topic, info, cutCount } = await prepareTopic(services, { catalog, source, target, untilMs, includeDeleted, signal })
+  // A permission may have been revoked while the manifests were written.
+  await beginOperation(context, broker)
+  authorize(access, permissions)
+  await broker.controller.send('restoreMetadata', { topics: [topic], records: [], nextProducerId: 0 }, context)
+  const isLive = broker.view.image.topicNamesById.has(source.topicId) && cutCount < topic.partitions.length
+  return { topic: info, warnings: isLive ? [`the records of ${source.name} that were not archived yet are not included`] : [] }
+}
+
+/** A retry gets the same id, by which it finds the topic that the first attempt has created. */
+function newTopicId({ node }: ArchiveServices, { requestId, topic, target }: RestoreTopicRequest): string {
+  if (requestId === '') return encodeUuid(node.runtime.random.bytes(16))
+  return encodeUuid(
+    createHash('sha256')
+      .update(JSON.stringify([requestId, topic, target]))
+      .digest()
+      .subarray(0, 16),
+  )
+}
+
+async function findTopic(catalog: Catalog, { topic: name, topicId }: RestoreTopicRequest): Promise<ArchivedTopic> {
+  const named = (await catalog.topics()).filter((topic) => topic.name === name)
+  const found = named.find((topic) => topicId === '' || topic.topicId === topicId)
+  const where = `the archive of cluster ${catalog.clusterId} in ${catalog.store.url}`
+  if (found === undefined && named.length > 0)
+    throw notInArchive(`${where} has no topic ${name} with that id, only with ${named.map((topic) => topic.topicId).join(', ')}`)
+  if (found === undefined) throw notInArchive(`${where} has no topic ${JSON.stringify(name.slice(0, 255))}`)
+  if ((await catalog.withPartitions(found)).storedPartitions.size > 0) return found
+  const older = named.filter((topic) => topic !== found).map((topic) => topic.topicId)
+  throw notInArchive(
+    `${where} has no records of ${name}${older.length === 0 ? '' : `; deleted topics with this name have the ids ${older.join(', ')}`}`,
+  )
+}
+
+/** Fails before anything is written to the store if the name is taken, a setting is invalid or there are too few nodes. */
+async function checkCreatable(
+  { signal, electionWaitMs }: RequestContext,
+  { controller }: ArchiveOperationDeps,
+  { name, partitions, replicas, configs }: Pick<ArchivedTopic, 'name' | 'partitions' | 'replicas' | 'configs'>,
+): Promise<void> {
+  const request = { topics: [{ name, partitions, replicas, configs }], validateOnly: true }
+  const error = (await controller.send('createTopics', request, { signal, electionWaitMs })).topics[0]?.error
+  if (error === undefined) return
+  const hint = error.code === 'TOPIC_ALREADY_EXISTS' ? '; restore it under a new name, or delete it first' : ''
+  throw new TidemarkError(error.code, `${error.message}${hint}`, { outcome: 'failed' })
+}

@@ -1,0 +1,203 @@
+/** The archive of one partition during one leader epoch. Decides which work is due, and runs one step of it at a time. */
+import { archivedBelow } from '../../controller/metadata/archives.ts'
+import { toErrorDetail } from '../../protocol/error-wire.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { PartitionArchiveProgress } from '../../protocol/gen/tidemark/v1/archive.ts'
+import type { Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
+import type { Partition } from '../partitions/partition.ts'
+import type { LedArchive } from '../partitions/tiered-log.ts'
+import { adoptSome } from './adopt.ts'
+import { ArchiveReader } from './archive-reader.ts'
+import { loadLog, needsDownload } from './load-log.ts'
+import { emptyManifest, withoutExpired } from './manifest.ts'
+import { ManifestWriter } from './manifest-writer.ts'
+import { ArchiveRetention, isCopying } from './retention.ts'
+import { type ArchiveServices, sweepPeriodMs } from './services.ts'
+import { Sweeper } from './sweep.ts'
+import { needsRewrite, OBJECT_BYTES, upload, uploadableBelow } from './upload.ts'
+
+const BACKOFF_MIN_MS = 250
+const BACKOFF_MAX_MS = 30_000
+
+/**
+ * - `reset`, `download`: makes the log continue the archive.
+ * - `release`: forgets the archive of a topic that has left it.
+ * - `upload`: copies new records, or writes a changed start offset to the manifest.
+ * - `sweep`: purges and deletes old objects.
+ * - `adopt`: copies borrowed objects.
+ */
+export type Step = 'reset' | 'download' | 'release' | 'upload' | 'sweep' | 'adopt'
+
+export class PartitionArchive implements LedArchive {
+  readonly reader: ArchiveReader
+  readonly retention: ArchiveRetention
+  readonly #writer: ManifestWriter
+  readonly #sweeper: Sweeper
+  readonly #ended = new AbortController()
+  /** When the store was first seen to lack a change (monotonic). */
+  #pendingSinceMs: number | undefined
+  /** True if the last upload has left a backlog. */
+  #hasBacklog = false
+  #sweepAtMs: number
+  /** The steps whose last run has failed. Each backs off on its own, so that it does not block the others. */
+  readonly #failures = new Map<Step, { readonly error: TidemarkError; readonly backoffMs: number; readonly retryAtMs: number }>()
+
+  constructor(services: ArchiveServices, partition: Partition) {
+    const { runtime, config } = services.node
+    const writer = new ManifestWriter(services, partition, this.#ended.signal)
+    this.#writer = writer
+    this.reader = new ArchiveReader({
+      name: partition.name,
+      cache: services.cache,
+      loader: services.stores,
+      manifest: () => writer.loadForReader(),
+      localStartOffset: () => partition.log.logStartOffset,
+    })
+    this.retention = new ArchiveRetention(writer, this.reader)
+    this.#sweeper = new Sweeper(writer)
+    this.#sweepAtMs = runtime.clock.monotonic() + runtime.random.float() * Math.min(config.archive.everyMs, sweepPeriodMs(config))
+  }
+
+  get leaderEpoch(): number {
+    return this.#writer.leaderEpoch
+  }
+
+  /** Undefined if the partition is neither copied nor has an archive. */
+  get progress(): PartitionArchiveProgress | undefined {
+    const { partition, services } = this.#writer
+    const isCopied = isCopying(this.#writer)
+    if (!isCopied && partition.archiveState === undefined) return undefined
+    const nowMs = services.node.runtime.clock.monotonic()
+    const hasPending = isCopied && partition.isLeader && uploadableBelow(partition) > this.#archivedBelow
+    return {
+      stableOffset: Math.max(partition.stableOffset, this.#archivedBelow),
+      pendingBytes: hasPending ? this.#pendingBytes : 0,
+      lagMs: hasPending ? Math.ceil(nowMs - (this.#pendingSinceMs ?? nowMs)) : 0,
+      loading: !partition.isLeader,
+      error: toErrorDetail(this.#error),
+    }
+  }
+
+  /** Returns the steps that are due, most urgent first. */
+  dueSteps(nowMs: number): Step[] {
+    const wanted = this.#wantedSteps(nowMs)
+    for (const step of this.#failures.keys()) if (!wanted.includes(step)) this.#failures.delete(step)
+    return wanted.filter((step) => (this.#failures.get(step)?.retryAtMs ?? 0) <= nowMs)
+  }
+
+  /** Runs a step, and returns its error if it has failed. Resolves to true if it has changed the partition's archive. */
+  async run(step: Step): Promise<TidemarkError | boolean> {
+    const { runtime, config } = this.#writer.services.node
+    const { name } = this.#writer
+    try {
+      if (!this.#ended.signal.aborted) await this.#run(step)
+      this.#failures.delete(step)
+      return this.#writer.name !== name
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      // Leadership has moved, or records were deleted during the step.
+      if (this.#ended.signal.aborted || error.code === 'CANCELLED' || error.code === 'OFFSET_OUT_OF_RANGE') return false
+      const maxMs = Math.max(BACKOFF_MIN_MS, Math.min(BACKOFF_MAX_MS, config.archive.everyMs))
+      const backoffMs = Math.min(maxMs, 2 * (this.#failures.get(step)?.backoffMs ?? BACKOFF_MIN_MS))
+      this.#failures.set(step, { error, backoffMs, retryAtMs: runtime.clock.monotonic() + backoffMs * (0.5 + runtime.random.float() / 2) })
+      return error
+    }
+  }
+
+  end(reason: TidemarkError): void {
+    this.#ended.abort(reason)
+  }
+
+  get #error(): TidemarkError | undefined {
+    const { partition, services } = this.#writer
+    const [failure] = this.#failures.values()
+    if (failure !== undefined || services.isActive() || !partition.isTiered) return failure?.error
+    const message = `${partition.name} has records that are only in the archive, but node ${services.node.config.nodeId} has no archive.url`
+    return new TidemarkError('ARCHIVE_MISCONFIGURED', message)
+  }
+
+  get #archivedBelow(): number {
+    const { archiveState, records } = this.#writer.partition
+    return Math.max(records.logStartOffset, archiveState === undefined ? 0 : archivedBelow(archiveState))
+  }
+
+  get #pendingBytes(): number {
+    const { partition } = this.#writer
+    return partition.log.estimateBytesFrom(this.#archivedBelow) - partition.log.estimateBytesFrom(uploadableBelow(partition))
+  }
+
+  #wantedSteps(nowMs: number): Step[] {
+    const { partition, services, name } = this.#writer
+    const state = partition.archiveState
+    if (state !== undefined && partition.isBehindArchive) return [needsDownload(this.#writer, state) ? 'download' : 'reset']
+    if (!partition.isLeader) return []
+    if (!partition.config.isArchived && !partition.isTiered) return state === undefined ? [] : ['release']
+    if (!services.isActive()) return []
+    const steps: Step[] = this.#isUploadDue(nowMs) ? ['upload'] : []
+    if (name !== '' && nowMs >= this.#sweepAtMs) steps.push('sweep')
+    if ((state?.borrowedBytes ?? 0) > 0) steps.push('adopt')
+    return steps
+  }
+
+  #isUploadDue(nowMs: number): boolean {
+    const { partition, services, loaded } = this.#writer
+    const isCopied = isCopying(this.#writer)
+    const hasRecords = isCopied && uploadableBelow(partition) > this.#archivedBelow
+    const isOutdated =
+      loaded !== undefined && (partition.records.logStartOffset > loaded.startOffset || (isCopied && needsRewrite(partition, loaded)))
+    this.#pendingSinceMs = hasRecords || isOutdated ? (this.#pendingSinceMs ?? nowMs) : undefined
+    if (this.#pendingSinceMs === undefined) return false
+    if (this.#hasBacklog || this.#failures.has('upload') || nowMs - this.#pendingSinceMs >= services.node.config.archive.everyMs)
+      return true
+    return hasRecords && (this.retention.wantedOffset > this.#archivedBelow || this.#pendingBytes >= OBJECT_BYTES)
+  }
+
+  async #run(step: Step): Promise<void> {
+    const writer = this.#writer
+    const { partition } = writer
+    const state = partition.archiveState
+    // The step may have waited for its turn.
+    if (!this.#wantedSteps(writer.services.node.runtime.clock.monotonic()).includes(step)) return
+    if (step === 'upload') await this.#upload()
+    else if (step === 'sweep') await this.#sweep()
+    else if (step === 'adopt') await writer.publish(await adoptSome(writer, await writer.load()))
+    else if (step === 'release') {
+      await partition.log.deleteRecordsBefore(partition.records.logStartOffset)
+      await writer.removeState()
+    } else if (state !== undefined) await loadLog(writer, state)
+  }
+
+  async #upload(): Promise<void> {
+    const writer = this.#writer
+    const startedMs = writer.services.node.runtime.clock.monotonic()
+    const before = await this.#currentManifest()
+    const isWanted = before !== writer.loaded || writer.partition.records.logStartOffset > before.startOffset
+    const { manifest, isComplete } = isCopying(writer) ? await upload(writer, before) : { manifest: before, isComplete: true }
+    if (manifest !== before || isWanted) await writer.publish(manifest)
+    this.#hasBacklog = !isComplete && manifest !== before
+    if (isComplete) this.#pendingSinceMs = startedMs
+  }
+
+  async #sweep(): Promise<void> {
+    const writer = this.#writer
+    const { runtime, config, time } = writer.services.node
+    const before = await this.#currentManifest()
+    const manifest = withoutExpired(before, (time.atLeast() ?? 0) - config.archive.keptMs)
+    if (manifest !== writer.loaded) await writer.publish(manifest)
+    await this.#sweeper.sweep(await writer.load())
+    this.#sweepAtMs = runtime.clock.monotonic() + sweepPeriodMs(config)
+  }
+
+  /** Returns the committed manifest. Returns a new one if there is none, or if it is lost and the disks still have every record. */
+  async #currentManifest(): Promise<Manifest> {
+    const { partition, services, name } = this.#writer
+    try {
+      if (name !== '') return await this.#writer.load()
+    } catch (caught) {
+      const { code, message } = TidemarkError.from(caught)
+      if (code !== 'ARCHIVE_CORRUPT' || partition.isTiered) throw caught
+      services.node.runtime.log.warn('archive.restarted', { topic: partition.topic, partition: partition.partition, reason: message })
+    }
+    return emptyManifest(partition.records.logStartOffset)
+  }
+}

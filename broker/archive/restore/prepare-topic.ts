@@ -1,0 +1,138 @@
+/**
+ * Prepares the restore of a topic. Each partition gets a first manifest in its own folder that lists the source's pages and objects. No
+ * records are copied yet, so the time does not depend on the topic's size.
+ */
+import { topicById } from '../../../controller/metadata/lookup.ts'
+import type { BatchesWithAborted } from '../../../log/committed-reads.ts'
+import type { RestoredRange, RestoredTopicInfo } from '../../../protocol/gen/tidemark/v1/archive.ts'
+import { type Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
+import type { RestoredPartition, RestoredTopic } from '../../../protocol/gen/tidemark/v1/controller.ts'
+import { isCompacted, parseTopicConfig } from '../../../protocol/topic-config.ts'
+import { type ArchivedTopic, type Catalog, newestEpoch } from '../catalog.ts'
+import { ObjectBuilder } from '../chunks.ts'
+import { encodeDocument } from '../documents.ts'
+import { manifestFolder, manifestName, objectName, partitionFolder, RESTORE_MANIFEST_NUMBER } from '../layout.ts'
+import { emptyManifest, summarize } from '../manifest.ts'
+import { ManifestIndex } from '../manifest-index.ts'
+import { inParallel } from '../parallel.ts'
+import type { ArchiveServices } from '../services.ts'
+import { type Correction, correctingBatches } from './corrections.ts'
+import { cutAt, type WriteObject } from './cut.ts'
+
+/**
+ * A restored partition's leader epoch is this much above the last one in the archive. Groups, queues and clients may know later epochs of
+ * the source than the archive does, and would reject a leader with a lower one.
+ */
+const EPOCH_MARGIN = 10_000
+
+export interface TopicRestore {
+  readonly catalog: Catalog
+  readonly source: ArchivedTopic
+  readonly target: Omit<RestoredTopic, 'partitions'>
+  readonly untilMs?: number | undefined
+  readonly includeDeleted?: boolean
+  readonly correction?: Correction | undefined
+  readonly signal: AbortSignal
+}
+
+export interface PreparedTopic {
+  readonly topic: RestoredTopic
+  readonly info: RestoredTopicInfo
+  /** The number of partitions in which the archive has a record at or after `untilMs`. */
+  readonly cutCount: number
+}
+
+interface PreparedPartition {
+  readonly restored: RestoredPartition
+  readonly range: RestoredRange
+  readonly isCut: boolean
+}
+
+export async function prepareTopic(services: ArchiveServices, request: TopicRestore): Promise<PreparedTopic> {
+  const restore = { ...request, source: await request.catalog.withPartitions(request.source) }
+  const numbers = Array.from({ length: restore.source.partitions }, (_, partition) => partition)
+  const partitions = await inParallel(numbers, (partition) => preparePartition(services, restore, partition))
+  return {
+    topic: { ...restore.target, partitions: partitions.map(({ restored }) => restored) },
+    info: { name: restore.target.name, partitions: partitions.map(({ range }) => range) },
+    cutCount: partitions.filter(({ isCut }) => isCut).length,
+  }
+}
+
+async function preparePartition(services: ArchiveServices, restore: TopicRestore, partition: number): Promise<PreparedPartition> {
+  const { node, stores } = services
+  const { catalog, source, target, signal } = restore
+  const store = await stores.at()
+  const folder = partitionFolder(node.view.image.clusterId, target.topicId, partition)
+  const newest = source.storedPartitions.has(partition) ? await catalog.manifest(source.topicId, partition) : undefined
+  const known = topicById(catalog.image, source.topicId)
+  // The folder has manifests if the same cluster was restored here before.
+  const lastEpochs = [newest?.leaderEpoch ?? 0, known?.partitions[partition]?.leaderEpoch ?? 0, await newestEpoch(store, folder, signal)]
+  const leaderEpoch = Math.max(...lastEpochs) + EPOCH_MARGIN
+  if (newest === undefined)
+    return { restored: { leaderEpoch, archive: undefined }, range: { partition, startOffset: 0, endOffset: 0, sizeBytes: 0 }, isCut: false }
+
+  const write = async (content: BatchesWithAborted): Promise<Extent> => {
+    const builder = new ObjectBuilder()
+    builder.add(content)
+    const { extent } = builder.finish((baseOffset) => folder + objectName('log', baseOffset, leaderEpoch, node.runtime.random.bytes(6)), 0)
+    await store.put(extent.key, builder.parts, signal)
+    return extent
+  }
+  const borrowed = borrow(services, restore, newest.manifest, known?.archives?.get(partition)?.startOffset ?? 0)
+  const cut = await cutAtTime(services, borrowed, restore.untilMs, write)
+  const corrected = await withCorrections(services, cut, restore.correction, write)
+  const restoredOffset = Math.max(corrected.startOffset, corrected.endOffset)
+  const { name: topicName, replicas, configs } = target
+  const topic = { name: topicName, partitions: source.partitions, replicas, configs, metadataVersion: node.view.image.version }
+  const manifest = { ...corrected, topic, restoredOffset, restoredMs: Math.ceil(node.time.atMost()) }
+  const name = manifestName(leaderEpoch, RESTORE_MANIFEST_NUMBER)
+  await store.put(manifestFolder(folder) + name, encodeDocument(Manifest, manifest), signal)
+
+  const isDownloaded = isCompacted(parseTopicConfig({ 'cleanup.policy': policyOf(restore) }))
+  const archive = { ...summarize(manifest, name, folder), localStartOffset: isDownloaded ? 0 : restoredOffset }
+  const range = { partition, startOffset: manifest.startOffset, endOffset: restoredOffset, sizeBytes: archive.sizeBytes }
+  return { restored: { leaderEpoch, archive }, range, isCut: cut !== borrowed }
+}
+
+function policyOf({ source, target }: TopicRestore): string {
+  return target.configs['cleanup.policy'] ?? source.configs['cleanup.policy'] ?? 'delete'
+}
+
+/** Returns a manifest with the source's records that are to be restored. The source may have deleted those below `deletedBelow` since. */
+function borrow({ stores }: ArchiveServices, { catalog, includeDeleted }: TopicRestore, source: Manifest, deletedBelow: number): Manifest {
+  const first = source.pages[0] ?? source.objects[0]
+  const startOffset =
+    includeDeleted && first !== undefined ? Math.max(source.purgedOffset, first.baseOffset) : Math.max(source.startOffset, deletedBelow)
+  if (startOffset >= source.endOffset) return emptyManifest(startOffset)
+  const locate = (extents: readonly Extent[]): Extent[] =>
+    extents
+      .filter(({ endOffset }) => endOffset > startOffset)
+      .map((one) => ({ ...one, url: stores.relativeUrl(one.url || catalog.store.url) }))
+  const { endOffset, epochs, hasTransactions } = source
+  return { ...emptyManifest(startOffset), endOffset, epochs, hasTransactions, pages: locate(source.pages), objects: locate(source.objects) }
+}
+
+async function cutAtTime(
+  { stores }: ArchiveServices,
+  manifest: Manifest,
+  untilMs: number | undefined,
+  write: WriteObject,
+): Promise<Manifest> {
+  if (untilMs === undefined) return manifest
+  const found = await new ManifestIndex(manifest, stores).findTimestamp(untilMs, manifest.startOffset, manifest.endOffset)
+  return found === undefined ? manifest : cutAt(manifest, found.offset, stores, write)
+}
+
+async function withCorrections(
+  { stores, node }: ArchiveServices,
+  manifest: Manifest,
+  correction: Correction | undefined,
+  write: WriteObject,
+): Promise<Manifest> {
+  if (correction === undefined) return manifest
+  const objects = [...manifest.objects]
+  for (const batch of await correctingBatches(new ManifestIndex(manifest, stores), stores, correction, Math.floor(node.time.atMost())))
+    objects.push(await write({ batches: [batch], aborted: [] }))
+  return { ...manifest, objects, endOffset: objects.at(-1)?.endOffset ?? manifest.endOffset }
+}

@@ -1,0 +1,101 @@
+/**
+ * Retention and DeleteRecords for a partition with an archive. A new start offset is committed to the controller before the local log
+ * deletes anything, so neither needs the store, and a failover cannot bring deleted records back.
+ */
+import { archivedBelow, EMPTY_ARCHIVE } from '../../controller/metadata/archives.ts'
+import type { Extent } from '../../protocol/gen/tidemark/v1/archive_records.ts'
+import { TRANSACTION_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import { isCompacted, isRetentionLimited } from '../../protocol/topic-config.ts'
+import type { ArchiveReader } from './archive-reader.ts'
+import type { ManifestWriter } from './manifest-writer.ts'
+
+/** Whether new records of the partition are uploaded. */
+export function isCopying({ services, partition }: ManifestWriter): boolean {
+  // A restore does not use the state of transactions.
+  return services.isActive() && partition.config.isArchived && partition.topic !== TRANSACTION_STATE_TOPIC
+}
+
+export class ArchiveRetention {
+  /** Retention would delete the records below this offset if they were archived. */
+  wantedOffset = 0
+  readonly #writer: ManifestWriter
+  readonly #reader: ArchiveReader
+
+  constructor(writer: ManifestWriter, reader: ArchiveReader) {
+    this.#writer = writer
+    this.#reader = reader
+  }
+
+  /** The offset below which records exceed `retention.ms` or `retention.bytes`, multiplied by `share`. */
+  async retentionOffset(highWatermark: number, share: number): Promise<number> {
+    const { log, records } = this.#writer.partition
+    const start = records.logStartOffset
+    const offset = start < log.logStartOffset ? await this.#expiredInArchive(start, share) : start
+    if (offset < log.logStartOffset) return offset
+    return Math.max(offset, await log.retentionOffset(highWatermark, share))
+  }
+
+  /** Deletes expired records below `limit`, and frees the disk of archived records. Returns the number of deleted segments. */
+  async applyRetention(limit: number): Promise<number> {
+    const { partition } = this.#writer
+    const { log, records, config, highWatermark } = partition
+    if (!this.#hasArchive) return log.applyRetention(limit)
+    await log.expireAndRoll()
+    const isDropped = !config.isArchived && config.deletesArchiveOnDisable
+    const expired = Math.max(Math.min(limit, await this.retentionOffset(highWatermark, 1)), isDropped ? log.logStartOffset : 0)
+    const freed = await this.#localRetentionOffset(highWatermark)
+    this.wantedOffset = Math.max(expired, freed)
+    const state = partition.archiveState ?? { ...EMPTY_ARCHIVE, startOffset: log.logStartOffset }
+    const archived = archivedBelow(state)
+    const start = Math.max(records.logStartOffset, isCopying(this.#writer) ? Math.min(expired, archived) : expired)
+    const localStart = Math.max(state.localStartOffset, Math.min(freed, archived))
+    if (start > state.startOffset || localStart > Math.max(state.localStartOffset, start))
+      await this.#writer.commitOffsets(start, localStart)
+    const segmentCount = log.describe().segmentCount
+    await log.deleteRecordsBefore(Math.max(start, localStart))
+    return Math.max(0, segmentCount - log.describe().segmentCount)
+  }
+
+  async deleteRecordsBefore(offset: number): Promise<number> {
+    const { log, records } = this.#writer.partition
+    if (this.#hasArchive && offset > records.logStartOffset) await this.#writer.commitOffsets(offset, 0)
+    await log.deleteRecordsBefore(offset)
+    return this.#hasArchive ? Math.max(offset, records.logStartOffset) : log.logStartOffset
+  }
+
+  get #hasArchive(): boolean {
+    return this.#writer.partition.archiveState !== undefined || isCopying(this.#writer)
+  }
+
+  async #localRetentionOffset(highWatermark: number): Promise<number> {
+    const { log, config, isTiered } = this.#writer.partition
+    const { localRetentionMs: retentionMs, localRetentionBytes: retentionBytes } = config
+    const isLimited = Math.min(retentionMs, retentionBytes) < Number.POSITIVE_INFINITY
+    if (!isLimited || !isCopying(this.#writer) || (isCompacted(config) && !isTiered)) return 0
+    return log.retentionOffset(highWatermark, 1, { ...config, cleanupPolicy: 'delete', retentionMs, retentionBytes })
+  }
+
+  /** Returns the end of the oldest objects that exceed the limits. The size limit counts only archived records. */
+  async #expiredInArchive(start: number, share: number): Promise<number> {
+    const { services, partition } = this.#writer
+    const { config } = partition
+    const isUnlimited = !isRetentionLimited(config) || Math.min(config.retentionMs, config.retentionBytes) === Number.POSITIVE_INFINITY
+    // Waiting for a failing store would delay the retention of all other partitions.
+    if (isUnlimited || !services.isActive() || services.cache.isFailing) return start
+    const index = await this.#reader.index()
+    const { restoredMs, restoredOffset } = index.manifest
+    const nowMs = services.node.time.atLeast() ?? 0
+    let surplusBytes = (await index.bytesFrom(start)) - config.retentionBytes * share
+    let offset = start
+    const expires = ({ baseOffset, endOffset, sizeBytes, retainedFromMs }: Extent): boolean => {
+      const fromMs = Math.max(retainedFromMs, baseOffset < restoredOffset ? restoredMs : 0)
+      if (surplusBytes < sizeBytes && nowMs - fromMs <= config.retentionMs * share) return false
+      surplusBytes -= sizeBytes
+      offset = endOffset
+      return true
+    }
+    // The size of the page that contains the start offset includes deleted objects, so that page is always opened.
+    for await (const object of index.objects(start, (page) => page.baseOffset < start || !expires(page))) if (!expires(object)) break
+    return offset
+  }
+}

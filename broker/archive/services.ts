@@ -1,0 +1,34 @@
+/** What the parts of the archive share on one node. */
+import type { Semaphore } from '../../runtime/semaphore.ts'
+import type { PartitionServices } from '../partitions/services.ts'
+import type { CommitBatcher } from './commit-batcher.ts'
+import type { DownloadCache } from './download-cache.ts'
+import type { Stores } from './stores.ts'
+
+export type ArchiveDeps = Pick<PartitionServices, 'catchUp' | 'config' | 'controller' | 'partitions' | 'runtime' | 'time' | 'view'>
+
+export interface ArchiveServices {
+  readonly node: ArchiveDeps
+  readonly stores: Stores
+  readonly cache: DownloadCache
+  readonly commits: CommitBatcher
+  /** Bounds the objects that are in memory for an upload. */
+  readonly uploads: Semaphore
+  readonly counters: { uploadedBytes: number; failureCount: number }
+  /** Whether the node has an `archive.url` and the cluster has the feature level of the archive. */
+  isActive(): boolean
+  /** Whether a restored partition of this cluster still reads objects of the topic. */
+  isLender(topicId: string): boolean
+}
+
+const HOUR_MS = 3_600_000
+
+/** How long an object stays in the store after the manifest has stopped listing it. A restore may still have to copy it. */
+export function sweepGraceMs({ archive }: ArchiveDeps['config']): number {
+  return Math.min(archive.keptMs, HOUR_MS)
+}
+
+/** The interval at which deleted records and topics are purged. */
+export function sweepPeriodMs(config: ArchiveDeps['config']): number {
+  return Math.max(sweepGraceMs(config), Math.min(config.archive.everyMs, HOUR_MS))
+}

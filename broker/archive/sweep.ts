@@ -1,0 +1,61 @@
+/**
+ * Deletes the objects of a partition that its manifest does not list: purged and replaced objects, old manifests, and the uploads of
+ * leaders that never committed them.
+ *
+ * A deposed leader may still sweep. That is safe, because it skips the objects of later epochs, and a later manifest can list only those
+ * and the objects of the last manifest that this leader has committed.
+ */
+import type { Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
+import { epochOfKey, epochOfManifest, manifestFolder } from './layout.ts'
+import { isBorrowed } from './manifest.ts'
+import { ManifestIndex } from './manifest-index.ts'
+import type { ManifestWriter } from './manifest-writer.ts'
+import { sweepGraceMs } from './services.ts'
+
+export class Sweeper {
+  readonly #writer: ManifestWriter
+  /** When each unlisted object was first seen (monotonic). */
+  #unlisted = new Map<string, number>()
+  /** The manifest with which the last sweep ended. */
+  #sweptName = ''
+
+  constructor(writer: ManifestWriter) {
+    this.#writer = writer
+  }
+
+  /** Must not run during an upload of the partition, whose objects are not listed yet. */
+  async sweep(manifest: Manifest): Promise<void> {
+    const writer = this.#writer
+    const { services, folder, leaderEpoch, signal } = writer
+    const { config, runtime } = services.node
+    if ((writer.name === this.#sweptName && this.#unlisted.size === 0) || services.isLender(writer.partition.topicId)) return
+    const store = await services.stores.at()
+    const listed = await this.#listedKeys(manifest)
+    const nowMs = runtime.clock.monotonic()
+    const unlisted = new Map<string, number>()
+    for await (const { key } of store.list(folder, signal))
+      if (!listed.has(key) && (epochOfKey(folder, key) ?? Number.POSITIVE_INFINITY) <= leaderEpoch)
+        unlisted.set(key, this.#unlisted.get(key) ?? nowMs)
+    this.#unlisted = unlisted
+    const due = [...unlisted].flatMap(([key, sinceMs]) => (nowMs - sinceMs >= sweepGraceMs(config) ? [key] : []))
+    // A deposed leader's manifest can arrive after its objects were deleted. A restore must then find a newer one.
+    if (due.length > 0 && epochOfManifest(writer.name) !== leaderEpoch) {
+      await writer.publish(manifest)
+      return
+    }
+    const isManifest = (key: string): number => Number(key.startsWith(manifestFolder(folder)))
+    for (const key of due.sort((a, b) => isManifest(b) - isManifest(a))) {
+      await store.delete(key, signal)
+      unlisted.delete(key)
+    }
+    this.#sweptName = writer.name
+  }
+
+  async #listedKeys(manifest: Manifest): Promise<Set<string>> {
+    const writer = this.#writer
+    const keys = new Set([writer.keyOf(writer.name), ...manifest.pages.map(({ key }) => key)])
+    const index = new ManifestIndex(manifest, writer.services.stores)
+    for await (const { key } of index.objects(0, (page) => !isBorrowed(page, writer.folder))) keys.add(key)
+    return keys
+  }
+}
