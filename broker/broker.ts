@@ -14,6 +14,7 @@ import type { Audit } from './access/audit/audit.ts'
 import type { Guard } from './access/guard.ts'
 import { Quotas } from './access/quotas.ts'
 import type { Archive } from './archive/archive.ts'
+import type { RemoteArchive } from './archive/operations/describe.ts'
 import type { OpenStore } from './archive/store/object-store.ts'
 import type { ConfigSourceEntry } from './config/config.ts'
 import type { NodeConfig } from './config/node-config.ts'
@@ -68,6 +69,7 @@ export type RemoteBroker = RemoteNode &
   RemoteOriginals &
   RemoteDeadLetters &
   RemoteRoutes &
+  RemoteArchive &
   RemoteSchedules &
   RemoteWebhooks
 

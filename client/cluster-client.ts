@@ -24,6 +24,8 @@ export interface CallControl {
   readonly onAttempt?: () => void
   /** Called after each failed attempt. */
   readonly onFailure?: (error: TidemarkError) => void
+  /** Called after each retriable error. Return false to stop retrying before the timeout. */
+  readonly shouldRetry?: (error: TidemarkError) => boolean
   /** The node for the first attempt, if its address is known. Default: the preferred node. */
   readonly nodeId?: number | undefined
 }
@@ -129,7 +131,7 @@ export class ClusterClient {
           throw error
         }
       }
-      return await withRetries(this.runtime, deadlineMs, signal, attempt, { backoffMaxMs: control.backoffMaxMs })
+      return await withRetries(this.runtime, deadlineMs, signal, attempt, control)
     } catch (error) {
       this.#checkOpen()
       throw error

@@ -69,6 +69,26 @@ export type {
   DelayedListOptions,
   DelayedRecord,
 } from './admin/delayed-admin.ts'
+export type { ArchiveAdmin } from './admin/archive-admin.ts'
+export type {
+  ArchiveContents,
+  ArchivedCluster,
+  ArchivedTopic,
+  ArchiveProblem,
+  ArchiveProgress,
+  ArchiveSourceOptions,
+  ArchiveStatus,
+  ArchiveStatusOptions,
+  ArchiveVerification,
+  PartitionArchiveStatus,
+  RestoreClusterOptions,
+  RestoredCluster,
+  RestoredPartition,
+  RestoredTopic,
+  RestoreTopicOptions,
+  TopicArchiveStatus,
+  VerifyArchiveOptions,
+} from './admin/archive-types.ts'
 export type {
   CreateRouteOptions,
   RouteAdmin,

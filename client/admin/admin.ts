@@ -22,6 +22,7 @@ import { PushAdmin } from './webhook-admin.ts'
 import { QuotaAdmin } from './quota-admin.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import { RuleAdmin } from './acl-admin.ts'
+import { ArchiveAdmin } from './archive-admin.ts'
 import { RouteAdmin } from './route-admin.ts'
 import { ScheduleAdmin } from './schedule-admin.ts'
 import { changeTopic, type CreatedTopic, type CreateTopicOptions, createTopic, deleteTopic, growTopic } from './topic-changes.ts'
@@ -170,6 +171,8 @@ export class Admin {
   readonly push: PushAdmin
   /** Manages routes, which copy matching records to another topic. */
   readonly routes: RouteAdmin
+  /** Inspects the archive in the object store, and restores topics and clusters from it. */
+  readonly archive: ArchiveAdmin
   /** Lists and aborts transactions. */
   readonly transactions: TransactionAdmin
 
@@ -185,6 +188,7 @@ export class Admin {
     this.schedules = new ScheduleAdmin(client)
     this.push = new PushAdmin(client)
     this.routes = new RouteAdmin(client)
+    this.archive = new ArchiveAdmin(client)
     this.transactions = new TransactionAdmin(client)
   }
 

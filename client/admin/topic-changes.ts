@@ -159,7 +159,7 @@ export function changeTopic(
 }
 
 /** Throws `code` unless `count` is a positive 32-bit integer. The controller enforces the actual upper limits. */
-function checkCount(count: number, noun: string, code: ErrorCode): void {
+export function checkCount(count: number, noun: string, code: ErrorCode): void {
   if (!Number.isInteger(count) || count < 1 || count > UINT32_MAX) throw new TidemarkError(code, `${count} ${noun}, expected 1 or more`)
 }
 

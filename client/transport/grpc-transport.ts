@@ -64,9 +64,13 @@ const CALLS = { ...ClusterService, ...GroupsService, ...QueuesService, ...Quotas
 
 /**
  * Adds the services that few applications use to `CALLS`: authentication, ACLs, dead letters, delayed records, routes, schedules and
- * webhooks. Transactions are loaded separately, so that authenticating does not load them.
+ * webhooks. Transactions and the archive are loaded separately, so that authenticating does not load them.
  */
 async function loadRareCalls(name: keyof UnaryCalls): Promise<void> {
+  if (/Archive$|^restore/.test(name)) {
+    Object.assign(CALLS, (await import('../../protocol/gen/tidemark/v1/archive.ts')).ArchiveService)
+    return
+  }
   const services = name.includes('Transaction')
     ? [
         import('../../protocol/gen/tidemark/v1/transactions.ts').then((module) => module.TransactionsService),

@@ -4,6 +4,7 @@
  */
 import type { MessageStream, StreamEvents } from '../../protocol/message-stream.ts'
 import type * as access from '../../protocol/gen/tidemark/v1/access.ts'
+import type * as archive from '../../protocol/gen/tidemark/v1/archive.ts'
 import type * as cluster from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type * as letters from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import type * as groups from '../../protocol/gen/tidemark/v1/groups.ts'
@@ -89,6 +90,11 @@ export interface UnaryCalls {
   listDelayedRecords: [schedules.ListDelayedRecordsRequest, schedules.ListDelayedRecordsResponse]
   countDelayedRecords: [schedules.CountDelayedRecordsRequest, schedules.CountDelayedRecordsResponse]
   cancelDelayedRecords: [schedules.CancelDelayedRecordsRequest, schedules.CancelDelayedRecordsResponse]
+  describeArchive: [archive.DescribeArchiveRequest, archive.DescribeArchiveResponse]
+  listArchive: [archive.ListArchiveRequest, archive.ListArchiveResponse]
+  verifyArchive: [archive.VerifyArchiveRequest, archive.VerifyArchiveResponse]
+  restoreTopic: [archive.RestoreTopicRequest, archive.RestoreTopicResponse]
+  restoreCluster: [archive.RestoreClusterRequest, archive.RestoreClusterResponse]
   initTransactions: [transactions.InitTransactionsRequest, transactions.InitTransactionsResponse]
   heartbeatTransaction: [transactions.HeartbeatTransactionRequest, transactions.HeartbeatTransactionResponse]
   endTransaction: [transactions.EndTransactionRequest, transactions.EndTransactionResponse]

@@ -11,6 +11,7 @@ import { grpcJs } from './grpc-js.ts'
 /** The services that are omitted from the service list: those that only nodes call, and reflection itself. */
 const HIDDEN: ReadonlySet<string> = new Set([
   'grpc.reflection.v1.ServerReflection',
+  'tidemark.v1.ArchiveReports',
   'tidemark.v1.Controller',
   'tidemark.v1.QueueCoordinator',
   'tidemark.v1.Quorum',

@@ -3,6 +3,7 @@ import type { MethodDefinition } from '@grpc/grpc-js'
 import type { PeerAddress, PeerChannels } from '../../../controller/peer-channels.ts'
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { ReportArchiveRequest, ReportArchiveResponse } from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
 import { LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type {
   CancelDelayedRecordsRequest,
@@ -150,6 +151,11 @@ export class GrpcRemoteNode implements RemoteBroker {
   async reportRoutes(request: ReportRoutesRequest): Promise<ReportRoutesResponse> {
     const { RouteCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/route_coordinator.ts')
     return this.#call(RouteCoordinatorService.reportRoutes, request)
+  }
+
+  async reportArchive(request: ReportArchiveRequest): Promise<ReportArchiveResponse> {
+    const { ArchiveReportsService } = await import('../../../protocol/gen/tidemark/v1/archive_reports.ts')
+    return this.#call(ArchiveReportsService.reportArchive, request)
   }
 
   async listSchedules(): Promise<readonly ScheduleDescription[]> {

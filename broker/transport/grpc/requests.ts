@@ -26,7 +26,7 @@ export const UNAUTHENTICATED_CALLS: RegExp = /^\/(?:grpc\.(?:health|reflection)\
 
 /** Calls that only other nodes make. */
 export const INTER_NODE_CALLS: RegExp =
-  /^\/tidemark\.v1\.(?:Quorum|Controller|QueueCoordinator|RouteCoordinator|TransactionCoordinator|Redrive|Replica)\//
+  /^\/tidemark\.v1\.(?:Quorum|Controller|QueueCoordinator|RouteCoordinator|TransactionCoordinator|ArchiveReports|Redrive|Replica)\//
 
 /** The size limit of a method's requests. Infinity if only `limits.request_bytes` applies. */
 export function requestBytesMaxOf(path: string): number {

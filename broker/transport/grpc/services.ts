@@ -18,6 +18,7 @@ import { createGrpcServer, type GrpcServer } from './grpc-server.ts'
 import { createHealthService } from './health-service.ts'
 import { identifyCallers } from './identify-callers.ts'
 import { ACCESS } from './lazy-access-service.ts'
+import { ARCHIVE, ARCHIVE_REPORTS } from './lazy-archive-services.ts'
 import { DEAD_LETTERS, REDRIVE } from './lazy-dead-letter-services.ts'
 import { GROUPS } from './lazy-groups-service.ts'
 import { JOBS, QUEUE_COORDINATOR, QUEUES } from './lazy-queue-services.ts'
@@ -53,6 +54,8 @@ const LAZY_SERVICES = [
   TRANSACTIONS,
   TRANSACTION_ADMIN,
   TRANSACTION_COORDINATOR,
+  ARCHIVE,
+  ARCHIVE_REPORTS,
 ]
 
 /** Creates the service with the given full name, such as `tidemark.v1.Cluster`, without a gRPC server. */

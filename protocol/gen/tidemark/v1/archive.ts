@@ -27,8 +27,12 @@ export interface DescribeArchiveResponse {
   metadata:
     | MetadataArchiveStatus
     | undefined;
-  /** Errors that concern a whole node, including a failure to reach it. */
+  /** Errors that concern a whole node, including a failure to reach it. Empty if the caller may not describe the cluster. */
   nodeErrors: NodeArchiveError[];
+  /** True if at least one responding node has an `archive.url`. */
+  enabled: boolean;
+  /** The `archive.every` of the nodes: how long records may wait before they are uploaded. The largest value if they differ. */
+  everyMs: number;
 }
 
 /** The archive of one topic. */
@@ -64,7 +68,7 @@ export interface PartitionArchiveProgress {
   lagMs: number;
   /** True while the leader loads the log from the archive, and does not serve the partition yet. */
   loading: boolean;
-  /** Why the last attempt failed. Unset after a success. */
+  /** Why the last attempt failed. Unset after a success. The message is generic if the caller may not describe the cluster. */
   error: ErrorDetail | undefined;
 }
 
@@ -274,7 +278,7 @@ export const DescribeArchiveRequest: MessageFns<DescribeArchiveRequest> = {
 };
 
 function createBaseDescribeArchiveResponse(): DescribeArchiveResponse {
-  return { url: "", clusterId: "", topics: [], metadata: undefined, nodeErrors: [] };
+  return { url: "", clusterId: "", topics: [], metadata: undefined, nodeErrors: [], enabled: false, everyMs: 0 };
 }
 
 export const DescribeArchiveResponse: MessageFns<DescribeArchiveResponse> = {
@@ -293,6 +297,12 @@ export const DescribeArchiveResponse: MessageFns<DescribeArchiveResponse> = {
     }
     for (const v of message.nodeErrors) {
       NodeArchiveError.encode(v!, writer.uint32(42).fork()).join();
+    }
+    if (message.enabled !== false) {
+      writer.uint32(48).bool(message.enabled);
+    }
+    if (message.everyMs !== 0) {
+      writer.uint32(56).uint64(message.everyMs);
     }
     return writer;
   },
@@ -350,6 +360,22 @@ export const DescribeArchiveResponse: MessageFns<DescribeArchiveResponse> = {
             message.nodeErrors.push(NodeArchiveError.decode(reader, reader.uint32()));
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.enabled = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.everyMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -374,6 +400,8 @@ export const DescribeArchiveResponse: MessageFns<DescribeArchiveResponse> = {
       ? MetadataArchiveStatus.fromPartial(object.metadata)
       : undefined;
     message.nodeErrors = object.nodeErrors?.map((e) => NodeArchiveError.fromPartial(e)) || [];
+    message.enabled = object.enabled ?? false;
+    message.everyMs = object.everyMs ?? 0;
     return message;
   },
 };

@@ -15,6 +15,8 @@ export const protobufFileName = "tidemark/v1/archive_reports.proto";
 export interface ReportArchiveRequest {
   /** If empty, all topics. */
   topics: string[];
+  /** The node briefly waits until it has applied this metadata version. */
+  metadataVersion: number;
 }
 
 /** The archiving progress of one node. */
@@ -25,24 +27,35 @@ export interface ReportArchiveResponse {
     | MetadataArchiveStatus
     | undefined;
   /** An error that does not belong to one partition. */
-  error: ErrorDetail | undefined;
+  error:
+    | ErrorDetail
+    | undefined;
+  /** The node's `archive.every`. Unset if it has no `archive.url`. */
+  everyMs?: number | undefined;
 }
 
 /** The archiving progress of a partition that the node leads. */
 export interface PartitionArchiveReport {
   topic: string;
   partition: number;
-  progress: PartitionArchiveProgress | undefined;
+  progress:
+    | PartitionArchiveProgress
+    | undefined;
+  /** The log start offset, at which the archive of a partition without an archive state will begin. */
+  logStartOffset?: number | undefined;
 }
 
 function createBaseReportArchiveRequest(): ReportArchiveRequest {
-  return { topics: [] };
+  return { topics: [], metadataVersion: 0 };
 }
 
 export const ReportArchiveRequest: MessageFns<ReportArchiveRequest> = {
   encode(message: ReportArchiveRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     for (const v of message.topics) {
       writer.uint32(10).string(v!);
+    }
+    if (message.metadataVersion !== 0) {
+      writer.uint32(16).uint64(message.metadataVersion);
     }
     return writer;
   },
@@ -68,6 +81,14 @@ export const ReportArchiveRequest: MessageFns<ReportArchiveRequest> = {
             message.topics.push(reader.string());
             continue;
           }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.metadataVersion = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -86,12 +107,13 @@ export const ReportArchiveRequest: MessageFns<ReportArchiveRequest> = {
   fromPartial<I extends Exact<DeepPartial<ReportArchiveRequest>, I>>(object: I): ReportArchiveRequest {
     const message = createBaseReportArchiveRequest();
     message.topics = object.topics?.map((e) => e) || [];
+    message.metadataVersion = object.metadataVersion ?? 0;
     return message;
   },
 };
 
 function createBaseReportArchiveResponse(): ReportArchiveResponse {
-  return { partitions: [], metadata: undefined, error: undefined };
+  return { partitions: [], metadata: undefined, error: undefined, everyMs: undefined };
 }
 
 export const ReportArchiveResponse: MessageFns<ReportArchiveResponse> = {
@@ -104,6 +126,9 @@ export const ReportArchiveResponse: MessageFns<ReportArchiveResponse> = {
     }
     if (message.error !== undefined) {
       ErrorDetail.encode(message.error, writer.uint32(26).fork()).join();
+    }
+    if (message.everyMs !== undefined) {
+      writer.uint32(32).uint64(message.everyMs);
     }
     return writer;
   },
@@ -145,6 +170,14 @@ export const ReportArchiveResponse: MessageFns<ReportArchiveResponse> = {
             message.error = ErrorDetail.decode(reader, reader.uint32());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.everyMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -169,12 +202,13 @@ export const ReportArchiveResponse: MessageFns<ReportArchiveResponse> = {
     message.error = (object.error !== undefined && object.error !== null)
       ? ErrorDetail.fromPartial(object.error)
       : undefined;
+    message.everyMs = object.everyMs ?? undefined;
     return message;
   },
 };
 
 function createBasePartitionArchiveReport(): PartitionArchiveReport {
-  return { topic: "", partition: 0, progress: undefined };
+  return { topic: "", partition: 0, progress: undefined, logStartOffset: undefined };
 }
 
 export const PartitionArchiveReport: MessageFns<PartitionArchiveReport> = {
@@ -187,6 +221,9 @@ export const PartitionArchiveReport: MessageFns<PartitionArchiveReport> = {
     }
     if (message.progress !== undefined) {
       PartitionArchiveProgress.encode(message.progress, writer.uint32(26).fork()).join();
+    }
+    if (message.logStartOffset !== undefined) {
+      writer.uint32(32).uint64(message.logStartOffset);
     }
     return writer;
   },
@@ -228,6 +265,14 @@ export const PartitionArchiveReport: MessageFns<PartitionArchiveReport> = {
             message.progress = PartitionArchiveProgress.decode(reader, reader.uint32());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.logStartOffset = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -250,6 +295,7 @@ export const PartitionArchiveReport: MessageFns<PartitionArchiveReport> = {
     message.progress = (object.progress !== undefined && object.progress !== null)
       ? PartitionArchiveProgress.fromPartial(object.progress)
       : undefined;
+    message.logStartOffset = object.logStartOffset ?? undefined;
     return message;
   },
 };
@@ -287,6 +333,17 @@ export type DeepPartial<T> = T extends Builtin ? T
 type KeysOfUnion<T> = T extends T ? keyof T : never;
 export type Exact<P, I extends P> = P extends Builtin ? P
   : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
+
+function longToNumber(int64: { toString(): string }): number {
+  const num = globalThis.Number(int64.toString());
+  if (num > globalThis.Number.MAX_SAFE_INTEGER) {
+    throw new globalThis.Error("Value is larger than Number.MAX_SAFE_INTEGER");
+  }
+  if (num < globalThis.Number.MIN_SAFE_INTEGER) {
+    throw new globalThis.Error("Value is smaller than Number.MIN_SAFE_INTEGER");
+  }
+  return num;
+}
 
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;

@@ -1,0 +1,158 @@
+/** Describes the archive: the committed states from the metadata, and the progress that only each leader knows. */
+import { archivedBelow, EMPTY_ARCHIVE } from '../../../controller/metadata/archives.ts'
+import type { MetadataImage, NodeMetadata, TopicMetadata } from '../../../controller/metadata/image.ts'
+import { anyTopic } from '../../../controller/metadata/lookup.ts'
+import { fromErrorDetail, toErrorDetail } from '../../../protocol/error-wire.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type {
+  DescribeArchiveRequest,
+  DescribeArchiveResponse,
+  PartitionArchiveProgress,
+  TopicArchiveStatus,
+} from '../../../protocol/gen/tidemark/v1/archive.ts'
+import type {
+  PartitionArchiveReport,
+  ReportArchiveRequest,
+  ReportArchiveResponse,
+} from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
+import { TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { CLUSTER_NAME } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { visibleTo } from '../../access/topic-visibility.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
+import { type Router, THIS_NODE } from '../../records/router.ts'
+import type { Archive } from '../archive.ts'
+
+export interface RemoteArchive {
+  reportArchive(request: ReportArchiveRequest): Promise<ReportArchiveResponse>
+}
+
+type DescribeDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'partitions' | 'view'> & {
+  readonly lazyArchive: LazyCoordinator<Archive>
+  readonly router: Router<RemoteArchive>
+}
+
+interface NodeReport extends ReportArchiveResponse {
+  readonly nodeId: number
+  /** Why the node has sent no report. */
+  readonly failure?: TidemarkError
+}
+
+/** How long a node waits for the metadata version of the request. */
+const METADATA_WAIT_MS = 500
+const REPORT_TIMEOUT_MS = 2000
+
+const EMPTY_REPORT: ReportArchiveResponse = { partitions: [], metadata: undefined, error: undefined }
+
+export async function describeArchive(
+  { access }: RequestContext,
+  broker: DescribeDeps,
+  request: DescribeArchiveRequest,
+): Promise<DescribeArchiveResponse> {
+  broker.checkServing()
+  const names = [...new Set(request.topics)]
+  for (const name of names) access.check('describe', 'topic', name)
+  const isSynced = await broker.catchUp.sync()
+  for (const name of names) anyTopic(broker.view.image, name)
+  const reports = await collectReports(broker, names)
+  const everyMs = reports.flatMap((report) => report.everyMs ?? [])
+  const enabled = everyMs.length > 0
+  // Records that a leader no longer reports as pending must appear as archived.
+  if (isSynced && enabled) await broker.catchUp.sync()
+  const { image } = broker.view
+  const seesStore = access.allows('describe', 'cluster', CLUSTER_NAME)
+  const isVisible = visibleTo(access)
+  const byLeader = new Map(reports.flatMap(({ nodeId, partitions }) => partitions.map((one) => [keyOf(nodeId, one), one] as const)))
+  const topics = selectTopics(image, names).filter(({ name }) => isVisible(name))
+  const errors = reports.map((report) => ({ nodeId: report.nodeId, error: toErrorDetail(nodeError(report, enabled)) }))
+  return {
+    url: seesStore ? broker.config.archive.url : '',
+    clusterId: image.clusterId,
+    topics: topics.map((topic) => topicStatus(topic, byLeader, seesStore)),
+    metadata: reports.find(({ metadata }) => metadata !== undefined)?.metadata,
+    nodeErrors: seesStore ? errors.filter(({ error }) => error !== undefined) : [],
+    enabled,
+    everyMs: Math.max(0, ...everyMs),
+  }
+}
+
+export async function reportArchive(broker: DescribeDeps, request: ReportArchiveRequest): Promise<ReportArchiveResponse> {
+  const { config, lazyArchive, partitions, view } = broker
+  broker.checkServing()
+  await view.waitForVersion(request.metadataVersion - 1, { timeoutMs: METADATA_WAIT_MS })
+  const isConfigured = config.archive.url !== ''
+  const report = (isConfigured ? await lazyArchive.load() : lazyArchive.present)?.report(request.topics) ?? EMPTY_REPORT
+  const starts = new Map([...partitions.open()].map(({ name, records }) => [name, records.logStartOffset]))
+  return {
+    ...report,
+    partitions: report.partitions.map((one) => ({ ...one, logStartOffset: starts.get(`${one.topic}-${one.partition}`) })),
+    everyMs: isConfigured ? config.archive.everyMs : undefined,
+  }
+}
+
+function collectReports(broker: DescribeDeps, topics: string[]): Promise<NodeReport[]> {
+  const { image } = broker.view
+  const request = { topics, metadataVersion: image.version }
+  const reportOf = async ({ nodeId, fenced }: NodeMetadata): Promise<ReportArchiveResponse> => {
+    if (fenced && nodeId !== broker.config.nodeId) throw new TidemarkError('UNAVAILABLE', 'it is down')
+    return broker.router.toNode(THIS_NODE, nodeId, {
+      kind: 'read',
+      timeoutMs: REPORT_TIMEOUT_MS,
+      local: () => reportArchive(broker, request),
+      remote: (node) => node.reportArchive(request),
+    })
+  }
+  const brokers = [...image.nodes.values()].filter(({ roles }) => roles.includes('broker')).sort((a, b) => a.nodeId - b.nodeId)
+  return Promise.all(
+    brokers.map((node) =>
+      reportOf(node).then(
+        (report) => ({ ...report, nodeId: node.nodeId }),
+        (error: unknown) => ({ ...EMPTY_REPORT, nodeId: node.nodeId, failure: TidemarkError.from(error) }),
+      ),
+    ),
+  )
+}
+
+function nodeError({ nodeId, failure, everyMs, error }: NodeReport, isEnabled: boolean): TidemarkError | undefined {
+  if (failure?.code === 'UNSUPPORTED')
+    return isEnabled ? new TidemarkError('UPGRADE_REQUIRED', `node ${nodeId} runs a version without the archive; upgrade it`) : undefined
+  if (failure !== undefined) return new TidemarkError('UNAVAILABLE', `node ${nodeId} sent no report: ${failure.message}`)
+  if (everyMs !== undefined || !isEnabled) return fromErrorDetail(error)
+  const message = `node ${nodeId} has no archive.url, so the partitions that it leads are not archived; set it on every node`
+  return new TidemarkError('ARCHIVE_MISCONFIGURED', message)
+}
+
+function selectTopics({ topics }: MetadataImage, names: readonly string[]): TopicMetadata[] {
+  const selected = names.length > 0 ? names : [...topics.keys()].filter((name) => name !== TRANSACTION_STATE_TOPIC)
+  return selected.toSorted().flatMap((name) => topics.get(name) ?? [])
+}
+
+function topicStatus(topic: TopicMetadata, byLeader: ReadonlyMap<string, PartitionArchiveReport>, seesStore: boolean): TopicArchiveStatus {
+  const { name, config, archives } = topic
+  const partitions = topic.partitions.map(({ leader }, partition) => {
+    const report = byLeader.get(keyOf(leader, { topic: name, partition }))
+    const state = archives?.get(partition) ?? { ...EMPTY_ARCHIVE, startOffset: report?.logStartOffset ?? 0 }
+    const { startOffset, sizeBytes, borrowedBytes } = state
+    return {
+      partition,
+      startOffset,
+      endOffset: archivedBelow(state),
+      localStartOffset: Math.max(startOffset, state.localStartOffset),
+      sizeBytes,
+      borrowedBytes,
+      progress: seesStore ? report?.progress : redacted(report?.progress),
+    }
+  })
+  return { name, enabled: config.isArchived && name !== TRANSACTION_STATE_TOPIC, partitions }
+}
+
+/** Replaces the error message, which may name the bucket and the endpoint, with the generic text of its code. */
+function redacted(progress: PartitionArchiveProgress | undefined): PartitionArchiveProgress | undefined {
+  if (progress?.error === undefined) return progress
+  return { ...progress, error: toErrorDetail(new TidemarkError(fromErrorDetail(progress.error).code)) }
+}
+
+function keyOf(nodeId: number, { topic, partition }: Pick<PartitionArchiveReport, 'topic' | 'partition'>): string {
+  return `${nodeId} ${partition} ${topic}`
+}

@@ -1,0 +1,218 @@
+/** The implementation of `ArchiveAdmin`. */
+import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type * as wire from '../../protocol/gen/tidemark/v1/archive.ts'
+import { linkAbort } from '../../runtime/abort.ts'
+import type { CallControl, ClusterClient } from '../cluster-client.ts'
+import { checkKnown, type KnownOptions } from '../known-options.ts'
+import { nameOf, type TopicName } from '../topic.ts'
+import type {
+  ArchiveContents,
+  ArchiveProblem,
+  ArchiveSourceOptions,
+  ArchiveStatus,
+  ArchiveStatusOptions,
+  ArchiveVerification,
+  PartitionArchiveStatus,
+  RestoreClusterOptions,
+  RestoredCluster,
+  RestoredTopic,
+  RestoreTopicOptions,
+  VerifyArchiveOptions,
+} from './archive-types.ts'
+import { Attempts } from './changes.ts'
+import { checkCount } from './topic-changes.ts'
+
+/** The timeout of a call that uses the store. The node ends the call much earlier if the store stops responding. */
+const STORE_CALL_TIMEOUT_MS = 30 * 60_000
+
+/** A call that has failed because of the store is not retried later than this after its start. */
+const OUTAGE_RETRY_MS = 7000
+
+/** The number of partitions that are verified at a time. */
+const VERIFY_CONCURRENCY = 4
+
+const KNOWN_STATUS: KnownOptions<ArchiveStatusOptions> = { topics: true, signal: true }
+const KNOWN_SOURCE: KnownOptions<ArchiveSourceOptions> = { url: true, cluster: true, signal: true }
+const KNOWN_VERIFY: KnownOptions<VerifyArchiveOptions> = { ...KNOWN_STATUS, onProgress: true }
+const KNOWN_CLUSTER: KnownOptions<RestoreClusterOptions> = { ...KNOWN_SOURCE, replicas: true, onProgress: true }
+const KNOWN_TOPIC: KnownOptions<RestoreTopicOptions> = {
+  ...KNOWN_SOURCE,
+  as: true,
+  until: true,
+  includeDeleted: true,
+  topicId: true,
+  replicas: true,
+  config: true,
+}
+
+export async function archiveStatus(client: ClusterClient, options: ArchiveStatusOptions): Promise<ArchiveStatus> {
+  checkKnown(options, KNOWN_STATUS, 'the archive status')
+  const { enabled, url, clusterId, everyMs, topics, metadata, nodeErrors } = await describe(client, options)
+  return {
+    enabled,
+    url: url || undefined,
+    clusterId,
+    everyMs,
+    topics: topics.map((topic) => ({ ...topic, partitions: topic.partitions.map(partitionStatusOf) })),
+    metadata: metadata && { archivedAt: dateOf(metadata.archivedMs), pending: metadata.pending },
+    nodeErrors: nodeErrors.flatMap(({ nodeId, error }) => (error === undefined ? [] : [{ nodeId, error: fromErrorDetail(error) }])),
+  }
+}
+
+export async function listArchive(client: ClusterClient, options: ArchiveSourceOptions): Promise<ArchiveContents> {
+  checkKnown(options, KNOWN_SOURCE, 'an archive listing')
+  const { clusters, clusterId, topics } = await client.call('listArchive', { source: sourceOf(options) }, storeCall(client, options.signal))
+  return {
+    clusters: clusters.map((cluster) => ({ clusterId: cluster.clusterId, archivedAt: dateOf(cluster.archivedMs) })),
+    clusterId: clusterId || undefined,
+    topics,
+  }
+}
+
+export async function verifyArchive(client: ClusterClient, options: VerifyArchiveOptions): Promise<ArchiveVerification> {
+  checkKnown(options, KNOWN_VERIFY, 'an archive verification')
+  const { topics, enabled } = await describe(client, options)
+  if (!enabled) throw new TidemarkError('ARCHIVE_MISCONFIGURED', 'no node has an archive.url')
+  const parts = topics.flatMap(({ name, partitions }) =>
+    partitions.map(({ partition, endOffset, sizeBytes }) => ({
+      topic: name,
+      partition,
+      endOffset,
+      sizeBytes,
+      problems: [] as ArchiveProblem[],
+    })),
+  )
+  const totalBytes = parts.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
+  let verifiedBytes = 0
+  const abort = linkAbort(options.signal)
+  const verify = async ({ topic, partition, endOffset, problems }: (typeof parts)[number]): Promise<void> => {
+    // Stopping at the initial end offset bounds the work for a partition that keeps growing.
+    for (let offset: number | undefined = 0; offset !== undefined && offset < endOffset; ) {
+      const page: wire.VerifyArchiveResponse = await client.call(
+        'verifyArchive',
+        { topic, partition, offset },
+        storeCall(client, abort.signal),
+      )
+      problems.push(...page.problems.map((problem) => ({ topic, partition, ...rangeOf(problem), message: problem.message })))
+      verifiedBytes += page.verifiedBytes
+      options.onProgress?.({ verifiedBytes, totalBytes: Math.max(totalBytes, verifiedBytes) })
+      offset = page.nextOffset
+    }
+  }
+  const ignoreDeleted = (error: unknown): void => {
+    if (options.topics !== undefined || TidemarkError.from(error).code !== 'UNKNOWN_TOPIC') throw error
+  }
+  const queue = parts.values()
+  const work = async (): Promise<void> => {
+    for (const part of queue) await verify(part).catch(ignoreDeleted)
+  }
+  try {
+    await Promise.all(Array.from({ length: VERIFY_CONCURRENCY }, work))
+  } finally {
+    abort.abort(new TidemarkError('CANCELLED'))
+    abort.release()
+  }
+  return { verifiedBytes, problems: parts.flatMap(({ problems }) => problems) }
+}
+
+export async function restoreTopic(
+  client: ClusterClient,
+  name: TopicName,
+  options: RestoreTopicOptions,
+): Promise<RestoredTopic & { readonly warnings: readonly string[] }> {
+  checkKnown(options, KNOWN_TOPIC, 'a topic restore')
+  const request = {
+    source: sourceOf(options),
+    topic: nameOf(name),
+    topicId: options.topicId ?? '',
+    target: options.as ?? '',
+    untilMs: untilOf(options),
+    includeDeleted: options.includeDeleted ?? false,
+    replicas: replicasOf(options),
+    configs: { ...options.config },
+    requestId: Buffer.from(client.runtime.random.bytes(16)).toString('base64url'),
+  }
+  const attempts = new Attempts(options)
+  const { topic, warnings } = await client
+    .call('restoreTopic', request, { ...storeCall(client, options.signal), onAttempt: attempts.onAttempt })
+    .catch((caught: unknown) => {
+      const error = TidemarkError.from(caught)
+      throw error.retriable || error.code === 'CANCELLED' ? attempts.noResponseError(error) : error
+    })
+  if (topic === undefined) throw new TidemarkError('INTERNAL', 'the response does not include the restored topic')
+  client.invalidateLeaders(topic.name)
+  return { ...restoredTopicOf(topic), warnings }
+}
+
+export async function restoreCluster(client: ClusterClient, options: RestoreClusterOptions): Promise<RestoredCluster> {
+  checkKnown(options, KNOWN_CLUSTER, 'a cluster restore')
+  const replicas = replicasOf(options)
+  const topics: RestoredTopic[] = []
+  const warnings = new Set<string>()
+  let source = sourceOf(options)
+  for (;;) {
+    const step = await client.call('restoreCluster', { source, replicas }, storeCall(client, options.signal))
+    // Another cluster may appear in the store before the next step.
+    source = { ...source, clusterId: step.clusterId }
+    topics.push(...step.topics.map(restoredTopicOf))
+    for (const warning of step.warnings) warnings.add(warning)
+    options.onProgress?.({ restoredTopics: topics.length, remainingTopics: step.remainingTopics })
+    if (step.done) return { clusterId: step.clusterId, topics, warnings: [...warnings] }
+  }
+}
+
+async function describe(client: ClusterClient, { topics, signal }: ArchiveStatusOptions): Promise<wire.DescribeArchiveResponse> {
+  if (topics !== undefined && !Array.isArray(topics)) throw new TidemarkError('USAGE', 'topics must be an array of topic names')
+  const response = await client.call('describeArchive', { topics: (topics ?? []).map(nameOf) }, { signal })
+  // In the request, an empty list selects all topics.
+  return topics?.length === 0 ? { ...response, topics: [] } : response
+}
+
+/** Lets an attempt run for long, but retries only for the client's request timeout, counted from the first failure. */
+function storeCall({ runtime: { clock }, requestTimeoutMs }: ClusterClient, signal: AbortSignal | undefined): CallControl {
+  const startedMs = clock.monotonic()
+  let failedMs: number | undefined
+  const shouldRetry = ({ code }: TidemarkError): boolean => {
+    const nowMs = clock.monotonic()
+    failedMs ??= nowMs
+    return nowMs - failedMs < requestTimeoutMs && (code !== 'ARCHIVE_UNAVAILABLE' || nowMs - startedMs < OUTAGE_RETRY_MS)
+  }
+  return { signal, shouldRetry, timeoutMs: STORE_CALL_TIMEOUT_MS, attemptTimeoutMs: STORE_CALL_TIMEOUT_MS }
+}
+
+function sourceOf({ url = '', cluster = '' }: ArchiveSourceOptions): wire.ArchiveSource {
+  return { url, clusterId: cluster }
+}
+
+function replicasOf({ replicas }: { readonly replicas?: number }): number {
+  if (replicas !== undefined) checkCount(replicas, 'replicas', 'INVALID_REPLICATION_FACTOR')
+  return replicas ?? 0
+}
+
+function untilOf({ until }: RestoreTopicOptions): number | undefined {
+  const ms = until instanceof Date ? until.getTime() : until
+  if (ms === undefined || (Number.isSafeInteger(ms) && ms >= 0)) return ms
+  throw new TidemarkError('USAGE', `until must be a Date or milliseconds since the Unix epoch, but is ${String(until)}`)
+}
+
+function partitionStatusOf({ progress, ...status }: wire.PartitionArchiveStatus): PartitionArchiveStatus {
+  return {
+    ...status,
+    ...rangeOf(status),
+    localStartOffset: BigInt(status.localStartOffset),
+    progress: progress && { ...progress, stableOffset: BigInt(progress.stableOffset), error: fromErrorDetail(progress.error) },
+  }
+}
+
+function restoredTopicOf({ name, partitions }: wire.RestoredTopicInfo): RestoredTopic {
+  return { name, partitions: partitions.map((partition) => ({ ...partition, ...rangeOf(partition) })) }
+}
+
+function rangeOf(range: Record<'startOffset' | 'endOffset', number>): Record<'startOffset' | 'endOffset', bigint> {
+  return { startOffset: BigInt(range.startOffset), endOffset: BigInt(range.endOffset) }
+}
+
+function dateOf(ms: number): Date | undefined {
+  return ms === 0 ? undefined : new Date(ms)
+}
