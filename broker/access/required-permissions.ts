@@ -120,6 +120,12 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'TransactionAdmin/ListTransactions': either(transactionalId('describe'), cluster('describe')),
   'TransactionAdmin/ListOpenTransactions': [topic('describe')],
   'TransactionAdmin/AbortTransaction': [cluster('alter')],
+  'Archive/DescribeArchive': [topic('describe')],
+  'Archive/ListArchive': [cluster('alter')],
+  'Archive/VerifyArchive': [cluster('alter'), topic('describe')],
+  // `read` refers to the archived topic, and `create` to the new one.
+  'Archive/RestoreTopic': [cluster('alter'), topic('read'), topic('create')],
+  'Archive/RestoreCluster': [cluster('alter')],
 }
 
 /** The permissions for each Kafka API, keyed by its name. */
