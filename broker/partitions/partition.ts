@@ -208,9 +208,12 @@ export class Partition implements LogListener, ParkingPlace {
     if (archive !== undefined && (state !== undefined || archive.isConfigured)) this.#tiered ??= new TieredLog(this, () => archive.of(this))
   }
 
-  /** Resolves when the batch at `offset`, which is below the start of the local log, can be read without waiting for the object store. */
-  async download(offset: number): Promise<void> {
-    await this.#tiered?.download(offset)
+  /**
+   * Downloads the batch at `offset` into the cache. Returns undefined if it is in the local log. Call it before taking a permit that
+   * other readers need, so that a slow object store does not delay them.
+   */
+  download(offset: number): Promise<void> | undefined {
+    return offset < this.#log.logStartOffset ? this.#tiered?.download(offset) : undefined
   }
 
   /** Starts leading if this node is elected and its log has caught up with the archive. */

@@ -109,6 +109,7 @@ export class TieredLog implements PartitionRecords {
 
   /** Resolves when the archived batch at `offset` can be read without waiting for the store. */
   async download(offset: number): Promise<void> {
+    this.checkOffset(offset)
     await (await this.#archive()).reader.download(offset)
   }
 

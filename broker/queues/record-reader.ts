@@ -133,6 +133,8 @@ export class RecordReader {
   async #read(lease: ReadLease, stepBytes: number, endOffset: number, selection: Selection): Promise<Decoded> {
     const { records: log } = this.#partition
     const { logReads } = lease.memory
+    const download = this.#partition.download(selection.from)
+    if (download !== undefined) await download
     await logReads.acquire()
     try {
       const batches = await readLog(log, selection.from, endOffset, stepBytes)

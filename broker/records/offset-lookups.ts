@@ -55,7 +55,8 @@ export class OffsetLookups {
     const key = `${partition.topicId}/${partition.partition}/${partition.leaderEpoch}/${from}`
     const known = this.#results.get(key)
     if (known !== undefined) return known
-    const lookup = this.runLimited(() => this.#read(partition, from))
+    const read = (): Lookup => this.runLimited(() => this.#read(partition, from))
+    const lookup = partition.download(from)?.then(read) ?? read()
     this.#results.set(key, lookup)
     if (this.#results.size > RESULTS_MAX) this.#results.delete(this.#results.keys().next().value as string)
     let found: TimedOffset | undefined

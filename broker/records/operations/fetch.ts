@@ -284,7 +284,7 @@ class FetchOperation implements PendingFetch {
   async #readFromArchive(partition: Partition, entry: FetchPartition, budgetBytes: number, isFirst: boolean): Promise<FetchResult> {
     if ((this.#downloads?.count ?? 0) < DOWNLOADS_MAX) {
       // A failed download is reported by the read that follows it.
-      const download = partition.download(entry.offset).then(isTrue, isTrue)
+      const download = Promise.resolve(partition.download(entry.offset)).then(isTrue, isTrue)
       const nextTurn = new Promise<boolean>((resolve) => this.#broker.runtime.timers.nextTurn(() => resolve(false)))
       if (await Promise.race([download, nextTurn])) return this.#readFromLog(partition, entry, budgetBytes, isFirst)
       this.#downloads ??= { count: 0, hasEnded: false }
