@@ -169,8 +169,16 @@ export function publishedBroadcast(): string {
 
 /** The results of tables, job result lookups, filters and routes, from nodes.json. */
 export function publishedApplications(): string {
+  return publishedRatios(/^(table:|job result lookup|route,)|filter, 1% matching$/)
+}
+
+export function publishedArchive(): string {
+  return publishedRatios(/^archive:/)
+}
+
+function publishedRatios(names: RegExp): string {
   const report = readReport(join(BENCHMARKS, 'nodes.json'))
-  const results = report.results.filter(({ name }) => /^(table:|job result lookup|route,)|filter, 1% matching$/.test(name))
+  const results = report.results.filter(({ name }) => names.test(name))
   const commits = new Set(results.map(({ code = report.code }) => `\`${code}\``))
   return `Commit ${[...commits].join(', ')}, on one node.\n\n${ratioTable(results)}`
 }

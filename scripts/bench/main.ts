@@ -10,6 +10,7 @@
  * `compare.ts` compares two result files.
  */
 import { flagsOf, refuse } from '../flags.ts'
+import { archiveProduce, archiveReads } from './archive.ts'
 import { consumeCold, consumeTail } from './consume.ts'
 import { deadLetters } from './dead-letters.ts'
 import { delays } from './delays.ts'
@@ -50,6 +51,8 @@ const CASES: readonly Case[] = [
   filters,
   routes,
   transactions,
+  archiveProduce,
+  archiveReads,
   deadLetters,
   delays,
   parkedConsumers,

@@ -3,15 +3,22 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { onTestFinished } from 'vitest'
-import { connect, type Tidemark } from '../../client/index.ts'
+import { connect, type ConnectOptions, type Tidemark } from '../../client/index.ts'
 import { ClusterProcess } from '../support/cluster-process.ts'
 import type { NodeProcess } from '../support/node-process.ts'
 import { ADMIN, SECRET } from './auth/auth-support.ts'
 import { authority, certificate } from './tls-support.ts'
 
-export async function startSecuredProcesses(
-  environment: Readonly<Record<string, string>> = {},
-): Promise<{ readonly tm: Tidemark; readonly nodes: readonly NodeProcess[] }> {
+export interface SecuredProcesses {
+  /** A client that is connected as the superuser. */
+  readonly tm: Tidemark
+  readonly nodes: readonly NodeProcess[]
+  /** Contains the data directories. */
+  readonly directory: string
+  connect(auth: NonNullable<ConnectOptions['auth']>): Promise<Tidemark>
+}
+
+export async function startSecuredProcesses(environment: Readonly<Record<string, string>> = {}): Promise<SecuredProcesses> {
   const directory = await mkdtemp(join(tmpdir(), 'tidemark-secured-'))
   const file = async (name: string, text: string): Promise<string> => {
     await writeFile(join(directory, name), text)
@@ -30,11 +37,12 @@ export async function startSecuredProcesses(
     TIDEMARK_LIMITS_DISK_MIN_FREE: '0B',
     ...environment,
   })
-  const tm = await connect(cluster.addresses, { auth: ADMIN, tls: { ca: authority.cert } })
+  const connectAs: SecuredProcesses['connect'] = (auth) => connect(cluster.addresses, { auth, tls: { ca: authority.cert } })
+  const tm = await connectAs(ADMIN)
   onTestFinished(async () => {
     await tm.close()
     await cluster.stop('SIGKILL')
     await rm(directory, { recursive: true, force: true })
   })
-  return { tm, nodes: cluster.nodes }
+  return { tm, nodes: cluster.nodes, directory, connect: connectAs }
 }

@@ -35,7 +35,11 @@ export class Bucket {
   options(archive: Partial<NodeConfig['archive']> = {}, { settings, ...options }: DeployOptions = {}): DeployOptions {
     const own = { url: ARCHIVE_URL, endpoint: '', region: '', everyMs: 100, keptMs: 3_600_000, ...archive }
     const transactions = { timeoutMaxMs: 900_000, statePartitions: 1 }
-    return { ...options, settings: { archive: own, retentionCheckMs: 100, transactions, ...settings }, start: { openStore: this.#open } as never }
+    return {
+      ...options,
+      settings: { archive: own, retentionCheckMs: 100, transactions, ...settings },
+      start: { openStore: this.#open } as never,
+    }
   }
 
   /** Makes all requests fail until the returned function is called. */
@@ -118,7 +122,12 @@ export interface Sent {
   readonly partition?: number
 }
 
-export async function produce(tm: Tidemark, name: string, records: readonly (Sent | string)[], options: ProducerOptions = {}): Promise<void> {
+export async function produce(
+  tm: Tidemark,
+  name: string,
+  records: readonly (Sent | string)[],
+  options: ProducerOptions = {},
+): Promise<void> {
   await using producer = tm.producer(options)
   await Promise.all(records.map((record) => producer.send(name, typeof record === 'string' ? { value: record } : record)))
 }

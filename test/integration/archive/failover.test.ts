@@ -1,5 +1,6 @@
 /** The archive when leaders change, disks are lost and nodes are misconfigured. */
 import { expect, it } from 'vitest'
+import { memoryQuorum } from '../../../broker/node/server.ts'
 import { isrOf, numbers } from '../cluster-support.ts'
 import { OPEN_NODE, SECURED_CLUSTER } from '../topologies.ts'
 import { COMMITTED, finish, mixedTopic, read } from '../transactions/reader-support.ts'
@@ -54,11 +55,16 @@ it('the only copy of a partition comes back from the archive after its disk is l
     await admin.admin.createTopic(name, { partitions: 1, replicas: 1, configs })
     await admin.admin.cluster.reassign(name, 0, [lost.nodeId])
     await expect.poll(async () => (await admin.admin.describeTopic(name)).partitions[0]?.replicas).toEqual([lost.nodeId])
-    await produce(tm, name, numbers(5).map((value) => ({ key: value, value })))
+    await produce(
+      tm,
+      name,
+      numbers(5).map((value) => ({ key: value, value })),
+    )
   }
   await untilArchived(cluster, Object.keys(topics))
   await lost.stop()
-  lost.wipe()
+  await lost.files.removeTree('/tidemark')
+  lost.quorum = memoryQuorum()
   await cluster.start(lost)
   for (const name of Object.keys(topics)) {
     const elect = () => admin.admin.cluster.electLeaders([{ topic: name }], { unclean: true }).then(() => isrOf(admin, name))

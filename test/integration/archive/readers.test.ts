@@ -34,7 +34,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   async function readWithKafka(name: string, count: number): Promise<string[]> {
     const { nodes, user } = cluster
-    const security = user && { ssl: { ca: [authority.cert] }, sasl: { mechanism: 'plain' as const, username: 'token', password: user.token } }
+    const security = user && {
+      ssl: { ca: [authority.cert] },
+      sasl: { mechanism: 'plain' as const, username: 'token', password: user.token },
+    }
     const kafka = new kafkajs.Kafka({ brokers: nodes.map(({ address }) => address), logLevel: kafkajs.logLevel.NOTHING, ...security })
     const consumer = kafka.consumer({ groupId: `kafka-${name}`, maxWaitTimeInMs: 100 })
     onTestFinished(() => consumer.disconnect())
@@ -47,7 +50,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   it('a consumer reads the same records as from the disks, with more partitions and data than the cache holds', async () => {
     await cluster.createTopic('large', { partitions: 20 })
-    await produce(tm, 'large', padded(2400, 5000).map((value, at) => ({ key: `k${at}`, value, partition: at % 20 })))
+    await produce(
+      tm,
+      'large',
+      padded(2400, 5000).map((value, at) => ({ key: `k${at}`, value, partition: at % 20 })),
+    )
     const before = await contentOf(tm, 'large')
     await tm.admin.alterConfigs('large', { set: TIERED })
     await untilTiered(cluster, 'large')
@@ -77,7 +84,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it('finds offsets by time, also if timestamps are out of order or the first match is deleted', async () => {
     const first = Date.now() - 10_000
     const steps = [0, 30, 20, 50, 40]
-    await tiered('times', steps.map((step) => ({ value: 'x'.repeat(400_000), timestamp: first + step })))
+    await tiered(
+      'times',
+      steps.map((step) => ({ value: 'x'.repeat(400_000), timestamp: first + step })),
+    )
     await tm.admin.alterConfigs('times', { reset: ['local.retention.ms'] })
     await produce(tm, 'times', [{ value: 'local', timestamp: first + 60 }])
     const offsetAt = async (step: number) => (await tm.admin.offsetsForTimestamp('times', first + step))[0]?.offset
@@ -106,7 +116,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const before = bucket.requests.length
     const release = bucket.hold('get')
     const reading = readPages('/topics/paged/records?limit=20')
-    await expect.poll(() => bucket.requests.slice(before).some(({ operation, key }) => operation === 'get' && key.endsWith('.log'))).toBe(true)
+    await expect
+      .poll(() => bucket.requests.slice(before).some(({ operation, key }) => operation === 'get' && key.endsWith('.log')))
+      .toBe(true)
     release()
     expect(await reading).toEqual(numbers(30))
   })
@@ -128,9 +140,17 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   })
 
   it('a fetch returns local records while the store hangs for another partition', async () => {
-    await tiered('both', numbers(10).map((value) => ({ value, partition: 0 })), 3)
+    await tiered(
+      'both',
+      numbers(10).map((value) => ({ value, partition: 0 })),
+      3,
+    )
     await tm.admin.alterConfigs('both', { reset: ['local.retention.ms'] })
-    await produce(tm, 'both', [1, 2].map((partition) => ({ value: 'local', partition })))
+    await produce(
+      tm,
+      'both',
+      [1, 2].map((partition) => ({ value: 'local', partition })),
+    )
     const release = bucket.hold('get')
     const values: string[] = []
     for await (const { value } of tm.consumer('both', { start: 'earliest', end: 'now' })) if (values.push(String(value)) === 2) release()
@@ -158,7 +178,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const before = bucket.requests.length
     const release = bucket.hold('get')
     const reading = read(await cluster.connect({ auth: { token } }), 'secret').catch((error) => error.code)
-    await expect.poll(() => bucket.requests.slice(before).some(({ operation, key }) => operation === 'get' && key.endsWith('.log'))).toBe(true)
+    await expect
+      .poll(() => bucket.requests.slice(before).some(({ operation, key }) => operation === 'get' && key.endsWith('.log')))
+      .toBe(true)
     await cluster.admin.admin.rules.remove([{ user: 'reader', operation: 'read', topic: 'secret' }])
     await cluster.untilInSync()
     release()

@@ -33,13 +33,17 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await lost.createTopic('flags', { partitions: 2, configs: { 'cleanup.policy': 'compact' } })
     for (const name of ['copies', 'empty', 'dropped']) await lost.createTopic(name, { partitions: 1 })
     await Promise.all(['orders', 'dropped'].map((name) => produce(lost.tm, name, numbers(6))))
-    await produce(lost.tm, 'flags', numbers(6).map((value) => ({ key: value, value })))
+    await produce(
+      lost.tm,
+      'flags',
+      numbers(6).map((value) => ({ key: value, value })),
+    )
     await work(lost.tm, 'orders', 6)
     await commitAt(lost.tm, 'billing', 'orders', 4)
     await admin.push.create('hook', { topic: 'orders', url: receiver.url, start: 'earliest' })
     await admin.routes.create('copy', { from: 'orders', to: 'copies', start: 'earliest' })
     await admin.schedules.create('yearly', { cron: '@yearly', to: 'empty', value: 'x' })
-    await lost.tm.producer().send('empty', { value: 'later' }, { delay: '1h' })
+    await lost.tm.producer().send('empty', { value: 'later', delay: '1h' })
     const user = isSecured ? await lost.createUser('reader', [{ operation: 'read', topic: 'flags' }]) : undefined
     await expect.poll(() => read(lost.tm, 'copies')).toHaveLength(6)
     await expect.poll(() => admin.queues.describe({ topic: 'orders', group: 'hook' })).toMatchObject([{ completed: 6 }])
@@ -54,7 +58,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     // A client that has connected too early makes the new cluster create its own internal topic.
     await tm.admin.groups.describe('billing').catch(() => {})
     await tm.admin.archive.restoreCluster()
-    expect((await tm.admin.listTopics()).flatMap(({ name, internal }) => (internal ? [] : [name]))).toEqual(['copies', 'empty', 'flags', 'orders'])
+    expect((await tm.admin.listTopics()).flatMap(({ name, internal }) => (internal ? [] : [name]))).toEqual([
+      'copies',
+      'empty',
+      'flags',
+      'orders',
+    ])
     expect(await Promise.all(['orders', 'flags', 'copies'].map((name) => contentOf(tm, name)))).toEqual(contents)
     expect(await tm.admin.describeConfigs('empty')).toContainEqual(expect.objectContaining({ key: 'retention.ms', value: '30d' }))
     expect(await tm.admin.groups.offsets('billing')).toMatchObject([{ topic: 'orders', offset: 4n }])
@@ -116,7 +125,8 @@ it('restores topics that are newer than the metadata snapshot, in several steps,
   await lost.createTopic('late', { partitions: 2, configs: { 'retention.ms': '30d' } })
   await produce(lost.tm, 'late', [{ value: 'late', partition: 0 }])
   await produce(lost.tm, 'wide', [{ value: 'wide', partition: 260 }])
-  const ends = async () => (await lost.tm.admin.archive.status()).topics.flatMap(({ partitions }) => partitions.filter((one) => one.endOffset > 0n))
+  const ends = async () =>
+    (await lost.tm.admin.archive.status()).topics.flatMap(({ partitions }) => partitions.filter((one) => one.endOffset > 0n))
   await expect.poll(ends).toHaveLength(2)
   await lose(lost)
 
@@ -129,7 +139,7 @@ it('restores topics that are newer than the metadata snapshot, in several steps,
   await lose(second)
 
   const { tm } = await OPEN_NODE.deploy(bucket.options())
-  await expect(tm.admin.archive.restoreCluster()).rejects.toThrow(`has several clusters; select one by its id: ${clusterId}`)
+  await expect(tm.admin.archive.restoreCluster()).rejects.toThrow(new RegExp(`has several clusters; select one by its id: .*${clusterId}`))
   await tm.admin.archive.restoreCluster({ cluster: clusterId })
   expect([await read(tm, 'late'), await read(tm, 'wide')]).toEqual([['late'], ['wide']])
   expect(await tm.admin.describeTopic('late')).toMatchObject({ partitions: [{}, {}], configs: { 'retention.ms': '30d' } })

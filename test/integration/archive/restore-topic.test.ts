@@ -24,7 +24,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   }
 
   it('the copy is identical and readable before any object is copied, and then becomes independent of its source', async () => {
-    await archived('orders', numbers(60).map((value) => ({ key: `k${value}`, value })), { partitioner: 'murmur2' }, 3)
+    await archived(
+      'orders',
+      numbers(60).map((value) => ({ key: `k${value}`, value })),
+      { partitioner: 'murmur2' },
+      3,
+    )
     const release = bucket.hold('copy')
     const restored = await tm.admin.archive.restoreTopic('orders', { as: 'copy' })
     expect(restored.partitions.reduce((sum, { endOffset }) => sum + endOffset, 0n)).toBe(60n)
@@ -40,19 +45,27 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await tm.admin.archive.verify({ topics: ['copy'] })).toMatchObject({ problems: [] })
   })
 
-  it.each(['none', 'gzip'] as const)('until ends inside a batch (compression %s), and new records follow without a gap', async (compression) => {
-    const [name, first] = [`timed-${compression}`, Date.now() - 10_000]
-    await cluster.createTopic(name, { partitions: 1 })
-    const values = padded(30, 100_000)
-    await produce(tm, name, values.map((value, at) => ({ value, timestamp: first + at })), { compression })
-    await untilArchived(cluster, [name])
-    for (const count of [0, 1, 17, 30]) {
-      await tm.admin.archive.restoreTopic(name, { as: `${name}-${count}`, until: first + count })
-      await produce(tm, `${name}-${count}`, ['new'])
-      const records = (await contentOf(tm, `${name}-${count}`)).map(({ offset, value }) => [offset, value?.slice(0, 3)])
-      expect(records).toEqual([...values.slice(0, count), 'new'].map((value, at) => [at, value.slice(0, 3)]))
-    }
-  })
+  it.each(['none', 'gzip'] as const)(
+    'until ends inside a batch (compression %s), and new records follow without a gap',
+    async (compression) => {
+      const [name, first] = [`timed-${compression}`, Date.now() - 10_000]
+      await cluster.createTopic(name, { partitions: 1 })
+      const values = padded(30, 100_000)
+      await produce(
+        tm,
+        name,
+        values.map((value, at) => ({ value, timestamp: first + at })),
+        { compression },
+      )
+      await untilArchived(cluster, [name])
+      for (const count of [0, 1, 17, 30]) {
+        await tm.admin.archive.restoreTopic(name, { as: `${name}-${count}`, until: first + count })
+        await produce(tm, `${name}-${count}`, ['new'])
+        const records = (await contentOf(tm, `${name}-${count}`)).map(({ offset, value }) => [offset, value?.slice(0, 3)])
+        expect(records).toEqual([...values.slice(0, count), 'new'].map((value, at) => [at, value.slice(0, 3)]))
+      }
+    },
+  )
 
   it('restores a deleted topic, also after another one has taken its name', async () => {
     await archived('lost', numbers(5), TIERED)
@@ -70,7 +83,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 
   it('deleted records return only on request, and their retention starts again', async () => {
     const timestamp = Date.now() - 1000
-    await archived('trimmed', numbers(6).map((value) => ({ value, timestamp })))
+    await archived(
+      'trimmed',
+      numbers(6).map((value) => ({ value, timestamp })),
+    )
     await tm.admin.deleteRecords('trimmed', 0, 4n)
     await tm.admin.archive.restoreTopic('trimmed', { as: 'rest' })
     expect(await read(tm, 'rest')).toEqual(['4', '5'])

@@ -112,12 +112,18 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 
   it('a compacted topic stays on the disks, and a key deleted during an outage does not return in a restore', async () => {
     await create('table', { ...COMPACTED, ...TIERED })
-    await produce(tm, 'table', ['a', 'b'].map((key) => ({ key, value: key })))
+    await produce(
+      tm,
+      'table',
+      ['a', 'b'].map((key) => ({ key, value: key })),
+    )
     await untilArchived(cluster, ['table'])
     const resume = bucket.stop()
     await produce(tm, 'table', [{ key: 'a', value: null }])
     const keys = async (name: string) => (await contentOf(tm, name)).map(({ key }) => key)
-    await expect.poll(() => produce(tm, 'table', [{ key: 'c', value: 'c' }]).then(() => keys('table')), { interval: 150 }).not.toContain('a')
+    await expect
+      .poll(() => produce(tm, 'table', [{ key: 'c', value: 'c' }]).then(() => keys('table')), { interval: 150 })
+      .not.toContain('a')
     resume()
     await untilArchived(cluster, ['table'])
     await tm.admin.archive.restoreTopic('table', { as: 'table-copy' })
