@@ -65,6 +65,7 @@ it('the only copy of a partition comes back from the archive after its disk is l
   await lost.stop()
   await lost.files.removeTree('/tidemark')
   lost.quorum = memoryQuorum()
+  lost.settings = { ...lost.settings, voters: [], join: [{ host: '127.0.0.1', port: cluster.entry.port }] }
   await cluster.start(lost)
   for (const name of Object.keys(topics)) {
     const elect = () => admin.admin.cluster.electLeaders([{ topic: name }], { unclean: true }).then(() => isrOf(admin, name))

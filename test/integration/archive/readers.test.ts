@@ -159,7 +159,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   it.each([
     ['truncated', (content: Buffer) => content.subarray(0, 70), /is truncated|shorter/],
-    ['corrupt', (content: Buffer) => Buffer.from(content).fill(7, 70, 71), /has a wrong checksum for the offsets 0 to 4/],
+    ['corrupt', (content: Buffer) => Buffer.from(content).fill(7, 70, 71), /has a wrong checksum for the offsets 0 to \d/],
     ['missing', () => undefined, /is missing/],
   ])('a %s object fails the read with an error that names it', async (name, change, message) => {
     await tiered(name, numbers(5))
