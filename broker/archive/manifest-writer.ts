@@ -54,6 +54,11 @@ export class ManifestWriter {
     return this.partition.archiveState?.manifest ?? ''
   }
 
+  /** True if no manifest with a larger name than the committed one can be in the store, or on its way there, except a later leader's. */
+  get isNewest(): boolean {
+    return this.#number > 0 && this.name === manifestName(this.leaderEpoch, this.#number)
+  }
+
   /** The committed manifest. Undefined until it has been downloaded. */
   get loaded(): Manifest | undefined {
     return this.name === '' ? emptyManifest(0) : this.#manifests.get(this.name)

@@ -6,11 +6,14 @@
  * and the objects of the last manifest that this leader has committed.
  */
 import type { Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
-import { epochOfKey, epochOfManifest, manifestFolder } from './layout.ts'
+import { epochOfKey, manifestFolder } from './layout.ts'
 import { isBorrowed } from './manifest.ts'
 import { ManifestIndex } from './manifest-index.ts'
 import type { ManifestWriter } from './manifest-writer.ts'
 import { sweepGraceMs } from './services.ts'
+
+/** An unchanged partition is listed at least once in this many sweeps. */
+const IDLE_SWEEPS_MAX = 32
 
 export class Sweeper {
   readonly #writer: ManifestWriter
@@ -18,6 +21,8 @@ export class Sweeper {
   #unlisted = new Map<string, number>()
   /** The manifest with which the last sweep ended. */
   #sweptName = ''
+  /** The number of consecutive sweeps that had no changed manifest and no unlisted object. */
+  #idleCount = 0
 
   constructor(writer: ManifestWriter) {
     this.#writer = writer
@@ -28,7 +33,7 @@ export class Sweeper {
     const writer = this.#writer
     const { services, folder, leaderEpoch, signal } = writer
     const { config, runtime } = services.node
-    if ((writer.name === this.#sweptName && this.#unlisted.size === 0) || services.isLender(writer.partition.topicId)) return
+    if (!this.#isListingDue() || services.isLender(writer.partition.topicId)) return
     const store = await services.stores.at()
     const listed = await this.#listedKeys(manifest)
     const nowMs = runtime.clock.monotonic()
@@ -38,8 +43,8 @@ export class Sweeper {
         unlisted.set(key, this.#unlisted.get(key) ?? nowMs)
     this.#unlisted = unlisted
     const due = [...unlisted].flatMap(([key, sinceMs]) => (nowMs - sinceMs >= sweepGraceMs(config) ? [key] : []))
-    // A deposed leader's manifest can arrive after its objects were deleted. A restore must then find a newer one.
-    if (due.length > 0 && epochOfManifest(writer.name) !== leaderEpoch) {
+    // An uncommitted manifest can arrive after its objects were deleted. A restore must then find a newer one.
+    if (due.length > 0 && !writer.isNewest) {
       await writer.publish(manifest)
       return
     }
@@ -49,6 +54,13 @@ export class Sweeper {
       unlisted.delete(key)
     }
     this.#sweptName = writer.name
+  }
+
+  /** An unchanged partition is listed at doubling intervals, because a failed upload or a deposed leader can still add objects. */
+  #isListingDue(): boolean {
+    const isIdle = this.#writer.name === this.#sweptName && this.#unlisted.size === 0
+    this.#idleCount = isIdle ? this.#idleCount + 1 : 0
+    return !isIdle || this.#idleCount % IDLE_SWEEPS_MAX === 0 || Number.isInteger(Math.log2(this.#idleCount))
   }
 
   async #listedKeys(manifest: Manifest): Promise<Set<string>> {
