@@ -3,6 +3,7 @@
  * deletes anything, so neither needs the store, and a failover cannot bring deleted records back.
  */
 import { archivedBelow, EMPTY_ARCHIVE } from '../../controller/metadata/archives.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
 import type { Extent } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { TRANSACTION_STATE_TOPIC } from '../../protocol/internal-topics.ts'
 import { isCompacted, isRetentionLimited } from '../../protocol/topic-config.ts'
@@ -13,6 +14,14 @@ import type { ManifestWriter } from './manifest-writer.ts'
 export function isCopying({ services, partition }: ManifestWriter): boolean {
   // A restore does not use the state of transactions.
   return services.isActive() && partition.config.isArchived && partition.topic !== TRANSACTION_STATE_TOPIC
+}
+
+/** While the store or the controller is unavailable, or after leadership has moved, retention is left to the next pass. */
+function ifRetriable<Value>(fallback: Value): (error: unknown) => Value {
+  return (error) => {
+    if (TidemarkError.from(error).retriable) return fallback
+    throw error
+  }
 }
 
 export class ArchiveRetention {
@@ -30,7 +39,7 @@ export class ArchiveRetention {
   async retentionOffset(highWatermark: number, share: number): Promise<number> {
     const { log, records } = this.#writer.partition
     const start = records.logStartOffset
-    const offset = start < log.logStartOffset ? await this.#expiredInArchive(start, share) : start
+    const offset = start < log.logStartOffset ? await this.#expiredInArchive(start, share).catch(ifRetriable(start)) : start
     if (offset < log.logStartOffset) return offset
     return Math.max(offset, await log.retentionOffset(highWatermark, share))
   }
@@ -49,8 +58,8 @@ export class ArchiveRetention {
     const archived = archivedBelow(state)
     const start = Math.max(records.logStartOffset, isCopying(this.#writer) ? Math.min(expired, archived) : expired)
     const localStart = Math.max(state.localStartOffset, Math.min(freed, archived))
-    if (start > state.startOffset || localStart > Math.max(state.localStartOffset, start))
-      await this.#writer.commitOffsets(start, localStart)
+    const isChanged = start > state.startOffset || localStart > Math.max(state.localStartOffset, start)
+    if (isChanged && !(await this.#writer.commitOffsets(start, localStart).then(() => true, ifRetriable(false)))) return 0
     const segmentCount = log.describe().segmentCount
     await log.deleteRecordsBefore(Math.max(start, localStart))
     return Math.max(0, segmentCount - log.describe().segmentCount)
