@@ -9,6 +9,7 @@ import { EMPTY_IMAGE, type MetadataImage, type PartitionMetadata } from '../../c
 import { simDial } from './grpc-client.ts'
 import { SimNetwork } from './network.ts'
 import { addressOf, hostOf, SimNode } from './node.ts'
+import { SimBucket } from './object-store.ts'
 import { Oracles } from './oracles.ts'
 import { SimProcess } from './process.ts'
 import { type Chance, chanceOf, streamOf } from '../support/random.ts'
@@ -71,6 +72,8 @@ export class SimCluster {
   readonly pace: number
   readonly time = new VirtualTime()
   readonly network: SimNetwork
+  /** The object store of nodes that have an `archive.url`. */
+  readonly bucket: SimBucket
   readonly nodes: readonly SimNode[]
   readonly trace: Trace
   readonly oracles: Oracles
@@ -102,6 +105,7 @@ export class SimCluster {
     this.#controllerCount = controllerCount
     this.#chance = streamOf(seed, 'processes')
     this.network = new SimNetwork(this.time, streamOf(seed, 'network'))
+    this.bucket = new SimBucket(this.time, streamOf(seed, 'store'))
     this.trace = new Trace(this.time, print)
     this.network.onFrame = (from, to, bytes) => this.trace.mix(`${from}>${to} ${bytes}`)
     const ids = Array.from({ length: nodeCount }, (_, at) => at + 1)
@@ -121,6 +125,7 @@ export class SimCluster {
       host,
       time: this.time,
       network: this.network,
+      bucket: this.bucket,
       chance: this.#chance,
       tailCacheBytes: this.#tailCacheBytes,
       journal: this.#variesJournals ? (JOURNALS[(this.seed + nodeId) % JOURNALS.length] as (typeof JOURNALS)[number]) : {},

@@ -32,6 +32,8 @@ const { values } = flagsOf({
     shipped: { type: 'boolean', default: false },
     /** Adds the transaction workload to every seed, instead of to every ninth. */
     transactions: { type: 'boolean', default: false },
+    /** Adds the archive workload to every seed, instead of to every nineteenth. */
+    archive: { type: 'boolean', default: false },
     /** Stops at the first seed that fails. */
     'first-failure': { type: 'boolean', default: false },
     /** Prints the summary as one line of JSON. */
@@ -63,6 +65,7 @@ const runFlags = [
   ...(calm === undefined ? [] : ['--calm', String(calm)]),
   ...(values.shipped ? ['--shipped'] : []),
   ...(values.transactions ? ['--transactions'] : []),
+  ...(values.archive ? ['--archive'] : []),
 ]
 
 // Faults cause many errors, and capturing their stack traces is slow. `--trace` keeps the stack traces.
@@ -123,6 +126,7 @@ function runOne(seed: number): Promise<RunResult> {
     ...(calm !== undefined && { calm }),
     isShipped: values.shipped,
     ...(values.transactions && { hasTransactions: true }),
+    ...(values.archive && { hasArchive: true }),
     ...(values.trace && { print: (line: string) => console.log(line) }),
   })
 }

@@ -1,4 +1,5 @@
 /** A simulated node across its restarts: the real node of `broker/node/server.ts` on a simulated disk, network and clock. */
+import type { OpenStore } from '../../broker/archive/store/object-store.ts'
 import type { NodeConfig } from '../../broker/config/node-config.ts'
 import { defaultNodeConfig } from '../../broker/config/config.ts'
 import type { NodeNetwork } from '../../broker/transport/node-network.ts'
@@ -18,6 +19,7 @@ import { SimDisk } from './disk.ts'
 import { simDial } from './grpc-client.ts'
 import { SimGrpcServer } from './grpc-server.ts'
 import type { SimNetwork } from './network.ts'
+import type { SimBucket } from './object-store.ts'
 import { SimProcess } from './process.ts'
 import { SocketListener } from './socket.ts'
 import { type Chance, chanceOf } from '../support/random.ts'
@@ -82,6 +84,7 @@ export interface SimNodeParts {
   readonly host?: string
   readonly time: VirtualTime
   readonly network: SimNetwork
+  readonly bucket: SimBucket
   readonly chance: Chance
   readonly tailCacheBytes: number
   readonly journal: Partial<Pick<NodeConfig['limits'], 'journalBytes' | 'journalPartitionsMin'>>
@@ -124,7 +127,7 @@ export class SimNode {
 
   /** Starts a new process for the node. Startup is asynchronous: it sets `isStarted` or `failure` on the returned object. */
   start(overrides: Partial<Omit<NodeConfig, 'limits'>> = {}): Life {
-    const { nodeId, time, chance, config, log } = this.#parts
+    const { nodeId, time, chance, config, log, bucket } = this.#parts
     const process = new SimProcess(this.host, time, chanceOf(Math.floor(chance() * 2 ** 32)))
     const life: Life = { process, inside: undefined, running: undefined, isStarted: false, failure: undefined }
     this.life = life
@@ -146,7 +149,8 @@ export class SimNode {
       files: this.disk.files,
       log: process.logTo((level, event, fields) => log(nodeId, level, event, fields)),
     }
-    startNode(nodeConfig, runtime, { quorumStore, snapshotEvery: SNAPSHOT_EVERY, network: this.#network(life) }).then(
+    const openStore: OpenStore = async ({ url }) => bucket.open(url, process)
+    startNode(nodeConfig, runtime, { quorumStore, snapshotEvery: SNAPSHOT_EVERY, network: this.#network(life), openStore }).then(
       (running) => {
         life.running = running
         life.isStarted = true

@@ -87,14 +87,14 @@ function isConverged(cluster: SimCluster, topic: string): boolean {
 
 async function checkSameBytes(cluster: SimCluster, topic: string): Promise<void> {
   for (const replicas of partitionsOf(cluster, topic)) {
-    const [first, ...others] = await cluster.run(Promise.all(replicas.map((replica) => bytesOf(replica as Partition))))
+    const logs = replicas.map((replica) => (replica as Partition).log)
+    const batches = await cluster.run(Promise.all(logs.map((log) => batchesOf(log, log.logEndOffset))))
+    // Each replica deletes archived records at its own time.
+    const from = Math.max(...replicas.map((replica) => replica?.archiveState?.localStartOffset ?? 0))
+    const [first, ...others] = batches.map((all) => Buffer.concat(all.filter((batch) => readLastOffset(batch) >= from)))
     for (const other of others)
       if (!other.equals(first as Buffer)) throw new Broken(`replicas of ${topic} differ: ${describe(cluster, topic)}`)
   }
-}
-
-async function bytesOf({ log }: Partition): Promise<Buffer> {
-  return Buffer.concat(await batchesOf(log, log.logEndOffset))
 }
 
 /** Reads all batches of a log below `endOffset`. Retention and compaction may run meanwhile. */

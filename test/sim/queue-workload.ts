@@ -341,7 +341,7 @@ export class QueueWorkload {
     const leader = this.#cluster.leaderOf(this.topic, number)
     const partition = leader && this.#cluster.partitionOf(leader, this.topic, number)
     if (partition === undefined) throw new Error(`${this.topic}-${number} has no leader`)
-    const records = await Promise.all((await batchesOf(partition.log, endOffset)).map((batch) => readRecords(batch)))
+    const records = await Promise.all((await batchesOf(partition.records, endOffset)).map((batch) => readRecords(batch)))
     return new Map(records.flat().map(({ key, offset }) => [key?.toString() ?? offset, offset])).values()
   }
 

@@ -2,6 +2,7 @@
  * One simulation run: a cluster with clients, a phase of seeded faults, and a recovery phase in which the cluster must become healthy
  * again.
  */
+import { ARCHIVE_CONFIG, ArchiveWorkload, TIERED, untilArchiving } from './archive-workload.ts'
 import { SimCluster } from './cluster.ts'
 import { Faults } from './faults.ts'
 import { GroupWorkload } from './group-workload.ts'
@@ -25,6 +26,8 @@ export interface RunOptions {
   readonly isShipped?: boolean
   /** Adds the transaction workload. By default, the seed decides. */
   readonly hasTransactions?: boolean
+  /** Enables the archive and adds its workload. By default, the seed decides. */
+  readonly hasArchive?: boolean
   readonly print?: (line: string) => void
 }
 
@@ -41,6 +44,11 @@ export interface RunResult {
   readonly recent: readonly string[]
 }
 
+interface Plan extends Required<Pick<RunOptions, 'faultMs' | 'hasTransactions' | 'hasArchive'>> {
+  /** Multiplier for the intervals between faults and between sends. */
+  readonly slower: number
+}
+
 const TOPICS = ['orders', 'audit'] as const
 const FAULT_MS = 6000
 
@@ -48,14 +56,19 @@ let warmedUp: Promise<void> | undefined
 
 export async function runSeed(options: RunOptions): Promise<RunResult> {
   const { seed, faultMs = FAULT_MS, calm = 1, isShipped = false, hasTransactions = seed % 9 === 4 && seed > 10, print } = options
-  if (hasTransactions) await (warmedUp ??= warmUpTransactions())
-  const config = { ...(hasAccounting(seed) && ACCOUNTING_CONFIG), ...(hasTransactions && TRANSACTION_CONFIG) }
+  const { hasArchive = seed % 19 === 1 && seed > 10 } = options
+  if (hasTransactions || hasArchive) await (warmedUp ??= warmUpTransactions())
+  const config = {
+    ...(hasAccounting(seed) && ACCOUNTING_CONFIG),
+    ...(hasTransactions && TRANSACTION_CONFIG),
+    ...(hasArchive && ARCHIVE_CONFIG),
+  }
   const cluster = new SimCluster({ seed, isShipped, config, nodeCount: seed % 5 === 0 ? 4 : 3, ...(print !== undefined && { print }) })
   const history = new History()
   const faults = new Faults(cluster, streamOf(seed, 'faults'))
   let failure: Error | undefined
   try {
-    await play(cluster, history, faults, { faultMs, slower: calm * cluster.pace, hasTransactions })
+    await play(cluster, history, faults, { faultMs, slower: calm * cluster.pace, hasTransactions, hasArchive })
   } catch (error) {
     failure = error instanceof Error ? error : new Error(String(error))
   }
@@ -76,13 +89,14 @@ async function play(
   cluster: SimCluster,
   history: History,
   faults: Faults,
-  { faultMs, slower, hasTransactions }: { readonly faultMs: number; readonly slower: number; readonly hasTransactions: boolean },
+  { faultMs, slower, hasTransactions, hasArchive }: Plan,
 ): Promise<void> {
   const { seed } = cluster
   const chance = streamOf(seed, 'workload')
   await cluster.begin()
+  if (hasArchive) await untilArchiving(cluster)
   const admin = cluster.openClient('admin').tm.admin
-  await cluster.run(admin.createTopic('orders', { partitions: 2, replicas: 3, configs: { 'segment.ms': '1s' } }))
+  await cluster.run(admin.createTopic('orders', { partitions: 2, replicas: 3, configs: hasArchive ? TIERED : { 'segment.ms': '1s' } }))
   await cluster.run(
     admin.createTopic('audit', { partitions: 1, replicas: 3, configs: { 'min.insync.replicas': seed % 4 === 0 ? '1' : '2' } }),
   )
@@ -103,6 +117,8 @@ async function play(
   await accounting?.start()
   const transactions = hasTransactions ? new TransactionWorkload(cluster) : undefined
   await transactions?.start(slower)
+  const archive = hasArchive ? new ArchiveWorkload(cluster) : undefined
+  await archive?.start(slower)
   const until = cluster.time.nowMs + faultMs
   while (cluster.time.nowMs < until) {
     await cluster.advance(slower * (chance() < 0.2 ? between(chance, 500, 1500) : between(chance, 5, 250)))
@@ -115,11 +131,13 @@ async function play(
   queue?.stop()
   accounting?.stop()
   transactions?.stop()
+  archive?.stop()
   await checkPeace(cluster, history, TOPICS)
   if (group !== undefined) await checkGroupPeace(cluster, group)
   if (queue !== undefined) await checkQueuePeace(cluster, queue)
   if (accounting !== undefined) await checkQueuePeace(cluster, accounting)
   await transactions?.checkFinal()
+  await archive?.checkFinal(TOPICS)
 }
 
 /**

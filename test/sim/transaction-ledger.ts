@@ -37,6 +37,8 @@ export class PartitionLedger {
   readonly topic: string
   readonly partition: number
   readonly records: LedgerRecord[] = []
+  /** The committed batches, by base offset. */
+  readonly batches: Map<number, Buffer> = new Map()
   /** The records of each open transaction, by producer id, oldest transaction first. */
   readonly open: Map<number, LedgerRecord[]> = new Map()
   /** The highest high watermark of the partition. */
@@ -74,6 +76,7 @@ export class PartitionLedger {
     const producerId = readProducerId(batch)
     const marker = readMarker(batch)
     this.endOffset = readLastOffset(batch) + 1
+    this.batches.set(readBaseOffset(batch), batch)
     if (marker !== undefined) {
       for (const record of this.open.get(producerId) ?? []) this.#decide(record, marker.committed)
       this.open.delete(producerId)

@@ -102,6 +102,11 @@ export class Scenario {
     this.cluster.oracles.acceptsLoss = true
   }
 
+  /** Disables the recovery checks, which expect every record, for a scenario that deletes or compacts records. */
+  acceptDeletion(): void {
+    this.#isPeaceAsked = false
+  }
+
   get state(): PartitionMetadata {
     const state = this.cluster.stateOf(TOPIC)
     if (state === undefined) throw new Error('the topic is not there')
