@@ -19,6 +19,7 @@ import { clusterChart } from './cluster-tables.ts'
 import {
   nodeTable,
   publishedApplications,
+  publishedArchive,
   publishedBroadcast,
   publishedCluster,
   publishedPeers,
@@ -63,6 +64,7 @@ function performancePage(): string {
     'job-results': publishedQueues('job-results.json'),
     broadcast: publishedBroadcast(),
     applications: publishedApplications(),
+    archive: publishedArchive(),
     nodes: nodeTable(),
   }
   return Object.entries(blocks).reduce((page, [name, text]) => withBlock(path, name, text, page), readFileSync(join(root, path), 'utf8'))

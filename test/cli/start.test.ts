@@ -40,7 +40,7 @@ function start(): ChildProcess {
   return child
 }
 
-it('does not load other commands, the client, unused protocols, the unused logger or consumer groups', async () => {
+it('does not load other commands, the client, unused protocols, the unused logger, consumer groups or the archive', async () => {
   const node = start()
   const ended = finished(node)
   await untilPrinted(node, /Metrics/)
@@ -50,7 +50,7 @@ it('does not load other commands, the client, unused protocols, the unused logge
   const loaded = JSON.parse(stderr.split('\n').find((line) => line.startsWith('[')) ?? '[]') as string[]
   expect(loaded.some((name) => name.endsWith('/broker/node/server.ts'))).toBe(true)
   const needless =
-    /\/cli\/(topics|records|cluster)\/|\/client\/|\/broker\/groups\/|\/v1\/groups\.ts$|\/node_modules\/(@grpc|pino|prom-client|yaml|cli-table3)\/|\/transport\/(http|kafka)\/|deps\/undici|NativeModule http/
+    /\/cli\/(topics|records|cluster)\/|\/client\/|\/broker\/(groups|archive)\/|\/v1\/groups\.ts$|\/node_modules\/(@grpc|pino|prom-client|yaml|cli-table3)\/|\/transport\/(http|kafka)\/|deps\/undici|NativeModule http/
   expect(loaded.filter((name) => needless.test(name))).toEqual([])
 })
 

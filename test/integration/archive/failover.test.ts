@@ -1,7 +1,6 @@
 /** The archive when leaders change, disks are lost and nodes are misconfigured. */
 import { expect, it } from 'vitest'
-import { memoryQuorum } from '../../../broker/node/server.ts'
-import { isrOf, numbers } from '../cluster-support.ts'
+import { numbers } from '../cluster-support.ts'
 import { OPEN_NODE, SECURED_CLUSTER } from '../topologies.ts'
 import { COMMITTED, finish, mixedTopic, read } from '../transactions/reader-support.ts'
 import { Bucket, earliestOf, localStartOf, padded, produce, TIERED, untilArchived, untilTiered } from './archive-support.ts'
@@ -63,13 +62,10 @@ it('the only copy of a partition comes back from the archive after its disk is l
   }
   await untilArchived(cluster, Object.keys(topics))
   await lost.stop()
-  await lost.files.removeTree('/tidemark')
-  lost.quorum = memoryQuorum()
-  lost.settings = { ...lost.settings, voters: [], join: [{ host: '127.0.0.1', port: cluster.entry.port }] }
-  await cluster.start(lost)
   for (const name of Object.keys(topics)) {
-    const elect = () => admin.admin.cluster.electLeaders([{ topic: name }], { unclean: true }).then(() => isrOf(admin, name))
-    await expect.poll(elect).toEqual([1])
+    await expect.poll(async () => (await admin.admin.describeTopic(name)).partitions[0]?.leader).toBe(-1)
+    await admin.admin.cluster.reassign(name, 0, [2])
+    expect(await admin.admin.cluster.electLeaders([{ topic: name }], { unclean: true })).toMatchObject([{ leader: 2 }])
     await produce(tm, name, [{ key: '5', value: '5' }])
     expect(await read(tm, name)).toEqual(numbers(6))
   }

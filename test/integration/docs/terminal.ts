@@ -33,9 +33,9 @@ export class Terminal {
   }
 
   /** Runs `tidemark dev` on free ports. Resolves with the addresses of its nodes. */
-  async startDev(nodeCount: number): Promise<string[]> {
+  async startDev(nodeCount: number, flags = ''): Promise<string[]> {
     const nodes = nodeCount === 1 ? '' : `--nodes ${nodeCount}`
-    const dev = this.#start(`exec ./tidemark dev ${nodes} --port 0 --set limits.disk_min_free=0B`)
+    const dev = this.#start(`exec ./tidemark dev ${nodes} ${flags} --port 0 --set limits.disk_min_free=0B`)
     const banner = /^tidemark runs at ([^;]+);/m
     return banner.exec(await untilPrinted(dev, banner))?.[1]?.split(', ') ?? []
   }
