@@ -16,19 +16,16 @@ it('the archive waits for the last node of a rolling upgrade, and an older libra
   const cluster = await ClusterProcess.prepare(directory, ['127.0.0.1', '127.0.0.1', '127.0.0.1'], { TIDEMARK_RETENTION_CHECK: '200ms' })
   place.after(() => cluster.stop('SIGKILL'))
   const [first, second, last] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
-  const upgrade = (node: NodeProcess): Promise<void> => {
+  const upgrade = async (node: NodeProcess): Promise<void> => {
+    await node.stop()
     const archive = { TIDEMARK_ARCHIVE_URL: pathToFileURL(join(directory, 'archive')).href, TIDEMARK_ARCHIVE_EVERY: '200ms' }
     node.sources = ROOT
     node.environment = { ...node.environment, ...archive }
-    return node.start()
+    await node.start()
   }
-  last.sources = previous
-  // The older node must be registered first, or the others would raise the level without it.
-  second.sources = previous
-  await Promise.all([second.start(), last.start()])
-  await upgrade(first)
-  await second.stop()
-  await upgrade(second)
+  for (const node of cluster.nodes) node.sources = previous
+  await Promise.all(cluster.nodes.map((node) => node.start()))
+  for (const node of [first, second]) await upgrade(node)
   const tm = await place.connect([first.address])
   await tm.admin.createTopic('orders', { partitions: 1, replicas: 3, configs: { 'local.retention.ms': '0' } })
   await tm.producer().send('orders', { value: 'before' })
@@ -36,7 +33,6 @@ it('the archive waits for the last node of a rolling upgrade, and an older libra
   await expect.poll(problems).toContain(`upgrade or remove node 3 (${last.address})`)
   expect((await tm.admin.describeCluster()).featureLevel).toBe(1)
 
-  await last.stop()
   await upgrade(last)
   await expect.poll(async () => (await tm.admin.offsets('orders'))[0]).toMatchObject({ earliest: 0n, sizeBytes: 0 })
   const oldLibrary: { connect: typeof connect } = await import(join(previous, 'client/index.ts'))
