@@ -24,7 +24,7 @@ const TICK_MS = 1000
 const UPLOADS_MAX = 4
 
 /** How many steps of each kind run at a time. A step that needs only the controller must not wait for one that needs the store. */
-const STEPS_MAX: Readonly<Record<Step, number>> = { reset: 256, release: 256, download: 8, upload: 16, sweep: 4, adopt: 4 }
+const STEPS_MAX: Readonly<Record<Step, number>> = { reset: 256, release: 256, download: 4, upload: 16, sweep: 4, adopt: 4 }
 
 export interface ArchiveStats {
   readonly uploadedBytes: number

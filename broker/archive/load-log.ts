@@ -9,8 +9,10 @@ import { patchProducer, readBaseOffset, readLastOffset } from '../../protocol/ba
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
+import { chunksOf } from './chunks.ts'
 import { ManifestIndex } from './manifest-index.ts'
 import type { ManifestWriter } from './manifest-writer.ts'
+import { inParallel } from './parallel.ts'
 
 export function needsDownload({ partition }: ManifestWriter, state: ArchiveState): boolean {
   return isCompacted(partition.config) && !isTiered(state) && state.endOffset > state.startOffset
@@ -42,16 +44,17 @@ async function download(writer: ManifestWriter, { startOffset, endOffset }: Arch
   const { services, partition, leaderEpoch } = writer
   const manifest = await writer.load()
   let isReset = false
-  for await (const ref of new ManifestIndex(manifest, services.stores).chunks(startOffset, endOffset)) {
-    const { batches: stored, aborted } = await services.stores.chunk(ref)
-    const batches = withoutAborted({ batches: [stored], aborted }).flatMap(splitBatches)
+  for await (const object of new ManifestIndex(manifest, services.stores).objects(startOffset)) {
+    const refs = chunksOf(object).filter((ref) => ref.endOffset > startOffset)
+    const chunks = await inParallel(refs, (ref) => services.stores.chunk(ref))
+    const batches = chunks.flatMap(({ batches: stored, aborted }) => withoutAborted({ batches: [stored], aborted })).flatMap(splitBatches)
     const retained = batches.filter((batch) => readLastOffset(batch) >= startOffset)
     // Keep the old log until the store has responded.
     if (!isReset) await reset(writer, Math.min(startOffset, readBaseOffset(retained[0] as Buffer)))
     isReset = true
     const { log, metadata } = partition
     if (metadata.leaderEpoch !== leaderEpoch) throw new TidemarkError('CANCELLED', `the leadership of ${partition.name} has changed`)
-    const lateAppendMs = Math.max(ref.object.retainedFromMs, ref.baseOffset < manifest.restoredOffset ? manifest.restoredMs : 0)
+    const lateAppendMs = Math.max(object.retainedFromMs, object.baseOffset < manifest.restoredOffset ? manifest.restoredMs : 0)
     for (const batch of retained) {
       // A producer's sequence numbers from another topic or cluster would make its new batches look like duplicates.
       patchProducer(batch, 0, NO_PRODUCER)

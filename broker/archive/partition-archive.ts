@@ -3,11 +3,13 @@ import { archivedBelow } from '../../controller/metadata/archives.ts'
 import { toErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { PartitionArchiveProgress } from '../../protocol/gen/tidemark/v1/archive.ts'
-import type { Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
+import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { LedArchive } from '../partitions/tiered-log.ts'
 import { adoptSome } from './adopt.ts'
 import { ArchiveReader } from './archive-reader.ts'
+import { cutBefore } from './cut.ts'
+import { corruptObject } from './documents.ts'
 import { loadLog, needsDownload } from './load-log.ts'
 import { emptyManifest, withoutExpired } from './manifest.ts'
 import { ManifestWriter } from './manifest-writer.ts'
@@ -36,8 +38,8 @@ export class PartitionArchive implements LedArchive {
   readonly #ended = new AbortController()
   /** When the store was first seen to lack a change (monotonic). */
   #pendingSinceMs: number | undefined
-  /** True if the last upload has left a backlog. */
-  #hasBacklog = false
+  /** True if the last upload or the previous leader has left records that should not wait for `archive.every` again. */
+  #hasBacklog: boolean
   #sweepAtMs: number
   /** The steps whose last run has failed. Each backs off on its own, so that it does not block the others. */
   readonly #failures = new Map<Step, { readonly error: TidemarkError; readonly backoffMs: number; readonly retryAtMs: number }>()
@@ -55,7 +57,10 @@ export class PartitionArchive implements LedArchive {
     })
     this.retention = new ArchiveRetention(writer, this.reader)
     this.#sweeper = new Sweeper(writer)
-    this.#sweepAtMs = runtime.clock.monotonic() + runtime.random.float() * Math.min(config.archive.everyMs, sweepPeriodMs(config))
+    this.#hasBacklog = partition.log.logEndOffset > this.#archivedBelow
+    // The previous leader may have left work. The random delay spreads the requests after a failover.
+    const firstSweepMs = runtime.random.float() * Math.min(config.archive.everyMs, sweepPeriodMs(config))
+    this.#sweepAtMs = runtime.clock.monotonic() + (writer.name === '' ? sweepPeriodMs(config) : firstSweepMs)
   }
 
   get leaderEpoch(): number {
@@ -111,7 +116,8 @@ export class PartitionArchive implements LedArchive {
   get #error(): TidemarkError | undefined {
     const { partition, services } = this.#writer
     const [failure] = this.#failures.values()
-    if (failure !== undefined || services.isActive() || !partition.isTiered) return failure?.error
+    const [lost] = this.#sweeper.lost
+    if (failure !== undefined || services.isActive() || !partition.isTiered) return failure?.error ?? (lost && this.#lostError(lost))
     const message = `${partition.name} has records that are only in the archive, but node ${services.node.config.nodeId} has no archive.url`
     return new TidemarkError('ARCHIVE_MISCONFIGURED', message)
   }
@@ -184,20 +190,47 @@ export class PartitionArchive implements LedArchive {
     const before = await this.#currentManifest()
     const manifest = withoutExpired(before, (time.atLeast() ?? 0) - config.archive.keptMs)
     if (manifest !== writer.loaded) await writer.publish(manifest)
-    await this.#sweeper.sweep(await writer.load())
+    await this.#sweeper.sweep(await writer.load()).catch(async (error: unknown) => writer.publish(this.#restart(error)))
+    await this.#forgetLost()
     this.#sweepAtMs = runtime.clock.monotonic() + sweepPeriodMs(config)
   }
 
   /** Returns the committed manifest. Returns a new one if there is none, or if it is lost and the disks still have every record. */
   async #currentManifest(): Promise<Manifest> {
-    const { partition, services, name } = this.#writer
-    try {
-      if (name !== '') return await this.#writer.load()
-    } catch (caught) {
-      const { code, message } = TidemarkError.from(caught)
-      if (code !== 'ARCHIVE_CORRUPT' || partition.isTiered) throw caught
-      services.node.runtime.log.warn('archive.restarted', { topic: partition.topic, partition: partition.partition, reason: message })
-    }
+    const writer = this.#writer
+    if (writer.name === '') return emptyManifest(writer.partition.records.logStartOffset)
+    return writer.load().catch((error: unknown) => this.#restart(error))
+  }
+
+  /** Returns an empty manifest if `error` reports a lost object and the disks still have every record. Otherwise throws it. */
+  #restart(error: unknown): Manifest {
+    const { partition } = this.#writer
+    if (!TidemarkError.is(error) || error.code !== 'ARCHIVE_CORRUPT' || partition.isTiered) throw error
+    this.#logRepair(error)
     return emptyManifest(partition.records.logStartOffset)
+  }
+
+  /** Removes lost objects from the manifest if their records are still on the disks, so that they are uploaded again. */
+  async #forgetLost(): Promise<void> {
+    const writer = this.#writer
+    const { partition, services } = writer
+    const localStart = Math.max(partition.log.logStartOffset, partition.archiveState?.localStartOffset ?? 0)
+    const lost = this.#sweeper.lost.find(({ baseOffset }) => !partition.isTiered || baseOffset >= localStart)
+    if (lost === undefined || !isCopying(writer)) return
+    this.#logRepair(this.#lostError(lost))
+    const start = partition.records.logStartOffset
+    await writer.publish(partition.isTiered ? await cutBefore(await writer.load(), lost, services.stores) : emptyManifest(start))
+    this.#sweeper.forgetLost(lost)
+    this.#hasBacklog = true
+  }
+
+  #logRepair({ message: reason }: TidemarkError): void {
+    const { partition, services } = this.#writer
+    services.node.runtime.log.warn('archive.repairing', { topic: partition.topic, partition: partition.partition, reason })
+  }
+
+  #lostError({ key, baseOffset, endOffset }: Extent): TidemarkError {
+    const problem = `is missing or truncated; it had the offsets ${baseOffset} to ${endOffset - 1}`
+    return corruptObject(this.#writer.services.node.config.archive, key, problem)
   }
 }

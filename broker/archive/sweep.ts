@@ -4,8 +4,10 @@
  *
  * A deposed leader may still sweep. That is safe, because it skips the objects of later epochs, and a later manifest can list only those
  * and the objects of the last manifest that this leader has committed.
+ *
+ * The listing also reveals objects that the store has lost.
  */
-import type { Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
+import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { epochOfKey, manifestFolder } from './layout.ts'
 import { isBorrowed } from './manifest.ts'
 import { ManifestIndex } from './manifest-index.ts'
@@ -23,9 +25,21 @@ export class Sweeper {
   #sweptName = ''
   /** The number of consecutive sweeps that had no changed manifest and no unlisted object. */
   #idleCount = 0
+  #lost: readonly Extent[] = []
 
   constructor(writer: ManifestWriter) {
     this.#writer = writer
+  }
+
+  /** The objects with retained records that the last listing found missing or truncated, in offset order. */
+  get lost(): readonly Extent[] {
+    const { logStartOffset } = this.#writer.partition.records
+    return this.#lost.filter(({ endOffset }) => endOffset > logStartOffset)
+  }
+
+  /** Called when the manifest no longer lists `object` and the objects after it. */
+  forgetLost(object: Extent): void {
+    this.#lost = this.#lost.filter(({ baseOffset }) => baseOffset < object.baseOffset)
   }
 
   /** Must not run during an upload of the partition, whose objects are not listed yet. */
@@ -35,16 +49,20 @@ export class Sweeper {
     const { config, runtime } = services.node
     if (!this.#isListingDue() || services.isLender(writer.partition.topicId)) return
     const store = await services.stores.at()
-    const listed = await this.#listedKeys(manifest)
+    const objects = await this.#ownObjects(manifest)
+    const listed = new Set([writer.keyOf(writer.name), ...[...manifest.pages, ...objects].map(({ key }) => key)])
+    const sizes = new Map<string, number>()
+    for await (const { key, sizeBytes } of store.list(folder, signal)) sizes.set(key, sizeBytes)
+    this.#lost = objects.filter(({ key, sizeBytes }) => (sizes.get(key) ?? 0) < sizeBytes)
     const nowMs = runtime.clock.monotonic()
     const unlisted = new Map<string, number>()
-    for await (const { key } of store.list(folder, signal))
+    for (const key of sizes.keys())
       if (!listed.has(key) && (epochOfKey(folder, key) ?? Number.POSITIVE_INFINITY) <= leaderEpoch)
         unlisted.set(key, this.#unlisted.get(key) ?? nowMs)
     this.#unlisted = unlisted
     const due = [...unlisted].flatMap(([key, sinceMs]) => (nowMs - sinceMs >= sweepGraceMs(config) ? [key] : []))
     // An uncommitted manifest can arrive after its objects were deleted. A restore must then find a newer one.
-    if (due.length > 0 && !writer.isNewest) {
+    if ((due.length > 0 && !writer.isNewest) || !sizes.has(writer.keyOf(writer.name))) {
       await writer.publish(manifest)
       return
     }
@@ -63,11 +81,11 @@ export class Sweeper {
     return !isIdle || this.#idleCount % IDLE_SWEEPS_MAX === 0 || Number.isInteger(Math.log2(this.#idleCount))
   }
 
-  async #listedKeys(manifest: Manifest): Promise<Set<string>> {
-    const writer = this.#writer
-    const keys = new Set([writer.keyOf(writer.name), ...manifest.pages.map(({ key }) => key)])
-    const index = new ManifestIndex(manifest, writer.services.stores)
-    for await (const { key } of index.objects(0, (page) => !isBorrowed(page, writer.folder))) keys.add(key)
-    return keys
+  /** The manifest's objects in this partition's folder, without their chunks. */
+  async #ownObjects(manifest: Manifest): Promise<Extent[]> {
+    const { folder, services } = this.#writer
+    const isOwn = (extent: Extent): boolean => !isBorrowed(extent, folder)
+    const objects = new ManifestIndex(manifest, services.stores).objects(0, isOwn)
+    return (await Array.fromAsync(objects, (object) => ({ ...object, chunks: [] }))).filter(isOwn)
   }
 }

@@ -17,7 +17,7 @@ import { ManifestIndex } from '../manifest-index.ts'
 import { inParallel } from '../parallel.ts'
 import type { ArchiveServices } from '../services.ts'
 import { type Correction, correctingBatches } from './corrections.ts'
-import { cutAt, type WriteObject } from './cut.ts'
+import { cutAt, type WriteObject } from '../cut.ts'
 
 /**
  * A restored partition's leader epoch is this much above the last one in the archive. Groups, queues and clients may know later epochs of

@@ -67,7 +67,7 @@ export class Bucket {
 
   /** Replaces the content of an object, or deletes the object if `change` returns undefined. */
   async change(key: string, change: (content: Buffer) => Buffer | undefined): Promise<void> {
-    const content = change((await this.store.get(key, undefined, NEVER)) as Buffer)
+    const content = change((await this.store.get(key, undefined, NEVER)) ?? Buffer.alloc(0))
     await (content === undefined ? this.store.delete(key, NEVER) : this.store.put(key, [content], NEVER))
   }
 

@@ -131,6 +131,32 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await localStartOf(cluster, 'table')).toBe(0)
   })
 
+  it('uploads lost objects again while their records are on the disks, and reports those whose records are not', async () => {
+    const objects = await create('repaired', TIERED)
+    await produceObjects('repaired', numbers(2))
+    await tm.admin.alterConfigs('repaired', { reset: ['local.retention.ms'] })
+    await cluster.untilInSync()
+    await produce(tm, 'repaired', ['2'])
+    const emptied = await create('emptied', {})
+    await produce(tm, 'emptied', numbers(3))
+    await untilArchived(cluster, ['repaired', 'emptied'])
+    await expect.poll(emptied).toHaveLength(1)
+    const [tiered, local] = [(await objects())[0] as string, (await objects()).at(-1) as string]
+    const { topicId } = await tm.admin.describeTopic('emptied')
+    for (const key of [local, ...(await bucket.keys(topicId))]) await bucket.change(key, () => undefined)
+    const problems = async () => (await tm.admin.archive.verify({ topics: ['repaired', 'emptied'] })).problems
+    await expect.poll(problems).toEqual([])
+    await untilArchived(cluster, ['repaired', 'emptied'])
+    await tm.admin.archive.restoreTopic('emptied', { as: 'refilled' })
+    expect(await read(tm, 'refilled')).toEqual(numbers(3))
+
+    await bucket.change(tiered, (content) => content.subarray(1))
+    const errorOf = async () => (await tm.admin.archive.status({ topics: ['repaired'] })).topics[0]?.partitions[0]?.progress?.error?.message
+    await expect.poll(errorOf).toContain(`${tiered} is missing or truncated`)
+    await tm.admin.deleteRecords('repaired', 0, 2n)
+    expect([await errorOf(), await read(tm, 'repaired')]).toEqual([undefined, ['2']])
+  })
+
   it('refuses to compact a topic with records that are only in the archive', async () => {
     await create('plain', TIERED)
     await produceObjects('plain', numbers(2))

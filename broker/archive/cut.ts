@@ -1,4 +1,4 @@
-/** Ends a manifest at an offset, for a restore up to a time. */
+/** Ends a manifest at an offset: for a restore up to a time, or to upload a lost object again. */
 import {
   AT,
   BATCH_HEADER_BYTES,
@@ -7,26 +7,41 @@ import {
   readBaseOffset,
   readBaseTimestamp,
   readLastOffset,
-} from '../../../protocol/batch-header.ts'
-import { splitBatches } from '../../../protocol/batch-reader.ts'
-import { withRecords } from '../../../protocol/batch-rewrite.ts'
-import { compressAsync, compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT, decompressAsync } from '../../../protocol/compression.ts'
-import type { Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
-import { RecordCursor } from '../../../protocol/record-cursor.ts'
-import type { BatchesWithAborted } from '../../../log/committed-reads.ts'
-import { chunkBytes, chunksOf } from '../chunks.ts'
-import { emptyManifest } from '../manifest.ts'
-import { type ArchiveLoader, ManifestIndex } from '../manifest-index.ts'
+} from '../../protocol/batch-header.ts'
+import { splitBatches } from '../../protocol/batch-reader.ts'
+import { withRecords } from '../../protocol/batch-rewrite.ts'
+import { compressAsync, compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT, decompressAsync } from '../../protocol/compression.ts'
+import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
+import { RecordCursor } from '../../protocol/record-cursor.ts'
+import type { BatchesWithAborted } from '../../log/committed-reads.ts'
+import { chunkBytes, chunksOf } from './chunks.ts'
+import { emptyManifest } from './manifest.ts'
+import { type ArchiveLoader, ManifestIndex } from './manifest-index.ts'
 
 /** Stores batches as a new object of the restored partition. */
 export type WriteObject = (content: BatchesWithAborted) => Promise<Extent>
 
 /** Returns the manifest without the records from `offset` on, which must be archived. Only the chunk with that offset is rewritten. */
-export async function cutAt(manifest: Manifest, offset: number, loader: ArchiveLoader, write: WriteObject): Promise<Manifest> {
+export function cutAt(manifest: Manifest, offset: number, loader: ArchiveLoader, write: WriteObject): Promise<Manifest> {
+  return cut(manifest, offset, loader, (object) => headOf(object, offset, loader, write))
+}
+
+/** Returns the manifest without `object` and the objects after it. */
+export function cutBefore(manifest: Manifest, object: Extent, loader: ArchiveLoader): Promise<Manifest> {
+  return cut(manifest, object.baseOffset, loader, async () => [])
+}
+
+/** `split` returns what remains of the first object that ends after `offset`. */
+async function cut(
+  manifest: Manifest,
+  offset: number,
+  loader: ArchiveLoader,
+  split: (object: Extent) => Promise<Extent[]>,
+): Promise<Manifest> {
   const pages = manifest.pages.filter(({ endOffset }) => endOffset <= offset)
   const objects: Extent[] = []
   for await (const object of new ManifestIndex(manifest, loader).objects(pages.at(-1)?.endOffset ?? 0)) {
-    objects.push(...(object.endOffset <= offset ? [object] : await headOf(object, offset, loader, write)))
+    objects.push(...(object.endOffset <= offset ? [object] : await split(object)))
     if (object.endOffset > offset) break
   }
   const endOffset = (objects.at(-1) ?? pages.at(-1))?.endOffset ?? 0
