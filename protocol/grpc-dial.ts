@@ -86,7 +86,7 @@ function dial(address: string, options: grpc.ChannelOptions, clock: Clock, secur
   const watch = (): void => {
     const watched = client
     isConnecting = true
-    watched.waitForReady(clock.now() + CONNECT_MAX_MS, () => {
+    whenConnected(watched.getChannel(), clock.now() + CONNECT_MAX_MS, () => {
       isConnecting = false
       if (stateOf() !== grpc.connectivityState.CONNECTING) return
       client = create()
@@ -96,8 +96,8 @@ function dial(address: string, options: grpc.ChannelOptions, clock: Clock, secur
   const ended = (): void => void openCalls--
   const caller = <Name extends Call>(name: Name): grpc.Client[Name] =>
     ((...parameters: unknown[]): unknown => {
-      if (!isConnecting && stateOf() !== grpc.connectivityState.READY) watch()
       const call = Reflect.apply(client[name], client, parameters) as grpc.ClientUnaryCall
+      if (!isConnecting && stateOf() !== grpc.connectivityState.READY) watch()
       openCalls++
       return call.once('status', ended)
     }) as grpc.Client[Name]
@@ -107,6 +107,20 @@ function dial(address: string, options: grpc.ChannelOptions, clock: Clock, secur
     makeBidiStreamRequest: caller('makeBidiStreamRequest'),
     close: () => client.close(),
   }
+}
+
+/**
+ * Keeps the channel connecting, and calls `done` when it is ready or closed, or at the deadline. `waitForReady` of grpc-js cannot be used:
+ * it restarts a channel that is closed during the wait, which then reconnects forever.
+ */
+function whenConnected(channel: grpc.ChannelInterface, deadlineMs: number, done: () => void): void {
+  const check = (timeout?: Error): void => {
+    const state = channel.getConnectivityState(false)
+    if (timeout !== undefined || state === grpc.connectivityState.READY || state === grpc.connectivityState.SHUTDOWN) return done()
+    channel.getConnectivityState(true)
+    channel.watchConnectivityState(channel.getConnectivityState(false), deadlineMs, check)
+  }
+  check()
 }
 
 function credentialsFor(address: string, security: Security | undefined): grpc.ChannelCredentials {

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import net from 'node:net'
 import type * as grpc from '@grpc/grpc-js'
 import { expect, it, vi } from 'vitest'
-import { CHANNEL_OPTIONS, dialGrpc } from '../../protocol/grpc-dial.ts'
+import { CHANNEL_OPTIONS, dialGrpc, type GrpcClient } from '../../protocol/grpc-dial.ts'
 import { metadataRequest } from '../../client/topic-metadata.ts'
 import { PeerChannels } from '../../controller/peer-channels.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
@@ -29,6 +29,27 @@ it('J23 a connection to a node that accepts it but stays silent is abandoned, an
   // Neither connection is left open.
   await Promise.all([stuck, next].map((socket) => once(socket.resume(), 'close')))
   mute.close()
+})
+
+it('a client that is closed while its node is unreachable does not reconnect', async () => {
+  let count = 0
+  const broken = net.createServer((socket) => {
+    count++
+    socket.resetAndDestroy()
+  })
+  await once(broken.listen(0, '127.0.0.1'), 'listening')
+  const same = (bytes: Buffer): Buffer => bytes
+  const options = { ...CHANNEL_OPTIONS, 'grpc.max_reconnect_backoff_ms': 50 }
+  const ask = (client: GrpcClient): Promise<unknown> =>
+    new Promise((resolve) => client.makeUnaryRequest('/x/Y', same, same, Buffer.alloc(0), resolve))
+  const client = dialGrpc(`127.0.0.1:${(broken.address() as net.AddressInfo).port}`, options, nodeClock)
+  expect(await ask(client)).toMatchObject({ code: 14 })
+  client.close()
+  const before = count
+  await new Promise((resolve) => setTimeout(resolve, 1000))
+  broken.close()
+  // One attempt may have been in progress when the client was closed.
+  expect(count - before).toBeLessThanOrEqual(1)
 })
 
 it('a connection to a node that has responded stays open, however long it is idle', async () => {
