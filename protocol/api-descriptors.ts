@@ -3,11 +3,15 @@ import { createFileRegistry, type DescFile, type FileRegistry, fromBinary, toBin
 import { FileDescriptorProtoSchema, FileDescriptorSetSchema } from '@bufbuild/protobuf/wkt'
 import { DESCRIPTORS } from './gen/descriptors.ts'
 
+/** Parsed once for all nodes of a process. */
+let parsed: FileRegistry | undefined
+
 export class ApiDescriptors {
   readonly registry: FileRegistry
 
   constructor() {
-    this.registry = createFileRegistry(fromBinary(FileDescriptorSetSchema, Buffer.from(DESCRIPTORS, 'base64')))
+    parsed ??= createFileRegistry(fromBinary(FileDescriptorSetSchema, Buffer.from(DESCRIPTORS, 'base64')))
+    this.registry = parsed
   }
 
   /** Fully qualified service names. */
