@@ -24,6 +24,8 @@ export class TestNode {
   /** Offset added to the node's wall clock, to trigger time-based behaviour early. */
   aheadMs = 0
   #timeoutMaxMs = Number.POSITIVE_INFINITY
+  /** The running node's settings, in a copy that `discard` can change. */
+  #config: { shutdownTimeoutMs: number } | undefined
 
   constructor(nodeId: number, port: number, settings: Partial<NodeConfig>) {
     this.nodeId = nodeId
@@ -36,7 +38,7 @@ export class TestNode {
   }
 
   async start(options: Pick<StartOptions, 'signal' | 'openConsole' | 'configEntries'> = {}): Promise<void> {
-    const config = defaultNodeConfig({
+    const settings = defaultNodeConfig({
       nodeId: this.nodeId,
       dataDir: '/tidemark',
       listen: [{ host: '127.0.0.1', port: this.port }],
@@ -48,6 +50,8 @@ export class TestNode {
       ...this.settings,
       limits: { ...defaultNodeConfig().limits, diskMinFreeBytes: 0, ...this.limits },
     })
+    const config = { ...settings }
+    this.#config = config
     const runtime = nodeRuntime(this.log)
     const clock = { now: () => runtime.clock.now() + this.aheadMs, monotonic: () => runtime.clock.monotonic() }
     const timers: Timers = { ...runtime.timers, after: (ms, run) => runtime.timers.after(Math.min(ms, this.#timeoutMaxMs), run) }
@@ -62,6 +66,8 @@ export class TestNode {
   /** Stops the node permanently and skips its grace periods. Otherwise nodes that all stop at once would wait seconds for each other. */
   async discard(): Promise<void> {
     this.#timeoutMaxMs = DISCARD_TIMEOUT_MS
+    // The active controller retries the transfer of its role until this timeout, which it checks against the clock and not with a timer.
+    if (this.#config !== undefined) this.#config.shutdownTimeoutMs = 0
     await this.stop()
   }
 
