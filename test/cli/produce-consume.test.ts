@@ -29,8 +29,10 @@ describe('produce and consume', () => {
 
   it('delay records', async () => {
     const topic = await createTopic('delayed')
-    const atMs = Date.now() + 500
     expect(await cli(['produce', topic, '--delay', '100ms'], 'soon')).toMatchObject({ code: 0 })
+    // Wait for the delivery. If the second command starts after its due time, its record is written at once and could arrive first.
+    await cli(['consume', topic, '--offset', 'start', '-n', '1'])
+    const atMs = Date.now() + 1000
     expect(await cli(['produce', topic, '--deliver-at', new Date(atMs).toISOString()], 'later')).toMatchObject({ code: 0 })
     expect((await cli(['consume', topic, '--offset', 'start', '-n', '2'])).stdout).toBe('soon\nlater\n')
     expect(await cli(['produce', topic, '--delay', '15'], 'x')).toMatchObject({

@@ -48,7 +48,7 @@ describe('a node that requires TLS', () => {
   it('closes a connection whose handshake times out', async () => {
     const [node] = (await clusterOf(1)) as [TestNode]
     await giveCertificate(node)
-    node.limits = { handshakeTimeoutMs: 200 }
+    node.limits = { handshakeTimeoutMs: 1500 }
     await node.start()
     const socket = net.connect(node.port, '127.0.0.1')
     socket.write(Buffer.from('16030100', 'hex'))

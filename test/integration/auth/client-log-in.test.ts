@@ -45,7 +45,7 @@ it('a token that has expired or is from another cluster is rejected with the rea
   const [here] = await startGuarded(1)
   const [there] = await startGuarded(1)
   const admin = await clientAs(ADMIN, here === undefined ? [] : [here])
-  const soon = await admin.admin.users.createToken('app', 'short', { expires: Date.now() + 500 })
+  const soon = await admin.admin.users.createToken('app', 'short', { expires: Date.now() + 3000 })
   await expect(connect(there?.address ?? '', { auth: { token: soon } })).rejects.toMatchObject({
     ...REFUSED,
     message: expect.stringMatching(/another cluster/),

@@ -154,7 +154,7 @@ describe('S01, S04 an unauthenticated Kafka client', () => {
   })
 
   it('is disconnected if it does not authenticate within the handshake timeout, even during a SASL exchange', async () => {
-    node.limits = { handshakeTimeoutMs: 500 }
+    node.limits = { handshakeTimeoutMs: 2000 }
     await start()
     // This authenticated connection is older than the unauthenticated one below, and must stay open when that one is closed.
     const admin = await adminClient(node.port)

@@ -53,12 +53,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 
   it('delays records', async () => {
     await createTopic(cluster, 'later')
-    const records = [{ value: 'b', delay: '200ms' }, { value: 'a' }, { value: 'c', deliverAt: '2001-01-01' }]
+    const records = [{ value: 'd', delay: '1h' }, { value: 'a' }, { value: 'c', deliverAt: '2001-01-01' }]
     const { status, body } = await post(cluster, '/topics/later/records', { records })
     expect({ status, body }).toEqual({
       status: 200,
       body: { records: [{ deliverAt: expect.any(Number) }, { partition: 0, offset: 0 }, { partition: 0, offset: 1 }] },
     })
+    expect((await post(cluster, '/topics/later/records', { value: 'b', delay: '200ms' })).status).toBe(200)
     await expect.poll(async () => values(await get(cluster, '/topics/later/records'))).toEqual(['a', 'c', 'b'])
     expect((await post(cluster, '/topics/later/records', { value: 'x', delay: '-5m' })).body).toMatchObject({
       code: 'USAGE',

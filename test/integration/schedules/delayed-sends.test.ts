@@ -34,7 +34,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(receipts.map(({ deliverAt }) => deliverAt === undefined)).toEqual([false, true, false, true])
     expect(receipts.map(({ offset }: Receipt) => offset >= 0n)).toEqual([false, true, false, true])
     expect(receipts[0]?.deliverAt).toBe(soon.getTime())
-    expect((await arrivals(tm, 'mixed', 4)).slice(2).map(({ value }) => String(value))).toEqual(['2', '3'])
+    const delayed = (await arrivals(tm, 'mixed', 4)).filter(({ value }) => Number(String(value)) >= 2)
+    expect(delayed.map(({ value }) => String(value))).toEqual(['2', '3'])
+    for (const { timestamp } of delayed) expect(timestamp).toBeGreaterThanOrEqual(soon.getTime())
   })
 
   it('enqueued records are delayed in order, and flush waits until they are stored', async () => {

@@ -29,8 +29,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   it('a restart duplicates no run, and schedules keep their paused state', async () => {
     const { cluster, tm, schedules } = await withReports(await deploy())
     await schedules.create('tick', { cron: '*/2 * * * * *', to: 'reports', value: 'x' })
-    await schedules.create('paused', { cron: '* * * * * *', to: 'reports', value: 'never' })
+    await schedules.create('paused', { cron: '* * * * * *', to: 'reports', value: 'paused' })
     await schedules.pause('paused')
+    // The schedule may have run before it was paused.
+    const pausedMs = Date.now()
     await schedules.create('yearly', { cron: '@yearly', zone: 'Asia/Tokyo', to: 'reports', value: 'now' })
     await arrivals(tm, 'reports', 1)
     await cluster.restart(async () => {
@@ -49,7 +51,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       messages.push({ value: String(value), ms: Number(headers.get('tidemark-delayed-timestamp')) })
       if (String(value) === 'now') break
     }
-    expect(messages.some(({ value }) => value === 'never')).toBe(false)
+    expect(messages.filter(({ value, ms }) => value === 'paused' && ms > pausedMs)).toEqual([])
+    expect(found[0]?.last ?? 0).toBeLessThanOrEqual(pausedMs)
     const times = messages.filter(({ value }) => value === 'x').map(({ ms }) => ms)
     expect(new Set(times).size).toBe(times.length)
   })

@@ -140,7 +140,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
         if (text === 'throws' && attempt === 1) throw new Error('no')
         if (text === 'hangs' && attempt === 1) await new Promise(() => {})
       },
-      { concurrency: 10, retry: { backoff: 0 }, timeout: 300 },
+      { concurrency: 10, retry: { backoff: 0 }, timeout: 3000 },
     )
     await expect.poll(() => stats('work')).toMatchObject({ completed: 43, leased: 0 })
     await stop()

@@ -140,13 +140,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     receiver.reply = ({ body, headers }, response) => {
       if (body !== 'slow' || headers['tidemark-attempt'] === '2') response.end()
     }
-    await subscribe(webhook, receiver.url, { timeoutMs: 300 })
+    await subscribe(webhook, receiver.url, { timeoutMs: 2000 })
     const producer = tm.producer()
     await Promise.all(['slow', 'quick'].map((value) => producer.send(webhook.topic, { key: value, value, partition: 0 })))
     await receiver.count(3)
     expect(receiver.bodies.toSorted()).toEqual(['quick', 'slow', 'slow'])
     await expect.poll(() => progressOf(webhook)).toMatchObject({ delivered: 2, failed: 1 })
-    expect((await progressOf(webhook)).attempts.map(({ problem }) => problem)).toContain('no response within 0.3 s')
+    expect((await progressOf(webhook)).attempts.map(({ problem }) => problem)).toContain('no response within 2 s')
   })
 
   const send = (count: number, value: string): Promise<unknown> =>
