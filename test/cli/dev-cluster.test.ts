@@ -5,12 +5,10 @@ import { rm } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { fileURLToPath } from 'node:url'
 import { expect, it } from 'vitest'
 import { connect } from '../../client/index.ts'
+import { PROGRAM } from '../support/program.ts'
 import { finished, startCli, untilPrinted } from './support.ts'
-
-const PROGRAM = fileURLToPath(new URL('../../cli/tidemark.mjs', import.meta.url))
 
 it('dev --nodes 3 runs a cluster, prints its addresses and stops every node on Ctrl-C', async () => {
   const child = spawn(process.execPath, [PROGRAM, 'dev', '--nodes', '3', '--port', '0', '--temporary'], {

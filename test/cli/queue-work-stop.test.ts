@@ -3,8 +3,8 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { afterAll, expect, it, onTestFinished } from 'vitest'
+import { PROGRAM } from '../support/program.ts'
 import { useNode } from './node.ts'
 import { finished, untilPrinted } from './support.ts'
 
@@ -24,8 +24,7 @@ async function queueOf(topic: string, count: number, partitions = 1) {
 
 /** Starts a worker as the leader of a process group, as an interactive shell does. */
 async function startWorker(topic: string, script: string): Promise<ChildProcess> {
-  const entry = fileURLToPath(new URL('../../cli/tidemark.mjs', import.meta.url))
-  const args = [entry, 'queue', 'work', topic, '-g', 'g', '--', 'sh', '-c', script]
+  const args = [PROGRAM, 'queue', 'work', topic, '-g', 'g', '--', 'sh', '-c', script]
   const worker = spawn(process.execPath, args, { env: { PATH: process.env.PATH, ...env() }, cwd: directory, detached: true })
   onTestFinished(() => void worker.kill('SIGHUP'))
   await untilPrinted(worker, /started/)

@@ -20,9 +20,12 @@ export interface CliOptions {
   readonly stdout?: number
 }
 
-/** Starts a command. It does not inherit tidemark, npm or test runner settings from the environment. */
+/**
+ * Starts a command. It does not inherit tidemark, npm or test runner settings from the environment, nor the machine's extra CA
+ * certificates, which Node parses at every start.
+ */
 export function startCli(args: readonly string[], { cwd = tmpdir(), env = {}, stdout }: CliOptions = {}): ChildProcess {
-  const inherited = Object.entries(process.env).filter(([name]) => !/^(TIDEMARK_|npm_|NODE_OPTIONS|VITEST)/.test(name))
+  const inherited = Object.entries(process.env).filter(([name]) => !/^(TIDEMARK_|npm_|NODE_OPTIONS|NODE_EXTRA_CA_CERTS|VITEST)/.test(name))
   return spawn(process.execPath, [PROGRAM, ...args], {
     cwd,
     env: { ...Object.fromEntries(inherited), ...env },

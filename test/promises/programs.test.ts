@@ -53,6 +53,8 @@ describe.each(versions)('what was written against %s', (version) => {
     const { code, said } = await run('bash', ['-x', join(released, 'commands.sh')], {
       PATH,
       WORK: directory,
+      // Node would parse the machine's extra CA certificates at every start.
+      NODE_EXTRA_CA_CERTS: undefined,
       TIDEMARK_BOOTSTRAP: fresh.address,
     })
     expect({ code, said: code === 0 ? '' : said }).toEqual({ code: 0, said: '' })

@@ -4,8 +4,8 @@ import type { Tidemark } from '../../client/index.ts'
 
 export const TOPIC = 'orders'
 
-/** The interval between two requests of one client. */
-const INTERVAL_MS = 50
+/** The interval between two requests of one client. At 50 ms, the clients and nodes together saturate two cores. */
+const INTERVAL_MS = 150
 
 /** One node's HTTP API, with the credentials to use there. */
 export interface HttpTarget {

@@ -1,9 +1,8 @@
 /** A node in a child process, for scripts and tests that stop and kill it. */
 import { once } from 'node:events'
 import net from 'node:net'
-import { join } from 'node:path'
 import { StartedProcess } from './started-process.ts'
-import { PROGRAM } from './program.ts'
+import { PROGRAM, programOf } from './program.ts'
 
 /** Default timeout for a node to become ready. */
 const READY_TIMEOUT_MS = 120_000
@@ -57,7 +56,7 @@ export class NodeProcess extends StartedProcess {
 
   /** Runs the node from another source tree, such as an older version. Applies at the next start. */
   set sources(root: string) {
-    this.#arguments = [join(root, 'cli/tidemark.mjs'), ...this.#arguments.slice(1)]
+    this.#arguments = [programOf(root), ...this.#arguments.slice(1)]
   }
 
   get address(): string {

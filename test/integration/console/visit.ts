@@ -89,7 +89,7 @@ export async function visit(
 
 /** Returns the accessibility violations that axe finds. `rules` limits the check to the axe rules with these names. */
 export async function faultsOf(page: Page, rules?: readonly string[]): Promise<readonly string[]> {
-  await page.evaluate(axe)
+  if (!(await page.evaluate(() => 'axe' in globalThis))) await page.evaluate(axe)
   const found = await page.evaluate(async (runOnly) => {
     const { axe } = globalThis as unknown as { readonly axe: { run(options: object): Promise<{ violations: readonly Violation[] }> } }
     interface Violation {
@@ -97,7 +97,8 @@ export async function faultsOf(page: Page, rules?: readonly string[]): Promise<r
       readonly help: string
       readonly nodes: readonly { readonly html: string }[]
     }
-    return (await axe.run(runOnly === undefined ? {} : { runOnly })).violations.map(
+    // Without `resultTypes`, axe also computes a selector for every element that passes a rule.
+    return (await axe.run({ resultTypes: ['violations'], ...(runOnly && { runOnly }) })).violations.map(
       ({ id, help, nodes }) => `${id}: ${help}: ${nodes.map(({ html }) => html.slice(0, 200)).join(' ')}`,
     )
   }, rules)

@@ -78,7 +78,7 @@ export class Terminal {
   }
 
   #start(script: string, variables: Readonly<Record<string, string>> = {}): ChildProcess {
-    const inherited = Object.entries(process.env).filter(([name]) => !/^(TIDEMARK_|NODE_OPTIONS)/.test(name))
+    const inherited = Object.entries(process.env).filter(([name]) => !/^(TIDEMARK_|NODE_OPTIONS|NODE_EXTRA_CA_CERTS)/.test(name))
     const env = { ...Object.fromEntries(inherited), ...NO_CONTEXTS, CURL_HOME: this.#directory, ...variables }
     const child = spawn('sh', ['-ec', script], { cwd: this.#directory, env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] })
     this.#started.set(child, finished(child))
