@@ -1,10 +1,10 @@
 /** The Vitest projects. `test/suites.ts` lists their files. */
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
-import { E2E, EXTENDED, HEAVY, INTEGRATION, ISOLATED, MOCKING, SEARCHES, SLOW_UNIT, SMOKE, UNIT } from './test/suites.ts'
+import { CHAOS, E2E, EXTENDED, HEAVY, INTEGRATION, ISOLATED, MOCKING, SEARCHES, SLOW_UNIT, SMOKE, UNIT } from './test/suites.ts'
 
 /** The longest files. If they started last, one worker would run them while the others are idle. */
-const LONG = /(\w+-search|crash\/(crash|level)|chaos\/run|integration\/cluster|e2e\/\w+)\.test\.ts$/
+const LONG = /(\w+-search|crash\/(crash|level)|integration\/cluster|e2e\/\w+)\.test\.ts$/
 
 class LongFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
@@ -18,7 +18,7 @@ function project(name: string, test: TestProjectInlineConfiguration['test']): Te
   return { extends: true, test: { name, ...test } }
 }
 
-const heavy = project('heavy', { include: HEAVY, maxWorkers: 1, sequence: { groupOrder: 1 } })
+const heavy = project('heavy', { include: HEAVY, maxWorkers: 1, sequence: { groupOrder: 2 } })
 
 export default defineConfig({
   test: {
@@ -43,7 +43,8 @@ export default defineConfig({
       project('smoke', { include: SMOKE, isolate: false }),
       project('slow-unit', { include: SLOW_UNIT, exclude: [...SEARCHES, ...EXTENDED], isolate: false }),
       project('integration', { include: INTEGRATION, exclude: [...SMOKE, ...ISOLATED, ...MOCKING, ...EXTENDED], isolate: false }),
-      project('isolated', { include: ISOLATED, exclude: [...SMOKE, ...HEAVY, ...MOCKING, ...EXTENDED] }),
+      project('isolated', { include: ISOLATED, exclude: [...SMOKE, ...HEAVY, ...CHAOS, ...MOCKING, ...EXTENDED] }),
+      project('chaos', { include: CHAOS, sequence: { groupOrder: 1 } }),
       project('mocking', { include: MOCKING, experimental: { viteModuleRunner: true } }),
       project('searches', { include: SEARCHES, testTimeout: 3_600_000 }),
       project('e2e', { include: E2E, exclude: EXTENDED, testTimeout: 900_000, hookTimeout: 900_000 }),

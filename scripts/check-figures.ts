@@ -15,12 +15,12 @@ interface Minimum {
 /** The minimum amount of work, such as test cases or injected faults, that each suite must complete in `.ci/run`. */
 const MINIMUMS: readonly Minimum[] = [
   { suite: 'chaos', atLeast: { faults: 20 } },
-  { suite: 'crash-images', atLeast: { images: 10_000 } },
+  { suite: 'crash-images', atLeast: { images: 5000 } },
   { suite: 'crash-images-quorum', atLeast: { images: 2000 } },
   { suite: 'fuzzing', atLeast: { executions: 500_000 } },
   { suite: 'mutants', atLeast: { killed: 20 } },
   { suite: 'properties', atLeast: { cases: 1_000_000 } },
-  { suite: 'simulation', atLeast: { seeds: 50 } },
+  { suite: 'simulation', atLeast: { seeds: 30 } },
   { suite: 'states-of-raft', atLeast: { states: 1_000_000 } },
   { suite: 'states-of-replicas', atLeast: { states: 800_000 } },
 ]

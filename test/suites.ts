@@ -54,6 +54,12 @@ export const ISOLATED = [
   'test/integration/console/*.test.ts',
 ]
 
+/**
+ * The chaos run, which starts after the other projects have finished. Its nodes need most of a core. Beside other tests they miss their
+ * heartbeats, and the additional recoveries triple its CPU time.
+ */
+export const CHAOS = ['test/chaos/run.test.ts']
+
 /** Tests that call `vi.mock`, which needs Vite's module runner. */
 export const MOCKING = ['test/integration/grpc-inside.test.ts', 'test/integration/auth/plaintext-passwords.test.ts']
 
@@ -67,6 +73,10 @@ export const E2E = ['test/e2e/**/*.test.ts']
 export const EXTENDED = [
   'test/chaos/packets.test.ts',
   'test/e2e/prepare.test.ts',
+  // `package.test.ts` uses TLS and authentication on the oldest supported Node.
+  'test/e2e/oldest-node.test.ts',
+  // The crash images cover power loss.
+  'test/integration/power-cuts.test.ts',
   'test/integration/table-memory.test.ts',
   'test/log/compaction-crash.test.ts',
   // `applications-kill.test.ts` kills nodes under all three features at once.

@@ -12,19 +12,14 @@ import { freePort } from '../support/node-process.ts'
 import { startTidemark } from '../../testing/index.ts'
 import { parseSource } from '../architecture/source.ts'
 import { checkLinks } from '../architecture/text-rules.ts'
-import { environmentWithNode, fetchNode, olderNode, root, run, runOk, Server, temporaryDirectory } from './support.ts'
+import { environmentWithNode, fetchNode, OLDEST_NODE, olderNode, root, run, runOk, Server, temporaryDirectory } from './support.ts'
 
 /**
  * The size limit of the packed package. It is slightly above the current size, so that an accidentally bundled dependency fails the test.
  */
 const PACKED_MAX_BYTES = 2_600_000
 
-/** The minimum Node.js version in the `engines` field of package.json. */
-const OLDEST_NODE = '22.15.0'
 const TOO_OLD = 'tidemark needs Node 22.15 or newer'
-
-/** TLS behavior differs between Node versions, so these files run on the oldest one as well. */
-const TLS_TESTS = ['tls.test.ts', 'tls-client-auth.test.ts', 'tls-warnings.test.ts']
 
 describe('the packed package', () => {
   let directory: Awaited<ReturnType<typeof temporaryDirectory>>
@@ -297,15 +292,6 @@ await startTidemark({ storage: 'disk' }).catch((error) => console.log(error.code
     await copyFile(join(root, 'test/e2e/package-smoke.mjs'), join(directory.path, 'smoke.mjs'))
     const done = await run(oldest, ['smoke.mjs', address], { ...options, env: { ...env, NODE_EXTRA_CA_CERTS: 'certs/ca.pem' } })
     expect(done, server.output).toEqual({ code: 0, stdout: `passed on ${OLDEST_NODE}\n`, stderr: '' })
-  })
-
-  it('passes the TLS tests on the oldest supported Node', async () => {
-    const report = join(directory.path, 'tls-tests.json')
-    const files = TLS_TESTS.map((name) => join(root, 'test/integration', name))
-    const args = [join(root, 'node_modules/vitest/vitest.mjs'), 'run', ...files, '--reporter=default', '--reporter=json']
-    await runOk(oldest, [...args, `--outputFile.json=${report}`], { cwd: root, env })
-    const { testResults }: { testResults: { name: string; status: string }[] } = JSON.parse(await readFile(report, 'utf8'))
-    expect(testResults.map(({ name, status }) => `${name} ${status}`).sort()).toEqual(files.map((file) => `${file} passed`).sort())
   })
 
   it('passes publint', async () => {

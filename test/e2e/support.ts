@@ -8,6 +8,9 @@ import { fileURLToPath } from 'node:url'
 
 export const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 
+/** The minimum Node.js version in the `engines` field of package.json. */
+export const OLDEST_NODE = '22.15.0'
+
 export interface Finished {
   readonly code: number
   readonly stdout: string

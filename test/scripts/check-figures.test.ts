@@ -29,12 +29,12 @@ describe('the figures of .ci/run', () => {
 
   it('are shown beside what they are to reach', () => {
     noteFigures('simulation', { seeds: 1000, seconds: 7 })
-    expect(check().lines[0]).toMatch(/^simulation +1,000 seeds \(at least 50\), 7 seconds$/)
+    expect(check().lines[0]).toMatch(/^simulation +1,000 seeds \(at least 30\), 7 seconds$/)
   })
 
   it('fail where a suite has done less, or nothing', () => {
-    expect(missedOf('simulation', { seeds: 49 })).toEqual(['TOO LITTLE simulation: 49 seeds of 50'])
-    expect(missedOf('simulation', { seeds: 50 })).toEqual([])
+    expect(missedOf('simulation', { seeds: 29 })).toEqual(['TOO LITTLE simulation: 29 seeds of 30'])
+    expect(missedOf('simulation', { seeds: 30 })).toEqual([])
     const { code, lines } = check()
     expect(code).toBe(1)
     expect(lines).toContain('TOO LITTLE states-of-raft: no results recorded')

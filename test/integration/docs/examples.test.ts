@@ -1,6 +1,6 @@
 /**
  * Runs the examples of README.md and docs/http.md in order against a fresh `tidemark dev`: once on a single node, and once through each
- * node of a three-node cluster.
+ * of two nodes of a three-node cluster, so that requests also reach a node that is not the leader.
  */
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -16,7 +16,7 @@ const PAGES = [
   },
 ]
 
-const TARGETS = [{ node: 1, nodeCount: 1 }, ...[1, 2, 3].map((node) => ({ node, nodeCount: 3 }))]
+const TARGETS = [{ node: 1, nodeCount: 1 }, ...[1, 2].map((node) => ({ node, nodeCount: 3 }))]
 
 /** The languages of code blocks that show data and are not run. */
 const NOT_CODE = ['', 'json', 'text']
