@@ -2,6 +2,7 @@
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/archive.ts'
+import { parseTime } from '../../protocol/times.ts'
 import { linkAbort } from '../../runtime/abort.ts'
 import type { CallControl, ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
@@ -127,7 +128,7 @@ export async function restoreTopic(
     topic: nameOf(name),
     topicId: options.topicId ?? '',
     target: options.as ?? '',
-    untilMs: untilOf(options),
+    untilMs: options.until === undefined ? undefined : parseTime(options.until, client.runtime.clock.now()),
     includeDeleted: options.includeDeleted ?? false,
     replicas: replicasOf(options),
     configs: { ...options.config },
@@ -188,12 +189,6 @@ function sourceOf({ url = '', cluster = '' }: ArchiveSourceOptions): wire.Archiv
 function replicasOf({ replicas }: { readonly replicas?: number }): number {
   if (replicas !== undefined) checkCount(replicas, 'replicas', 'INVALID_REPLICATION_FACTOR')
   return replicas ?? 0
-}
-
-function untilOf({ until }: RestoreTopicOptions): number | undefined {
-  const ms = until instanceof Date ? until.getTime() : until
-  if (ms === undefined || (Number.isSafeInteger(ms) && ms >= 0)) return ms
-  throw new TidemarkError('USAGE', `until must be a Date or milliseconds since the Unix epoch, but is ${String(until)}`)
 }
 
 function partitionStatusOf({ progress, ...status }: wire.PartitionArchiveStatus): PartitionArchiveStatus {

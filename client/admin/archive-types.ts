@@ -1,5 +1,6 @@
 /** The options and results of `tidemark.admin.archive`. */
 import type { TidemarkError } from '../../protocol/errors.ts'
+import type { Time } from '../../protocol/times.ts'
 import type { TopicName } from '../topic.ts'
 import type { AdminCall } from './admin-call.ts'
 
@@ -50,6 +51,8 @@ export interface PartitionArchiveStatus {
   readonly borrowedBytes: number
   /** Undefined if the leader did not respond or does not archive the partition. */
   readonly progress: ArchiveProgress | undefined
+  /** True if the leader reports an error, or records have waited much longer than `archive.every`. */
+  readonly behind: boolean
 }
 
 /** A leader's progress in archiving one partition. */
@@ -123,8 +126,8 @@ export interface ArchiveProblem {
 export interface RestoreTopicOptions extends ArchiveSourceOptions {
   /** The name of the new topic. Default: the name of the archived topic. */
   readonly as?: string
-  /** Ends each partition before its first record with this timestamp or a later one. A number is milliseconds since the Unix epoch. */
-  readonly until?: Date | number
+  /** Ends each partition before its first record with this timestamp or a later one, such as `'-2h'`. */
+  readonly until?: Time
   /** Also restores the records that retention or `deleteRecords` has removed within `archive.kept`. Default false. */
   readonly includeDeleted?: boolean
   /** Selects one of several archived topics with this name. Default: the most recent one. */

@@ -111,6 +111,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.PartitionArchiveStatus.local_start_offset": "Records below this offset are only in the archive.",
  "tidemark.v1.PartitionArchiveStatus.borrowed_bytes": "For a restored partition: the bytes that are still read from the source of the restore, because they have not been copied yet.",
  "tidemark.v1.PartitionArchiveStatus.progress": "What the leader reports. Unset if the leader did not respond or does not archive.",
+ "tidemark.v1.PartitionArchiveStatus.behind": "True if the leader reports an error, or records have waited much longer than `archive.every`.",
  "tidemark.v1.PartitionArchiveProgress": "The leader's progress in archiving one partition.",
  "tidemark.v1.PartitionArchiveProgress.stable_offset": "The last stable offset, up to which records can be archived.",
  "tidemark.v1.PartitionArchiveProgress.pending_bytes": "The approximate size of the records that wait to be archived.",

@@ -20,6 +20,7 @@ import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import { isBehind } from '../../monitoring/archive-warnings.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { type Router, THIS_NODE } from '../../records/router.ts'
 import type { Archive } from '../archive.ts'
@@ -56,8 +57,8 @@ export async function describeArchive(
   const isSynced = await broker.catchUp.sync()
   for (const name of names) anyTopic(broker.view.image, name)
   const reports = await collectReports(broker, names)
-  const everyMs = reports.flatMap((report) => report.everyMs ?? [])
-  const enabled = everyMs.length > 0
+  const enabled = reports.some((report) => report.everyMs !== undefined)
+  const everyMs = Math.max(0, ...reports.map((report) => report.everyMs ?? 0))
   // Records that a leader no longer reports as pending must appear as archived.
   if (isSynced && enabled) await broker.catchUp.sync()
   const { image } = broker.view
@@ -69,11 +70,11 @@ export async function describeArchive(
   return {
     url: seesStore ? broker.config.archive.url : '',
     clusterId: image.clusterId,
-    topics: topics.map((topic) => topicStatus(topic, byLeader, seesStore)),
+    topics: topics.map((topic) => topicStatus(topic, byLeader, everyMs, seesStore)),
     metadata: reports.find(({ metadata }) => metadata !== undefined)?.metadata,
     nodeErrors: seesStore ? errors.filter(({ error }) => error !== undefined) : [],
     enabled,
-    everyMs: Math.max(0, ...everyMs),
+    everyMs,
   }
 }
 
@@ -128,7 +129,12 @@ function selectTopics({ topics }: MetadataImage, names: readonly string[]): Topi
   return selected.toSorted().flatMap((name) => topics.get(name) ?? [])
 }
 
-function topicStatus(topic: TopicMetadata, byLeader: ReadonlyMap<string, PartitionArchiveReport>, seesStore: boolean): TopicArchiveStatus {
+function topicStatus(
+  topic: TopicMetadata,
+  byLeader: ReadonlyMap<string, PartitionArchiveReport>,
+  everyMs: number,
+  seesStore: boolean,
+): TopicArchiveStatus {
   const { name, config, archives } = topic
   const partitions = topic.partitions.map(({ leader }, partition) => {
     const report = byLeader.get(keyOf(leader, { topic: name, partition }))
@@ -142,6 +148,7 @@ function topicStatus(topic: TopicMetadata, byLeader: ReadonlyMap<string, Partiti
       sizeBytes,
       borrowedBytes,
       progress: seesStore ? report?.progress : redacted(report?.progress),
+      behind: isBehind(report?.progress, everyMs),
     }
   })
   return { name, enabled: config.isArchived && name !== TRANSACTION_STATE_TOPIC, partitions }

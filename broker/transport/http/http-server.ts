@@ -150,7 +150,21 @@ async function healthFor(broker: Broker, exchange: Exchange, health: NodeHealth)
   const statuses = broker.lazyRoutes.present?.statuses
   const routes =
     statuses === undefined ? [] : (await import('../../monitoring/route-warnings.ts')).routeWarnings(access, statuses, broker.runtime.clock)
-  return healthBody({ ...health, reasons, warnings: [...health.warnings, ...queueWarnings(access, broker), ...blocked, ...routes] })
+  const warnings = [
+    ...health.warnings,
+    ...queueWarnings(access, broker),
+    ...blocked,
+    ...routes,
+    ...(await archiveWarningsOf(access, broker)),
+  ]
+  return healthBody({ ...health, reasons, warnings })
+}
+
+async function archiveWarningsOf(access: Access, { lazyArchive, config, runtime }: Broker): Promise<NodeHealth['warnings']> {
+  const archive = lazyArchive.present
+  if (archive === undefined) return []
+  const { archiveWarnings } = await import('../../monitoring/archive-warnings.ts')
+  return archiveWarnings(access, archive.report(), config.archive.everyMs, runtime.clock.now())
 }
 
 function replyTextError(exchange: Exchange, error: TidemarkError): void {

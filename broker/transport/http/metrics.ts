@@ -302,8 +302,10 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
     broker.lazyTransactions.present === undefined
       ? ''
       : (await import('./transaction-metrics.ts')).renderTransactionMetrics(broker, isShown)
+  const archiver = broker.config.archive.url === '' ? undefined : broker.lazyArchive.present
+  const archive = archiver === undefined ? '' : (await import('./archive-metrics.ts')).renderArchiveMetrics(broker, archiver, isShown)
   const process = await processRegistry.metrics()
-  return `${nodeMetrics}${latency}${renderProtocolMetrics(broker)}${groups}${queues}${webhooks}${routes}${transactions}${process}`
+  return `${nodeMetrics}${latency}${renderProtocolMetrics(broker)}${groups}${queues}${webhooks}${routes}${transactions}${archive}${process}`
 }
 
 /**

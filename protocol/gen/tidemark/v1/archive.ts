@@ -55,7 +55,11 @@ export interface PartitionArchiveStatus {
   /** For a restored partition: the bytes that are still read from the source of the restore, because they have not been copied yet. */
   borrowedBytes: number;
   /** What the leader reports. Unset if the leader did not respond or does not archive. */
-  progress: PartitionArchiveProgress | undefined;
+  progress:
+    | PartitionArchiveProgress
+    | undefined;
+  /** True if the leader reports an error, or records have waited much longer than `archive.every`. */
+  behind: boolean;
 }
 
 /** The leader's progress in archiving one partition. */
@@ -494,6 +498,7 @@ function createBasePartitionArchiveStatus(): PartitionArchiveStatus {
     sizeBytes: 0,
     borrowedBytes: 0,
     progress: undefined,
+    behind: false,
   };
 }
 
@@ -519,6 +524,9 @@ export const PartitionArchiveStatus: MessageFns<PartitionArchiveStatus> = {
     }
     if (message.progress !== undefined) {
       PartitionArchiveProgress.encode(message.progress, writer.uint32(58).fork()).join();
+    }
+    if (message.behind !== false) {
+      writer.uint32(64).bool(message.behind);
     }
     return writer;
   },
@@ -592,6 +600,14 @@ export const PartitionArchiveStatus: MessageFns<PartitionArchiveStatus> = {
             message.progress = PartitionArchiveProgress.decode(reader, reader.uint32());
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.behind = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -618,6 +634,7 @@ export const PartitionArchiveStatus: MessageFns<PartitionArchiveStatus> = {
     message.progress = (object.progress !== undefined && object.progress !== null)
       ? PartitionArchiveProgress.fromPartial(object.progress)
       : undefined;
+    message.behind = object.behind ?? false;
     return message;
   },
 };

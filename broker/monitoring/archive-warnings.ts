@@ -1,0 +1,32 @@
+/** The health warning for an archive that is behind or failing. It never makes a node unhealthy, because producers are not blocked. */
+import type { PartitionArchiveProgress } from '../../protocol/gen/tidemark/v1/archive.ts'
+import type { ReportArchiveResponse } from '../../protocol/gen/tidemark/v1/archive_reports.ts'
+import type { Access } from '../access/access.ts'
+import { visibleTo } from '../access/topic-visibility.ts'
+import type { HealthReason } from './operations/health.ts'
+
+/** How long records may wait beyond `archive.every`, which leaves time for the upload. */
+const LAG_MARGIN_MS = 60_000
+
+export function isBehind(progress: PartitionArchiveProgress | undefined, everyMs: number): boolean {
+  return progress !== undefined && (progress.error !== undefined || progress.lagMs > everyMs + LAG_MARGIN_MS)
+}
+
+/** Returns at most one warning. It names the partition that has waited longest among those that the caller may describe. */
+export function archiveWarnings(access: Access, report: ReportArchiveResponse, everyMs: number, nowMs: number): HealthReason[] {
+  const isVisible = visibleTo(access)
+  const behind = report.partitions
+    .flatMap(({ topic, partition, progress }) => (progress && isBehind(progress, everyMs) ? [{ topic, partition, ...progress }] : []))
+    .sort((a, b) => b.lagMs - a.lagMs)
+  const named = behind.find(({ topic }) => isVisible(topic))
+  const worst = named ?? behind[0]
+  const warning = (text: string): HealthReason[] => [{ code: 'ARCHIVE_BEHIND', message: `${text}; see \`tidemark archive status\`` }]
+  if (worst === undefined) return report.error === undefined ? [] : warning(`the archive is failing: ${report.error.message}`)
+  const { topic, partition, lagMs, error } = worst
+  const subject = named === undefined ? 'a partition' : `${topic}-${partition}`
+  const state = lagMs > 0 ? `has records that have been waiting since ${new Date(nowMs - lagMs).toISOString()}` : 'is failing'
+  // The message of a hidden partition's error may name its topic.
+  const cause = (named === undefined ? error?.code : error?.message) ?? 'uploads are not keeping up'
+  const more = behind.length === 1 ? '' : ` (${behind.length} partitions have this warning)`
+  return warning(`the archive of ${subject} ${state}: ${cause}${more}`)
+}
