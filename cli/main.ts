@@ -28,6 +28,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<RegisterCommand>>> = {
   delayed: async () => (await import('./schedules/delayed.ts')).addDelayed,
   schedule: async () => (await import('./schedules/schedule.ts')).addSchedule,
   transaction: async () => (await import('./transactions/transaction.ts')).addTransaction,
+  archive: async () => (await import('./archive/archive.ts')).addArchive,
   offsets: async () => (await import('./topics/offsets.ts')).addOffsets,
   user: async () => (await import('./security/user.ts')).addUser,
   token: async () => (await import('./security/token.ts')).addToken,
@@ -80,7 +81,7 @@ export async function main(argv: readonly string[]): Promise<void> {
   process.on('uncaughtException', (error) => process.exit(reportError(error, argv.includes('--debug'))))
   try {
     const program = await createProgram(commandOf(argv))
-    await program.parseAsync([...argv])
+    await program.parseAsync(withJoinedIds(argv))
   } catch (error) {
     process.exitCode = reportError(error, argv.includes('--debug'))
   }
@@ -90,6 +91,17 @@ export async function main(argv: readonly string[]): Promise<void> {
 function commandOf(argv: readonly string[]): string | undefined {
   const first = argv[2] ?? ''
   return Object.hasOwn(COMMANDS, first) ? first : undefined
+}
+
+/**
+ * Rewrites `--cluster -yAb…` to `--cluster=-yAb…` in the archive commands. An id may start with a hyphen, and commander would read it as a
+ * global option such as `-y`.
+ */
+function withJoinedIds(argv: readonly string[]): string[] {
+  const start = argv.findIndex((word, at) => word === 'archive' && (argv[at + 1] === 'list' || argv[at + 1] === 'restore'))
+  const isId = (at: number): boolean =>
+    start >= 0 && at > start && /^--(cluster|topic-id)$/.test(argv[at - 1] ?? '') && /^-[\w-]{21}$/.test(argv[at] ?? '')
+  return argv.flatMap((word, at) => (isId(at) ? [] : [isId(at + 1) ? `${word}=${argv[at + 1]}` : word]))
 }
 
 /** Prints a one-line error message and returns the exit status. */

@@ -37,6 +37,9 @@ const TAKES_TOPIC = new Set([
   'queue dead list',
   'queue dead redrive',
   'queue dead drop',
+  'archive status',
+  'archive verify',
+  'archive restore',
   'cluster reassign move',
   'cluster reassign cancel',
 ])

@@ -1,0 +1,114 @@
+/** `tidemark archive restore`. */
+import type { ArchiveStatus, RestoreClusterOptions, RestoredTopic } from '../../client/index.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { parseTime } from '../../protocol/times.ts'
+import { type GlobalOptions, withClient } from '../connection/connect.ts'
+import { asUsage, pairOf, plural, wholeNumber } from '../terminal/arguments.ts'
+import { note, printOne, printRows, type Row } from '../terminal/output.ts'
+import { startStatusLine } from '../terminal/progress.ts'
+import { offsetsText, rangesText, sizeText, sumOf } from './archive-text.ts'
+import { untilReadable } from './archive-wait.ts'
+
+export interface RestoreFlags {
+  readonly url?: string
+  readonly cluster?: string
+  readonly replicas?: string
+  readonly everything?: boolean
+  readonly as?: string
+  readonly until?: string
+  readonly includeDeleted?: boolean
+  readonly topicId?: string
+  readonly config?: readonly string[]
+}
+
+const TOPIC_FLAGS = { as: '--as', until: '--until', includeDeleted: '--include-deleted', topicId: '--topic-id', config: '--config' }
+
+export function restore(topic: string | undefined, flags: RestoreFlags, options: GlobalOptions): Promise<void> {
+  if (flags.everything && topic !== undefined) throw new TidemarkError('USAGE', 'pass either a topic or --everything, not both')
+  if (topic !== undefined) return restoreTopic(topic, flags, options)
+  if (!flags.everything)
+    throw new TidemarkError('USAGE', 'pass the topic to restore, or --everything; `tidemark archive list` shows the topics')
+  const [, misplaced] = Object.entries(TOPIC_FLAGS).find(([name]) => name in flags) ?? []
+  if (misplaced !== undefined) throw new TidemarkError('USAGE', `${misplaced} applies to a single topic, not to --everything`)
+  return restoreCluster(flags, options)
+}
+
+function restoreTopic(name: string, flags: RestoreFlags, options: GlobalOptions): Promise<void> {
+  const { as, until, includeDeleted = false, topicId, config = [] } = flags
+  const request = {
+    ...commonOptions(flags),
+    ...(as !== undefined && { as }),
+    ...(until !== undefined && { until: new Date(asUsage(() => parseTime(until, Date.now()), '--until: ')) }),
+    ...(topicId !== undefined && { topicId }),
+    includeDeleted,
+    config: Object.fromEntries(config.map(pairOf)),
+  }
+  return withClient(options, async ({ admin: { archive } }) => {
+    const line = startStatusLine()
+    line.update(`restoring ${name}`)
+    const restored = await archive.restoreTopic(name, request).finally(() => line.stop())
+    const rows = restored.partitions.map((one) => ({ partition: one.partition, offsets: offsetsText(one), size: sizeText(one.sizeBytes) }))
+    await printResult({ ...restored }, rows, restored.warnings, options)
+    const status = await waitUntilReadable(() => archive.status({ topics: [restored.name] }), `topic ${restored.name}`)
+    note(`topic ${restored.name} is restored and readable`)
+    noteBorrowed(status, ` ${restored.name}`)
+  })
+}
+
+function restoreCluster(flags: RestoreFlags, options: GlobalOptions): Promise<void> {
+  const request = commonOptions(flags)
+  return withClient(options, async ({ admin }) => {
+    const line = startStatusLine()
+    line.update('reading the archive')
+    const restored = await admin.archive
+      .restoreCluster({
+        ...request,
+        onProgress: ({ restoredTopics, remainingTopics }) =>
+          line.update(`restored ${restoredTopics} of ${plural(restoredTopics + remainingTopics, 'topic')}`),
+      })
+      .finally(() => line.stop())
+    await printResult({ ...restored }, restored.topics.map(topicRow), restored.warnings, options)
+    const status = await waitUntilReadable(() => admin.archive.status(), `cluster ${restored.clusterId}`)
+    note(`cluster ${restored.clusterId} is restored and readable`)
+    note('webhooks, routes and schedules are paused, because they may repeat work, or the original cluster may still be running')
+    for (const kind of ['webhook', 'route', 'schedule'])
+      note(`  to resume a ${kind}: \`tidemark ${kind} list\`, then \`tidemark ${kind} resume <name>\``)
+    noteBorrowed(status, '')
+  })
+}
+
+function commonOptions({ url, cluster, replicas }: RestoreFlags): Omit<RestoreClusterOptions, 'onProgress'> {
+  return {
+    ...(url !== undefined && { url }),
+    ...(cluster !== undefined && { cluster }),
+    ...(replicas !== undefined && { replicas: wholeNumber(replicas, '--replicas') }),
+  }
+}
+
+function topicRow({ name, partitions }: RestoredTopic): Row {
+  const size = sizeText(sumOf(partitions, ({ sizeBytes }) => sizeBytes))
+  return { topic: name, partitions: partitions.length, offsets: rangesText(partitions), size }
+}
+
+async function printResult(result: Row, rows: readonly Row[], warnings: readonly string[], { output }: GlobalOptions): Promise<void> {
+  await (output === 'table' ? printRows(rows, output) : printOne(result, output))
+  for (const warning of warnings) note(`warning: ${warning}`)
+}
+
+/** An error says that the restore itself has succeeded, so that the user does not repeat it. */
+async function waitUntilReadable(read: () => Promise<ArchiveStatus>, subject: string): Promise<ArchiveStatus> {
+  try {
+    return await untilReadable(read)
+  } catch (caught) {
+    const { code, message } = TidemarkError.from(caught)
+    const advice = 'the nodes keep loading it, and `tidemark archive status` shows the progress'
+    throw new TidemarkError(code, `${subject} was restored, but may not be readable yet: ${message}; ${advice}`, { cause: caught })
+  }
+}
+
+function noteBorrowed({ topics }: ArchiveStatus, argument: string): void {
+  const bytes = sumOf(topics, ({ partitions }) => sumOf(partitions, ({ borrowedBytes }) => borrowedBytes))
+  if (bytes === 0) return
+  note(`${sizeText(bytes)} is still read from the source, and is being copied in the background`)
+  note(`keep the source until \`tidemark archive status${argument}\` shows nothing borrowed; --wait waits for that`)
+}

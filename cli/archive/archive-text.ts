@@ -1,0 +1,34 @@
+/** Formats the numbers of the archive commands. */
+
+const SIZE_UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB']
+
+/** Rounds to one decimal, as in `1.5GiB`. */
+export function sizeText(bytes: number): string {
+  const power = Math.max(0, Math.min(SIZE_UNITS.length - 1, Math.floor(Math.log2(bytes) / 10)))
+  return `${Number((bytes / 1024 ** power).toFixed(1))}${SIZE_UNITS[power]}`
+}
+
+/** Rounds down to a whole unit, as in `12m`. */
+export function durationText(ms: number): string {
+  const seconds = Math.floor(ms / 1000)
+  if (seconds === 0) return `${ms}ms`
+  if (seconds < 120) return `${seconds}s`
+  return seconds < 7200 ? `${Math.floor(seconds / 60)}m` : `${Math.floor(seconds / 3600)}h`
+}
+
+/** The first and the last offset of a range, as in `0-99`. */
+export function offsetsText({ startOffset, endOffset }: { readonly startOffset: bigint; readonly endOffset: bigint }): string {
+  return endOffset > startOffset ? `${startOffset}-${endOffset - 1n}` : 'none'
+}
+
+/** The offsets of a single partition, or the number of offsets in several. */
+export function rangesText(ranges: readonly { readonly startOffset: bigint; readonly endOffset: bigint }[]): string {
+  const [only] = ranges
+  if (only !== undefined && ranges.length === 1) return offsetsText(only)
+  const count = sumOf(ranges, ({ startOffset, endOffset }) => Number(endOffset - startOffset))
+  return count === 0 ? 'none' : `${count} in total`
+}
+
+export function sumOf<Item>(items: readonly Item[], read: (item: Item) => number): number {
+  return items.reduce((sum, item) => sum + read(item), 0)
+}
