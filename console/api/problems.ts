@@ -1,8 +1,9 @@
 /** Pure functions that derive the problems listed on the overview page from the state of the cluster. */
 import type { PushDescription } from '../../protocol/gen/tidemark/v1/push.ts'
 import type { Schedule } from '../../protocol/gen/tidemark/v1/schedules.ts'
-import { count, numberOf, plural, span } from '../parts/format.ts'
+import { bytes, count, numberOf, plural, span } from '../parts/format.ts'
 import { hrefOf } from '../parts/route.ts'
+import { type ArchiveStatus, errorOf, lagMsOf, pendingBytesOf } from './archive.ts'
 import type { Json } from './call.ts'
 import type { Group, Health, Node, Reason } from './nodes.ts'
 import { type Queue, queueKey } from './queues.ts'
@@ -41,6 +42,8 @@ export interface ClusterState {
   readonly webhooks: readonly Webhook[]
   readonly routes: readonly TopicRoute[]
   readonly schedules: readonly Json<Schedule>[]
+  /** Undefined if the cluster has no archive, or its status has not loaded yet. */
+  readonly archive?: ArchiveStatus | undefined
   /** The number of dead letters written in the last hour, by dead-letter topic. */
   readonly deadLetters: ReadonlyMap<string, number>
 }
@@ -75,6 +78,7 @@ export function problemsOf(state: ClusterState): readonly Section[] {
   }
   const sections: Section[] = [
     { title: 'Cluster', href: hrefOf(['cluster']), findings: clusterFindings(state) },
+    { title: 'Archive', href: hrefOf(['topics']), findings: archiveFindings(state) },
     { title: 'Webhooks', href: hrefOf(['webhooks']), findings: webhooks.flatMap(ofWebhook) },
     { title: 'Routes', href: hrefOf(['routes']), findings: routes.flatMap(routeFindings) },
     // Queue warnings have their own section, so that many stalled queues cannot push a warning about data loss out of the list.
@@ -95,7 +99,7 @@ function webhookKey({ subscription }: Webhook): string {
   return queueKey({ topic: subscription?.topic ?? '', group: subscription?.name ?? '' })
 }
 
-function clusterFindings({ nodes, health, partitionTrouble, queues }: ClusterState): Finding[] {
+function clusterFindings({ nodes, health, partitionTrouble, queues, archive }: ClusterState): Finding[] {
   const subjectOf = (nodeId: number | string): Subject => ({ name: `Node ${nodeId}`, href: hrefOf(['cluster']) })
   const errors: Finding[] = nodes
     .filter(({ alive }) => !alive)
@@ -106,7 +110,8 @@ function clusterFindings({ nodes, health, partitionTrouble, queues }: ClusterSta
   const seen = new Set<string>()
   const isNew = ({ code, message }: Reason): boolean => {
     const key = `${code} ${message}`
-    // Blocked routes have their own section.
+    // The archive and blocked routes have their own sections.
+    if (code === 'ARCHIVE_BEHIND' && archive !== undefined) return false
     if (code === 'ROUTE_BLOCKED' || queueCodes.has(code) || seen.has(key)) return false
     // Only queue warnings are deduplicated across nodes. Any other warning is about the node that reports it, even if the texts are equal.
     if (code.startsWith('QUEUE_')) seen.add(key)
@@ -217,6 +222,36 @@ function routeFindings(route: TopicRoute): Finding[] {
   if (!paused) return error === '' ? [] : [{ tone: 'bad', state: 'blocked', subject, text: error }]
   const lag = totalOf(route, 'lag')
   return lag === 0 ? [] : [{ tone: 'idle', state: 'paused', subject, text: plural(lag, 'unread record') }]
+}
+
+function archiveFindings({ archive, nodes }: ClusterState): Finding[] {
+  const down = new Set(nodes.filter(({ alive }) => !alive).map(({ nodeId }) => numberOf(nodeId)))
+  const ofNodes = (archive?.nodeErrors ?? []).flatMap(({ nodeId, error }): Finding[] => {
+    if (error === undefined || down.has(numberOf(nodeId))) return []
+    return [
+      {
+        tone: 'warn',
+        state: 'failing',
+        subject: { name: `Node ${nodeId}`, href: hrefOf(['cluster']) },
+        text: error.message,
+        code: error.code,
+      },
+    ]
+  })
+  const ofTopics = (archive?.topics ?? []).flatMap(({ name, partitions }): Finding[] => {
+    const subject = { name: `Topic ${name}`, href: hrefOf(['topics', name], { tab: 'archive' }) }
+    const behind = partitions.filter((partition) => partition.behind)
+    const loading = partitions.filter(({ progress }) => progress?.loading)
+    if (behind.length === 0)
+      return loading.length === 0
+        ? []
+        : [{ tone: 'warn', state: 'loading', subject, text: `${plural(loading.length, 'partition')} not readable yet` }]
+    const error = errorOf(behind)
+    const lag = lagMsOf(behind) === 0 ? [] : [`${bytes(pendingBytesOf(behind))} waiting for ${span(lagMsOf(behind))}`]
+    const text = [...lag, error?.message ?? 'uploads are not keeping up'].join('; ')
+    return [{ tone: 'warn', state: error ? 'failing' : 'behind', subject, text, ...(error && { code: error.code }) }]
+  })
+  return [...ofNodes, ...ofTopics]
 }
 
 function scheduleFindings({ name, paused, blocked }: Json<Schedule>): Finding[] {

@@ -16,6 +16,8 @@ export interface Session {
   readonly enforcesRights: boolean
   /** Whether the audit log (the topic `__audit`) is enabled. */
   readonly hasAudit: boolean
+  /** Whether the node has an `archive.url`, or the cluster has used the archive. */
+  readonly hasArchive: boolean
   /** The node's `console` setting. A read-only console hides the controls that make changes. */
   readonly mode: 'on' | 'read-only'
   readonly allowed: Readonly<Record<ResourceType, readonly string[]>>

@@ -1,4 +1,5 @@
 /** The overview: problems, throughput, the largest backlogs, and the nodes. */
+import type { ArchiveStatus } from '../api/archive.ts'
 import { call } from '../api/call.ts'
 import { clusterNow } from '../api/clock.ts'
 import { lagsOf, type Reader } from '../api/lags.ts'
@@ -19,6 +20,7 @@ import { Head, Loading } from '../parts/notices.tsx'
 import { hrefOf } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { Verdict } from '../parts/verdict.tsx'
+import { ArchiveSummary, useArchive } from './archive.tsx'
 import { GROUP_COLUMNS, lagRecordsOf } from './groups.tsx'
 import { BACKLOG_COLUMNS } from './queues.tsx'
 
@@ -53,15 +55,17 @@ export function OverviewPage() {
   const cluster = useLoaded(loadCluster, [])
   const groups = useLoaded(describedGroups, [], 10_000)
   const queues = useLoaded(queuesOf, [], 10_000)
+  const archive = useArchive()
   const showsRates = cluster.value?.allowed.cluster.includes('describe') === true
   const rates = useLoaded(async (signal) => (showsRates ? ratesOf(signal) : undefined), [showsRates], 10_000)
   return (
     <>
       <Head title="Overview" />
-      <Health cluster={cluster} groups={groups} queues={queues} />
+      <Health cluster={cluster} groups={groups} queues={queues} archive={archive} />
       {rates.value !== undefined && <Traffic rates={rates.value} />}
       <GroupBacklogs groups={groups} />
       <QueueBacklogs queues={queues.value ?? []} />
+      <ArchiveSummary status={archive.value} />
       {cluster.value !== undefined && (
         <>
           <h2>Nodes</h2>
@@ -76,6 +80,7 @@ interface HealthProps {
   readonly cluster: Loaded<Awaited<ReturnType<typeof loadCluster>>>
   readonly groups: Loaded<readonly Group[]>
   readonly queues: Loaded<readonly Queue[]>
+  readonly archive: Loaded<ArchiveStatus | null>
 }
 
 const HIDDEN = [
@@ -88,7 +93,7 @@ const HIDDEN = [
  * The health summary of the overview. Each check loads its data independently, so that a slow or failed check does not hide the problems
  * that the others find.
  */
-function Health({ cluster, groups, queues }: HealthProps) {
+function Health({ cluster, groups, queues, archive }: HealthProps) {
   const webhooks = useLoaded((signal) => call('Push', 'listSubscriptions', {}, { signal }), [], 10_000)
   const routes = useLoaded((signal) => call('Routes', 'listRoutes', {}, { signal }), [], 10_000)
   const deadLetters = useLoaded(loadDeadLetters, [], 10_000)
@@ -105,9 +110,19 @@ function Health({ cluster, groups, queues }: HealthProps) {
     webhooks: webhooks.value?.subscriptions ?? [],
     routes: routes.value?.routes ?? [],
     schedules: schedules.value?.schedules ?? [],
+    archive: archive.value ?? undefined,
     deadLetters: deadLetters.value ?? new Map(),
   })
-  const checks = { nodes: cluster, webhooks, routes, queues, 'consumer groups': groups, 'dead letters': deadLetters, schedules }
+  const checks = {
+    nodes: cluster,
+    webhooks,
+    routes,
+    queues,
+    'consumer groups': groups,
+    'dead letters': deadLetters,
+    schedules,
+    ...(archive.value !== null && { archive }),
+  }
   const hidden = HIDDEN.filter(([type]) => value?.allowed[type].includes('describe') === false).map(([, what]) => what)
   return (
     <Verdict sections={sections} checks={checks} hidden={hidden}>

@@ -1,4 +1,4 @@
-/** The page of one topic: messages, delayed records, partitions, open transactions, settings and consumer groups. */
+/** The page of one topic: messages, delayed records, partitions, open transactions, the archive, settings and consumer groups. */
 import { useState } from 'preact/hooks'
 import type { ConfigEntry } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { call, checked, type Json } from '../api/call.ts'
@@ -12,6 +12,7 @@ import { bytes, count, numberOf, plural, span } from '../parts/format.ts'
 import { Head, Loading, Problem, State, Tabs } from '../parts/notices.tsx'
 import { go, hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
+import { ArchiveNotice, TopicArchive, useArchive } from './archive.tsx'
 import { SETTING_COLUMNS } from './cluster.tsx'
 import { Delayed } from './delayed.tsx'
 import { GroupState } from './groups.tsx'
@@ -23,6 +24,7 @@ const TABS = {
   delayed: 'Delayed',
   partitions: 'Partitions',
   transactions: 'Transactions',
+  archive: 'Archive',
   settings: 'Settings',
   readers: 'Consumers',
 } as const
@@ -32,12 +34,14 @@ type Change = 'grow' | 'delete'
 export function TopicPage({ topic, route }: { readonly topic: string; readonly route: Route }) {
   const { value, error, reload } = useLoaded((signal) => topicNamed(topic, signal), [topic])
   const open = useLoaded((signal) => openTransactions(topic, signal), [topic])
+  const archive = useArchive(topic)
   const { canChange } = usePermissions({ topic })
   const [change, setChange] = useState<Change>()
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const tab = route.query.get('tab') ?? 'messages'
   const tabs = Object.entries(TABS)
     .filter(([name]) => (name !== 'delayed' && name !== 'transactions') || !value.about.internal)
+    .filter(([name]) => name !== 'archive' || tab === 'archive' || Boolean(archive.value))
     .map(([name, title]) => ({
       name,
       title,
@@ -64,11 +68,13 @@ export function TopicPage({ topic, route }: { readonly topic: string; readonly r
       </Head>
       <Problem error={error} />
       <BlockedNotice blocking={blocking} />
+      <ArchiveNotice status={archive.value} />
       <Tabs tabs={tabs} current={tab} />
       {tab === 'messages' && <Messages topic={value} route={route} onDenied={reload} />}
       {tab === 'delayed' && <Delayed topic={topic} route={route} />}
       {tab === 'partitions' && <Partitions partitions={value.partitions} blocking={blocking} />}
       {tab === 'transactions' && <Transactions loaded={open} canAbort={canChange('alter', 'cluster')} />}
+      {tab === 'archive' && <TopicArchive loaded={archive} />}
       {tab === 'settings' && <Settings topic={topic} canChange={canChange('alter-configs', 'topic')} />}
       {tab === 'readers' && <Readers topic={topic} />}
       {change === 'grow' && <GrowDialog topic={value} onClose={close} onDone={reload} />}

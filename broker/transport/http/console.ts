@@ -2,6 +2,7 @@
  * Serves the console's static files, and the three endpoints that it needs besides the gRPC API: the caller's principal and permissions,
  * the node's throughput, and the lag history of groups and queues.
  */
+import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { gunzipSync } from 'node:zlib'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { ACL_OPERATIONS, type Access, ANONYMOUS, CLUSTER_NAME, type ResourceType } from '../../access/access.ts'
@@ -88,6 +89,7 @@ export class Console {
       hasUsers: guard !== undefined,
       enforcesRights: config.auth.mode === 'required',
       hasAudit: config.audit === 'on' || (config.audit === 'auto' && guard !== undefined),
+      hasArchive: config.archive.url !== '' || view.image.featureLevel >= levelOf('archive'),
       mode: config.console,
       allowed: {
         cluster: allowed('cluster', CLUSTER_NAME),

@@ -1,0 +1,30 @@
+/** The archive in the overview and on the page of a topic. */
+import { expect, it } from 'vitest'
+import { openConsole } from '../../../cli/console-files.ts'
+import { Bucket, produce, TIERED, untilTiered } from '../archive/archive-support.ts'
+import { OPEN_NODE } from '../topologies.ts'
+import { open } from './console-support.ts'
+import { faultsOf } from './visit.ts'
+
+it('shows the lag and the error of a failing archive, and the archived offsets of each partition', async (context) => {
+  const bucket = new Bucket()
+  const options = bucket.options()
+  const cluster = await OPEN_NODE.deploy({ ...options, start: { ...options.start, openConsole } })
+  await cluster.createTopic('orders', { partitions: 1, configs: TIERED })
+  await produce(cluster.tm, 'orders', ['0', '1', '2'])
+  await untilTiered(cluster, 'orders')
+  bucket.stop()
+  await produce(cluster.tm, 'orders', ['3'])
+  await expect
+    .poll(() => cluster.tm.admin.archive.status(), { interval: 20 })
+    .toMatchObject({ topics: [{ partitions: [{ behind: true }] }] })
+
+  const page = await open(context, cluster)
+  const problem = page.getByRole('region', { name: 'Health' }).getByRole('listitem').filter({ hasText: 'Topic orders' })
+  expect(await problem.textContent()).toMatch(/failing.*waiting for .*the test has stopped the store/)
+  await page.getByText('Archive lag').waitFor()
+  await problem.getByRole('link').click()
+  await page.getByRole('status').filter({ hasText: 'The archive is failing.' }).waitFor()
+  expect(await page.getByRole('row').filter({ hasText: 'failing' }).textContent()).toContain('0 – 20 – 2')
+  expect(await faultsOf(page)).toEqual([])
+})
