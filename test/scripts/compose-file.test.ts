@@ -14,7 +14,7 @@ const file = readComposeFile()
 const dockerfile = readFileSync(join(root, 'Dockerfile'), 'utf8')
 
 describe('docker-compose.yml', () => {
-  it('conforms to the Compose specification', () => {
+  it.each(['docker-compose.yml', 'docker-compose.archive.yml'])('%s conforms to the Compose specification', (name) => {
     const ajv = new Ajv2019({ strict: false, allErrors: true, logger: false })
     ajv.addFormat('duration', /^(\d+(h|m|s|ms|us))+$/)
     // The schema's ids use the syntax of an older JSON Schema draft, and are not needed.
@@ -22,7 +22,7 @@ describe('docker-compose.yml', () => {
       /^(id|[$]schema)$/.test(key) && typeof value === 'string' ? undefined : value,
     )
     const isComposeFile = ajv.compile(JSON.parse(text) as object)
-    const content = parse(readFileSync(join(root, 'docker-compose.yml'), 'utf8'), { merge: true }) as Record<string, unknown>
+    const content = parse(readFileSync(join(root, name), 'utf8'), { merge: true }) as Record<string, unknown>
     // The top-level `name` was added to the specification after this version of the schema.
     delete content.name
     isComposeFile(content)
@@ -105,5 +105,38 @@ describe('docker-compose.yml', () => {
     } finally {
       rmSync(directory, { recursive: true })
     }
+  })
+})
+
+describe('docker-compose.archive.yml', () => {
+  interface Service {
+    readonly environment: Readonly<Record<string, string>>
+    readonly command?: readonly string[]
+    readonly ports?: readonly string[]
+    readonly healthcheck?: { readonly test: readonly string[] }
+  }
+  const text = readFileSync(join(root, 'docker-compose.archive.yml'), 'utf8')
+  const { seaweedfs, ...nodes } = (parse(text, { merge: true }) as { services: Record<string, Service> & { seaweedfs: Service } }).services
+
+  it('points every node at the bucket that the S3 server creates, with its credentials', () => {
+    expect(Object.keys(nodes)).toEqual(file.services.map(({ name }) => name))
+    const { AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY } = seaweedfs.environment
+    for (const { name, environment } of file.services) {
+      const added = nodes[name]?.environment
+      const { archive } = loadNodeConfig({ environment: { ...environment, ...added } }).config
+      expect(archive).toMatchObject({
+        url: 's3://tidemark/compose',
+        endpoint: 'http://seaweedfs:8333',
+        region: 'us-east-1',
+        everyMs: 10_000,
+      })
+      expect(added).toMatchObject({ AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_EC2_METADATA_DISABLED: 'true' })
+    }
+    expect(seaweedfs.healthcheck?.test.join(' ')).toContain('/buckets/tidemark/')
+  })
+
+  it('disables telemetry, and publishes only the S3 port, on loopback', () => {
+    expect(seaweedfs.command).toEqual(expect.arrayContaining(['-master.telemetry=false', '-ip.bind=127.0.0.1', '-s3.port=8333']))
+    expect(seaweedfs.ports).toEqual(['127.0.0.1:8333:8333'])
   })
 })
