@@ -1,6 +1,8 @@
 /** Encodes a gRPC call as a fuzz input: a method selector and a message. */
 import type { MethodDefinition } from '@grpc/grpc-js'
 import { AccessService } from '../../protocol/gen/tidemark/v1/access.ts'
+import { ArchiveService } from '../../protocol/gen/tidemark/v1/archive.ts'
+import { ArchiveReportsService } from '../../protocol/gen/tidemark/v1/archive_reports.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { ControllerService } from '../../protocol/gen/tidemark/v1/controller.ts'
 import { DeadLettersService } from '../../protocol/gen/tidemark/v1/dead_letters.ts'
@@ -30,7 +32,7 @@ export const ALL_CALLS = [...contract]
   .filter(({ parent }) => parent.typeName.startsWith('tidemark.v1.'))
 
 /**
- * The methods for which the fuzzer sends malformed responses to a client. The `Schedules` and `Push` services are not covered yet. Methods
+ * The methods for which the fuzzer sends malformed responses to a client. The `Archive`, `Schedules` and `Push` services are not covered yet. Methods
  * between nodes are excluded, because they use the same generated decoders and nodes trust each other. Password methods are excluded
  * because hashing takes real CPU time, which virtual time does not model; `test/client/auth/session.test.ts` tests invalid responses to
  * them.
@@ -60,6 +62,8 @@ const CODECS = new Map(
     RoutesService,
     RouteCoordinatorService,
     SchedulesService,
+    ArchiveService,
+    ArchiveReportsService,
     QuotasService,
     AccessService,
     replicaService,

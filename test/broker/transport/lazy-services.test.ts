@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import { ARCHIVE, ARCHIVE_REPORTS } from '../../../broker/transport/grpc/lazy-archive-services.ts'
 import { ACCESS } from '../../../broker/transport/grpc/lazy-access-service.ts'
 import { DEAD_LETTERS, REDRIVE } from '../../../broker/transport/grpc/lazy-dead-letter-services.ts'
 import { GROUPS } from '../../../broker/transport/grpc/lazy-groups-service.ts'
@@ -9,6 +10,8 @@ import { TRANSACTION_ADMIN, TRANSACTION_COORDINATOR, TRANSACTIONS } from '../../
 import { AccessService } from '../../../protocol/gen/tidemark/v1/access.ts'
 import { DeadLettersService } from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { GroupsService } from '../../../protocol/gen/tidemark/v1/groups.ts'
+import { ArchiveService } from '../../../protocol/gen/tidemark/v1/archive.ts'
+import { ArchiveReportsService } from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
 import { QueueCoordinatorService } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import { QueuesService } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { QuotasService } from '../../../protocol/gen/tidemark/v1/quotas.ts'
@@ -24,6 +27,8 @@ it.each([
   [QUOTAS, QuotasService],
   [ACCESS, AccessService],
   [QUEUES, QueuesService],
+  [ARCHIVE, ArchiveService],
+  [ARCHIVE_REPORTS, ArchiveReportsService],
   [QUEUE_COORDINATOR, QueueCoordinatorService],
   [DEAD_LETTERS, DeadLettersService],
   [REDRIVE, RedriveService],

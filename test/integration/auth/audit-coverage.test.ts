@@ -30,7 +30,7 @@ const READ_ONLY = words(`
   OffsetForLeaderEpoch, DescribeAcls, DescribeConfigs, DescribeLogDirs, ListPartitionReassignments, DescribeClientQuotas,
   DescribeUserScramCredentials, DescribeQuorum, DescribeCluster, ConsumerGroupDescribe, ShareGroupDescribe, DescribeShareGroupOffsets,
   DescribeProducers, DescribeTransactions, ListTransactions, Routes/ListRoutes, Jobs/DescribeJobs, GET /queues/{topic}/status,
-  GET /queues/{topic}/result`)
+  GET /queues/{topic}/result, Archive/DescribeArchive, Archive/ListArchive, Archive/VerifyArchive`)
 
 /** Producing, consuming and working on queues are not administration. */
 const DATA_PLANE = words(`
@@ -43,6 +43,9 @@ const DATA_PLANE = words(`
 
 /** These calls need replicas on several nodes, so they have their own test below. */
 const CLUSTER_CALLS = ['Cluster/Reassign', 'Cluster/ElectLeaders', 'ElectLeaders', 'Cluster/AlterQuorum']
+
+/** These calls need an archive. `test/integration/archive/status.test.ts` checks their audit records. */
+const RESTORE_CALLS = ['Archive/RestoreTopic', 'Archive/RestoreCluster']
 
 /**
  * A request and the one audit record that it must produce, as `action type name`. `servedBy` is set for a call that only a group's
@@ -175,7 +178,7 @@ it('every gRPC call, HTTP route and Kafka request is read-only, part of the data
     ...ROUTES.map(({ method, path }) => `${method} ${path}`),
     ...APIS.map(({ name }) => name),
   ]
-  expect([...READ_ONLY, ...DATA_PLANE, ...CLUSTER_CALLS, ...tested].sort()).toEqual(calls.sort())
+  expect([...READ_ONLY, ...DATA_PLANE, ...CLUSTER_CALLS, ...RESTORE_CALLS, ...tested].sort()).toEqual(calls.sort())
 })
 
 async function callGrpc(cluster: Deployment, node: TestNode, call: string, request: object): Promise<{ ok: boolean; text: string }> {

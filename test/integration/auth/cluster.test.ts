@@ -6,6 +6,7 @@ import {
   DescribeClusterRequest,
   DescribeTopicsRequest,
 } from '../../../protocol/gen/tidemark/v1/cluster.ts'
+import { ArchiveReportsService } from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
 import { ControllerService, FetchMetadataRequest, RegisterNodeRequest } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { FetchRequest, LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { QuorumMessage, QuorumService } from '../../../protocol/gen/tidemark/v1/quorum.ts'
@@ -62,6 +63,12 @@ describe('three nodes that authenticate each other with a cluster secret', () =>
       refused,
     )
     await expect(client.call(ControllerService.fetchMetadata, FetchMetadataRequest.fromPartial({}), asNode)).rejects.toMatchObject(refused)
+    const restore = { topics: [], records: [], nextProducerId: 0 }
+    await expect(client.call(ControllerService.restoreMetadata, restore, asNode)).rejects.toMatchObject(refused)
+    await expect(client.call(ControllerService.commitArchives, { nodeId: 1, commits: [] }, asNode)).rejects.toMatchObject(refused)
+    await expect(client.call(ArchiveReportsService.reportArchive, { topics: [], metadataVersion: 0 }, asNode)).rejects.toMatchObject(
+      refused,
+    )
     await expect(client.call(ReplicaService.fetch, ReplicaFetchRequest.fromPartial({}), asNode)).rejects.toMatchObject(refused)
     await expect(client.call(QuorumService.send, QuorumMessage.fromPartial({}), asNode)).rejects.toMatchObject(refused)
   })

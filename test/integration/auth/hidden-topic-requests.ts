@@ -1,6 +1,7 @@
 /** Requests for every gRPC call, Kafka API and HTTP route, each addressed to a topic and a group. */
 import { NO_ID } from '../../../broker/transport/kafka/schema.ts'
 import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
+import * as archive from '../../../protocol/gen/tidemark/v1/archive.ts'
 import * as cluster from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import * as letters from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import * as groups from '../../../protocol/gen/tidemark/v1/groups.ts'
@@ -28,6 +29,7 @@ export interface Target {
 
 const CONTRACT: Readonly<Record<string, unknown>> = {
   ...access,
+  ...archive,
   ...cluster,
   ...groups,
   ...letters,
@@ -66,7 +68,7 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
     name: group,
     names,
     all: topic === undefined,
-    topics: /^(DescribeTopics|DescribeLogs|Heartbeat)$/.test(name) ? names : names.map(() => ({ topic, name: topic })),
+    topics: /^(DescribeArchive|DescribeTopics|DescribeLogs|Heartbeat)$/.test(name) ? names : names.map(() => ({ topic, name: topic })),
     partitions: topic === undefined && topicId === undefined ? [] : [place],
     resources: [{ ...resource, resource }],
     worker: 'sweep',
@@ -84,6 +86,7 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
     DeleteQueue: { group: 'sweep' },
     DescribeJobs: { offsets: [0] },
     CancelJob: { offset: 1e9 },
+    RestoreTopic: { topicId: '', target: '' },
     CreateRoute: { source: topic, target: 'orders' },
     ChangeSchedule: { action: 1 },
     AlterQuorum: { action: 2, nodeId: 99 },

@@ -172,6 +172,7 @@ it('no gRPC call, Kafka API or HTTP route reveals a topic that the user may not 
   for (const group of GROUPS)
     found.push(...containing(await observe({ group, url }, isGroupOperation), HIDDEN).map((one) => one.replace(/ at .*/, '')))
   expect(containing(await observe({ group: 'named', url }, (name) => name === '/metrics'), HIDDEN)).not.toEqual([])
+  expect(containing(await observe({ group: 'named', url }, (name) => name === 'Archive/DescribeArchive'), HIDDEN)).not.toEqual([])
   const listings = ['Groups/ListGroups', 'Groups/DescribeGroups', 'Queues/DescribeQueues', 'Push/ListSubscriptions', 'Routes/ListRoutes']
   const ofTransactions = ['TransactionAdmin/ListTransactions', 'TransactionAdmin/ListOpenTransactions', 'DescribeTransactions']
   expect(found).toEqual(

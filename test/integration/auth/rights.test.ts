@@ -11,6 +11,7 @@ import {
 } from '../../../broker/access/required-permissions.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
+import * as archive from '../../../protocol/gen/tidemark/v1/archive.ts'
 import * as cluster from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import * as letters from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import * as groups from '../../../protocol/gen/tidemark/v1/groups.ts'
@@ -29,7 +30,16 @@ import { retried } from '../transactions/support.ts'
 import { AS_ADMIN, guardedNodes, type Method, PlainClient, rule, showing, tokenOf } from './auth-support.ts'
 
 const PREFIX = 'tidemark.v1.'
-const FOR_NODES = ['Controller', 'Quorum', 'QueueCoordinator', 'Redrive', 'Replica', 'RouteCoordinator', 'TransactionCoordinator']
+const FOR_NODES = [
+  'ArchiveReports',
+  'Controller',
+  'Quorum',
+  'QueueCoordinator',
+  'Redrive',
+  'Replica',
+  'RouteCoordinator',
+  'TransactionCoordinator',
+]
 
 it('S06 every gRPC call, Kafka API and HTTP route declares its required permissions', () => {
   const calls = new ApiDescriptors().services
@@ -42,6 +52,7 @@ it('S06 every gRPC call, Kafka API and HTTP route declares its required permissi
 })
 
 const SERVICES: Readonly<Record<string, object>> = {
+  Archive: archive.ArchiveService,
   Cluster: cluster.ClusterService,
   DeadLetters: letters.DeadLettersService,
   Groups: groups.GroupsService,
@@ -161,6 +172,11 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   },
   'TransactionAdmin/ListOpenTransactions': { request: (topic) => ({ topics: [{ topic }] }) },
   'TransactionAdmin/AbortTransaction': { request: () => ({ transactionalId: 'absent' }) },
+  'Archive/DescribeArchive': { request: (topic) => ({ topics: [topic] }) },
+  'Archive/ListArchive': { request: () => ({}) },
+  'Archive/VerifyArchive': { request: partition },
+  'Archive/RestoreTopic': { request: (topic) => ({ topic }) },
+  'Archive/RestoreCluster': { request: () => ({}) },
   'Quotas/DescribeQuotas': { request: () => ({}) },
   'Quotas/AlterQuotas': { request: () => ({ quotas: [{ clientId: 'app', set: { producer_byte_rate: 1 } }] }) },
   'Access/DescribeUsers': { request: () => ({}) },
@@ -306,7 +322,22 @@ describe('S06 a call', () => {
 /** Fills in the default values of a partial request. */
 function completed(call: string, partial: object): object {
   const name = `${call.split('/')[1]?.replace('Stream', '')}Request`
-  const modules = [access, cluster, groups, jobs, letters, log, push, queues, quotas, routes, schedules, transactionAdmin, transactions]
+  const modules = [
+    access,
+    archive,
+    cluster,
+    groups,
+    jobs,
+    letters,
+    log,
+    push,
+    queues,
+    quotas,
+    routes,
+    schedules,
+    transactionAdmin,
+    transactions,
+  ]
   const type: { fromPartial(partial: object): object } = Object.assign({}, ...modules)[name]
   return type.fromPartial(partial)
 }

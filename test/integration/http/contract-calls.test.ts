@@ -47,6 +47,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     }
     for (const name of [
       'Controller/AlterAccess',
+      'Controller/CommitArchives',
+      'Controller/RestoreMetadata',
+      'ArchiveReports/ReportArchive',
       'Quorum/Send',
       'Replica/Fetch',
       'QueueCoordinator/List',
