@@ -1,16 +1,9 @@
 /** The health warning for an archive that is behind or failing. It never makes a node unhealthy, because producers are not blocked. */
-import type { PartitionArchiveProgress } from '../../protocol/gen/tidemark/v1/archive.ts'
 import type { ReportArchiveResponse } from '../../protocol/gen/tidemark/v1/archive_reports.ts'
 import type { Access } from '../access/access.ts'
 import { visibleTo } from '../access/topic-visibility.ts'
+import { isBehind } from '../archive/behind.ts'
 import type { HealthReason } from './operations/health.ts'
-
-/** How long records may wait beyond `archive.every`, which leaves time for the upload. */
-const LAG_MARGIN_MS = 60_000
-
-export function isBehind(progress: PartitionArchiveProgress | undefined, everyMs: number): boolean {
-  return progress !== undefined && (progress.error !== undefined || progress.lagMs > everyMs + LAG_MARGIN_MS)
-}
 
 /** Returns at most one warning. It names the partition that has waited longest among those that the caller may describe. */
 export function archiveWarnings(access: Access, report: ReportArchiveResponse, everyMs: number, nowMs: number): HealthReason[] {

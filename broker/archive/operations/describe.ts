@@ -20,10 +20,10 @@ import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
-import { isBehind } from '../../monitoring/archive-warnings.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { type Router, THIS_NODE } from '../../records/router.ts'
 import type { Archive } from '../archive.ts'
+import { isBehind } from '../behind.ts'
 
 export interface RemoteArchive {
   reportArchive(request: ReportArchiveRequest): Promise<ReportArchiveResponse>
