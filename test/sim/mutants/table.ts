@@ -3,6 +3,7 @@
  * to M42 refer to a list of known bugs in replicated logs.
  */
 
+import { ARCHIVE_MUTANTS } from './archive-table.ts'
 import { GROUP_MUTANTS } from './group-table.ts'
 import { KAFKA_MUTANTS } from './kafka-table.ts'
 import type { Mutant, OmittedBug } from './mutant.ts'
@@ -346,6 +347,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...SCENARIO_MUTANTS,
   ...TRANSACTION_MUTANTS,
   ...ROUTE_MUTANTS,
+  ...ARCHIVE_MUTANTS,
 ]
 
 /** The known bugs (M01 to M42) that have no mutant. */

@@ -183,16 +183,12 @@ describe('an outage of the store', () => {
   )
 
   it('delays retention until the records are archived', () =>
-    playArchived({ ...ONE_NODE, configs: { ...TIERED, 'retention.ms': '2s' } }, async (s) => {
+    playArchived({ ...ONE_NODE, configs: { 'segment.ms': '300ms', 'retention.ms': '1s' } }, async (s) => {
       s.acceptDeletion()
-      await sendToArchive(s, 3)
       s.cluster.bucket.faultOf = () => 'rejected'
-      await s.send(3)
-      // After a restart, retention has to download the manifest.
-      s.node(1).kill()
-      s.node(1).start()
-      await s.advance(5000)
-      expect(archiveOf(s).startOffset).toBeLessThanOrEqual(3)
+      await s.send(6)
+      await s.advance(3000)
+      expect(s.replicaOn(s.leader).records.logStartOffset).toBe(0)
       s.cluster.bucket.heal()
       await s.until('all records have expired', () => archiveOf(s).startOffset === 6)
     }))
