@@ -147,9 +147,15 @@ export class ManifestWriter {
     return describeTopic(image, topic)
   }
 
-  #commit(change: Pick<ArchiveCommit, 'state' | 'replacedManifest'>): Promise<void> {
+  /** Rejects with the reason of `signal` when the leader epoch ends, so that a client retries its request on the next leader. */
+  async #commit(change: Pick<ArchiveCommit, 'state' | 'replacedManifest'>): Promise<void> {
     const { topicId, partition } = this.partition
-    return untilAborted(this.services.commits.commit({ topicId, partition, leaderEpoch: this.leaderEpoch, ...change }), this.signal)
+    try {
+      await untilAborted(this.services.commits.commit({ topicId, partition, leaderEpoch: this.leaderEpoch, ...change }), this.signal)
+    } catch (error) {
+      this.signal.throwIfAborted()
+      throw error
+    }
   }
 
   /** Resolves when this node's metadata has the manifest `name`. */

@@ -63,8 +63,8 @@ export class RetentionLoop {
         } else await partition.log.expireAndRoll()
       } catch (error) {
         const { code, message } = TidemarkError.from(error)
-        // The archive serves only the leader, and leadership may move during the pass.
-        if (code === 'NOT_LEADER' || code === 'SHUTTING_DOWN') continue
+        // The archive serves only the leader, and leadership may move or the topic may be deleted during the pass.
+        if (code === 'NOT_LEADER' || code === 'SHUTTING_DOWN' || code === 'UNKNOWN_TOPIC_ID') continue
         this.#runtime.log.error('retention.failed', { topic: partition.topic, partition: partition.partition, code, error: message })
       }
     }
