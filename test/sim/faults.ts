@@ -36,7 +36,13 @@ const FAULTS: readonly Fault[] = [
 ]
 
 /** Events that a node logs when its disk fails. */
-const DISK_EVENTS: ReadonlySet<string> = new Set(['storage.failed', 'partition.open-failed', 'partition.failed', 'retention.failed'])
+const DISK_EVENTS: ReadonlySet<string> = new Set([
+  'storage.failed',
+  'partition.open-failed',
+  'partition.failed',
+  'retention.failed',
+  'compaction.failed',
+])
 
 const DISK_LOOK_MS = 300
 

@@ -202,8 +202,12 @@ class SimStore implements ObjectStore {
   }
 
   async #request<Result>(method: StoreRequest['method'], key: string, signal: AbortSignal, effect: () => Result): Promise<Result> {
-    signal.throwIfAborted()
-    this.#closed.signal.throwIfAborted()
-    return untilAborted(untilAborted(this.#bucket.request(this.#sender, method, key, effect), this.#closed.signal), signal)
+    const throwIfAborted = (): void => {
+      signal.throwIfAborted()
+      this.#closed.signal.throwIfAborted()
+    }
+    throwIfAborted()
+    const response = this.#bucket.request(this.#sender, method, key, effect)
+    return untilAborted(untilAborted(response, this.#closed.signal), signal).finally(throwIfAborted)
   }
 }

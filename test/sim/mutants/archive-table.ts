@@ -95,8 +95,8 @@ const CHANGES: readonly Mutant[] = [
     id: 'A13',
     what: 'a sweep deletes the objects that pages list',
     file: SWEEP,
-    find: '(page) => !isBorrowed(page, writer.folder)',
-    replace: '() => false',
+    find: '.objects(0, isOwn)',
+    replace: '.objects(0, () => false)',
   },
   {
     id: 'A14',

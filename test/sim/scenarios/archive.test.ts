@@ -153,9 +153,12 @@ describe('a manifest with an unknown outcome', () => {
     playArchived({}, async (s) => {
       const [leader] = await placeAwayFromController(s)
       await sendToArchive(s, 3)
+      const commits = s.holdCalls(leader.nodeId, COMMIT, 'asked by')
+      await s.send(3)
+      await s.until('the commit is sent', () => commits.count > 0)
       s.holdCalls(leader.nodeId, COMMIT, 'answered to')
       s.holdMetadata(leader.nodeId)
-      await s.send(3)
+      commits.release()
       await s.until('the manifest is committed', () => archiveOf(s).endOffset === 6)
       if (fate === 'crashes') leader.losePower()
       else s.cluster.network.resetSome(1)
@@ -242,6 +245,18 @@ describe('deleting records', () => {
       s.cluster.time.after(6000, () => metadata.release())
       await s.cluster.run(s.admin.deleteRecords(TOPIC, 0, 2n))
       expect(s.replicaOn(leader).records.logStartOffset).toBe(2)
+    }))
+
+  it('continues on the next leader if leadership moves during the commit', () =>
+    playArchived({}, async (s) => {
+      const [old, next] = await placeAwayFromController(s)
+      s.acceptDeletion()
+      await sendToArchive(s, 5)
+      const commits = s.holdCalls(old.nodeId, COMMIT, 'asked by')
+      const deletion = s.cluster.openClient().tm.admin.deleteRecords(TOPIC, 0, 2n)
+      await s.until('the commit is sent', () => commits.count > 0)
+      const [start] = await Promise.all([deletion, s.lead(next.nodeId).then(() => s.advance(1000))])
+      expect(start).toBe(2n)
     }))
 
   it('waits for the controller without logging errors', () =>
