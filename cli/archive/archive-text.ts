@@ -4,7 +4,8 @@ const SIZE_UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB']
 
 /** Rounds to one decimal, as in `1.5GiB`. */
 export function sizeText(bytes: number): string {
-  const power = Math.max(0, Math.min(SIZE_UNITS.length - 1, Math.floor(Math.log2(bytes) / 10)))
+  let power = 0
+  while (bytes / 1024 ** power >= 1023.95 && power < SIZE_UNITS.length - 1) power++
   return `${Number((bytes / 1024 ** power).toFixed(1))}${SIZE_UNITS[power]}`
 }
 

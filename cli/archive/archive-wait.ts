@@ -19,6 +19,8 @@ interface NamedPartition extends PartitionArchiveStatus {
 interface Remaining {
   readonly texts: readonly string[]
   readonly partitions: readonly NamedPartition[]
+  /** Whether a permanent error of a node, as opposed to one of these partitions, ends the wait. */
+  readonly needsAllNodes: boolean
 }
 
 type ReadStatus = () => Promise<ArchiveStatus>
@@ -50,7 +52,7 @@ export function untilArchived(first: ArchiveStatus, read: ReadStatus, includesMe
       borrowing.length > 0 && `${sizeText(sumOf(borrowing, (one) => one.borrowedBytes))} to copy from the source of a restore`,
       !hasMetadata && 'the metadata backup',
     ]
-    return { texts: texts.filter((text) => text !== false), partitions: [...loading, ...pending, ...borrowing] }
+    return { texts: texts.filter((text) => text !== false), partitions: [...loading, ...pending, ...borrowing], needsAllNodes: true }
   })
 }
 
@@ -61,7 +63,7 @@ export async function untilReadable(read: ReadStatus): Promise<ArchiveStatus> {
     // A leader reports nothing about a partition that is left out of the archive and has no archived records.
     const partitions = all.filter(({ progress, enabled, sizeBytes }) => progress?.loading ?? (enabled || sizeBytes > 0))
     const text = `${partitions.length} of ${plural(all.length, 'partition')} to load`
-    return { texts: partitions.length === 0 ? [] : [text], partitions }
+    return { texts: partitions.length === 0 ? [] : [text], partitions, needsAllNodes: false }
   })
 }
 
@@ -78,13 +80,11 @@ async function poll(first: ArchiveStatus, read: ReadStatus, remainingOf: (status
   const line = startStatusLine()
   try {
     for (let [status, pollMs] = [first, POLL_MIN_MS]; ; pollMs = Math.min(POLL_MAX_MS, 1.5 * pollMs)) {
-      const { texts, partitions } = remainingOf(status)
+      const { texts, partitions, needsAllNodes } = remainingOf(status)
       if (texts.length === 0) return status
-      const errors = [
-        ...partitions.flatMap(({ name, progress }) => (progress?.error ? [{ subject: name, error: progress.error }] : [])),
-        ...status.nodeErrors.map(({ nodeId, error }) => ({ subject: `node ${nodeId}`, error })),
-      ]
-      const fatal = errors.find(({ error }) => !error.retriable)
+      const ofPartitions = partitions.flatMap(({ name, progress }) => (progress?.error ? [{ subject: name, error: progress.error }] : []))
+      const errors = [...ofPartitions, ...status.nodeErrors.map(({ nodeId, error }) => ({ subject: `node ${nodeId}`, error }))]
+      const fatal = (needsAllNodes ? errors : ofPartitions).find(({ error }) => !error.retriable)
       if (fatal !== undefined) throw new TidemarkError(fatal.error.code, `${fatal.subject}: ${fatal.error.message}`)
       for (const { subject, error } of errors) line.noteOnce(error.code, `warning: ${subject}: ${error.message} [${error.code}]`)
       line.update(`waiting for ${texts.join(', ')}`)
