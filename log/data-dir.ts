@@ -66,6 +66,8 @@ export interface LogOptions {
   readonly config: TopicConfig
   /** The start offset if the log is newly created. Default: 0. */
   readonly beginAt?: number
+  /** With `beginAt`: the state of the producers as of that offset, from `PartitionLog.producersBelow`. */
+  readonly producers?: Buffer | undefined
 }
 
 /** Locks the data directory. Rejects with `ELOCKED` while a node uses it. */
@@ -167,12 +169,16 @@ export class DataDir {
     return this.#claimLog(options, this.#segmentParts())
   }
 
-  async #claimLog(options: LogOptions, segmentParts: SegmentParts, isTruncated = false): Promise<PartitionLog> {
+  async #claimLog(options: LogOptions, segmentParts: SegmentParts, earlierProducers?: Buffer): Promise<PartitionLog> {
     const name = partitionDirectoryName(options.topic, options.partition)
     invariant(!this.#claimed.has(name), 'a log is not opened twice')
     this.#claimed.add(name)
     try {
-      const log = await withStorageErrors(this.#directoryOf(name), () => this.#openLog(options, segmentParts, isTruncated), this.#health)
+      const log = await withStorageErrors(
+        this.#directoryOf(name),
+        () => this.#openLog(options, segmentParts, earlierProducers),
+        this.#health,
+      )
       this.#logs.set(name, log)
       return log
     } catch (error) {
@@ -213,7 +219,7 @@ export class DataDir {
     }
     this.#logs.delete(name)
     this.#claimed.delete(name)
-    return { log: await this.#claimLog(log, segmentParts, true), failure }
+    return { log: await this.#claimLog(log, segmentParts, log.producersBelow()), failure }
   }
 
   /** Deletes a partition's log, even one that could not be opened, and creates an empty log that starts at `offset`. */
@@ -226,7 +232,7 @@ export class DataDir {
     return { files: this.#runtime.files, pool: new LogFiles(this.#pool), indexes: this.#indexes }
   }
 
-  async #openLog(options: LogOptions, segmentParts: SegmentParts, isTruncated: boolean): Promise<PartitionLog> {
+  async #openLog(options: LogOptions, segmentParts: SegmentParts, earlierProducers: Buffer | undefined): Promise<PartitionLog> {
     const { topic, topicId, partition, config } = options
     const directory = await this.#names.use(topic, partition, async ({ path, owner }) => {
       const present = await owner()
@@ -235,7 +241,7 @@ export class DataDir {
       return path
     })
     const { files, log } = this.#runtime
-    if (options.beginAt !== undefined) await beginAt(segmentParts, directory, options.beginAt)
+    if (options.beginAt !== undefined) await beginAt(segmentParts, directory, options.beginAt, options.producers)
     const isClean = this.owner.wasCleanShutdown
     const { indexIntervalBytes } = config
     const recovered = await recoverLog(segmentParts, {
@@ -244,7 +250,7 @@ export class DataDir {
       nowMs: this.#time.atMost(),
       log,
       isClean,
-      isTruncated,
+      earlierProducers,
     })
     for (const stray of recovered.strays) await this.#trash.removeNow(stray)
     // After an unclean shutdown, sync the directory: the previous process may have left entries that exist only in the page cache.

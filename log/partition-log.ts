@@ -218,6 +218,11 @@ export class PartitionLog {
     return this.#producers.summaries()
   }
 
+  /** The state of the producers as of `offset`, by default the first batch on disk. See `ProducerState.serializeBelow`. */
+  producersBelow(offset: number = this.#segments.all[0]?.baseOffset ?? this.logStartOffset): Buffer {
+    return this.#producers.serializeBelow(offset)
+  }
+
   setListener(listener: LogListener): void {
     this.#listener = listener
   }

@@ -27,6 +27,9 @@ export const PRODUCER_EXPIRY_MS: number = 24 * 3_600_000
 /** Maximum number of producers tracked per partition. Beyond it, the least recently active one is evicted. */
 export const PRODUCERS_MAX = 100_000
 
+/** Maximum number of producers in the result of `serializeBelow`. Only those that may still retry a batch matter. */
+const EARLIER_PRODUCERS_MAX = 10_000
+
 export interface ProducerBatch {
   readonly producerId: number
   readonly epoch: number
@@ -168,6 +171,17 @@ export class ProducerState {
       if (!this.#hasOpenTransaction(id)) this.#producers.delete(id)
     }
     this.#transactions?.expire(nowMs - PRODUCER_EXPIRY_MS)
+  }
+
+  /**
+   * Serializes the batches below `offset` of the most recently active producers, without the transaction state. It is the initial state
+   * for a log that starts at `offset`, which cannot rebuild it from its records.
+   */
+  serializeBelow(offset: number): Buffer {
+    const earlier = new ProducerState()
+    const recent = [...this.#producers].filter(([, { batches }]) => (batches[0] as BatchMetadata).lastOffset < offset)
+    for (const [id, producer] of recent.slice(-EARLIER_PRODUCERS_MAX)) earlier.#producers.set(id, producer)
+    return earlier.serialize(offset)
   }
 
   /** Serializes a snapshot at `endOffset`. Batches at or above it are excluded, because a crash may lose them. */

@@ -52,8 +52,8 @@ export interface RecoveryOptions {
   readonly log: Log
   /** Whether the previous process shut down cleanly. */
   readonly isClean: boolean
-  /** Whether the log was just truncated, which removes its saved state on purpose. */
-  readonly isTruncated?: boolean | undefined
+  /** Set if the log was just truncated, which removes its saved state on purpose: the state of the producers before its first batch. */
+  readonly earlierProducers?: Buffer | undefined
 }
 
 export async function recoverLog(parts: SegmentParts, options: RecoveryOptions): Promise<RecoveredLog> {
@@ -68,11 +68,12 @@ export async function recoverLog(parts: SegmentParts, options: RecoveryOptions):
   const location = { files: parts.files, directory }
   const snapshot = await readSnapshot(location, start.recoveryOffset)
   const isRebuilt = start.segments.length > 0 && (epochs === undefined || snapshot === undefined)
+  const initial = (options.earlierProducers && ProducerState.parse(options.earlierProducers)) ?? new ProducerState()
   const replay = isRebuilt
-    ? new Replay(new LeaderEpochs(), new ProducerState(), nowMs)
-    : new Replay(epochs ?? new LeaderEpochs(), snapshot ?? new ProducerState(), nowMs)
+    ? new Replay(new LeaderEpochs(), initial, nowMs)
+    : new Replay(epochs ?? new LeaderEpochs(), snapshot ?? initial, nowMs)
   if (isRebuilt) {
-    options.log[options.isTruncated === true ? 'debug' : 'warn']('partition.state-rebuilt', {
+    options.log[options.earlierProducers === undefined ? 'warn' : 'debug']('partition.state-rebuilt', {
       directory,
       isEpochsMissing: epochs === undefined,
       isSnapshotMissing: snapshot === undefined,
@@ -91,7 +92,7 @@ export async function recoverLog(parts: SegmentParts, options: RecoveryOptions):
     producers: replay.producers,
     epochs: replay.epochs,
     compaction: { ...start.compaction, sparseBelow: Math.min(start.compaction.sparseBelow, tail.endOffset) },
-    isDirty: tail.isDirty || isRebuilt,
+    isDirty: tail.isDirty || isRebuilt || (snapshot === undefined && initial.producerCount > 0),
     strays: [...strays, ...tail.dropped.map((segment) => segment.path)],
   }
 }

@@ -15,6 +15,7 @@ import {
   LEADER_EPOCHS_FILE,
   LOG_SUFFIX,
   OFFSET_INDEX_SUFFIX,
+  offsetName,
   offsetOfName,
   SEGMENT_SUFFIXES,
   SNAPSHOT_SUFFIX,
@@ -83,8 +84,9 @@ function checkpointOf(point: TruncationPoint, checkpoint: Checkpoint): Checkpoin
   }
 }
 
-/** Initializes an empty directory as an empty log that starts at `offset`. */
-export async function beginAt(parts: SegmentParts, directory: string, offset: number): Promise<void> {
+/** Initializes an empty directory as an empty log that starts at `offset`, optionally with a producer snapshot as of that offset. */
+export async function beginAt(parts: SegmentParts, directory: string, offset: number, producers?: Buffer): Promise<void> {
+  if (producers !== undefined) await writeFileAtomic(parts.files, directory, offsetName(offset, SNAPSHOT_SUFFIX), producers)
   const checkpoint: Checkpoint = {
     logStartOffset: offset,
     recoveryOffset: offset,

@@ -138,6 +138,7 @@ export function encodeReplicaFetchResponse(response: ReplicaFetchResponseMessage
     writer.uint(8, result.sparseBelow)
     writer.uint(9, result.replicatedBelow)
     writer.optionalUint(10, result.lateAppendMs)
+    if (result.producers !== undefined) writer.bytes(11, result.producers)
     const batchesBytes = totalBytes(result.batches)
     if (batchesBytes > 0) writer.bytesHead(7, batchesBytes)
     writer.endMessage(start, batchesBytes)
@@ -177,6 +178,7 @@ function readResult(reader: FieldReader): ReplicaFetchResultMessage {
     sparseBelow: 0,
     replicatedBelow: 0,
     lateAppendMs: undefined,
+    producers: undefined,
   }
   while (reader.hasMore) {
     const tag = reader.uint()
@@ -190,6 +192,7 @@ function readResult(reader: FieldReader): ReplicaFetchResultMessage {
     else if (tag === varintTag(8)) result.sparseBelow = reader.uint()
     else if (tag === varintTag(9)) result.replicatedBelow = reader.uint()
     else if (tag === varintTag(10)) result.lateAppendMs = reader.uint()
+    else if (tag === bytesTag(11)) result.producers = reader.bytes()
     else reader.skip(tag)
   }
   return result

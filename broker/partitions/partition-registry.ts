@@ -154,11 +154,11 @@ export class PartitionRegistry {
     return this.#change(partition, () => this.#dataDir.truncateLog(partition.log, offset))
   }
 
-  /** Quarantines the log of a partition and starts an empty one at `offset`. Reads from the old log stop immediately. */
-  reset(partition: Partition, offset: number): Promise<void> {
+  /** Quarantines the log of a partition and starts an empty one at `offset`, with the state `producers`. Reads from the old log stop. */
+  reset(partition: Partition, offset: number, producers?: Buffer): Promise<void> {
     const { topic, topicId, partition: number, config } = partition
     return this.#change(partition, async () => ({
-      log: await this.#dataDir.resetLog({ topic, topicId, partition: number, config }, offset),
+      log: await this.#dataDir.resetLog({ topic, topicId, partition: number, config, producers }, offset),
       failure: undefined,
     }))
   }

@@ -1340,6 +1340,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.ReplicaFetchResult.sparse_below": "Below this offset, compaction may have left gaps in the leader's log.",
  "tidemark.v1.ReplicaFetchResult.replicated_below": "Every replica has reported that it has fsynced all records below this offset. Compaction keeps the tombstones at or above this offset. Otherwise a replica that was down for a long time would miss them and keep the deleted records.",
  "tidemark.v1.ReplicaFetchResult.late_append_ms": "The last time that records with old timestamps, such as mirrored history, were appended to the segment that holds these batches. Retention counts from this time, so that such records get the full retention period. Unset if the segment has no such records.",
+ "tidemark.v1.ReplicaFetchResult.producers": "A producer snapshot as of `log_start_offset`, for a follower that restarts its log there. Without it the follower could not recognize the retry of an archived batch. Set with OFFSET_OUT_OF_RANGE or `diverging`, if the partition has an archive.",
  "tidemark.v1.EpochEnd": "An epoch and the offset at which it ends.",
  "tidemark.v1.EpochEnd.epoch": "The leader epoch. -1 if the leader has no records of the follower's last epoch or an earlier one.",
  "tidemark.v1.RouteCoordinator": "Inter-node service for routes. The coordinator of a route is the coordinator of the consumer group with the route's name.",

@@ -32,6 +32,10 @@ const response = fc.record({
       sparseBelow: uint53,
       replicatedBelow: uint53,
       lateAppendMs: fc.option(uint53, { nil: undefined }),
+      producers: fc.option(
+        fc.uint8Array({ minLength: 1, maxLength: 300 }).map((bytes) => Buffer.from(bytes)),
+        { nil: undefined },
+      ),
     }),
     { maxLength: 4 },
   ),

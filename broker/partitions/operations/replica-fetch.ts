@@ -43,6 +43,8 @@ export interface ReplicaFetchResult {
    * Retention of the segment is measured from that time.
    */
   readonly lateAppendMs?: number | undefined
+  /** The producer state as of `logStartOffset`, for a follower that may have to restart its log there. */
+  readonly producers?: Buffer | undefined
 }
 
 export interface ReplicaFetchResponse {
@@ -194,7 +196,7 @@ class ReplicaFetch implements SessionFetch {
     if (partition === undefined || refused !== undefined) return failureOf(entry, refused)
     try {
       partition.checkLeadership(position.leaderEpoch)
-      if (diverging !== undefined) return { ...resultOf(partition, NO_BATCHES, 0), diverging }
+      if (diverging !== undefined) return { ...resultOf(partition, NO_BATCHES, 0), diverging, producers: archivedProducers(partition) }
       const { log } = partition
       const { fetchOffset, suspect } = position
       log.checkOffset(fetchOffset)
@@ -262,11 +264,12 @@ function resultOf(source: Partition, batches: readonly Buffer[], fetchOffset: nu
   }
 }
 
-function failureOf({ position, partition }: SessionPartition, error: unknown): ReplicaFetchResult {
+function failureOf({ position, partition }: SessionPartition, caught: unknown): ReplicaFetchResult {
+  const error = TidemarkError.from(caught)
   return {
     topicId: position.topicId,
     partition: position.partition,
-    error: TidemarkError.from(error),
+    error,
     highWatermark: 0,
     logStartOffset: partition?.log.logStartOffset ?? 0,
     diverging: undefined,
@@ -274,5 +277,11 @@ function failureOf({ position, partition }: SessionPartition, error: unknown): R
     sparseBelow: 0,
     replicatedBelow: 0,
     lateAppendMs: undefined,
+    producers: error.code === 'OFFSET_OUT_OF_RANGE' ? partition && archivedProducers(partition) : undefined,
   }
+}
+
+/** Local retention can be shorter than the time for which producers retry, so a new replica needs the state of the archived batches. */
+function archivedProducers({ archiveState, log }: Partition): Buffer | undefined {
+  return archiveState && log.producersBelow(log.logStartOffset)
 }

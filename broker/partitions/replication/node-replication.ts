@@ -58,7 +58,7 @@ export class NodeReplication implements RegistryHost {
       channel,
       throttle: this.throttles.follower,
       truncate: (partition, offset) => this.#truncate(partition, offset),
-      reset: (partition, offset) => parts.partitions().reset(partition, offset),
+      reset: (partition, offset, producers) => parts.partitions().reset(partition, offset, producers),
     })
     this.#isrCheckTimer = runtime.timers.every(replicaLagMaxMs * ISR_CHECK_FRACTION, () => {
       for (const partition of parts.partitions().open()) partition.reviewIsr()

@@ -48,7 +48,7 @@ export interface FollowerNode {
   readonly throttle: Pick<Throttle, 'grant'>
   truncate(partition: Partition, offset: number): Promise<void>
   /** Quarantines the log of a partition and starts an empty one at `offset`. */
-  reset(partition: Partition, offset: number): Promise<void>
+  reset(partition: Partition, offset: number, producers?: Buffer): Promise<void>
 }
 
 /** The transport from fetchers to leaders. */
@@ -352,7 +352,7 @@ export class ReplicaFetcher {
         return
       case 'reset':
         this.#node.runtime.log.warn('replica.begun-anew', { topic: partition.topic, partition: partition.partition, at: step.offset })
-        this.#change(followed, this.#node.reset(partition, step.offset))
+        this.#change(followed, this.#node.reset(partition, step.offset, result.producers))
         return
       case 'start-with':
         this.#change(followed, this.#startWith(followed, step.batch, result.lateAppendMs))
@@ -370,7 +370,7 @@ export class ReplicaFetcher {
 
   /** Restarts an empty log with the batch that contains the leader's log start offset, which cannot be fetched from its base offset. */
   async #startWith({ partition, leaderEpoch }: FetchState, batch: Buffer, lateAppendMs: number | undefined): Promise<void> {
-    await this.#node.reset(partition, readBaseOffset(batch))
+    await this.#node.reset(partition, readBaseOffset(batch), partition.log.producersBelow(readBaseOffset(batch)))
     const isUnchanged = partition.leaderEpoch === leaderEpoch && !partition.isChanging && !partition.isRetired
     if (isUnchanged) partition.log.appendAsFollower(batch, leaderEpoch, 0, lateAppendMs)
     this.progressed(partition)

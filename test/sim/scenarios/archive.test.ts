@@ -415,9 +415,8 @@ it('archives transactions, retention and compaction while the store fails', () =
     await workload.checkFinal()
   }))
 
-it('a new replica recognizes the retry of an archived batch', (context) => {
-  context.skip("known defect: a replica that restarts at the leader's local log start offset lacks the state of earlier producers")
-  return playArchived({ ...TWO_BROKERS, configs: { ...TIERED, 'min.insync.replicas': '1' } }, async (s) => {
+it('a new replica recognizes the retry of an archived batch', () =>
+  playArchived({ ...TWO_BROKERS, configs: { ...TIERED, 'min.insync.replicas': '1' } }, async (s) => {
     await s.place(2, 3)
     await s.send(1)
     s.node(3).kill()
@@ -432,5 +431,4 @@ it('a new replica recognizes the retry of an archived batch', (context) => {
     acks.release()
     await s.cluster.run(sent)
     s.node(2).start()
-  })
-})
+  }))

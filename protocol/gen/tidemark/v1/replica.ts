@@ -103,7 +103,14 @@ export interface ReplicaFetchResult {
    * The last time that records with old timestamps, such as mirrored history, were appended to the segment that holds these batches.
    * Retention counts from this time, so that such records get the full retention period. Unset if the segment has no such records.
    */
-  lateAppendMs?: number | undefined;
+  lateAppendMs?:
+    | number
+    | undefined;
+  /**
+   * A producer snapshot as of `log_start_offset`, for a follower that restarts its log there. Without it the follower could not recognize
+   * the retry of an archived batch. Set with OFFSET_OUT_OF_RANGE or `diverging`, if the partition has an archive.
+   */
+  producers?: Buffer | undefined;
 }
 
 /** An epoch and the offset at which it ends. */
@@ -633,6 +640,7 @@ function createBaseReplicaFetchResult(): ReplicaFetchResult {
     sparseBelow: 0,
     replicatedBelow: 0,
     lateAppendMs: undefined,
+    producers: undefined,
   };
 }
 
@@ -667,6 +675,9 @@ export const ReplicaFetchResult: MessageFns<ReplicaFetchResult> = {
     }
     if (message.lateAppendMs !== undefined) {
       writer.uint32(80).uint64(message.lateAppendMs);
+    }
+    if (message.producers !== undefined) {
+      writer.uint32(90).bytes(message.producers);
     }
     return writer;
   },
@@ -764,6 +775,14 @@ export const ReplicaFetchResult: MessageFns<ReplicaFetchResult> = {
             message.lateAppendMs = longToNumber(reader.uint64());
             continue;
           }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.producers = Buffer.from(reader.bytes());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -795,6 +814,7 @@ export const ReplicaFetchResult: MessageFns<ReplicaFetchResult> = {
     message.sparseBelow = object.sparseBelow ?? 0;
     message.replicatedBelow = object.replicatedBelow ?? 0;
     message.lateAppendMs = object.lateAppendMs ?? undefined;
+    message.producers = object.producers ?? undefined;
     return message;
   },
 };
