@@ -2,9 +2,7 @@
 import { enableFeature } from '../../controller/enable-feature.ts'
 import { levelOf } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import { toErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { ReportArchiveResponse } from '../../protocol/gen/tidemark/v1/archive_reports.ts'
 import type { Log, Timer } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import { quietLog } from '../limits/quiet-log.ts'
@@ -13,6 +11,7 @@ import { ClusterBackup } from './cluster-backup.ts'
 import { CommitBatcher } from './commit-batcher.ts'
 import { DownloadCache } from './download-cache.ts'
 import { PartitionArchive, type Step } from './partition-archive.ts'
+import type { NodeProgress } from './progress.ts'
 import type { ArchiveDeps, ArchiveServices } from './services.ts'
 import type { OpenStore } from './store/object-store.ts'
 import { openStore } from './store/open-store.ts'
@@ -53,7 +52,7 @@ export class Archive implements ArchiveServices {
   /** The partitions whose due steps are all at their limit. */
   readonly #queued = new Set<Partition>()
   #lenders: { readonly image: MetadataImage; readonly ids: ReadonlySet<string> } | undefined
-  #clusterWork: Promise<void> | undefined
+  #isWorkingForCluster = false
   #error: TidemarkError | undefined
 
   constructor(node: ArchiveDeps, open: OpenStore = (options) => openStore(options, node.runtime)) {
@@ -101,13 +100,13 @@ export class Archive implements ArchiveServices {
   }
 
   /** The progress of the partitions that this node leads, of the given topics or of all. */
-  report(topics: readonly string[] = []): ReportArchiveResponse {
+  report(topics: readonly string[] = []): NodeProgress {
     const names = new Set(topics)
     const partitions = [...this.node.partitions.open()]
       .filter((partition) => this.#isElected(partition) && (names.size === 0 || names.has(partition.topic)))
       .map((one) => ({ topic: one.topic, partition: one.partition, progress: this.#archiveOf(one).progress }))
       .filter(({ progress }) => progress !== undefined)
-    return { partitions, metadata: this.#backup.status, error: toErrorDetail(this.#error ?? this.#backup.error) }
+    return { partitions, metadata: this.#backup.status, error: this.#error ?? this.#backup.error }
   }
 
   close(reason: TidemarkError): void {
@@ -151,9 +150,10 @@ export class Archive implements ArchiveServices {
     this.#endLostEpochs()
     for (const partition of this.node.partitions.open()) if (this.#isElected(partition)) this.#archiveOf(partition)
     for (const partition of [...this.#led.keys()]) this.#review(partition)
-    if (this.node.config.archive.url === '') return
-    this.#clusterWork ??= this.#workForCluster().finally(() => {
-      this.#clusterWork = undefined
+    if (this.node.config.archive.url === '' || this.#isWorkingForCluster) return
+    this.#isWorkingForCluster = true
+    void this.#workForCluster().finally(() => {
+      this.#isWorkingForCluster = false
     })
   }
 

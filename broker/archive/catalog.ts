@@ -2,7 +2,6 @@
 import { EMPTY_IMAGE, type MetadataImage } from '../../controller/metadata/image.ts'
 import { imageFromSnapshot } from '../../controller/metadata/snapshot.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { ArchivedClusterInfo } from '../../protocol/gen/tidemark/v1/archive.ts'
 import { Manifest, type ManifestTopic } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { isUuid } from '../../protocol/ids.ts'
@@ -24,6 +23,12 @@ import type { ObjectStore } from './store/object-store.ts'
 /** A live cluster deletes its older manifests and snapshots, so a read starts again if the listing has changed. */
 const READ_ATTEMPTS = 3
 
+export interface ArchivedCluster {
+  readonly clusterId: string
+  /** When its metadata was last written, or 0 if never. */
+  readonly archivedMs: number
+}
+
 /** A topic in the archive of a cluster. */
 export interface ArchivedTopic extends ManifestTopic {
   readonly topicId: string
@@ -38,7 +43,7 @@ export interface NewestManifest {
 }
 
 /** The clusters in a store, most recently written first. */
-export async function listClusters(store: ObjectStore, signal: AbortSignal): Promise<ArchivedClusterInfo[]> {
+export async function listClusters(store: ObjectStore, signal: AbortSignal): Promise<ArchivedCluster[]> {
   const clusters = await inParallel((await store.listFolders('', signal)).filter(isUuid), async (clusterId) => {
     const snapshots = await Array.fromAsync(store.list(snapshotFolder(clusterId), signal))
     return { clusterId, archivedMs: Math.floor(Math.max(0, ...snapshots.map(({ modifiedMs }) => modifiedMs))) }

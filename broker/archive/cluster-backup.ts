@@ -7,11 +7,11 @@ import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { brokersOf, isAvailable } from '../../controller/metadata/lookup.ts'
 import { imageToSnapshot } from '../../controller/metadata/snapshot.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { MetadataArchiveStatus } from '../../protocol/gen/tidemark/v1/archive.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { purgeDeletedTopics } from './deleted-topics.ts'
 import { encodeDocument } from './documents.ts'
 import { isSnapshotKey, snapshotFolder, snapshotKey } from './layout.ts'
+import type { MetadataProgress } from './progress.ts'
 import { type ArchiveServices, sweepPeriodMs } from './services.ts'
 
 /** Changed metadata is written at least this often, or every `archive.every` if that is shorter. */
@@ -30,7 +30,6 @@ export class ClusterBackup {
   #examined: { readonly version: number; readonly digest: string } | undefined
   #snapshotAtMs = 0
   #purgeAtMs = 0
-  #purging: Promise<void> | undefined
   #snapshotError: TidemarkError | undefined
   #purgeError: TidemarkError | undefined
 
@@ -39,7 +38,7 @@ export class ClusterBackup {
   }
 
   /** Undefined unless this node does the work. */
-  get status(): MetadataArchiveStatus | undefined {
+  get status(): MetadataProgress | undefined {
     if (!this.#isResponsible) return undefined
     return { archivedMs: this.#written?.atMs ?? 0, pending: this.#written?.digest !== this.#digest() }
   }
@@ -61,7 +60,7 @@ export class ClusterBackup {
     }
     this.#snapshotAtMs = nowMs + Math.min(config.archive.everyMs, this.#snapshotError === undefined ? SNAPSHOT_PERIOD_MS : RETRY_MS)
     // Purging a large topic takes long, and must not delay the snapshots.
-    if (this.#snapshotError === undefined && nowMs >= this.#purgeAtMs) this.#purging ??= this.#purge()
+    if (this.#snapshotError === undefined && nowMs >= this.#purgeAtMs) void this.#purge()
     return this.#snapshotError
   }
 
@@ -86,9 +85,9 @@ export class ClusterBackup {
 
   async #purge(): Promise<void> {
     const { runtime, config } = this.#services.node
+    this.#purgeAtMs = Number.POSITIVE_INFINITY
     this.#purgeError = await purgeDeletedTopics(this.#services).then(() => undefined, TidemarkError.from)
-    if (this.#purgeError === undefined) this.#purgeAtMs = runtime.clock.monotonic() + sweepPeriodMs(config)
-    this.#purging = undefined
+    this.#purgeAtMs = runtime.clock.monotonic() + (this.#purgeError === undefined ? sweepPeriodMs(config) : 0)
   }
 
   /** Identifies the content of the current image. The commits of the archive itself do not change it. */

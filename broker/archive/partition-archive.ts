@@ -1,8 +1,6 @@
 /** The archive of one partition during one leader epoch. Decides which work is due, and runs one step of it at a time. */
 import { archivedBelow } from '../../controller/metadata/archives.ts'
-import { toErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { PartitionArchiveProgress } from '../../protocol/gen/tidemark/v1/archive.ts'
 import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { LedArchive } from '../partitions/tiered-log.ts'
@@ -13,6 +11,7 @@ import { corruptObject } from './documents.ts'
 import { loadLog, needsDownload } from './load-log.ts'
 import { emptyManifest, withoutExpired } from './manifest.ts'
 import { ManifestWriter } from './manifest-writer.ts'
+import type { PartitionProgress } from './progress.ts'
 import { ArchiveRetention, isCopying } from './retention.ts'
 import { type ArchiveServices, sweepPeriodMs } from './services.ts'
 import { Sweeper } from './sweep.ts'
@@ -68,7 +67,7 @@ export class PartitionArchive implements LedArchive {
   }
 
   /** Undefined if the partition is neither copied nor has an archive. */
-  get progress(): PartitionArchiveProgress | undefined {
+  get progress(): PartitionProgress | undefined {
     const { partition, services } = this.#writer
     const isCopied = isCopying(this.#writer)
     if (!isCopied && partition.archiveState === undefined) return undefined
@@ -79,7 +78,7 @@ export class PartitionArchive implements LedArchive {
       pendingBytes: hasPending ? this.#pendingBytes : 0,
       lagMs: hasPending ? Math.ceil(nowMs - (this.#pendingSinceMs ?? nowMs)) : 0,
       loading: !partition.isLeader,
-      error: toErrorDetail(this.#error),
+      error: this.#error,
     }
   }
 

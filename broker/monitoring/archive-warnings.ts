@@ -1,12 +1,11 @@
 /** The health warning for an archive that is behind or failing. It never makes a node unhealthy, because producers are not blocked. */
-import type { ReportArchiveResponse } from '../../protocol/gen/tidemark/v1/archive_reports.ts'
 import type { Access } from '../access/access.ts'
 import { visibleTo } from '../access/topic-visibility.ts'
-import { isBehind } from '../archive/behind.ts'
+import { isBehind, type NodeProgress } from '../archive/progress.ts'
 import type { HealthReason } from './operations/health.ts'
 
 /** Returns at most one warning. It names the partition that has waited longest among those that the caller may describe. */
-export function archiveWarnings(access: Access, report: ReportArchiveResponse, everyMs: number, nowMs: number): HealthReason[] {
+export function archiveWarnings(access: Access, report: NodeProgress, everyMs: number, nowMs: number): HealthReason[] {
   const isVisible = visibleTo(access)
   const behind = report.partitions
     .flatMap(({ topic, partition, progress }) => (progress && isBehind(progress, everyMs) ? [{ topic, partition, ...progress }] : []))

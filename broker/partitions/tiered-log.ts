@@ -49,9 +49,6 @@ interface Replica {
   readonly archiveState: ArchiveState | undefined
 }
 
-/** Stands in for the transaction state of a local log that starts after the last transaction. */
-const NO_LOCAL_TRANSACTIONS: TransactionalLog['transactions'] = { aborted: { dropCount: 0, findInMemory: () => [] } }
-
 /**
  * Whether the log continues the archive, so that its replica may lead. It does not after a restore, or if an unclean election or a crash
  * has lost records that were already archived.
@@ -90,7 +87,11 @@ export class TieredLog implements PartitionRecords {
 
   get transactions(): TransactionalLog['transactions'] {
     const { log, archiveState } = this.#replica
-    return log.transactions ?? (archiveState?.hasTransactions ? NO_LOCAL_TRANSACTIONS : undefined)
+    const local = log.transactions?.aborted
+    if (local === undefined && archiveState?.hasTransactions !== true) return undefined
+    // The archive's entries go with its records, so a read must also be repeated if the start offset has moved.
+    const dropCount = (local?.dropCount ?? 0) + this.logStartOffset
+    return { aborted: { dropCount, findInMemory: (from, endOffset) => (local === undefined ? [] : local.findInMemory(from, endOffset)) } }
   }
 
   checkOffset(offset: number): void {

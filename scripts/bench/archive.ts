@@ -47,7 +47,11 @@ async function withStore<T>(work: (s3: S3Server) => Promise<T>): Promise<T> {
   const s3 = await startS3Server()
   if (s3 === undefined) throw new Error(S3_SERVER_MISSING)
   Object.assign(process.env, s3.env)
-  return work(s3).finally(() => s3.close())
+  try {
+    return await work(s3)
+  } finally {
+    await s3.close()
+  }
 }
 
 function withArchivingNode<T>(s3: S3Server, flags: readonly string[], work: (tm: Tidemark, node: NodeProcess) => Promise<T>): Promise<T> {

@@ -155,8 +155,8 @@ const RESTRICTIONS: readonly Restriction[] = [
   { from: /^test\/support\//, to: /^scripts\//, why: 'scripts depend on test/support/, so it must not depend on them' },
   {
     from: /^broker\/(\w+\/operations|groups)\//,
-    // Group records are a storage format, not a wire format.
-    to: /^protocol\/(gen\/(?!tidemark\/v1\/group_records\.ts)|(log-codec|replica-codec|error-wire)\.ts)/,
+    // Group records and manifests are storage formats, not wire formats.
+    to: /^protocol\/(gen\/(?!tidemark\/v1\/(group|archive)_records\.ts)|(log-codec|replica-codec|error-wire)\.ts)/,
     why: 'operations and groups use their own types; only broker/transport/ handles wire messages',
   },
   {

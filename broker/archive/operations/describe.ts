@@ -1,20 +1,8 @@
 /** Describes the archive: the committed states from the metadata, and the progress that only each leader knows. */
-import { archivedBelow, EMPTY_ARCHIVE } from '../../../controller/metadata/archives.ts'
+import { type ArchiveState, archivedBelow, EMPTY_ARCHIVE } from '../../../controller/metadata/archives.ts'
 import type { MetadataImage, NodeMetadata, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { anyTopic } from '../../../controller/metadata/lookup.ts'
-import { fromErrorDetail, toErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type {
-  DescribeArchiveRequest,
-  DescribeArchiveResponse,
-  PartitionArchiveProgress,
-  TopicArchiveStatus,
-} from '../../../protocol/gen/tidemark/v1/archive.ts'
-import type {
-  PartitionArchiveReport,
-  ReportArchiveRequest,
-  ReportArchiveResponse,
-} from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
 import { TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -23,10 +11,41 @@ import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { type Router, THIS_NODE } from '../../records/router.ts'
 import type { Archive } from '../archive.ts'
-import { isBehind } from '../behind.ts'
+import { isBehind, type MetadataProgress, type NodeProgress, type PartitionProgress, type PartitionReport } from '../progress.ts'
+
+/** `DescribeArchiveResponse` in archive.proto describes the fields. */
+export interface ArchiveDescription {
+  readonly url: string
+  readonly clusterId: string
+  readonly topics: readonly TopicArchiveStatus[]
+  readonly metadata: MetadataProgress | undefined
+  readonly nodeErrors: readonly { readonly nodeId: number; readonly error: TidemarkError | undefined }[]
+  readonly enabled: boolean
+  readonly everyMs: number
+}
+
+interface TopicArchiveStatus {
+  readonly name: string
+  readonly enabled: boolean
+  readonly partitions: readonly PartitionArchiveStatus[]
+}
+
+interface PartitionArchiveStatus
+  extends Pick<ArchiveState, 'startOffset' | 'endOffset' | 'localStartOffset' | 'sizeBytes' | 'borrowedBytes'> {
+  readonly partition: number
+  readonly progress: PartitionProgress | undefined
+  readonly behind: boolean
+}
+
+export interface ReportRequest {
+  /** If empty, all topics. */
+  readonly topics: string[]
+  /** The node reports once it has this metadata version. */
+  readonly metadataVersion: number
+}
 
 export interface RemoteArchive {
-  reportArchive(request: ReportArchiveRequest): Promise<ReportArchiveResponse>
+  reportArchive(request: ReportRequest): Promise<NodeProgress>
 }
 
 type DescribeDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'partitions' | 'view'> & {
@@ -34,7 +53,7 @@ type DescribeDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config
   readonly router: Router<RemoteArchive>
 }
 
-interface NodeReport extends ReportArchiveResponse {
+interface NodeReport extends NodeProgress {
   readonly nodeId: number
   /** Why the node has sent no report. */
   readonly failure?: TidemarkError
@@ -44,13 +63,13 @@ interface NodeReport extends ReportArchiveResponse {
 const METADATA_WAIT_MS = 500
 const REPORT_TIMEOUT_MS = 2000
 
-const EMPTY_REPORT: ReportArchiveResponse = { partitions: [], metadata: undefined, error: undefined }
+const EMPTY_REPORT: NodeProgress = { partitions: [], metadata: undefined, error: undefined }
 
 export async function describeArchive(
   { access }: RequestContext,
   broker: DescribeDeps,
-  request: DescribeArchiveRequest,
-): Promise<DescribeArchiveResponse> {
+  request: { readonly topics: readonly string[] },
+): Promise<ArchiveDescription> {
   broker.checkServing()
   const names = [...new Set(request.topics)]
   for (const name of names) access.check('describe', 'topic', name)
@@ -66,7 +85,7 @@ export async function describeArchive(
   const isVisible = visibleTo(access)
   const byLeader = new Map(reports.flatMap(({ nodeId, partitions }) => partitions.map((one) => [keyOf(nodeId, one), one] as const)))
   const topics = selectTopics(image, names).filter(({ name }) => isVisible(name))
-  const errors = reports.map((report) => ({ nodeId: report.nodeId, error: toErrorDetail(nodeError(report, enabled)) }))
+  const errors = reports.map((report) => ({ nodeId: report.nodeId, error: nodeError(report, enabled) }))
   return {
     url: seesStore ? broker.config.archive.url : '',
     clusterId: image.clusterId,
@@ -78,7 +97,7 @@ export async function describeArchive(
   }
 }
 
-export async function reportArchive(broker: DescribeDeps, request: ReportArchiveRequest): Promise<ReportArchiveResponse> {
+export async function reportArchive(broker: DescribeDeps, request: ReportRequest): Promise<NodeProgress> {
   const { config, lazyArchive, partitions, view } = broker
   broker.checkServing()
   await view.waitForVersion(request.metadataVersion - 1, { timeoutMs: METADATA_WAIT_MS })
@@ -95,7 +114,7 @@ export async function reportArchive(broker: DescribeDeps, request: ReportArchive
 function collectReports(broker: DescribeDeps, topics: string[]): Promise<NodeReport[]> {
   const { image } = broker.view
   const request = { topics, metadataVersion: image.version }
-  const reportOf = async ({ nodeId, fenced }: NodeMetadata): Promise<ReportArchiveResponse> => {
+  const reportOf = async ({ nodeId, fenced }: NodeMetadata): Promise<NodeProgress> => {
     if (fenced && nodeId !== broker.config.nodeId) throw new TidemarkError('UNAVAILABLE', 'it is down')
     return broker.router.toNode(THIS_NODE, nodeId, {
       kind: 'read',
@@ -119,7 +138,7 @@ function nodeError({ nodeId, failure, everyMs, error }: NodeReport, isEnabled: b
   if (failure?.code === 'UNSUPPORTED')
     return isEnabled ? new TidemarkError('UPGRADE_REQUIRED', `node ${nodeId} runs a version without the archive; upgrade it`) : undefined
   if (failure !== undefined) return new TidemarkError('UNAVAILABLE', `node ${nodeId} sent no report: ${failure.message}`)
-  if (everyMs !== undefined || !isEnabled) return fromErrorDetail(error)
+  if (everyMs !== undefined || !isEnabled) return error
   const message = `node ${nodeId} has no archive.url, so the partitions that it leads are not archived; set it on every node`
   return new TidemarkError('ARCHIVE_MISCONFIGURED', message)
 }
@@ -131,7 +150,7 @@ function selectTopics({ topics }: MetadataImage, names: readonly string[]): Topi
 
 function topicStatus(
   topic: TopicMetadata,
-  byLeader: ReadonlyMap<string, PartitionArchiveReport>,
+  byLeader: ReadonlyMap<string, PartitionReport>,
   everyMs: number,
   seesStore: boolean,
 ): TopicArchiveStatus {
@@ -155,11 +174,11 @@ function topicStatus(
 }
 
 /** Replaces the error message, which may name the bucket and the endpoint, with the generic text of its code. */
-function redacted(progress: PartitionArchiveProgress | undefined): PartitionArchiveProgress | undefined {
+function redacted(progress: PartitionProgress | undefined): PartitionProgress | undefined {
   if (progress?.error === undefined) return progress
-  return { ...progress, error: toErrorDetail(new TidemarkError(fromErrorDetail(progress.error).code)) }
+  return { ...progress, error: new TidemarkError(progress.error.code) }
 }
 
-function keyOf(nodeId: number, { topic, partition }: Pick<PartitionArchiveReport, 'topic' | 'partition'>): string {
+function keyOf(nodeId: number, { topic, partition }: Pick<PartitionReport, 'topic' | 'partition'>): string {
   return `${nodeId} ${partition} ${topic}`
 }

@@ -11,10 +11,8 @@ import { enableFeature } from '../../../controller/enable-feature.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { topicById, undrainedBrokers } from '../../../controller/metadata/lookup.ts'
 import { imageToSnapshot } from '../../../controller/metadata/snapshot.ts'
+import type { RequestOf } from '../../../controller/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { RestoreClusterRequest, RestoreClusterResponse, RestoredTopicInfo } from '../../../protocol/gen/tidemark/v1/archive.ts'
-import type { RestoreMetadataRequest } from '../../../protocol/gen/tidemark/v1/controller.ts'
-import type { MetadataRecord } from '../../../protocol/gen/tidemark/v1/metadata.ts'
 import { AUDIT_TOPIC, isInternalTopic, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -22,9 +20,9 @@ import { visibleTo } from '../../access/topic-visibility.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
 import { inParallel } from '../parallel.ts'
 import { correctionFor, restoredEnd } from '../restore/corrections.ts'
-import { prepareTopic } from '../restore/prepare-topic.ts'
+import { prepareTopic, type RestoredTopicInfo } from '../restore/prepare-topic.ts'
 import type { ArchiveServices } from '../services.ts'
-import { type ArchiveOperationDeps, beginOperation, findSource, openCatalog } from './source.ts'
+import { type ArchiveOperationDeps, type ArchiveSource, beginOperation, findSource, openCatalog } from './source.ts'
 
 /** One call restores whole topics until it has reached this many partitions. */
 const STEP_PARTITIONS = 256
@@ -33,6 +31,24 @@ const RECORDS_PER_REQUEST = 2000
 
 /** The lost cluster may have allocated producer ids after its last snapshot. */
 const PRODUCER_ID_MARGIN = 1_000_000_000
+
+export interface RestoreClusterRequest {
+  readonly source: ArchiveSource | undefined
+  /** The highest replication factor to use, or 0 to keep each topic's own. */
+  readonly replicas: number
+}
+
+export interface RestoreClusterResponse {
+  readonly clusterId: string
+  /** The topics that this call has restored. */
+  readonly topics: RestoredTopicInfo[]
+  readonly remainingTopics: number
+  readonly done: boolean
+  readonly warnings: string[]
+}
+
+type RestoreMetadataRequest = RequestOf<'restoreMetadata'>
+type MetadataRecord = RestoreMetadataRequest['records'][number]
 
 interface Restore {
   readonly context: RequestContext

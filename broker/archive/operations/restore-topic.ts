@@ -3,15 +3,32 @@ import { createHash } from 'node:crypto'
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { RestoreTopicRequest, RestoreTopicResponse } from '../../../protocol/gen/tidemark/v1/archive.ts'
 import { encodeUuid } from '../../../protocol/ids.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { authorize } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
-import { prepareTopic } from '../restore/prepare-topic.ts'
+import { prepareTopic, type RestoredTopicInfo } from '../restore/prepare-topic.ts'
 import type { ArchiveServices } from '../services.ts'
-import { type ArchiveOperationDeps, beginOperation, findSource, notInArchive, openCatalog } from './source.ts'
+import { type ArchiveOperationDeps, type ArchiveSource, beginOperation, findSource, notInArchive, openCatalog } from './source.ts'
+
+/** `RestoreTopicRequest` in archive.proto describes the fields. */
+export interface RestoreTopicRequest {
+  readonly source: ArchiveSource | undefined
+  readonly topic: string
+  readonly topicId: string
+  readonly target: string
+  readonly untilMs?: number | undefined
+  readonly includeDeleted: boolean
+  readonly replicas: number
+  readonly configs: Readonly<Record<string, string>>
+  readonly requestId: string
+}
+
+export interface RestoreTopicResponse {
+  readonly topic: RestoredTopicInfo
+  readonly warnings: string[]
+}
 
 export async function restoreTopic(
   context: RequestContext,

@@ -1,10 +1,9 @@
 /** Authorizes an operation on the archive, and opens the archive of the cluster that its request names. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { ArchivedClusterInfo, ArchiveSource } from '../../../protocol/gen/tidemark/v1/archive.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { NodeServices } from '../../membership/services.ts'
-import { Catalog, listClusters } from '../catalog.ts'
+import { type ArchivedCluster, Catalog, listClusters } from '../catalog.ts'
 import type { ArchiveServices } from '../services.ts'
 import type { ObjectStore } from '../store/object-store.ts'
 
@@ -20,9 +19,15 @@ export async function beginOperation({ access }: RequestContext, broker: Archive
   return broker.lazyArchive.load()
 }
 
+/** Names an archive in a request. An empty field selects the default. */
+export interface ArchiveSource {
+  readonly url: string
+  readonly clusterId: string
+}
+
 export interface Source {
   readonly store: ObjectStore
-  readonly clusters: readonly ArchivedClusterInfo[]
+  readonly clusters: readonly ArchivedCluster[]
   /** Undefined if the request does not determine a cluster. */
   readonly clusterId: string | undefined
 }
@@ -60,7 +65,7 @@ export function notInArchive(message: string): TidemarkError {
   return new TidemarkError('NOT_IN_ARCHIVE', message, { outcome: 'failed' })
 }
 
-function describe(clusters: readonly ArchivedClusterInfo[]): string {
+function describe(clusters: readonly ArchivedCluster[]): string {
   const texts = clusters.map(({ clusterId, archivedMs }) => `${clusterId} (last written ${new Date(archivedMs).toISOString()})`)
   return texts.join(', ') || 'none'
 }

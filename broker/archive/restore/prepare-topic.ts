@@ -4,7 +4,6 @@
  */
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import type { BatchesWithAborted } from '../../../log/committed-reads.ts'
-import type { RestoredRange, RestoredTopicInfo } from '../../../protocol/gen/tidemark/v1/archive.ts'
 import { type Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { RestoredPartition, RestoredTopic } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { isCompacted, parseTopicConfig } from '../../../protocol/topic-config.ts'
@@ -33,6 +32,19 @@ export interface TopicRestore {
   readonly includeDeleted?: boolean
   readonly correction?: Correction | undefined
   readonly signal: AbortSignal
+}
+
+/** The offsets of a restored partition, `[startOffset, endOffset)`. */
+export interface RestoredRange {
+  readonly partition: number
+  readonly startOffset: number
+  readonly endOffset: number
+  readonly sizeBytes: number
+}
+
+export interface RestoredTopicInfo {
+  readonly name: string
+  readonly partitions: RestoredRange[]
 }
 
 export interface PreparedTopic {

@@ -3,6 +3,7 @@ import type { ArchiveServer } from '../../../protocol/gen/tidemark/v1/archive.ts
 import type { ArchiveReportsServer } from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
 import { describeArchive, reportArchive } from '../../archive/operations/describe.ts'
 import type { Broker } from '../../broker.ts'
+import { encodeDescription, encodeReport } from './archive-codec.ts'
 import { handlersFor, same, unary } from './calls.ts'
 import { withStoreWatchdog } from './store-watchdog.ts'
 
@@ -14,7 +15,7 @@ export function createArchiveService(broker: Broker): ArchiveServer {
   const restoreTopic = withStoreWatchdog(async () => (await import('../../archive/operations/restore-topic.ts')).restoreTopic)
   const restoreCluster = withStoreWatchdog(async () => (await import('../../archive/operations/restore-cluster.ts')).restoreCluster)
   return {
-    describeArchive: handle(same, describeArchive, same),
+    describeArchive: handle(same, describeArchive, encodeDescription),
     listArchive: handle(same, list, same),
     verifyArchive: handle(same, verify, same),
     restoreTopic: handle(same, restoreTopic, same),
@@ -23,5 +24,5 @@ export function createArchiveService(broker: Broker): ArchiveServer {
 }
 
 export function createArchiveReportsService(broker: Broker): ArchiveReportsServer {
-  return { reportArchive: unary((request) => reportArchive(broker, request)) }
+  return { reportArchive: unary((request) => reportArchive(broker, request).then(encodeReport)) }
 }

@@ -3,7 +3,8 @@ import type { MethodDefinition } from '@grpc/grpc-js'
 import type { PeerAddress, PeerChannels } from '../../../controller/peer-channels.ts'
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { ReportArchiveRequest, ReportArchiveResponse } from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
+import type { ReportRequest } from '../../archive/operations/describe.ts'
+import type { NodeProgress } from '../../archive/progress.ts'
 import { LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type {
   CancelDelayedRecordsRequest,
@@ -153,9 +154,12 @@ export class GrpcRemoteNode implements RemoteBroker {
     return this.#call(RouteCoordinatorService.reportRoutes, request)
   }
 
-  async reportArchive(request: ReportArchiveRequest): Promise<ReportArchiveResponse> {
-    const { ArchiveReportsService } = await import('../../../protocol/gen/tidemark/v1/archive_reports.ts')
-    return this.#call(ArchiveReportsService.reportArchive, request)
+  async reportArchive(request: ReportRequest): Promise<NodeProgress> {
+    const [{ ArchiveReportsService }, { decodeReport }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/archive_reports.ts'),
+      import('./archive-codec.ts'),
+    ])
+    return decodeReport(await this.#call(ArchiveReportsService.reportArchive, request))
   }
 
   async listSchedules(): Promise<readonly ScheduleDescription[]> {

@@ -45,7 +45,7 @@ export class Bucket {
   /** Makes all requests fail until the returned function is called. */
   stop(): () => void {
     this.before = () => Promise.reject(new TidemarkError('ARCHIVE_UNAVAILABLE', 'the test has stopped the store'))
-    return () => this.#resume()
+    return () => this.resume()
   }
 
   /** Makes the requests of one kind wait until the returned function is called. */
@@ -53,7 +53,7 @@ export class Bucket {
     const { promise, resolve } = Promise.withResolvers<void>()
     this.before = (operation) => (operation === kind ? promise : undefined)
     return () => {
-      this.#resume()
+      this.resume()
       resolve()
     }
   }
@@ -71,7 +71,8 @@ export class Bucket {
     await (content === undefined ? this.store.delete(key, NEVER) : this.store.put(key, [content], NEVER))
   }
 
-  #resume(): void {
+  /** Ends all faults. */
+  resume(): void {
     this.before = () => {}
   }
 

@@ -2,7 +2,6 @@
 import { describe, expect, it } from 'vitest'
 import { FULL_ACCESS } from '../../../broker/access/access.ts'
 import { archiveWarnings } from '../../../broker/monitoring/archive-warnings.ts'
-import { ReportArchiveResponse } from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { Bucket, contentOf, produce, TIERED, untilTiered } from './archive-support.ts'
 
@@ -62,7 +61,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
 it('warns without an error once records have waited a minute longer than archive.every', () => {
   const warningsAt = (lagMs: number) => {
-    const report = ReportArchiveResponse.fromPartial({ partitions: [{ topic: 'orders', progress: { lagMs } }] })
+    const progress = { stableOffset: 1, pendingBytes: 1, lagMs, loading: false, error: undefined }
+    const report = { partitions: [{ topic: 'orders', partition: 0, progress }], metadata: undefined, error: undefined }
     return archiveWarnings(FULL_ACCESS, report, 600_000, lagMs)
   }
   expect(warningsAt(660_000)).toEqual([])

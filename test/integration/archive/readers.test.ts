@@ -181,7 +181,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await expect
       .poll(() => bucket.requests.slice(before).some(({ operation, key }) => operation === 'get' && key.endsWith('.log')))
       .toBe(true)
-    await cluster.admin.admin.rules.remove([{ user: 'reader', operation: 'read', topic: 'secret' }])
+    await cluster.admin.admin.rules.remove([{ user: 'reader' }])
     await cluster.untilInSync()
     release()
     expect(await reading).toBe('TOPIC_AUTHORIZATION_FAILED')

@@ -17,7 +17,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     tm = cluster.tm
     return () => cluster.close()
   })
-  afterEach(() => void bucket.stop()())
+  afterEach(() => bucket.resume())
 
   async function create(name: string, configs: Record<string, string>): Promise<() => Promise<string[]>> {
     await cluster.createTopic(name, { partitions: 1, configs })

@@ -1,0 +1,44 @@
+/** What a node reports about its archiving, and when that needs an operator's attention. */
+import type { TidemarkError } from '../../protocol/errors.ts'
+
+/** How long records may wait beyond `archive.every`, which leaves time for the upload. */
+const LAG_MARGIN_MS = 60_000
+
+export interface PartitionProgress {
+  /** Records can be archived up to this offset. */
+  readonly stableOffset: number
+  readonly pendingBytes: number
+  /** How long the oldest pending record has waited under this leader. */
+  readonly lagMs: number
+  /** True while the log is being loaded from the archive. */
+  readonly loading: boolean
+  readonly error: TidemarkError | undefined
+}
+
+export interface MetadataProgress {
+  /** When the last snapshot was written, or 0 if this node has written none. */
+  readonly archivedMs: number
+  /** True if the metadata has changed since. */
+  readonly pending: boolean
+}
+
+export interface PartitionReport {
+  readonly topic: string
+  readonly partition: number
+  readonly progress: PartitionProgress | undefined
+  readonly logStartOffset?: number | undefined
+}
+
+export interface NodeProgress {
+  readonly partitions: readonly PartitionReport[]
+  /** Undefined unless this node archives the metadata. */
+  readonly metadata: MetadataProgress | undefined
+  /** An error that does not belong to one partition. */
+  readonly error: TidemarkError | undefined
+  /** The node's `archive.every`. Undefined if it has no `archive.url`. */
+  readonly everyMs?: number | undefined
+}
+
+export function isBehind(progress: PartitionProgress | undefined, everyMs: number): boolean {
+  return progress !== undefined && (progress.error !== undefined || progress.lagMs > everyMs + LAG_MARGIN_MS)
+}
