@@ -209,9 +209,9 @@ describe('the settings table', () => {
       flags: { 'tls.cert': 'a', 'tls.key': 'b', 'auth.oidc_issuer': 'https://login.example.com', 'auth.oidc_audience': 'c' },
     })
     expect(entries.map(({ key }) => key)).toEqual(Object.keys(NODE_SETTINGS))
-    const { limits, groups, queues, transactions, auth, tls = {}, ...rest } = config
+    const { limits, groups, queues, transactions, archive, auth, tls = {}, ...rest } = config
     const { oidc = {}, ...ownAuth } = auth
-    const values = [limits, groups, queues, transactions, ownAuth, oidc, tls, rest].flatMap((part) => Object.values(part))
+    const values = [limits, groups, queues, transactions, archive, ownAuth, oidc, tls, rest].flatMap((part) => Object.values(part))
     expect(values).toHaveLength(entries.length)
     expect(values.some((value) => Number.isNaN(value))).toBe(false)
   })

@@ -21,9 +21,11 @@ const COPIED = new TidemarkError('BUSY')
 function lettersWith({ epoch = 3, stableOffset = 8, isKnown = true }): DeadLetterWriter {
   const batch = batchOf(['x'])
   patchBatch(batch, 0, 7, epoch)
+  const log = { logStartOffset: 0, read: () => Promise.resolve([batch]) }
   const partition = {
     stableOffset,
-    log: { logStartOffset: 0, read: () => Promise.resolve([batch]) },
+    log,
+    records: log,
     checkLeadership() {},
     checkWatermarkKnown() {
       if (!isKnown) throw new TidemarkError('OFFSET_NOT_AVAILABLE')

@@ -26,7 +26,17 @@ interface Options extends Pick<PartitionQueueParts, 'decide' | 'isPaused'> {
 /** A queue of a partition with five records. */
 function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = [], ...parts }: Options): PartitionQueue {
   const log = { logStartOffset: 0, read: () => Promise.resolve(batches) }
-  const partition = { name: 'jobs-0', highWatermark: 5, stableOffset: 5, log, parked: new Set(), checkLeadership, checkWatermarkKnown() {} }
+  const partition = {
+    name: 'jobs-0',
+    highWatermark: 5,
+    stableOffset: 5,
+    log,
+    records: log,
+    download() {},
+    parked: new Set(),
+    checkLeadership,
+    checkWatermarkKnown() {},
+  }
   return new PartitionQueue({
     partition: partition as unknown as Partition,
     clock: time,

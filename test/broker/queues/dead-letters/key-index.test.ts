@@ -13,7 +13,7 @@ const keyOf = (at: number): Buffer => Buffer.from(`k${at}`)
 async function partitionWith(count: number, windowKeys: number) {
   const world = createWorld()
   const log = await openOrders(await openDir(world))
-  const partition = { log, leaderEpoch: 0, highWatermark: 0 }
+  const partition = { log, records: log, leaderEpoch: 0, highWatermark: 0 }
   const write = async (keys: readonly number[]): Promise<void> => {
     const builder = new BatchBuilder()
     for (const key of keys) builder.append(keyOf(key), null, NOW)
