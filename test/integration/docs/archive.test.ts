@@ -14,5 +14,5 @@ it.skipIf(process.platform === 'win32')('the examples of docs/archive.md work', 
   let output = ''
   for (const code of examples) output += await terminal.run({ language: 'sh', code }, address)
   expect(output).toMatch(/^one\ntwo$/m)
-  expect(output).toContain('orders-monday')
+  expect(await terminal.run({ language: 'sh', code: './tidemark topic list' }, address)).toContain('orders-monday')
 })
