@@ -79,9 +79,11 @@ export class Shards<E extends Entity<StateRecord>, StateRecord> {
     return this.#leadership.shards().filter(({ isActive }) => isActive)
   }
 
-  /** The partitions that this node leads and whose shards are not active yet. */
+  /** The partitions that this node leads and whose shards are not open or not active yet. */
   loading(): number[] {
-    return this.#leadership.shards().flatMap((shard) => (shard.isActive ? [] : [shard.partition]))
+    const { nodeId, topic } = this.#parts
+    const isLoading = (leader: number, number: number): boolean => leader === nodeId && this.#leadership.find(number)?.isActive !== true
+    return (topic.metadata?.partitions ?? []).flatMap(({ leader }, number) => (isLoading(leader, number) ? [number] : []))
   }
 
   /**

@@ -56,13 +56,15 @@ export class GroupAdmin {
     const client = this.#client
     const deadlineMs = client.runtime.clock.monotonic() + client.requestTimeoutMs
     const found = await withRetries(client.runtime, deadlineMs, signal, async () => {
-      const addresses = await this.#coordinators()
+      const { addresses, epochs } = await this.#coordinators()
       const responses = await Promise.all(
         addresses.map((address) =>
           client.connection(address).call('listGroups', { states: [] }, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal }),
         ),
       )
       if (responses.some(({ loadingPartitions }) => loadingPartitions.length > 0)) throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS')
+      // A partition that has moved between two of the responses may be in neither.
+      if ((await this.#coordinators()).epochs !== epochs) throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'a coordinator has moved')
       return responses.flatMap(({ groups }) => groups)
     })
     return found
@@ -217,19 +219,21 @@ export class GroupAdmin {
   }
 
   /** The addresses of the group coordinators: the leaders of `__consumer_offsets`. That topic does not exist until a group is used. */
-  async #coordinators(): Promise<string[]> {
+  async #coordinators(): Promise<{ readonly addresses: string[]; readonly epochs?: string }> {
     try {
       const { partitions } = await this.#client.refresh(CONSUMER_OFFSETS_TOPIC)
       const missing = partitions.findIndex(({ address }) => address === undefined)
       if (missing >= 0)
         throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', `partition ${missing} of ${CONSUMER_OFFSETS_TOPIC} has no leader`)
-      return [...new Set(partitions.flatMap(({ address }) => address ?? []))]
+      const addresses = [...new Set(partitions.flatMap(({ address }) => address ?? []))]
+      return { addresses, epochs: partitions.map(({ leaderEpoch }) => leaderEpoch).join() }
     } catch (error) {
-      if (TidemarkError.is(error) && error.code === 'UNKNOWN_TOPIC') return []
+      if (TidemarkError.is(error) && error.code === 'UNKNOWN_TOPIC') return { addresses: [] }
       if (!TidemarkError.is(error) || error.code !== 'TOPIC_AUTHORIZATION_FAILED') throw error
       // The caller lacks permission to describe the internal topic, so query every live broker instead.
       const { nodes } = await this.#client.describeCluster({})
-      return nodes.filter(({ alive, roles }) => alive && roles.includes('broker')).map(({ host, port }) => formatAddress(host, port))
+      const brokers = nodes.filter(({ alive, roles }) => alive && roles.includes('broker'))
+      return { addresses: brokers.map(({ host, port }) => formatAddress(host, port)) }
     }
   }
 }

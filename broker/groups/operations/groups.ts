@@ -373,6 +373,8 @@ function isUnstable(state: GroupState, { topicId, partition, error }: FetchOffse
 /** Lists the groups that this node coordinates, sorted by id. An empty `states` matches all groups, and an unknown state matches none. */
 export async function listGroups({ access }: RequestContext, broker: GroupsDeps, states: readonly string[]): Promise<GroupList> {
   broker.checkServing()
+  // The caller may have learned before this node that it has become a coordinator.
+  await broker.catchUp.sync()
   const { topics } = broker.groups
   const isVisible = visibleTo(access)
   const groups = broker.groups
