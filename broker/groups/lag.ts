@@ -11,7 +11,7 @@ import type { PartitionKey } from './partition-keys.ts'
 
 export interface PartitionLag {
   readonly lagRecords: number
-  /** The age of the oldest unread record, or 0 if there is no lag. */
+  /** The age of the oldest unread record, or 0 if there is no lag. If the archive cannot return that record, the time without progress. */
   readonly lagMs: number
   /** How long the committed offset has not advanced while there were records to read, or 0 if there is no lag. */
   readonly noProgressMs: number
@@ -31,12 +31,13 @@ export type GroupLag = ReadonlyMap<PartitionKey, PartitionLag | TidemarkError>
  */
 export function lagOf(
   stored: StoredOffset | undefined,
-  { logStartOffset, stableOffset, highWatermark, found, recordCount }: LogPosition,
+  { logStartOffset, stableOffset, highWatermark, found, recordCount, archiveError }: LogPosition,
   nowMs: number,
 ): PartitionLag {
   const from = Math.max(stored?.offset ?? 0, logStartOffset)
   const lagRecords = recordCount ?? Math.max(0, stableOffset - from)
-  const oldestMs = lagRecords > 0 ? (found?.timestampMs ?? nowMs) : nowMs
+  const knownMs = archiveError === undefined ? found?.timestampMs : stored?.progressTimeMs
+  const oldestMs = lagRecords > 0 ? (knownMs ?? nowMs) : nowMs
   return {
     lagRecords,
     // Clamp to 0, because the record's timestamp comes from the producer's clock, which may be ahead.

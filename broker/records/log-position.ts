@@ -1,3 +1,6 @@
+/** The result of an offset lookup. */
+import type { TidemarkError } from '../../protocol/errors.ts'
+
 /** A leader's response to an offset lookup. */
 export interface LogPosition {
   readonly logStartOffset: number
@@ -8,6 +11,8 @@ export interface LogPosition {
   readonly hasTransactions?: boolean
   /** The record that was looked up, or undefined if there is none. */
   readonly found: { readonly offset: number; readonly timestampMs: number } | undefined
+  /** Set if a lookup by offset has failed because the archive cannot return the record. `found` is then undefined. */
+  readonly archiveError?: TidemarkError | undefined
   /** The number of committed records from `found` to `stableOffset`. Set only for a lookup by offset, and only if `hasTransactions`. */
   readonly recordCount?: number | undefined
 }

@@ -94,17 +94,19 @@ async function lookUpAtLeader(
       local: () => findOffsets(broker, partitions),
       remote: (node) => node.listOffsets(partitions),
     })
-    return queries.map((_, at) => positionOf(results.slice(at * 3, at * 3 + 3)))
+    return queries.map(({ target }, at) => positionOf(target, results.slice(at * 3, at * 3 + 3)))
   } catch (error) {
     const failure = TidemarkError.from(error)
     return queries.map(() => failure)
   }
 }
 
-function positionOf(results: readonly ListOffsetsResult[]): LogPosition | TidemarkError {
-  const failed = results.find(({ error }) => error !== undefined)?.error
-  if (failed !== undefined) return failed
+function positionOf(target: OffsetTarget, results: readonly ListOffsetsResult[]): LogPosition | TidemarkError {
   const [earliest, latest, atTarget] = results
+  // The lag in offsets needs no record, and must not disappear during an outage of the object store.
+  const archiveError = target.kind === 'offset' && atTarget?.error?.code.startsWith('ARCHIVE_') ? atTarget.error : undefined
+  const failed = earliest?.error ?? latest?.error ?? (archiveError ? undefined : atTarget?.error)
+  if (failed !== undefined) return failed
   if (earliest?.found === undefined || latest?.found === undefined || atTarget === undefined)
     return new TidemarkError('INTERNAL', 'the leader returned an incomplete response')
   return {
@@ -112,6 +114,7 @@ function positionOf(results: readonly ListOffsetsResult[]): LogPosition | Tidema
     stableOffset: latest.found.offset,
     highWatermark: latest.highWatermark ?? latest.found.offset,
     hasTransactions: latest.highWatermark !== undefined,
+    archiveError,
     recordCount: atTarget.recordCount,
     found: atTarget.found && { offset: atTarget.found.offset, timestampMs: Math.max(0, atTarget.found.timestampMs ?? 0) },
   }

@@ -2,7 +2,7 @@
 import type { Command } from 'commander'
 import type { GroupDescription, GroupPartition, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { collect } from '../terminal/arguments.ts'
+import { collect, plural } from '../terminal/arguments.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
 import { addGroupPause } from './group-pause.ts'
 import { addGroupReset, selectionOf } from './group-reset.ts'
@@ -127,6 +127,8 @@ async function lagOfAll({ admin }: Tidemark, options: GlobalOptions): Promise<Ro
     try {
       const described = await admin.groups.describe(group)
       const { members, partitions } = described
+      const errors = partitions.flatMap(({ error }) => error ?? [])
+      if (errors.length > 0) note(`warning: the lag of ${group} omits ${plural(errors.length, 'partition')}: ${errors[0]?.message}`)
       const behindMs = Math.max(0, ...partitions.map(({ lagMs }) => lagMs ?? 0))
       const noProgressMs = Math.max(0, ...partitions.map((one) => one.noProgressMs ?? 0))
       rows.push({

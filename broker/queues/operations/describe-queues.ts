@@ -121,7 +121,7 @@ export async function describe(broker: DescribeQueuesDeps, queues: readonly Part
       const oldestAgeMs = position.found === undefined ? 0 : Math.max(0, nowMs - position.found.timestampMs)
       const firstOffset = known.isStarted ? startOffset : position.logStartOffset
       const unchecked = filter.length > 0 ? newCount : 0
-      return { ...known, startOffset: firstOffset, ready: ready + newCount, unchecked, error: undefined, oldestAgeMs }
+      return { ...known, startOffset: firstOffset, ready: ready + newCount, unchecked, error: position.archiveError, oldestAgeMs }
     },
   )
 }

@@ -23,6 +23,9 @@ export type LogsDeps = Pick<PartitionServices, 'audit' | 'catchUp' | 'checkServi
  */
 const DELETE_TIMEOUT_MS = 4000
 
+/** How long a lookup by offset waits for the object store. A slow store must not make the other lookups of a lag request time out. */
+const ARCHIVE_WAIT_MS = 1000
+
 /** Maximum partitions per request. */
 const PARTITIONS_MAX = 10_000
 
@@ -127,7 +130,9 @@ export async function findOffsets(broker: LogsDeps, partitions: readonly ListOff
         await broker.catchUp.ensureAll([{ topic, partition: number }])
         const partition = broker.partitions.find(topic, number, undefined)
         partition.checkLeadership(leaderEpoch)
-        const found = await findOffset(broker, partition, target, isUncommitted)
+        const lookup = findOffset(broker, partition, target, isUncommitted)
+        const isArchived = target.kind === 'offset' && partition.isTiered && target.offset < partition.log.logStartOffset
+        const found = await (isArchived ? withinArchiveWait(broker, lookup) : lookup)
         return { topic, partition: number, error: undefined, ...found, leaderEpoch: partition.leaderEpoch }
       } catch (error) {
         return { topic, partition: number, error: TidemarkError.from(error), found: undefined, leaderEpoch: undefined }
@@ -160,6 +165,13 @@ async function findOffset({ offsetLookups }: LogsDeps, partition: Partition, tar
     case 'last':
       return atOffset(Math.max(log.logStartOffset, Math.min(target.beforeOffset ?? highWatermark, highWatermark) - target.count))
   }
+}
+
+/** The lookup continues after the timeout, so a later one finds its result in the cache. */
+function withinArchiveWait({ runtime }: LogsDeps, lookup: Promise<Found>): Promise<Found> {
+  const { promise, reject } = Promise.withResolvers<never>()
+  const timer = runtime.timers.after(ARCHIVE_WAIT_MS, () => reject(new TidemarkError('ARCHIVE_UNAVAILABLE', 'the object store is slow')))
+  return Promise.race([lookup, promise]).finally(() => timer.cancel())
 }
 
 async function findAmongTransactions(
