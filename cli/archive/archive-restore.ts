@@ -110,5 +110,7 @@ function noteBorrowed({ topics }: ArchiveStatus, argument: string): void {
   const bytes = sumOf(topics, ({ partitions }) => sumOf(partitions, ({ borrowedBytes }) => borrowedBytes))
   if (bytes === 0) return
   note(`${sizeText(bytes)} is still read from the source, and is being copied in the background`)
-  note(`keep the source until \`tidemark archive status${argument}\` shows nothing borrowed; --wait waits for that`)
+  note(
+    `keep the source until \`tidemark archive status${argument}\` shows nothing borrowed, and \`tidemark archive verify${argument}\` passes`,
+  )
 }

@@ -20,7 +20,7 @@ import { visibleTo } from '../../access/topic-visibility.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
 import { inParallel } from '../parallel.ts'
 import { correctionFor, restoredEnd } from '../restore/corrections.ts'
-import { prepareTopic, type RestoredTopicInfo } from '../restore/prepare-topic.ts'
+import { type PreparedTopic, prepareTopic, type RestoredTopicInfo } from '../restore/prepare-topic.ts'
 import type { ArchiveServices } from '../services.ts'
 import { type ArchiveOperationDeps, type ArchiveSource, beginOperation, findSource, openCatalog } from './source.ts'
 
@@ -83,17 +83,20 @@ export async function restoreCluster(
   const done = ordinary.length === 0
   if (done) await restoreEntries(restore, records)
   const warnings = [
+    ...restored.flatMap((topic) => topic.warnings),
     ...step.flatMap(({ name, configs }) =>
       configs['remote.storage.enable']?.toLowerCase() === 'false' && visibleTo(context.access)(name)
         ? [`topic ${name} had remote.storage.enable=false, so its records are missing`]
         : [],
     ),
     ...(done && catalog.image.version === 0 ? ['the archive has no metadata snapshot, so users, ACLs and settings are missing'] : []),
-    ...(done && keepsAudit ? [`this cluster keeps its own ${AUDIT_TOPIC}; restore the archived one under another name`] : []),
+    ...(done && keepsAudit
+      ? [`this cluster keeps its own ${AUDIT_TOPIC}; restore the archived one from cluster ${catalog.clusterId} under another name`]
+      : []),
   ]
   return {
     clusterId: catalog.clusterId,
-    topics: restored,
+    topics: restored.map(({ info }) => info),
     remainingTopics: ordinary.length + internal.length - step.length,
     done,
     warnings,
@@ -108,9 +111,7 @@ function checkTarget({ catalog, context, replicasMax }: Restore, image: Metadata
   const own = [...image.topics.values()].filter(({ internal, topicId }) => !internal && !ids.has(topicId))
   const example = own.find(({ name }) => visibleTo(context.access)(name))?.name
   if (own.length > 0)
-    throw refusal(
-      `this cluster must be empty, but has ${own.length} topics of its own${example === undefined ? '' : `, such as ${example}`}`,
-    )
+    throw refusal(`this cluster must be empty, but has topics of its own${example === undefined ? '' : `, such as ${example}`}`)
   const needed = Math.min(
     replicasMax,
     topics.reduce((max, { replicas }) => Math.max(max, replicas), 0),
@@ -129,7 +130,7 @@ function firstStep(topics: readonly ArchivedTopic[]): ArchivedTopic[] {
   })
 }
 
-async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[]): Promise<RestoredTopicInfo[]> {
+async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[]): Promise<PreparedTopic[]> {
   const { context, services, catalog, replicasMax } = restore
   const prepared = await inParallel(topics, (source) => {
     const { name, topicId } = source
@@ -140,7 +141,7 @@ async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[])
     return prepareTopic(services, { catalog, source, target, correction, signal: context.signal })
   })
   if (prepared.length > 0) await send(restore, { topics: prepared.map(({ topic }) => topic) })
-  return prepared.map(({ info }) => info).filter(({ name }) => visibleTo(context.access)(name))
+  return prepared.filter(({ info }) => visibleTo(context.access)(info.name))
 }
 
 async function restoreEntries(restore: Restore, snapshot: readonly MetadataRecord[]): Promise<void> {

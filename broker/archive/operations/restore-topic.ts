@@ -63,13 +63,14 @@ export async function restoreTopic(
   await enableFeature(broker, 'archive', signal)
   await checkCreatable(context, broker, { ...target, partitions: source.partitions })
   const { untilMs, includeDeleted } = request
-  const { topic, info, cutCount } = await prepareTopic(services, { catalog, source, target, untilMs, includeDeleted, signal })
+  const { topic, info, cutCount, warnings } = await prepareTopic(services, { catalog, source, target, untilMs, includeDeleted, signal })
   // A permission may have been revoked while the manifests were written.
   await beginOperation(context, broker)
   authorize(access, permissions)
   await broker.controller.send('restoreMetadata', { topics: [topic], records: [], nextProducerId: 0 }, context)
   const isLive = broker.view.image.topicNamesById.has(source.topicId) && cutCount < topic.partitions.length
-  return { topic: info, warnings: isLive ? [`the records of ${source.name} that were not archived yet are not included`] : [] }
+  if (isLive) warnings.push(`${source.name} still exists; any of its records that are not archived yet are not included`)
+  return { topic: info, warnings }
 }
 
 /** A retry gets the same id, by which it finds the topic that the first attempt has created. */

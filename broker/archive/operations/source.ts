@@ -55,8 +55,9 @@ export function openCatalog({ node }: ArchiveServices, { store, clusters, cluste
   if (clusterId === image.clusterId) return Promise.resolve(new Catalog(store, clusterId, image, signal))
   if (clusterId !== undefined) return Catalog.open(store, clusterId, signal)
   const others = clusters.filter((cluster) => cluster.clusterId !== image.clusterId)
-  if (others.length === 0) throw notInArchive(`${store.url} has no archive of another cluster`)
-  throw new TidemarkError('INVALID_REQUEST', `${store.url} has several clusters; select one by its id: ${describe(others)}`, {
+  if (others.length === 0)
+    throw notInArchive(`${store.url} has no archive${clusters.length === 0 ? '; check the URL' : ' of another cluster'}`)
+  throw new TidemarkError('INVALID_REQUEST', `${store.url} has several clusters; select one by its id (--cluster): ${describe(others)}`, {
     outcome: 'failed',
   })
 }

@@ -4,6 +4,7 @@
  */
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import type { BatchesWithAborted } from '../../../log/committed-reads.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { RestoredPartition, RestoredTopic } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { isCompacted, parseTopicConfig } from '../../../protocol/topic-config.ts'
@@ -52,23 +53,45 @@ export interface PreparedTopic {
   readonly info: RestoredTopicInfo
   /** The number of partitions in which the archive has a record at or after `untilMs`. */
   readonly cutCount: number
+  readonly warnings: string[]
 }
 
 interface PreparedPartition {
   readonly restored: RestoredPartition
   readonly range: RestoredRange
   readonly isCut: boolean
+  readonly warning?: string | undefined
 }
 
 export async function prepareTopic(services: ArchiveServices, request: TopicRestore): Promise<PreparedTopic> {
   const restore = { ...request, source: await request.catalog.withPartitions(request.source) }
   const numbers = Array.from({ length: restore.source.partitions }, (_, partition) => partition)
-  const partitions = await inParallel(numbers, (partition) => preparePartition(services, restore, partition))
+  const partitions = await inParallel(numbers, (partition) =>
+    preparePartition(services, restore, partition).catch((error: unknown) => rethrow(error, restore, partition)),
+  )
   return {
     topic: { ...restore.target, partitions: partitions.map(({ restored }) => restored) },
     info: { name: restore.target.name, partitions: partitions.map(({ range }) => range) },
     cutCount: partitions.filter(({ isCut }) => isCut).length,
+    warnings: partitions.flatMap(({ warning }) => warning ?? []),
   }
+}
+
+/** Adds the partition and the ways to continue to the error for a damaged object. */
+function rethrow(error: unknown, { catalog, source }: TopicRestore, partition: number): never {
+  if (!TidemarkError.is(error) || error.code !== 'ARCHIVE_CORRUPT') throw error
+  const folder = `${catalog.store.url}/${partitionFolder(catalog.clusterId, source.topicId, partition)}`
+  const advice = `the restore is incomplete: repair the object, or move ${folder} away to restore this partition empty, and then repeat the restore`
+  throw new TidemarkError(error.code, `cannot restore ${source.name}-${partition}: ${error.message}; ${advice}`, { outcome: 'failed' })
+}
+
+/** Returns a warning if a partition without a manifest has had records in the archive. */
+async function lostManifestWarning({ catalog, source, signal }: TopicRestore, partition: number): Promise<string | undefined> {
+  const folder = partitionFolder(catalog.clusterId, source.topicId, partition)
+  const wasCommitted = Boolean(topicById(catalog.image, source.topicId)?.archives?.get(partition)?.manifest)
+  const objects = source.storedPartitions.has(partition) ? await Array.fromAsync(catalog.store.list(folder, signal)) : []
+  if (!wasCommitted && objects.length === 0) return undefined
+  return `${source.name}-${partition} is restored empty, because ${catalog.store.url}/${manifestFolder(folder)} has no manifest: it was lost, or the first upload was interrupted`
 }
 
 async function preparePartition(services: ArchiveServices, restore: TopicRestore, partition: number): Promise<PreparedPartition> {
@@ -81,8 +104,10 @@ async function preparePartition(services: ArchiveServices, restore: TopicRestore
   // The folder has manifests if the same cluster was restored here before.
   const lastEpochs = [newest?.leaderEpoch ?? 0, known?.partitions[partition]?.leaderEpoch ?? 0, await newestEpoch(store, folder, signal)]
   const leaderEpoch = Math.max(...lastEpochs) + EPOCH_MARGIN
-  if (newest === undefined)
-    return { restored: { leaderEpoch, archive: undefined }, range: { partition, startOffset: 0, endOffset: 0, sizeBytes: 0 }, isCut: false }
+  if (newest === undefined) {
+    const range = { partition, startOffset: 0, endOffset: 0, sizeBytes: 0 }
+    return { restored: { leaderEpoch, archive: undefined }, range, isCut: false, warning: await lostManifestWarning(restore, partition) }
+  }
 
   const write = async (content: BatchesWithAborted): Promise<Extent> => {
     const builder = new ObjectBuilder()

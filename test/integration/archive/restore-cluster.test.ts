@@ -115,6 +115,27 @@ it('groups and queues that are ahead of the restored log skip no new record', as
   expect(await work(tm, 'orders', 4)).toEqual(values)
 })
 
+it('names a damaged partition, and finishes the restore with a warning once its manifests are gone', async () => {
+  const bucket = new Bucket()
+  const lost = await OPEN_NODE.deploy(bucket.options())
+  await lost.createTopic('orders', { partitions: 1 })
+  await produce(lost.tm, 'orders', numbers(3))
+  await commitAt(lost.tm, 'billing', 'orders', 2)
+  await untilArchived(lost)
+  const { topicId } = await lost.tm.admin.describeTopic('__consumer_offsets')
+  await lose(lost)
+  const keys = await bucket.keys(topicId)
+  for (const key of keys.filter((one) => one.endsWith('.log'))) await bucket.change(key, (content) => content.fill(7, 30, 40))
+
+  const { tm } = await OPEN_NODE.deploy(bucket.options())
+  await expect(tm.admin.archive.restoreCluster()).rejects.toThrow(
+    /^cannot restore __consumer_offsets-\d+: .*wrong checksum.*the restore is incomplete: .* move file:.* away/,
+  )
+  for (const key of keys.filter((one) => one.includes('manifests'))) await bucket.change(key, () => undefined)
+  expect((await tm.admin.archive.restoreCluster()).warnings).toEqual([expect.stringMatching(/^__consumer_offsets-\d+ is restored empty/)])
+  expect(await contentOf(tm, 'orders')).toHaveLength(3)
+})
+
 it('restores topics that are newer than the metadata snapshot, in several steps, and again from the restored cluster', async () => {
   const bucket = new Bucket()
   const lost = await OPEN_NODE.deploy(bucket.options())
@@ -139,7 +160,9 @@ it('restores topics that are newer than the metadata snapshot, in several steps,
   await lose(second)
 
   const { tm } = await OPEN_NODE.deploy(bucket.options())
-  await expect(tm.admin.archive.restoreCluster()).rejects.toThrow(new RegExp(`has several clusters; select one by its id: .*${clusterId}`))
+  await expect(tm.admin.archive.restoreCluster()).rejects.toThrow(
+    new RegExp(`has several clusters; select one by its id \\(--cluster\\): .*${clusterId}`),
+  )
   await tm.admin.archive.restoreCluster({ cluster: clusterId })
   expect([await read(tm, 'late'), await read(tm, 'wide')]).toEqual([['late'], ['wide']])
   expect(await tm.admin.describeTopic('late')).toMatchObject({ partitions: [{}, {}], configs: { 'retention.ms': '30d' } })
@@ -151,6 +174,6 @@ it('refuses a cluster that has topics of its own, and its own archive', async ()
   await target.createTopic('own')
   await Promise.all([untilArchived(source), untilArchived(target)])
   const { archive } = target.tm.admin
-  await expect(archive.restoreCluster()).rejects.toThrow('must be empty, but has 1 topics of its own, such as own')
+  await expect(archive.restoreCluster()).rejects.toThrow('must be empty, but has topics of its own, such as own')
   await expect(archive.restoreCluster({ cluster: (await archive.status()).clusterId })).rejects.toThrow('it is this cluster')
 })
