@@ -13,6 +13,7 @@ import { DownloadCache } from './download-cache.ts'
 import { PartitionArchive, type Step } from './partition-archive.ts'
 import type { NodeProgress } from './progress.ts'
 import type { ArchiveDeps, ArchiveServices } from './services.ts'
+import { SharedStore } from './shared-store.ts'
 import type { OpenStore } from './store/object-store.ts'
 import { openStore } from './store/open-store.ts'
 import { Stores } from './stores.ts'
@@ -35,6 +36,7 @@ export interface ArchiveStats {
 export class Archive implements ArchiveServices {
   readonly node: ArchiveDeps
   readonly stores: Stores
+  readonly sharedStore: SharedStore = new SharedStore(this)
   readonly cache: DownloadCache
   readonly commits: CommitBatcher
   readonly uploads: Semaphore = new Semaphore(UPLOADS_MAX)
@@ -106,7 +108,7 @@ export class Archive implements ArchiveServices {
       .filter((partition) => this.#isElected(partition) && (names.size === 0 || names.has(partition.topic)))
       .map((one) => ({ topic: one.topic, partition: one.partition, progress: this.#archiveOf(one).progress }))
       .filter(({ progress }) => progress !== undefined)
-    return { partitions, metadata: this.#backup.status, error: this.#error ?? this.#backup.error }
+    return { partitions, metadata: this.#backup.status, error: this.#error ?? this.#backup.error ?? this.sharedStore.error }
   }
 
   close(reason: TidemarkError): void {
@@ -150,6 +152,7 @@ export class Archive implements ArchiveServices {
     this.#endLostEpochs()
     for (const partition of this.node.partitions.open()) if (this.#isElected(partition)) this.#archiveOf(partition)
     for (const partition of [...this.#led.keys()]) this.#review(partition)
+    if (this.isActive()) void this.sharedStore.checkIfDue()
     if (this.node.config.archive.url === '' || this.#isWorkingForCluster) return
     this.#isWorkingForCluster = true
     void this.#workForCluster().finally(() => {

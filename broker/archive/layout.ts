@@ -4,6 +4,7 @@
  * ```
  * <cluster id>/metadata/<metadata version>.snapshot
  * <cluster id>/deleted/<topic id>
+ * <cluster id>/nodes/<node id>
  * <cluster id>/topics/<topic id>/<partition>/<base offset>-<leader epoch>-<random>.log or .page
  * <cluster id>/topics/<topic id>/<partition>/manifests/<leader epoch>-<number>
  * ```
@@ -33,6 +34,10 @@ export function isSnapshotKey(key: string): boolean {
 
 export function deletionFolder(clusterId: string): string {
   return `${clusterId}/deleted/`
+}
+
+export function nodeKey(clusterId: string, nodeId: number): string {
+  return `${clusterId}/nodes/${nodeId}`
 }
 
 export function topicsFolder(clusterId: string): string {

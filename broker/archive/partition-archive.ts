@@ -37,6 +37,8 @@ export class PartitionArchive implements LedArchive {
   readonly #ended = new AbortController()
   /** When the store was first seen to lack a change (monotonic). */
   #pendingSinceMs: number | undefined
+  /** The first offset of the oldest open transaction, and when it was first seen (monotonic). */
+  #blocked: { readonly offset: number; readonly sinceMs: number } | undefined
   /** True if the last upload or the previous leader has left records that should not wait for `archive.every` again. */
   #hasBacklog: boolean
   #sweepAtMs: number
@@ -72,11 +74,13 @@ export class PartitionArchive implements LedArchive {
     const isCopied = isCopying(this.#writer)
     if (!isCopied && partition.archiveState === undefined) return undefined
     const nowMs = services.node.runtime.clock.monotonic()
-    const hasPending = isCopied && partition.isLeader && uploadableBelow(partition) > this.#archivedBelow
+    const hasPending = isCopied && partition.isLeader && this.#pendingBelow > this.#archivedBelow
+    const sinceMs = Math.min(this.#pendingSinceMs ?? nowMs, this.#blockedSinceMs(nowMs) ?? nowMs)
     return {
       stableOffset: Math.max(partition.stableOffset, this.#archivedBelow),
-      pendingBytes: hasPending ? this.#pendingBytes : 0,
-      lagMs: hasPending ? Math.ceil(nowMs - (this.#pendingSinceMs ?? nowMs)) : 0,
+      highWatermark: Math.max(partition.highWatermark, this.#archivedBelow),
+      pendingBytes: hasPending ? this.#bytesBelow(this.#pendingBelow) : 0,
+      lagMs: hasPending ? Math.ceil(nowMs - sinceMs) : 0,
       loading: !partition.isLeader,
       error: this.#error,
     }
@@ -84,6 +88,7 @@ export class PartitionArchive implements LedArchive {
 
   /** Returns the steps that are due, most urgent first. */
   dueSteps(nowMs: number): Step[] {
+    this.#blockedSinceMs(nowMs)
     const wanted = this.#wantedSteps(nowMs)
     for (const step of this.#failures.keys()) if (!wanted.includes(step)) this.#failures.delete(step)
     return wanted.filter((step) => (this.#failures.get(step)?.retryAtMs ?? 0) <= nowMs)
@@ -126,9 +131,24 @@ export class PartitionArchive implements LedArchive {
     return Math.max(records.logStartOffset, archiveState === undefined ? 0 : archivedBelow(archiveState))
   }
 
-  get #pendingBytes(): number {
+  /** The end of the records that wait for an upload or for the end of a transaction. */
+  get #pendingBelow(): number {
     const { partition } = this.#writer
-    return partition.log.estimateBytesFrom(this.#archivedBelow) - partition.log.estimateBytesFrom(uploadableBelow(partition))
+    return partition.highWatermark > partition.stableOffset ? partition.highWatermark : uploadableBelow(partition)
+  }
+
+  /** The approximate size of the records below `offset` that are not archived. */
+  #bytesBelow(offset: number): number {
+    const { log } = this.#writer.partition
+    return log.estimateBytesFrom(this.#archivedBelow) - log.estimateBytesFrom(offset)
+  }
+
+  /** Notes the open transaction that holds back the uploads, and returns when it was first seen. */
+  #blockedSinceMs(nowMs: number): number | undefined {
+    const { stableOffset: offset, highWatermark } = this.#writer.partition
+    if (offset >= highWatermark) this.#blocked = undefined
+    else if (this.#blocked?.offset !== offset) this.#blocked = { offset, sinceMs: nowMs }
+    return this.#blocked?.sinceMs
   }
 
   #wantedSteps(nowMs: number): Step[] {
@@ -154,7 +174,7 @@ export class PartitionArchive implements LedArchive {
     if (this.#pendingSinceMs === undefined) return false
     if (this.#hasBacklog || this.#failures.has('upload') || nowMs - this.#pendingSinceMs >= services.node.config.archive.everyMs)
       return true
-    return hasRecords && (this.retention.wantedOffset > this.#archivedBelow || this.#pendingBytes >= OBJECT_BYTES)
+    return hasRecords && (this.retention.wantedOffset > this.#archivedBelow || this.#bytesBelow(uploadableBelow(partition)) >= OBJECT_BYTES)
   }
 
   async #run(step: Step): Promise<void> {

@@ -7,6 +7,8 @@ const LAG_MARGIN_MS = 60_000
 export interface PartitionProgress {
   /** Records can be archived up to this offset. */
   readonly stableOffset: number
+  /** Above `stableOffset` while records wait for an open transaction to end. They count as pending. */
+  readonly highWatermark: number
   readonly pendingBytes: number
   /** How long the oldest pending record has waited under this leader. */
   readonly lagMs: number

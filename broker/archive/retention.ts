@@ -57,7 +57,7 @@ export class ArchiveRetention {
     const state = partition.archiveState ?? { ...EMPTY_ARCHIVE, startOffset: log.logStartOffset }
     const archived = archivedBelow(state)
     const start = Math.max(records.logStartOffset, isCopying(this.#writer) ? Math.min(expired, archived) : expired)
-    const localStart = Math.max(state.localStartOffset, Math.min(freed, archived))
+    const localStart = Math.max(state.localStartOffset, this.#isArchiveReadable ? Math.min(freed, archived) : 0)
     const isChanged = start > state.startOffset || localStart > Math.max(state.localStartOffset, start)
     if (isChanged && !(await this.#writer.commitOffsets(start, localStart).then(() => true, ifRetriable(false)))) return 0
     const segmentCount = log.describe().segmentCount
@@ -74,6 +74,11 @@ export class ArchiveRetention {
 
   get #hasArchive(): boolean {
     return this.#writer.partition.archiveState !== undefined || isCopying(this.#writer)
+  }
+
+  /** The manifest must be in this node's store, because an earlier leader may have written it to another one. */
+  get #isArchiveReadable(): boolean {
+    return this.#writer.loaded !== undefined && this.#writer.services.sharedStore.isConfirmed
   }
 
   async #localRetentionOffset(highWatermark: number): Promise<number> {

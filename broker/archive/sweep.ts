@@ -76,7 +76,7 @@ export class Sweeper {
 
   /** An unchanged partition is listed at doubling intervals, because a failed upload or a deposed leader can still add objects. */
   #isListingDue(): boolean {
-    const isIdle = this.#writer.name === this.#sweptName && this.#unlisted.size === 0
+    const isIdle = this.#writer.name === this.#sweptName && this.#unlisted.size === 0 && this.lost.length === 0
     this.#idleCount = isIdle ? this.#idleCount + 1 : 0
     return !isIdle || this.#idleCount % IDLE_SWEEPS_MAX === 0 || Number.isInteger(Math.log2(this.#idleCount))
   }

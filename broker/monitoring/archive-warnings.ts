@@ -14,11 +14,12 @@ export function archiveWarnings(access: Access, report: NodeProgress, everyMs: n
   const worst = named ?? behind[0]
   const warning = (text: string): HealthReason[] => [{ code: 'ARCHIVE_BEHIND', message: `${text}; see \`tidemark archive status\`` }]
   if (worst === undefined) return report.error === undefined ? [] : warning(`the archive is failing: ${report.error.message}`)
-  const { topic, partition, lagMs, error } = worst
+  const { topic, partition, lagMs, error, stableOffset, highWatermark } = worst
   const subject = named === undefined ? 'a partition' : `${topic}-${partition}`
   const state = lagMs > 0 ? `has records that have been waiting since ${new Date(nowMs - lagMs).toISOString()}` : 'is failing'
+  const delay = stableOffset < highWatermark ? 'a transaction is open' : 'uploads are not keeping up'
   // The message of a hidden partition's error may name its topic.
-  const cause = (named === undefined ? error?.code : error?.message) ?? 'uploads are not keeping up'
+  const cause = (named === undefined ? error?.code : error?.message) ?? delay
   const more = behind.length === 1 ? '' : ` (${behind.length} partitions have this warning)`
   return warning(`the archive of ${subject} ${state}: ${cause}${more}`)
 }

@@ -3,9 +3,10 @@ import type { ArchiveStatus, PartitionArchiveStatus, TopicArchiveStatus } from '
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { plural } from '../terminal/arguments.ts'
+import { EXIT } from '../terminal/exit-codes.ts'
 import { note, printOne, printRows, type Row, write } from '../terminal/output.ts'
 import { durationText, rangesText, sizeText, sumOf } from './archive-text.ts'
-import { untilArchived } from './archive-wait.ts'
+import { isBlocked, untilArchived } from './archive-wait.ts'
 
 export interface StatusFlags {
   readonly partitions?: boolean
@@ -25,6 +26,7 @@ export function status(names: readonly string[], flags: StatusFlags, options: Gl
     else if (current.enabled || current.topics.some(({ partitions }) => partitions.some(({ sizeBytes }) => sizeBytes > 0)))
       await printTables(current, flags.partitions === true)
     for (const { nodeId, error } of current.nodeErrors) note(`warning: node ${nodeId}: ${error.message} [${error.code}]`)
+    if (flags.wait && current.nodeErrors.some(({ error }) => !error.retriable)) process.exitCode = EXIT.failed
     if (!current.enabled) note(OFF)
   })
 }
@@ -91,6 +93,8 @@ function stateText({ enabled }: TopicArchiveStatus, partitions: readonly Partiti
   if (!enabled) return 'not archived'
   const silent = share(({ progress }) => progress === undefined)
   if (silent !== undefined) return `no report from the leader${silent}`
+  const blocked = share(isBlocked)
+  if (blocked !== undefined) return `waiting for an open transaction${blocked}`
   if (partitions.some(({ behind }) => behind)) return 'behind'
   if (partitions.every(({ progress, endOffset }) => endOffset >= (progress?.stableOffset ?? 0n))) return 'up to date'
   const dueMs = everyMs - lagOf(partitions)

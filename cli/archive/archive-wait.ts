@@ -25,7 +25,7 @@ interface Remaining {
 
 type ReadStatus = () => Promise<ArchiveStatus>
 
-/** Waits until the records that were stable in `first` are archived, and none of its partitions is loading or has borrowed bytes. */
+/** Waits until the records that existed in `first` are archived, and none of its partitions is loading or has borrowed bytes. */
 export function untilArchived(first: ArchiveStatus, read: ReadStatus, includesMetadata: boolean): Promise<ArchiveStatus> {
   /** A partition's target is undefined until its leader has reported. */
   const targets = new Map<string, bigint | undefined>(partitionsOf(first).map(({ name }) => [name, undefined]))
@@ -33,10 +33,10 @@ export function untilArchived(first: ArchiveStatus, read: ReadStatus, includesMe
   let hasMetadata = !includesMetadata
   const isArchived = ({ name, enabled, endOffset, progress }: NamedPartition): boolean => {
     if (!enabled) return true
-    const target = targets.get(name) ?? (progress?.loading === false ? progress.stableOffset : undefined)
+    const target = targets.get(name) ?? (progress?.loading === false ? progress.highWatermark : undefined)
     targets.set(name, target)
-    // An unclean election may have lowered the stable offset.
-    return target !== undefined && (endOffset >= target || (progress?.loading === false && endOffset >= progress.stableOffset))
+    // An unclean election may have lowered the high watermark.
+    return target !== undefined && (endOffset >= target || (progress?.loading === false && endOffset >= progress.highWatermark))
   }
   return poll(first, read, (status) => {
     const partitions = partitionsOf(status).filter(({ name }) => targets.has(name))
@@ -67,12 +67,20 @@ export async function untilReadable(read: ReadStatus): Promise<ArchiveStatus> {
   })
 }
 
+/** Whether everything is archived except an open transaction and the records after it. */
+export function isBlocked({ progress, endOffset }: PartitionArchiveStatus): boolean {
+  return progress !== undefined && endOffset >= progress.stableOffset && endOffset < progress.highWatermark
+}
+
 function pendingText(pending: readonly NamedPartition[], everyMs: number): string {
   const bytes = sumOf(pending, ({ progress }) => progress?.pendingBytes ?? 0)
   const dueMs = everyMs - pending.reduce((min, { progress }) => Math.min(min, progress?.lagMs ?? 0), everyMs)
   const silent = pending.find(({ progress }) => progress === undefined)
-  const due = dueMs >= 1000 ? ` (upload due within ${durationText(dueMs)})` : ''
-  return `${sizeText(bytes)} in ${plural(pending.length, 'partition')}${silent ? ` (no report from the leader of ${silent.name})` : due}`
+  const blocked = pending.find(isBlocked)
+  const text = `${sizeText(bytes)} in ${plural(pending.length, 'partition')}`
+  if (silent !== undefined) return `${text} (no report from the leader of ${silent.name})`
+  if (blocked !== undefined) return `${text} (${blocked.name} has an open transaction)`
+  return dueMs >= 1000 ? `${text} (upload due within ${durationText(dueMs)})` : text
 }
 
 /** Throws an error that the nodes cannot overcome by retrying. Shows any other error, and keeps waiting. */

@@ -196,7 +196,12 @@ function partitionStatusOf({ progress, ...status }: wire.PartitionArchiveStatus)
     ...status,
     ...rangeOf(status),
     localStartOffset: BigInt(status.localStartOffset),
-    progress: progress && { ...progress, stableOffset: BigInt(progress.stableOffset), error: fromErrorDetail(progress.error) },
+    progress: progress && {
+      ...progress,
+      stableOffset: BigInt(progress.stableOffset),
+      highWatermark: BigInt(progress.highWatermark),
+      error: fromErrorDetail(progress.error),
+    },
   }
 }
 

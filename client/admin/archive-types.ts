@@ -59,6 +59,8 @@ export interface PartitionArchiveStatus {
 export interface ArchiveProgress {
   /** The last stable offset, up to which records can be archived. */
   readonly stableOffset: bigint
+  /** Above `stableOffset` while records wait for an open transaction to end. They count in `pendingBytes` and `lagMs`. */
+  readonly highWatermark: bigint
   /** The approximate size of the records that wait to be archived. */
   readonly pendingBytes: number
   /** How long the oldest of these records has waited under this leader. */

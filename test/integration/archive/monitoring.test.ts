@@ -57,14 +57,31 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       cache_bytes: expect.any(Number),
     })
   })
+
+  it.each(['fails', 'hangs'])("reports a group's lag in archived records while the store %s", async (fault) => {
+    const bucket = new Bucket()
+    const cluster = await deploy(bucket.options())
+    const { groups } = cluster.tm.admin
+    await cluster.createTopic('orders', { partitions: 1, configs: TIERED })
+    await produce(cluster.tm, 'orders', ['a', 'b', 'c'])
+    await untilTiered(cluster, 'orders')
+    if (fault === 'fails') bucket.stop()
+    else bucket.hold('get')
+    await groups.resetOffsets('billing', { offsets: [{ topic: 'orders', partition: 0, offset: 1n }] })
+    const lagMs = expect.toSatisfy((value: number) => value > 0)
+    await expect
+      .poll(async () => (await groups.describe('billing')).partitions, FAST)
+      .toMatchObject([{ lag: 2n, highWatermark: 3n, lagMs }])
+  })
 })
 
 it('warns without an error once records have waited a minute longer than archive.every', () => {
-  const warningsAt = (lagMs: number) => {
-    const progress = { stableOffset: 1, pendingBytes: 1, lagMs, loading: false, error: undefined }
+  const warningsAt = (lagMs: number, highWatermark = 1) => {
+    const progress = { stableOffset: 1, highWatermark, pendingBytes: 1, lagMs, loading: false, error: undefined }
     const report = { partitions: [{ topic: 'orders', partition: 0, progress }], metadata: undefined, error: undefined }
     return archiveWarnings(FULL_ACCESS, report, 600_000, lagMs)
   }
   expect(warningsAt(660_000)).toEqual([])
   expect(warningsAt(660_001)[0]?.message).toContain('waiting since 1970-01-01T00:00:00.000Z: uploads are not keeping up')
+  expect(warningsAt(660_001, 2)[0]?.message).toContain('a transaction is open')
 })

@@ -9,6 +9,7 @@ import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
 import { nodeRuntime } from '../../../runtime/node.ts'
 import { clusterOf, type TestNode } from '../cluster-support.ts'
 import { type Deployment, OPEN_NODE, TOPOLOGIES } from '../topologies.ts'
+import { RawTransaction } from '../transactions/support.ts'
 import { ARCHIVE_URL, Bucket, contentOf, produce, TIERED } from './archive-support.ts'
 
 const FAST = { interval: 20 }
@@ -94,6 +95,20 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect((await admin.archive.verify()).problems[0]).toMatchObject(problem)
   })
 
+  it('counts the records behind an open transaction as pending', async () => {
+    await archived(cluster, 'blocked', 1)
+    const transaction = await RawTransaction.begin(cluster)
+    await transaction.send('blocked', ['open'])
+    await produce(cluster.tm, 'blocked', ['plain'])
+    const positive = expect.toSatisfy((value: number) => value > 0)
+    const progress = { stableOffset: 1n, highWatermark: 3n, pendingBytes: positive, lagMs: positive }
+    await expect.poll(() => partitionsOf(cluster.tm, 'blocked'), FAST).toMatchObject([{ endOffset: 1n, progress }])
+    await transaction.abort()
+    await expect
+      .poll(() => partitionsOf(cluster.tm, 'blocked'), FAST)
+      .toMatchObject([{ endOffset: 4n, progress: { pendingBytes: 0, lagMs: 0 } }])
+  })
+
   it('fails with ARCHIVE_UNAVAILABLE while the store is down', async () => {
     const tm = await cluster.connect({ requestTimeout: '300ms' })
     const resume = bucket.stop()
@@ -161,8 +176,8 @@ it('reports a node without archive.url as a node error', async () => {
   await Promise.all(nodes.map((node) => node.start(start)))
   await using tm = await connect(last.address)
   await expect
-    .poll(() => tm.admin.archive.status(), FAST)
-    .toMatchObject({ enabled: true, nodeErrors: [{ nodeId: last.nodeId, error: { code: 'ARCHIVE_MISCONFIGURED' } }] })
+    .poll(async () => (await tm.admin.archive.status()).nodeErrors.find(({ nodeId }) => nodeId === last.nodeId)?.error, FAST)
+    .toMatchObject({ code: 'ARCHIVE_MISCONFIGURED', message: expect.stringContaining('has no archive.url') })
 })
 
 describe('the store watchdog', () => {

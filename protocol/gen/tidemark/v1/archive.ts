@@ -73,7 +73,11 @@ export interface PartitionArchiveProgress {
   /** True while the leader loads the log from the archive, and does not serve the partition yet. */
   loading: boolean;
   /** Why the last attempt failed. Unset after a success. The message is generic if the caller may not describe the cluster. */
-  error: ErrorDetail | undefined;
+  error:
+    | ErrorDetail
+    | undefined;
+  /** Above `stable_offset` while records wait for an open transaction to end. They count in `pending_bytes` and `lag_ms`. */
+  highWatermark: number;
 }
 
 /** The backup of the cluster metadata. */
@@ -640,7 +644,7 @@ export const PartitionArchiveStatus: MessageFns<PartitionArchiveStatus> = {
 };
 
 function createBasePartitionArchiveProgress(): PartitionArchiveProgress {
-  return { stableOffset: 0, pendingBytes: 0, lagMs: 0, loading: false, error: undefined };
+  return { stableOffset: 0, pendingBytes: 0, lagMs: 0, loading: false, error: undefined, highWatermark: 0 };
 }
 
 export const PartitionArchiveProgress: MessageFns<PartitionArchiveProgress> = {
@@ -659,6 +663,9 @@ export const PartitionArchiveProgress: MessageFns<PartitionArchiveProgress> = {
     }
     if (message.error !== undefined) {
       ErrorDetail.encode(message.error, writer.uint32(42).fork()).join();
+    }
+    if (message.highWatermark !== 0) {
+      writer.uint32(48).uint64(message.highWatermark);
     }
     return writer;
   },
@@ -716,6 +723,14 @@ export const PartitionArchiveProgress: MessageFns<PartitionArchiveProgress> = {
             message.error = ErrorDetail.decode(reader, reader.uint32());
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.highWatermark = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -740,6 +755,7 @@ export const PartitionArchiveProgress: MessageFns<PartitionArchiveProgress> = {
     message.error = (object.error !== undefined && object.error !== null)
       ? ErrorDetail.fromPartial(object.error)
       : undefined;
+    message.highWatermark = object.highWatermark ?? 0;
     return message;
   },
 };

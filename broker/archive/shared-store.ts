@@ -1,0 +1,75 @@
+/**
+ * Checks that all brokers use the same store. Equal settings do not prove that, because a directory may be local to each machine. Each
+ * broker therefore writes its node epoch to the store, and looks for those of the others.
+ */
+import type { NodeMetadata } from '../../controller/metadata/image.ts'
+import { brokersOf } from '../../controller/metadata/lookup.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { nodeKey } from './layout.ts'
+import { inParallel } from './parallel.ts'
+import type { ArchiveServices } from './services.ts'
+
+/** The longest interval between checks while a broker's marker is missing. */
+const RETRY_MS = 2000
+
+/** A broker that has just started needs time to write its marker, so a missing one is reported only after this many checks. */
+const QUIET_CHECKS = 5
+
+export class SharedStore {
+  readonly #services: ArchiveServices
+  /** The node epoch in each broker's marker, by node id. */
+  readonly #seen = new Map<number, number>()
+  #failedChecks = 0
+  #checkAtMs = 0
+  #isChecking = false
+
+  constructor(services: ArchiveServices) {
+    this.#services = services
+  }
+
+  /** Whether every running broker can read what this node has archived. */
+  get isConfirmed(): boolean {
+    return this.#unconfirmed.length === 0
+  }
+
+  get error(): TidemarkError | undefined {
+    const ids = this.#unconfirmed.map(({ nodeId }) => nodeId)
+    if (ids.length === 0 || this.#failedChecks < QUIET_CHECKS) return undefined
+    const { archive, nodeId } = this.#services.node.config
+    const others = ids.length === 1 ? `node ${ids[0]} does` : `nodes ${ids.join(', ')} do`
+    const message = `${others} not write to the store of node ${nodeId} (${archive.url}), so it keeps archived records on the disks; all nodes need the same bucket or a shared directory`
+    return new TidemarkError('ARCHIVE_MISCONFIGURED', message)
+  }
+
+  /** Makes no request until a broker starts. Ignores errors of the store, which the uploads report. */
+  async checkIfDue(): Promise<void> {
+    const { runtime, config } = this.#services.node
+    if (this.#isChecking || this.isConfirmed || runtime.clock.monotonic() < this.#checkAtMs) return
+    this.#isChecking = true
+    this.#failedChecks = await this.#check().then(
+      () => (this.isConfirmed ? 0 : this.#failedChecks + 1),
+      () => 0,
+    )
+    this.#checkAtMs = runtime.clock.monotonic() + Math.min(RETRY_MS, config.archive.everyMs)
+    this.#isChecking = false
+  }
+
+  get #unconfirmed(): NodeMetadata[] {
+    return brokersOf(this.#services.node.view.image).filter(
+      ({ nodeId, nodeEpoch, fenced }) => !fenced && this.#seen.get(nodeId) !== nodeEpoch,
+    )
+  }
+
+  async #check(): Promise<void> {
+    const { node, stores } = this.#services
+    const { clusterId, nodes } = node.view.image
+    const own = nodes.get(node.config.nodeId)
+    const store = await stores.at()
+    // Every check writes the marker, because the store may have lost it before the new broker has seen it.
+    if (own !== undefined) await store.put(nodeKey(clusterId, own.nodeId), [Buffer.from(`${own.nodeEpoch}`)], stores.signal)
+    await inParallel(this.#unconfirmed, async ({ nodeId }) => {
+      const marker = await store.get(nodeKey(clusterId, nodeId), undefined, stores.signal)
+      if (marker !== undefined) this.#seen.set(nodeId, Number(marker.toString()))
+    })
+  }
+}
