@@ -5,6 +5,7 @@
 import { readWithAborted } from '../../log/committed-reads.ts'
 import { freeRead } from '../../log/read-memory.ts'
 import type { Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
+import { sleep } from '../../protocol/retry.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { ObjectBuilder } from './chunks.ts'
 import { type Uploaded, withObjects } from './manifest.ts'
@@ -18,6 +19,13 @@ const MERGED_BYTES_MAX = 1024 * 1024
 
 /** A backlog is committed in steps of this many objects, so that the disks are freed on the way. */
 const OBJECTS_PER_STEP = 4
+
+/** Reading and verifying a whole object in one burst would raise the producers' p99, so it is read in small steps with pauses. */
+const READ_BYTES = 128 * 1024
+const PAUSE_MS = 3
+
+/** With a larger backlog there are no pauses, so that the uploads keep up with any producer. */
+const PACED_BYTES_MAX = 2 * OBJECT_BYTES
 
 export interface UploadResult {
   readonly manifest: Manifest
@@ -108,9 +116,11 @@ async function readObject(
   const builder = new ObjectBuilder()
   let lateAppendMs = 0
   for (let next = from; next < endOffset && builder.sizeBytes < OBJECT_BYTES; next = builder.endOffset) {
+    const isPaced = builder.sizeBytes >= READ_BYTES / 2 && log.estimateBytesFrom(from) <= PACED_BYTES_MAX
+    if (isPaced) await sleep(PAUSE_MS, writer.services.node.runtime.timers)
     writer.signal.throwIfAborted()
     // Verify the checksums, because the archive may become the only copy.
-    const read = await readWithAborted(log, next, builder.chunkRoomBytes, endOffset, true)
+    const read = await readWithAborted(log, next, Math.min(READ_BYTES, builder.chunkRoomBytes), endOffset, true)
     if (read.batches.length === 0) break
     builder.add(read)
     lateAppendMs = Math.max(lateAppendMs, log.lateAppendMsAt(next))
