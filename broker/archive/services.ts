@@ -3,7 +3,6 @@ import type { Semaphore } from '../../runtime/semaphore.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { CommitBatcher } from './commit-batcher.ts'
 import type { DownloadCache } from './download-cache.ts'
-import type { SharedStore } from './shared-store.ts'
 import type { Stores } from './stores.ts'
 
 export type ArchiveDeps = Pick<PartitionServices, 'catchUp' | 'config' | 'controller' | 'partitions' | 'runtime' | 'time' | 'view'>
@@ -11,7 +10,7 @@ export type ArchiveDeps = Pick<PartitionServices, 'catchUp' | 'config' | 'contro
 export interface ArchiveServices {
   readonly node: ArchiveDeps
   readonly stores: Stores
-  readonly sharedStore: SharedStore
+  readonly sharedStore: { readonly isConfirmed: boolean }
   readonly cache: DownloadCache
   readonly commits: CommitBatcher
   /** Bounds the objects that are in memory for an upload. */
