@@ -134,5 +134,6 @@ function stateOf({ progress, behind, borrowedBytes, endOffset }: PartitionArchiv
   if (!isArchived) return ['idle', 'not archived']
   if (!progress) return ['warn', 'unknown']
   if (behind) return ['warn', 'behind']
-  return numberOf(endOffset) >= numberOf(progress.stableOffset) ? ['good', 'up to date'] : ['good', 'waiting for the next upload']
+  if (numberOf(endOffset) >= numberOf(progress.highWatermark)) return ['good', 'up to date']
+  return ['good', numberOf(endOffset) < numberOf(progress.stableOffset) ? 'waiting for the next upload' : 'waiting for an open transaction']
 }

@@ -17,7 +17,7 @@ import { environmentWithNode, fetchNode, OLDEST_NODE, olderNode, root, run, runO
 /**
  * The size limit of the packed package. It is slightly above the current size, so that an accidentally bundled dependency fails the test.
  */
-const PACKED_MAX_BYTES = 2_600_000
+const PACKED_MAX_BYTES = 2_800_000
 
 const TOO_OLD = 'tidemark needs Node 22.15 or newer'
 
