@@ -36,8 +36,8 @@ export function divergenceOf(
   const lastEpoch = lastFetchedEpochPlusOne - 1
   const ours = log.epochEnd(lastEpoch)
   if (ours.epoch === lastEpoch && ours.endOffset >= fetchOffset) return corruptEpochDivergence(log, lastEpoch, fetchOffset)
-  // Not a divergence: the follower's log ends exactly at the leader's log start offset, and the leader has deleted the earlier epochs.
-  if (ours.epoch < 0 && fetchOffset === log.logStartOffset) return undefined
+  // If the leader has deleted that epoch, the follower's log cannot be checked, and the follower discards it. This holds even if it ends
+  // exactly at the leader's log start offset: a diverged batch would stay in its producer and transaction state.
   return { epoch: ours.epoch, endOffset: ours.endOffset }
 }
 

@@ -81,3 +81,15 @@ it('a follower that ends within an epoch or exactly at the next one does not tru
       ),
     ).toBeUndefined()
 })
+
+it("a follower discards a log that ends at the leader's log start offset if the leader has deleted its last epoch", async () => {
+  const [leader, follower] = [await openLog(), await openLog()]
+  await append(leader, 0, 2, 0)
+  await append(leader, 2, 6, 1)
+  await leader.deleteRecordsBefore(4)
+  await append(follower, 0, 4, 0)
+  const request = nextFetch(follower, { topicId: '', partition: 0, leaderEpoch: LEADER_EPOCH, suspect: false }, 1 << 20)
+  const diverging = divergenceOf({ log: leader }, request)
+  const response = { topicId: '', partition: 0, error: undefined, highWatermark: 6, logStartOffset: 4, diverging, batches: [] }
+  expect(stepFor(follower, 4, { ...response, sparseBelow: 0, replicatedBelow: 0 })).toEqual({ kind: 'reset', offset: 4 })
+})
