@@ -5,7 +5,7 @@
 import { TidemarkError } from '../protocol/errors.ts'
 import { sleep } from '../protocol/retry.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
-import { forEachConcurrently } from './data-dir-files.ts'
+import { forEachConcurrently } from '../runtime/concurrently.ts'
 import type { PartitionLog } from './partition-log.ts'
 
 /** A log without `fsync` durability is synced this long after a write. */

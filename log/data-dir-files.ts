@@ -3,16 +3,7 @@ import { crc32c } from '../protocol/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { readSmallFile } from '../runtime/atomic-file.ts'
 import { type DirectoryHealth, isDiskBroken, isUnreadable, outOfFiles } from './directory-health.ts'
-import { type Files, isOutOfFiles } from '../runtime/runtime.ts'
-
-/** Runs `work` for every item, at most `concurrency` at a time. */
-export async function forEachConcurrently<T>(items: readonly T[], concurrency: number, work: (item: T) => Promise<unknown>): Promise<void> {
-  const rest = items.values()
-  const worker = async (): Promise<void> => {
-    for (const item of rest) await work(item)
-  }
-  await Promise.all(Array.from({ length: Math.min(concurrency, items.length) }, worker))
-}
+import { type Files, isOutOfFiles, systemCodeOf } from '../runtime/runtime.ts'
 
 /** Like `Promise.all`, but waits for every promise to settle, so that no work is still running when the caller sees a failure. */
 export async function allOf(work: readonly Promise<unknown>[]): Promise<void> {
@@ -105,7 +96,7 @@ export async function withStorageErrors<T>(path: string, work: () => Promise<T>,
     if (TidemarkError.is(error)) throw error
     if (isDiskBroken(error)) health?.fail(path, error)
     if (isOutOfFiles(error)) throw outOfFiles(error, path)
-    const code = error instanceof Error && 'code' in error ? error.code : undefined
+    const code = systemCodeOf(error)
     const message = error instanceof Error ? error.message : String(error)
     if (code === 'ELOCKED') throw new TidemarkError('DATA_DIR_LOCKED', `${path} is in use: ${message}`, { cause: error })
     if (code === 'ENOSPC' || code === 'EDQUOT') {

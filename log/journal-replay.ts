@@ -5,7 +5,7 @@
 import { TidemarkError } from '../protocol/errors.ts'
 import { readSmallFile } from '../runtime/atomic-file.ts'
 import type { Files, Runtime } from '../runtime/runtime.ts'
-import { forEachConcurrently } from './data-dir-files.ts'
+import { forEachConcurrently } from '../runtime/concurrently.ts'
 import { isDiskFull } from './directory-health.ts'
 import { LOG_SUFFIX, segmentOfName } from './file-names.ts'
 import { decodeRecords, JOURNAL_DIRECTORY, type JournalRecord, SPARE_FILE, saltOfName } from './journal-format.ts'

@@ -5,7 +5,8 @@
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Files, Log } from '../runtime/runtime.ts'
 import { writeFileAtomic } from '../runtime/atomic-file.ts'
-import { forEachConcurrently, jsonFile, parseJsonFile, readLogFile, whyUnreadable } from './data-dir-files.ts'
+import { forEachConcurrently } from '../runtime/concurrently.ts'
+import { jsonFile, parseJsonFile, readLogFile, whyUnreadable } from './data-dir-files.ts'
 import { asideName, DELETED_SUFFIX, LOG_SUFFIX, PARTITION_FILE, STRAY_SUFFIX } from './file-names.ts'
 import { corruptLogError } from './segment-files.ts'
 

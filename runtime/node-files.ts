@@ -5,7 +5,7 @@ import fs from 'node:fs'
 import { mkdir, open as openAsync, readdir, rename, rm, stat, statfs } from 'node:fs/promises'
 import { takeLock } from './node-lock.ts'
 import { dirname } from 'node:path'
-import type { FileHandle, Files, FileStat, OpenMode } from './runtime.ts'
+import { type FileHandle, type Files, type FileStat, type OpenMode, systemCodeOf } from './runtime.ts'
 
 const FLAGS: Readonly<Record<OpenMode, number>> = {
   read: fs.constants.O_RDONLY,
@@ -124,11 +124,11 @@ async function makeDirectory(path: string): Promise<void> {
   try {
     await mkdir(path)
   } catch (error) {
-    if (codeOf(error) === 'EEXIST' && (await stat(path)).isDirectory()) return
-    if (codeOf(error) !== 'ENOENT' || dirname(path) === path) throw error
+    if (systemCodeOf(error) === 'EEXIST' && (await stat(path)).isDirectory()) return
+    if (systemCodeOf(error) !== 'ENOENT' || dirname(path) === path) throw error
     await makeDirectory(dirname(path))
     await mkdir(path).catch((second: unknown) => {
-      if (codeOf(second) !== 'EEXIST') throw second
+      if (systemCodeOf(second) !== 'EEXIST') throw second
     })
   }
 }
@@ -165,7 +165,7 @@ export const nodeFiles: Files = {
     try {
       return statOf(await stat(path))
     } catch (error) {
-      if (codeOf(error) === 'ENOENT') return undefined
+      if (systemCodeOf(error) === 'ENOENT') return undefined
       throw error
     }
   },
@@ -196,8 +196,4 @@ export const nodeFiles: Files = {
     return blocks * bsize
   },
   lock: takeLock,
-}
-
-function codeOf(error: unknown): unknown {
-  return error instanceof Error && 'code' in error ? error.code : undefined
 }

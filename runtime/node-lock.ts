@@ -13,7 +13,7 @@
 import { link, readdir, readFile, realpath, rm, truncate, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { randomBytes } from './random-bytes.ts'
-import type { DirectoryLock } from './runtime.ts'
+import { type DirectoryLock, systemCodeOf } from './runtime.ts'
 
 /** The locks that this process holds, by path. */
 const held = new Set<string>()
@@ -38,7 +38,7 @@ export async function takeLock(givenPath: string): Promise<DirectoryLock> {
 async function release(path: string, name: string): Promise<void> {
   if (!held.delete(path)) return
   await truncate(name, 0).catch((error: unknown) => {
-    if (codeOf(error) !== 'ENOENT') throw error
+    if (systemCodeOf(error) !== 'ENOENT') throw error
   })
 }
 
@@ -78,7 +78,7 @@ async function linkIfAbsent(from: string, to: string): Promise<boolean> {
     await link(from, to)
     return true
   } catch (error) {
-    if (codeOf(error) === 'EEXIST') return false
+    if (systemCodeOf(error) === 'EEXIST') return false
     throw error
   }
 }
@@ -89,7 +89,7 @@ async function linkIfAbsent(from: string, to: string): Promise<boolean> {
  */
 async function checkFree(name: string): Promise<void> {
   const text = await readFile(name, 'utf8').catch((error: unknown) => {
-    if (codeOf(error) === 'ENOENT') return ''
+    if (systemCodeOf(error) === 'ENOENT') return ''
     throw error
   })
   const identity = text.trim()
@@ -103,7 +103,7 @@ function isAlive(pid: number): boolean {
     process.kill(pid, 0)
     return true
   } catch (error) {
-    return codeOf(error) === 'EPERM'
+    return systemCodeOf(error) === 'EPERM'
   }
 }
 
@@ -126,8 +126,4 @@ async function processIdentity(pid: number): Promise<string> {
 function lockedError(path: string, pid: number): Error {
   const holder = pid === process.pid ? `this process (${pid})` : `process ${pid}`
   return Object.assign(new Error(`${path} is held by ${holder}`), { code: 'ELOCKED' })
-}
-
-function codeOf(error: unknown): unknown {
-  return error instanceof Error && 'code' in error ? error.code : undefined
 }

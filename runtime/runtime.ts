@@ -118,6 +118,11 @@ export interface Files {
   lock(path: string): Promise<DirectoryLock>
 }
 
+/** The `code` of a Node.js error, such as `ENOENT`. Undefined if it has none. */
+export function systemCodeOf(error: unknown): unknown {
+  return error instanceof Error && 'code' in error ? error.code : undefined
+}
+
 /**
  * True if this process (`EMFILE`) or the whole system (`ENFILE`) is out of file descriptors. The error occurs when a file is opened, so
  * that file has not been changed.

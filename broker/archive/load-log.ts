@@ -10,6 +10,7 @@ import { splitBatches } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import { chunksOf } from './chunks.ts'
+import { retentionStartMs } from './manifest.ts'
 import { ManifestIndex } from './manifest-index.ts'
 import type { ManifestWriter } from './manifest-writer.ts'
 import { inParallel } from './parallel.ts'
@@ -54,7 +55,7 @@ async function download(writer: ManifestWriter, { startOffset, endOffset }: Arch
     isReset = true
     const { log, metadata } = partition
     if (metadata.leaderEpoch !== leaderEpoch) throw new TidemarkError('CANCELLED', `the leadership of ${partition.name} has changed`)
-    const lateAppendMs = Math.max(object.retainedFromMs, object.baseOffset < manifest.restoredOffset ? manifest.restoredMs : 0)
+    const lateAppendMs = retentionStartMs(manifest, object)
     for (const batch of retained) {
       // A producer's sequence numbers from another topic or cluster would make its new batches look like duplicates.
       patchProducer(batch, 0, NO_PRODUCER)

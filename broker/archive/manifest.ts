@@ -83,6 +83,11 @@ export function pageExtent(key: string, objects: readonly Extent[]): Extent {
   }
 }
 
+/** The time from which retention counts for an extent. For restored records, that is the restore at the earliest. */
+export function retentionStartMs({ restoredOffset, restoredMs }: Manifest, { baseOffset, retainedFromMs }: Extent): number {
+  return Math.max(retainedFromMs, baseOffset < restoredOffset ? restoredMs : 0)
+}
+
 /** Whether the extent still belongs to the source of a restore, and not to the partition that is stored in `folder`. */
 export function isBorrowed({ key, url }: Extent, folder: string): boolean {
   return url !== '' || !key.startsWith(folder)
@@ -109,6 +114,6 @@ export function summarize(manifest: Manifest, name: string, folder: string): Arc
   }
 }
 
-export function sizeOf(extents: readonly Extent[]): number {
+function sizeOf(extents: readonly Extent[]): number {
   return extents.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
 }

@@ -1,4 +1,5 @@
 /** Runs requests to a store with bounded concurrency. */
+import { forEachConcurrently } from '../../runtime/concurrently.ts'
 
 const CONCURRENCY = 16
 
@@ -6,16 +7,13 @@ const CONCURRENCY = 16
 export async function inParallel<Item, Result>(items: readonly Item[], map: (item: Item) => Promise<Result>): Promise<Result[]> {
   const results: Result[] = []
   const failures: unknown[] = []
-  const entries = items.entries()
-  const work = async (): Promise<void> => {
-    for (const [at, item] of entries) {
-      if (failures.length > 0) return
-      results[at] = await map(item)
+  await forEachConcurrently([...items.entries()], CONCURRENCY, async ([at, item]) => {
+    try {
+      if (failures.length === 0) results[at] = await map(item)
+    } catch (error) {
+      failures.push(error)
     }
-  }
-  await Promise.all(
-    Array.from({ length: Math.min(CONCURRENCY, items.length) }, () => work().catch((error: unknown) => failures.push(error))),
-  )
+  })
   if (failures.length > 0) throw failures[0]
   return results
 }

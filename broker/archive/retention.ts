@@ -8,6 +8,7 @@ import type { Extent } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { TRANSACTION_STATE_TOPIC } from '../../protocol/internal-topics.ts'
 import { isCompacted, isRetentionLimited } from '../../protocol/topic-config.ts'
 import type { ArchiveReader } from './archive-reader.ts'
+import { retentionStartMs } from './manifest.ts'
 import type { ManifestWriter } from './manifest-writer.ts'
 
 /** Whether new records of the partition are uploaded. */
@@ -97,12 +98,12 @@ export class ArchiveRetention {
     // Waiting for a failing store would delay the retention of all other partitions.
     if (isUnlimited || !services.isActive() || services.cache.isFailing) return start
     const index = await this.#reader.index()
-    const { restoredMs, restoredOffset } = index.manifest
     const nowMs = services.node.time.atLeast() ?? 0
     let surplusBytes = (await index.bytesFrom(start)) - config.retentionBytes * share
     let offset = start
-    const expires = ({ baseOffset, endOffset, sizeBytes, retainedFromMs }: Extent): boolean => {
-      const fromMs = Math.max(retainedFromMs, baseOffset < restoredOffset ? restoredMs : 0)
+    const expires = (extent: Extent): boolean => {
+      const { endOffset, sizeBytes } = extent
+      const fromMs = retentionStartMs(index.manifest, extent)
       if (surplusBytes < sizeBytes && nowMs - fromMs <= config.retentionMs * share) return false
       surplusBytes -= sizeBytes
       offset = endOffset

@@ -4,6 +4,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/archive.ts'
 import { parseTime } from '../../protocol/times.ts'
 import { linkAbort } from '../../runtime/abort.ts'
+import { forEachConcurrently } from '../../runtime/concurrently.ts'
 import type { CallControl, ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
@@ -104,12 +105,8 @@ export async function verifyArchive(client: ClusterClient, options: VerifyArchiv
   const ignoreDeleted = (error: unknown): void => {
     if (options.topics !== undefined || TidemarkError.from(error).code !== 'UNKNOWN_TOPIC') throw error
   }
-  const queue = parts.values()
-  const work = async (): Promise<void> => {
-    for (const part of queue) await verify(part).catch(ignoreDeleted)
-  }
   try {
-    await Promise.all(Array.from({ length: VERIFY_CONCURRENCY }, work))
+    await forEachConcurrently(parts, VERIFY_CONCURRENCY, (part) => verify(part).catch(ignoreDeleted))
   } finally {
     abort.abort(new TidemarkError('CANCELLED'))
     abort.release()

@@ -6,15 +6,8 @@
  * because it is returned in pages.
  */
 import type { ByteRange, ObjectInfo, ObjectStore } from '../../broker/archive/store/object-store.ts'
-import {
-  checkFolder,
-  checkKey,
-  checkRange,
-  checkSize,
-  copyThroughMemory,
-  sizeOf,
-  truncatedObject,
-} from '../../broker/archive/store/store-rules.ts'
+import { checkFolder, checkKey, checkRange, checkSize, copyThroughMemory, truncatedObject } from '../../broker/archive/store/store-rules.ts'
+import { totalBytes } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import type { Clock, Timers } from '../../runtime/runtime.ts'
@@ -147,7 +140,7 @@ class SimStore implements ObjectStore {
 
   async put(key: string, parts: readonly Buffer[], signal: AbortSignal): Promise<void> {
     checkKey(key)
-    checkSize(`${this.url}/${key}`, sizeOf(parts))
+    checkSize(`${this.url}/${key}`, totalBytes(parts))
     const content = Buffer.concat(parts)
     await this.#request('put', key, signal, () => this.#bucket.store(key, content))
   }

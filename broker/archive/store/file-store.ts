@@ -4,8 +4,9 @@
  * Deleting an object leaves its parent directories in place, because another process may be about to write to them.
  */
 import { dirname } from 'node:path'
+import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { Files, Runtime } from '../../../runtime/runtime.ts'
+import { type Files, type Runtime, systemCodeOf } from '../../../runtime/runtime.ts'
 import type { FileLocation } from '../../config/archive-url.ts'
 import type { ByteRange, ObjectInfo, ObjectStore } from './object-store.ts'
 import {
@@ -15,7 +16,6 @@ import {
   checkSize,
   copyThroughMemory,
   isValidKey,
-  sizeOf,
   TEMPORARY_FOLDER,
   truncatedObject,
 } from './store-rules.ts'
@@ -45,7 +45,7 @@ export class FileStore implements ObjectStore {
 
   async put(key: string, parts: readonly Buffer[], signal: AbortSignal): Promise<void> {
     checkKey(key)
-    checkSize(`${this.url}/${key}`, sizeOf(parts))
+    checkSize(`${this.url}/${key}`, totalBytes(parts))
     await this.#run('write', key, signal, async () => {
       const isNewRoot = !(await this.#checkRoot())
       const path = `${this.#root}/${key}`
@@ -164,7 +164,7 @@ export class FileStore implements ObjectStore {
   /** Returns undefined if the path of `lookup` does not exist, and throws if the cause is that the whole store is missing. */
   async #unlessMissing<T>(lookup: Promise<T>): Promise<T | undefined> {
     const found = await lookup.catch((error: unknown) => {
-      if (codeOf(error) !== 'ENOENT' && codeOf(error) !== 'ENOTDIR') throw error
+      if (systemCodeOf(error) !== 'ENOENT' && systemCodeOf(error) !== 'ENOTDIR') throw error
       return undefined
     })
     if (found === undefined) await this.#checkRoot()
@@ -200,13 +200,9 @@ export class FileStore implements ObjectStore {
       signal.throwIfAborted()
       if (TidemarkError.is(error)) throw error
       const failure = `cannot ${verb} ${this.url}/${key}: ${TidemarkError.from(error).message}`
-      throw MISCONFIGURATION_CODES.has(codeOf(error))
+      throw MISCONFIGURATION_CODES.has(systemCodeOf(error))
         ? new TidemarkError('ARCHIVE_MISCONFIGURED', `${failure}; check archive.url and the directory's permissions`, { cause: error })
         : new TidemarkError('ARCHIVE_UNAVAILABLE', failure, { cause: error })
     }
   }
-}
-
-function codeOf(error: unknown): unknown {
-  return error instanceof Error && 'code' in error ? error.code : undefined
 }

@@ -1,4 +1,5 @@
 /** Sends signed requests to one bucket, and retries transient failures. */
+import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { backoffMs, sleep } from '../../../protocol/retry.ts'
 import { type AbortObserver, observeAbort, unobserveAbort } from '../../../runtime/abort.ts'
@@ -10,7 +11,6 @@ import { type BucketAddress, bucketAddress, encodeQuery, pathOf } from './s3-add
 import { EXPIRED_TOKEN_CODES, networkError, responseError } from './s3-errors.ts'
 import { type Credentials, S3Signer } from './s3-signer.ts'
 import { parseError } from './s3-xml.ts'
-import { sizeOf } from './store-rules.ts'
 
 /** The backoffs add up to less than a second, unless the store is throttling. Callers have their own retry loop for outages. */
 export const ATTEMPTS_MAX = 5
@@ -117,7 +117,7 @@ export class S3Client {
   async #exchange(request: S3Request<unknown>, bodyHash: string, credentials: Credentials, signal: AbortSignal): Promise<HttpResponse> {
     const { method, query = {}, body = [] } = request
     const path = pathOf(this.#address, request.key)
-    const sizeBytes = sizeOf(body)
+    const sizeBytes = totalBytes(body)
     const signed = { ...request.headers, host: new URL(this.origin).host, 'x-amz-content-sha256': bodyHash }
     // Proxies may rewrite the headers that are added here, so they are not signed.
     const headers = {

@@ -1,4 +1,5 @@
 /** An object store in a bucket of Amazon S3 or a compatible server. */
+import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import { parseArchiveEndpoint, type S3Location } from '../../config/archive-url.ts'
@@ -9,7 +10,7 @@ import { getObject, isMissingKey } from './s3-download.ts'
 import { isAmbiguous, notS3 } from './s3-errors.ts'
 import { resolveRegion } from './s3-signer.ts'
 import { invalidListing, type ListPage, parseDocument, parseListPage } from './s3-xml.ts'
-import { checkFolder, checkKey, checkRange, checkSize, copyThroughMemory, isValidKey, sizeOf } from './store-rules.ts'
+import { checkFolder, checkKey, checkRange, checkSize, copyThroughMemory, isValidKey } from './store-rules.ts'
 
 type Query = Readonly<Record<string, string>>
 
@@ -37,7 +38,7 @@ class S3Store implements ObjectStore {
 
   async put(key: string, parts: readonly Buffer[], signal: AbortSignal): Promise<void> {
     checkKey(key)
-    checkSize(`${this.url}/${key}`, sizeOf(parts))
+    checkSize(`${this.url}/${key}`, totalBytes(parts))
     const request: S3Request<void> = {
       ...this.#target('PutObject', key),
       method: 'PUT',

@@ -29,10 +29,6 @@ export function checkRange({ start, length }: ByteRange): void {
     throw new TidemarkError('INVALID_REQUEST', `${length} bytes at position ${start} is not a valid range of an object`)
 }
 
-export function sizeOf(parts: readonly Buffer[]): number {
-  return parts.reduce((sum, part) => sum + part.length, 0)
-}
-
 export function checkSize(url: string, sizeBytes: number): void {
   if (sizeBytes > OBJECT_BYTES_MAX)
     throw new TidemarkError('INVALID_REQUEST', `${url} has ${sizeBytes} bytes, but an object can have at most 5 GiB`)

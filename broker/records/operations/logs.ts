@@ -2,6 +2,7 @@
 import type { LogDescription } from '../../../log/partition-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { waitAtMost } from '../../../protocol/retry.ts'
 import { createDeferred } from '../../../runtime/deferred.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
@@ -168,10 +169,15 @@ async function findOffset({ offsetLookups }: LogsDeps, partition: Partition, tar
 }
 
 /** The lookup continues after the timeout, so a later one finds its result in the cache. */
-function withinArchiveWait({ runtime }: LogsDeps, lookup: Promise<Found>): Promise<Found> {
-  const { promise, reject } = Promise.withResolvers<never>()
-  const timer = runtime.timers.after(ARCHIVE_WAIT_MS, () => reject(new TidemarkError('ARCHIVE_UNAVAILABLE', 'the object store is slow')))
-  return Promise.race([lookup, promise]).finally(() => timer.cancel())
+async function withinArchiveWait({ runtime }: LogsDeps, lookup: Promise<Found>): Promise<Found> {
+  let found: Found | undefined
+  await waitAtMost(
+    runtime.timers,
+    ARCHIVE_WAIT_MS,
+    lookup.then((result) => (found = result)),
+  )
+  if (found === undefined) throw new TidemarkError('ARCHIVE_UNAVAILABLE', 'the object store is slow')
+  return found
 }
 
 async function findAmongTransactions(
