@@ -11,7 +11,7 @@ import { ClusterBackup } from './cluster-backup.ts'
 import { CommitBatcher } from './commit-batcher.ts'
 import { DownloadCache } from './download-cache.ts'
 import { PartitionArchive, type Step } from './partition-archive.ts'
-import type { NodeProgress } from './progress.ts'
+import type { MetadataProgress, NodeProgress } from './progress.ts'
 import type { ArchiveDeps, ArchiveServices } from './services.ts'
 import { SharedStore } from './shared-store.ts'
 import type { OpenStore } from './store/object-store.ts'
@@ -102,13 +102,23 @@ export class Archive implements ArchiveServices {
   }
 
   /** The progress of the partitions that this node leads, of the given topics or of all. */
-  report(topics: readonly string[] = []): NodeProgress {
+  report(topics: readonly string[] = []): Omit<NodeProgress, 'metadata'> {
     const names = new Set(topics)
     const partitions = [...this.node.partitions.open()]
       .filter((partition) => this.#isElected(partition) && (names.size === 0 || names.has(partition.topic)))
-      .map((one) => ({ topic: one.topic, partition: one.partition, progress: this.#archiveOf(one).progress }))
+      .map((one) => ({
+        topic: one.topic,
+        partition: one.partition,
+        logStartOffset: one.records.logStartOffset,
+        progress: this.#archiveOf(one).progress,
+      }))
       .filter(({ progress }) => progress !== undefined)
-    return { partitions, metadata: this.#backup.status, error: this.#error ?? this.#backup.error ?? this.sharedStore.error }
+    return { partitions, error: this.#error ?? this.#backup.error ?? this.sharedStore.error }
+  }
+
+  /** Not part of `report`, because it encodes and hashes the whole metadata, which metrics and health checks do not need. */
+  reportMetadata(): MetadataProgress | undefined {
+    return this.#backup.status
   }
 
   close(reason: TidemarkError): void {

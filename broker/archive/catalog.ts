@@ -98,7 +98,7 @@ export class Catalog {
     const unknownIds = topicIds.filter((id) => isUuid(id) && !image.topicNamesById.has(id))
     const others = (await inParallel(unknownIds, (id) => this.#describeFromManifests(id))).flatMap((topic) => topic ?? [])
     const all = [...known, ...others].sort((a, b) => b.metadataVersion - a.metadataVersion || Number(a.isDeleted) - Number(b.isDeleted))
-    // Of two topics with one name, the older one was deleted.
+    // If several topics have the same name, all but the newest were deleted.
     const newest = new Map(all.toReversed().map((topic) => [topic.name, topic]))
     return all.map((topic) => ({ ...topic, isDeleted: topic.isDeleted || newest.get(topic.name) !== topic }))
   }

@@ -5,7 +5,7 @@ import { isBehind, type NodeProgress } from '../archive/progress.ts'
 import type { HealthReason } from './operations/health.ts'
 
 /** Returns at most one warning. It names the partition that has waited longest among those that the caller may describe. */
-export function archiveWarnings(access: Access, report: NodeProgress, everyMs: number, nowMs: number): HealthReason[] {
+export function archiveWarnings(access: Access, report: Omit<NodeProgress, 'metadata'>, everyMs: number, nowMs: number): HealthReason[] {
   const isVisible = visibleTo(access)
   const behind = report.partitions
     .flatMap(({ topic, partition, progress }) => (progress && isBehind(progress, everyMs) ? [{ topic, partition, ...progress }] : []))

@@ -48,7 +48,7 @@ export interface RemoteArchive {
   reportArchive(request: ReportRequest): Promise<NodeProgress>
 }
 
-type DescribeDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'partitions' | 'view'> & {
+type DescribeDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'view'> & {
   readonly lazyArchive: LazyCoordinator<Archive>
   readonly router: Router<RemoteArchive>
 }
@@ -98,15 +98,14 @@ export async function describeArchive(
 }
 
 export async function reportArchive(broker: DescribeDeps, request: ReportRequest): Promise<NodeProgress> {
-  const { config, lazyArchive, partitions, view } = broker
+  const { config, lazyArchive, view } = broker
   broker.checkServing()
   await view.waitForVersion(request.metadataVersion - 1, { timeoutMs: METADATA_WAIT_MS })
   const isConfigured = config.archive.url !== ''
-  const report = (isConfigured ? await lazyArchive.load() : lazyArchive.present)?.report(request.topics) ?? EMPTY_REPORT
-  const starts = new Map([...partitions.open()].map(({ name, records }) => [name, records.logStartOffset]))
+  const archive = isConfigured ? await lazyArchive.load() : lazyArchive.present
   return {
-    ...report,
-    partitions: report.partitions.map((one) => ({ ...one, logStartOffset: starts.get(`${one.topic}-${one.partition}`) })),
+    ...(archive?.report(request.topics) ?? EMPTY_REPORT),
+    metadata: archive?.reportMetadata(),
     everyMs: isConfigured ? config.archive.everyMs : undefined,
   }
 }

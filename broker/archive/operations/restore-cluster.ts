@@ -132,7 +132,8 @@ function firstStep(topics: readonly ArchivedTopic[]): ArchivedTopic[] {
 
 async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[]): Promise<PreparedTopic[]> {
   const { context, services, catalog, replicasMax } = restore
-  const prepared = await inParallel(topics, (source) => {
+  const prepared = await inParallel(topics, async (topic) => {
+    const source = await catalog.withPartitions(topic)
     const { name, topicId } = source
     // The cluster's defaults are restored too, so a topic needs only its own settings.
     const configs = { ...(topicById(catalog.image, topicId)?.configs ?? source.configs) }
@@ -140,7 +141,7 @@ async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[])
     const correction = correctionFor(name, services.node.view.image)
     return prepareTopic(services, { catalog, source, target, correction, signal: context.signal })
   })
-  if (prepared.length > 0) await send(restore, { topics: prepared.map(({ topic }) => topic) })
+  if (prepared.length > 0) await send(restore, { topics: prepared.map((one) => one.topic) })
   return prepared.filter(({ info }) => visibleTo(context.access)(info.name))
 }
 

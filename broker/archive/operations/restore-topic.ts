@@ -91,7 +91,8 @@ async function findTopic(catalog: Catalog, { topic: name, topicId }: RestoreTopi
   if (found === undefined && named.length > 0)
     throw notInArchive(`${where} has no topic ${name} with that id, only with ${named.map((topic) => topic.topicId).join(', ')}`)
   if (found === undefined) throw notInArchive(`${where} has no topic ${JSON.stringify(name.slice(0, 255))}`)
-  if ((await catalog.withPartitions(found)).storedPartitions.size > 0) return found
+  const stored = await catalog.withPartitions(found)
+  if (stored.storedPartitions.size > 0) return stored
   const older = named.filter((topic) => topic !== found).map((topic) => topic.topicId)
   throw notInArchive(
     `${where} has no records of ${name}${older.length === 0 ? '' : `; deleted topics with this name have the ids ${older.join(', ')}`}`,

@@ -27,6 +27,7 @@ const EPOCH_MARGIN = 10_000
 
 export interface TopicRestore {
   readonly catalog: Catalog
+  /** A result of `Catalog.withPartitions`. */
   readonly source: ArchivedTopic
   readonly target: Omit<RestoredTopic, 'partitions'>
   readonly untilMs?: number | undefined
@@ -63,8 +64,7 @@ interface PreparedPartition {
   readonly warning?: string | undefined
 }
 
-export async function prepareTopic(services: ArchiveServices, request: TopicRestore): Promise<PreparedTopic> {
-  const restore = { ...request, source: await request.catalog.withPartitions(request.source) }
+export async function prepareTopic(services: ArchiveServices, restore: TopicRestore): Promise<PreparedTopic> {
   const numbers = Array.from({ length: restore.source.partitions }, (_, partition) => partition)
   const partitions = await inParallel(numbers, (partition) =>
     preparePartition(services, restore, partition).catch((error: unknown) => rethrow(error, restore, partition)),
