@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import { brokersOf, isAvailable } from '../../controller/metadata/lookup.ts'
+import { allBrokers, isAvailable } from '../../controller/metadata/lookup.ts'
 import { imageToSnapshot } from '../../controller/metadata/snapshot.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
@@ -66,7 +66,7 @@ export class ClusterBackup {
 
   get #isResponsible(): boolean {
     const { view, config } = this.#services.node
-    const ids = brokersOf(view.image).flatMap((node) => (isAvailable(node) ? [node.nodeId] : []))
+    const ids = allBrokers(view.image).flatMap((node) => (isAvailable(node) ? [node.nodeId] : []))
     return this.#services.isActive() && Math.min(...ids) === config.nodeId
   }
 

@@ -3,7 +3,7 @@
  * broker therefore writes its node epoch to the store, and looks for those of the others.
  */
 import type { NodeMetadata } from '../../controller/metadata/image.ts'
-import { brokersOf } from '../../controller/metadata/lookup.ts'
+import { allBrokers } from '../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nodeKey } from './layout.ts'
 import { inParallel } from './parallel.ts'
@@ -55,7 +55,7 @@ export class SharedStore {
   }
 
   get #unconfirmed(): NodeMetadata[] {
-    return brokersOf(this.#services.node.view.image).filter(
+    return allBrokers(this.#services.node.view.image).filter(
       ({ nodeId, nodeEpoch, fenced }) => !fenced && this.#seen.get(nodeId) !== nodeEpoch,
     )
   }

@@ -73,9 +73,14 @@ export function brokersOf(image: MetadataImage): NodeMetadata[] {
   return undrainedBrokers(image).filter((node) => isAvailable(node) && hasRoom(node))
 }
 
+/** Every node with the broker role, whatever its state. */
+export function allBrokers(image: MetadataImage): NodeMetadata[] {
+  return [...image.nodes.values()].filter(({ roles }) => roles.includes('broker'))
+}
+
 /** Brokers that are not draining, including those that are currently down. */
 export function undrainedBrokers(image: MetadataImage): NodeMetadata[] {
-  return [...image.nodes.values()].filter(({ roles, draining }) => roles.includes('broker') && !draining)
+  return allBrokers(image).filter(({ draining }) => !draining)
 }
 
 export function isAvailable({ fenced, shuttingDown }: NodeMetadata): boolean {

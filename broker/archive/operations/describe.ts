@@ -1,7 +1,7 @@
 /** Describes the archive: the committed states from the metadata, and the progress that only each leader knows. */
 import { type ArchiveState, archivedBelow, EMPTY_ARCHIVE } from '../../../controller/metadata/archives.ts'
 import type { MetadataImage, NodeMetadata, TopicMetadata } from '../../../controller/metadata/image.ts'
-import { anyTopic } from '../../../controller/metadata/lookup.ts'
+import { allBrokers, anyTopic } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
@@ -122,7 +122,7 @@ function collectReports(broker: DescribeDeps, topics: string[]): Promise<NodeRep
       remote: (node) => node.reportArchive(request),
     })
   }
-  const brokers = [...image.nodes.values()].filter(({ roles }) => roles.includes('broker')).sort((a, b) => a.nodeId - b.nodeId)
+  const brokers = allBrokers(image).sort((a, b) => a.nodeId - b.nodeId)
   return Promise.all(
     brokers.map((node) =>
       reportOf(node).then(

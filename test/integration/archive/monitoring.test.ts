@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { FULL_ACCESS } from '../../../broker/access/access.ts'
 import { archiveWarnings } from '../../../broker/monitoring/archive-warnings.ts'
-import { TOPOLOGIES } from '../topologies.ts'
+import { OPEN_NODE, TOPOLOGIES } from '../topologies.ts'
 import { Bucket, contentOf, produce, TIERED, untilTiered } from './archive-support.ts'
 
 const FAST = { interval: 20 }
@@ -84,4 +84,16 @@ it('warns without an error once records have waited a minute longer than archive
   expect(warningsAt(660_000)).toEqual([])
   expect(warningsAt(660_001)[0]?.message).toContain('waiting since 1970-01-01T00:00:00.000Z: uploads are not keeping up')
   expect(warningsAt(660_001, 2)[0]?.message).toContain('a transaction is open')
+})
+
+it('backs up the metadata while the disk is full', async () => {
+  const cluster = await OPEN_NODE.deploy(new Bucket().options({}, { limits: { diskMinFreeBytes: 1024 * 1024 } }))
+  const { tm, entry } = cluster
+  await cluster.createTopic('orders', { partitions: 1 })
+  entry.files.capacityBytes = entry.files.usedBytes + 100_000
+  await expect(produce(tm, 'orders', ['x'.repeat(500_000)], { deliveryTimeout: '1s' })).rejects.toThrow(/disk|space/i)
+  const nodes = async () => (await tm.admin.describeCluster()).nodes
+  await expect.poll(nodes, FAST).toMatchObject([{ diskMissingBytes: expect.any(Number) }])
+  await tm.admin.quotas.set({ user: 'bob' }, { produce: '1MiB' })
+  await expect.poll(() => tm.admin.archive.status(), FAST).toMatchObject({ metadata: { pending: false } })
 })

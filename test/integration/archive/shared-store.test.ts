@@ -37,3 +37,13 @@ it('keeps the records on the disks while one node has another store, and archive
   expect(await cluster.tm.admin.archive.verify({ topics: ['orders'] })).toMatchObject({ problems: [] })
   await expect.poll(status, FAST).toMatchObject({ nodeErrors: [] })
 })
+
+it('also checks the store of a draining node', async () => {
+  const cluster = await SECURED_CLUSTER.deploy(new Bucket().options())
+  const { entry } = cluster
+  await entry.stop()
+  await entry.start(new Bucket().options().start)
+  const errorsOfOthers = async () => (await cluster.tm.admin.archive.status()).nodeErrors.filter(({ nodeId }) => nodeId !== entry.nodeId)
+  const error = { code: 'ARCHIVE_MISCONFIGURED', message: expect.stringContaining(`node ${entry.nodeId} does not write to the store`) }
+  await expect.poll(errorsOfOthers, FAST).toMatchObject([{ error }, { error }])
+})
