@@ -55,10 +55,11 @@ export const ISOLATED = [
 ]
 
 /**
- * The chaos run, which starts after the other projects have finished. Its nodes need most of a core. Beside other tests they miss their
- * heartbeats, and the additional recoveries triple its CPU time.
+ * Tests that start after the other projects have finished. The nodes of the chaos run need most of a core. Beside other tests they miss
+ * their heartbeats, and the additional recoveries triple its CPU time. `namespaces.test.ts` adds network interfaces to the machine, which
+ * makes Chromium fail the requests of the console tests with `ERR_NETWORK_CHANGED`.
  */
-export const CHAOS = ['test/chaos/run.test.ts']
+export const CHAOS = ['test/chaos/{run,namespaces}.test.ts']
 
 /** Tests that call `vi.mock`, which needs Vite's module runner. */
 export const MOCKING = ['test/integration/grpc-inside.test.ts', 'test/integration/auth/plaintext-passwords.test.ts']
