@@ -12,7 +12,19 @@ import { freePort } from '../support/node-process.ts'
 import { startTidemark } from '../../testing/index.ts'
 import { parseSource } from '../architecture/source.ts'
 import { checkLinks } from '../architecture/text-rules.ts'
-import { environmentWithNode, fetchNode, OLDEST_NODE, olderNode, root, run, runOk, Server, temporaryDirectory } from './support.ts'
+import { runExamples } from '../integration/docs/pages.ts'
+import {
+  environmentWithNode,
+  fetchNode,
+  NEWEST_NODE,
+  OLDEST_NODE,
+  olderNode,
+  root,
+  run,
+  runOk,
+  Server,
+  temporaryDirectory,
+} from './support.ts'
 
 /**
  * The size limit of the packed package. It is slightly above the current size, so that an accidentally bundled dependency fails the test.
@@ -69,13 +81,13 @@ describe('the packed package', () => {
       expect(files).toContain(file)
     }
     const expected =
-      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png|svg)|examples\/.+\.(md|ts)|package\.json|dist\/.+\.(js|d\.ts|mjs|cjs)|dist\/cli\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.(br|gz)|protocol\/proto\/.+\.(proto|yaml))$/
+      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png|svg)|examples\/.+\.(md|ts)|deploy\/.+|package\.json|dist\/.+\.(js|d\.ts|mjs|cjs)|dist\/cli\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.(br|gz)|protocol\/proto\/.+\.(proto|yaml))$/
     expect(files.filter((file) => !expected.test(file))).toEqual([])
     expect((await stat(tarball)).size).toBeLessThan(PACKED_MAX_BYTES)
   })
 
   it('has no broken link in its pages', async () => {
-    const pages = (await readdir(installed, { recursive: true })).filter((path) => /^([^/]+|(docs|examples)\/.+)\.md$/.test(path))
+    const pages = (await readdir(installed, { recursive: true })).filter((path) => /^([^/]+|(docs|examples|deploy)\/.+)\.md$/.test(path))
     expect(pages).toContain('docs/client.md')
     const isPacked = (path: string): boolean => existsSync(join(installed, path))
     for (const page of pages) expect(checkLinks(page, await readFile(join(installed, page), 'utf8'), isPacked)).toEqual([])
@@ -108,6 +120,16 @@ describe('the packed package', () => {
   it('has a command that prints its version', async () => {
     const { stdout } = await runOk(join(directory.path, 'node_modules/.bin/tidemark'), ['version'], { cwd: directory.path, env })
     expect(stdout.trim()).toBe(VERSION)
+  })
+
+  it('runs the examples of its README on the oldest supported Node', async (context) => {
+    await runExamples(context, 'README.md', { installation: { project: directory.path, node: oldest } })
+  })
+
+  it('runs the examples of its README on the newest supported Node', async (context) => {
+    await using download = await temporaryDirectory()
+    const newest = await fetchNode(NEWEST_NODE, download.path)
+    await runExamples(context, 'README.md', { installation: { project: directory.path, node: newest } })
   })
 
   it('has the console', async () => {

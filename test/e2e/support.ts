@@ -11,6 +11,9 @@ export const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 /** The minimum Node.js version in the `engines` field of package.json. */
 export const OLDEST_NODE = '22.15.0'
 
+/** The newest Node.js release that the package is tested on. */
+export const NEWEST_NODE = '26.15.1'
+
 export interface Finished {
   readonly code: number
   readonly stdout: string

@@ -2,7 +2,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { delimiter, dirname, join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { expect } from 'vitest'
 import { type Finished, finished, NO_CONTEXTS, untilPrinted } from '../../cli/support.ts'
@@ -21,12 +21,23 @@ const ENDLESS: readonly (readonly [code: RegExp, output: RegExp])[] = [
   [/\.(run|work)\(/, /\n/],
 ]
 
+/** A project that has installed the package, and the Node.js binary to run it with. */
+export interface Installation {
+  readonly project: string
+  readonly node: string
+}
+
 export class Terminal {
-  readonly #directory = mkdtempSync(join(tmpdir(), 'tidemark-examples-'))
+  readonly #installation: Installation | undefined
+  readonly #directory: string
   readonly #started = new Map<ChildProcess, Promise<Finished>>()
 
-  constructor() {
-    const command = `#!/bin/sh\nexec '${process.execPath}' '${PROGRAM}' "$@"\n`
+  /** Without an installation, the examples use this source tree. */
+  constructor(installation?: Installation) {
+    this.#installation = installation
+    this.#directory = mkdtempSync(join(installation?.project ?? tmpdir(), 'tidemark-examples-'))
+    const program = installation === undefined ? [process.execPath, PROGRAM] : [join(installation.project, 'node_modules/.bin/tidemark')]
+    const command = `#!/bin/sh\nexec '${program.join("' '")}' "$@"\n`
     writeFileSync(join(this.#directory, 'tidemark'), command, { mode: 0o755 })
     // An error response makes curl fail, which ends the script.
     writeFileSync(join(this.#directory, '.curlrc'), 'fail-with-body\nsilent\nshow-error\nwrite-out = "\\n"\n')
@@ -64,26 +75,26 @@ export class Terminal {
     rmSync(this.#directory, { recursive: true, force: true })
   }
 
-  /**
-   * Saves a TypeScript example to a file and returns the shell command that runs it. Imports of `tidemark` are redirected to this source
-   * tree.
-   */
+  /** Saves a TypeScript example to a file and returns the shell command that runs it. */
   #commandFor(program: string): string {
-    const source = (path: string): string => `from '${pathToFileURL(join(ROOT, path)).href}'`
-    const resolved = program
-      .replace("from 'tidemark'", source('client/index.ts'))
-      .replace("from 'tidemark/testing'", source('testing/index.ts'))
-    writeFileSync(join(this.#directory, 'example.mts'), resolved)
-    return `exec '${process.execPath}' example.mts`
+    writeFileSync(join(this.#directory, 'example.mts'), this.#installation === undefined ? importingSources(program) : program)
+    return 'exec node --experimental-strip-types --disable-warning=ExperimentalWarning example.mts'
   }
 
   #start(script: string, variables: Readonly<Record<string, string>> = {}): ChildProcess {
     const inherited = Object.entries(process.env).filter(([name]) => !/^(TIDEMARK_|NODE_OPTIONS|NODE_EXTRA_CA_CERTS)/.test(name))
-    const env = { ...Object.fromEntries(inherited), ...NO_CONTEXTS, CURL_HOME: this.#directory, ...variables }
+    const PATH = [dirname(this.#installation?.node ?? process.execPath), process.env['PATH']].join(delimiter)
+    const env = { ...Object.fromEntries(inherited), ...NO_CONTEXTS, PATH, CURL_HOME: this.#directory, ...variables }
     const child = spawn('sh', ['-ec', script], { cwd: this.#directory, env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] })
     this.#started.set(child, finished(child))
     return child
   }
+}
+
+/** Redirects the imports of `tidemark` to this source tree. */
+function importingSources(program: string): string {
+  const source = (path: string): string => `from '${pathToFileURL(join(ROOT, path)).href}'`
+  return program.replace("from 'tidemark'", source('client/index.ts')).replace("from 'tidemark/testing'", source('testing/index.ts'))
 }
 
 /** Signals the whole process group of a script, as a terminal does. */
