@@ -74,7 +74,7 @@ describe.each(versions)('what was written against %s', (version) => {
     expect({ code, said }).toEqual({ code: 0, said: '' })
   })
 
-  it('finds every export, option, setting, error code and HTTP route', async () => {
+  it('finds every export, option, setting, error code, HTTP route and metric', async () => {
     const then: Surface = JSON.parse(await readFile(join(released, 'surface.json'), 'utf8'))
     const now = await surfaceOf(root)
     const gone = (before: readonly string[], after: readonly string[] = []): string[] => before.filter((name) => !after.includes(name))
@@ -89,6 +89,7 @@ describe.each(versions)('what was written against %s', (version) => {
       expect(Object.keys(now.routes ?? {})).toContain(route)
       expect(gone(parameters, now.routes?.[route]), route).toEqual([])
     }
+    expect(gone(then.metrics ?? [], now.metrics)).toEqual([])
     expect(now.errors).toMatchObject(then.errors)
   })
 

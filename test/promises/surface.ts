@@ -14,6 +14,8 @@ export interface Surface {
   readonly errors: Readonly<Record<string, number>>
   /** The HTTP routes, such as `GET /topics/{topic}/records`, with the names of their parameters. Absent in version-1. */
   readonly routes?: Readonly<Record<string, readonly string[]>>
+  /** The name and type of each metric of a new node, such as `tidemark_groups gauge`. Absent before 0.2.0. */
+  readonly metrics?: readonly string[]
 }
 
 /** Of the sources below `root`, of whatever version. */
@@ -25,6 +27,8 @@ export async function surfaceOf(root: string): Promise<Surface> {
   const { TOPIC_SETTINGS } = await load('protocol/topic-config.ts')
   const { ERRORS } = await load('protocol/errors.ts')
   const errors = Object.entries<{ readonly number: number }>(ERRORS).map(([code, { number }]) => [code, number])
+  const { startTidemark }: typeof Testing = await load('testing/index.ts')
+  await using node = await startTidemark()
   return {
     exports: {
       tidemark: Object.keys(await load('client/index.ts')).sort(),
@@ -34,7 +38,8 @@ export async function surfaceOf(root: string): Promise<Surface> {
     nodeSettings: Object.keys(NODE_SETTINGS).sort(),
     topicSettings: Object.keys(TOPIC_SETTINGS).sort(),
     errors: Object.fromEntries(errors),
-    routes: await routesOf(await load('testing/index.ts')),
+    routes: await routesOf(node.address),
+    metrics: await metricsOf(node.address),
   }
 }
 
@@ -42,9 +47,14 @@ interface OpenApi {
   readonly paths: Record<string, Record<string, { readonly parameters?: readonly { readonly name: string }[] }>>
 }
 
-async function routesOf({ startTidemark }: typeof Testing): Promise<Record<string, string[]>> {
-  await using node = await startTidemark()
-  const { paths } = (await (await fetch(`http://${node.address}/openapi.json`)).json()) as OpenApi
+/** Omits the metrics of the process, which depend on the operating system and the Node.js version. */
+async function metricsOf(address: string): Promise<string[]> {
+  const page = await (await fetch(`http://${address}/metrics`)).text()
+  return [...page.matchAll(/^# TYPE (?!tidemark_(?:nodejs|process)_)(.+)$/gm)].map(([, metric = '']) => metric).sort()
+}
+
+async function routesOf(address: string): Promise<Record<string, string[]>> {
+  const { paths } = (await (await fetch(`http://${address}/openapi.json`)).json()) as OpenApi
   const routes = Object.entries(paths).flatMap(([path, methods]) =>
     Object.entries(methods).map(([method, { parameters = [] }]) => [
       `${method.toUpperCase()} ${path}`,
