@@ -7,6 +7,7 @@ import { ChangeQueue } from './admin/change-queue.ts'
 import { KnownNodes } from './known-nodes.ts'
 import { backoffMs, sleep, type RetryRuntime, untilAborted, withRetries } from '../protocol/retry.ts'
 import { type TopicInfo, TopicMetadata, metadataRequest } from './topic-metadata.ts'
+import { Tracing } from './tracing/tracing.ts'
 import type { Connection, Transport, UnaryCalls } from './transport/transport.ts'
 import { linkAbort } from '../runtime/abort.ts'
 
@@ -54,6 +55,7 @@ export class ClusterClient {
   readonly changes: ChangeQueue
   /** The client id from the `connect` options. Empty if the application did not set one. */
   readonly clientId: string
+  readonly tracing: Tracing
   readonly #nodes: KnownNodes
   readonly #metadata: TopicMetadata
   #metadataVersion = 0
@@ -65,12 +67,14 @@ export class ClusterClient {
     readonly bootstrap: readonly string[]
     readonly requestTimeoutMs: number
     readonly clientId?: string | undefined
+    readonly tracing?: Tracing
   }) {
     this.runtime = parts.runtime
     this.transport = parts.transport
     this.requestTimeoutMs = parts.requestTimeoutMs
     this.changes = new ChangeQueue(parts.runtime.clock, parts.requestTimeoutMs)
     this.clientId = parts.clientId ?? ''
+    this.tracing = parts.tracing ?? new Tracing(false, this.clientId)
     this.#nodes = new KnownNodes(parts.bootstrap)
     this.#metadata = new TopicMetadata(
       this.runtime.clock,

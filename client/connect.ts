@@ -16,6 +16,8 @@ import { isTokenCallbackFailure } from './auth/token-callback.ts'
 import type { Table } from './table/table.ts'
 import type { TableOptions } from './table/types.ts'
 import type { CodecOption, ReadBy, ReadTopic, TopicRef, WrittenBy } from './topic.ts'
+import { detachedTransport } from './tracing/detached-transport.ts'
+import { Tracing } from './tracing/tracing.ts'
 import { closeTransactionRunner, transactionRunner } from './transactions/lazy-runner.ts'
 import type { Transaction, TransactionOptions } from './transactions/types.ts'
 import { unreachableReason } from './transport/unreachable.ts'
@@ -28,6 +30,7 @@ const KNOWN_OPTIONS: KnownOptions<ConnectOptions> = {
   proxy: true,
   tls: true,
   auth: true,
+  tracing: true,
   signal: true,
 }
 
@@ -132,7 +135,7 @@ export class Tidemark implements AsyncDisposable {
       return () => void this.#members.delete(table)
     }
     const host = { client: this.#client, admin: this.admin, producer: () => this.producer(), warn: emitWarning, track }
-    return tables.Table.open(host, topic, options)
+    return this.#client.tracing.detached(() => tables.Table.open(host, topic, options))
   }
 
   /**
@@ -144,7 +147,8 @@ export class Tidemark implements AsyncDisposable {
    */
   async transaction<Result>(work: (tx: Transaction) => Result | PromiseLike<Result>, options: TransactionOptions = {}): Promise<Result> {
     if (this.#isClosing) throw new TidemarkError('CLOSED', 'the client is closed', { outcome: 'failed' })
-    return (await transactionRunner(this.#client)).run(work, options)
+    const runner = await transactionRunner(this.#client)
+    return this.#client.tracing.transaction(() => runner.run(work, options))
   }
 
   /**
@@ -178,6 +182,8 @@ export class Tidemark implements AsyncDisposable {
  */
 export async function connect(bootstrap: string | number | readonly string[], options: ConnectOptions = {}): Promise<Tidemark> {
   checkKnown(options, KNOWN_OPTIONS, 'a connection')
+  if (options.tracing !== undefined && typeof options.tracing !== 'boolean')
+    throw new TidemarkError('USAGE', `tracing is ${JSON.stringify(options.tracing)}, expected true or false`)
   const addresses = parseBootstrap(bootstrap)
   const { createGrpcTransport } = await import('./transport/grpc-transport.ts')
   const runtime = { clock: nodeClock, timers: nodeTimers, random: nodeRandom }
@@ -189,10 +195,13 @@ export async function connect(bootstrap: string | number | readonly string[], op
     tls: options.tls,
   })
   const { auth } = options
+  const authenticated =
+    auth === undefined ? transport : (await import('./auth/authenticated-transport.ts')).withAuthentication(transport, auth, runtime)
+  const tracing = new Tracing(options.tracing ?? true, options.clientId ?? '')
   const client = new ClusterClient({
     runtime,
-    transport:
-      auth === undefined ? transport : (await import('./auth/authenticated-transport.ts')).withAuthentication(transport, auth, runtime),
+    transport: detachedTransport(authenticated, tracing),
+    tracing,
     bootstrap: addresses,
     requestTimeoutMs: parseDuration(options.requestTimeout ?? '30s', 'requestTimeout'),
     clientId: options.clientId,

@@ -140,6 +140,9 @@ export {
   topic,
   type WrittenTopic,
 } from './topic.ts'
+export type { ProcessEvent, SendEvent } from './tracing/events.ts'
+export type { TraceContext } from './tracing/opentelemetry.ts'
+export { traceContextOf } from './tracing/tracing.ts'
 export type {
   AbortedTransaction,
   AbortTransactionOptions,

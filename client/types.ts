@@ -265,6 +265,8 @@ export interface ConnectOptions {
   readonly tls?: boolean | TlsOptions
   /** The credentials to authenticate with. Default: none. */
   readonly auth?: AuthOptions
+  /** Creates spans and adds trace headers to records if the application has registered an OpenTelemetry SDK. Default true. */
+  readonly tracing?: boolean
   /** Cancels the connection attempt. Has no effect after `connect` has resolved. */
   readonly signal?: AbortSignal
 }

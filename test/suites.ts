@@ -74,6 +74,7 @@ export const E2E = ['test/e2e/**/*.test.ts']
 export const EXTENDED = [
   'test/chaos/packets.test.ts',
   'test/e2e/prepare.test.ts',
+  'test/e2e/tracing.test.ts',
   // `package.test.ts` uses TLS and authentication on the oldest supported Node.
   'test/e2e/oldest-node.test.ts',
   // The crash images cover power loss.

@@ -4,6 +4,7 @@ import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { KEPT_HEADERS, verifiedHistory } from '../../protocol/dead-letters.ts'
 import { isJson } from '../../protocol/json-check.ts'
+import { headerText, TRACEPARENT, TRACESTATE, validTraceHeaders } from '../../protocol/trace-context.ts'
 import { secondsOf, signaturesOf } from './signature.ts'
 
 /**
@@ -29,6 +30,7 @@ export function messageOf(webhook: StoredSubscription, record: RecordView, deliv
   const headers = {
     'content-type': contentTypeOf(record, body),
     ...recordHeaders(record.headers),
+    ...validTraceHeaders(headerText(record.headers, TRACEPARENT), headerText(record.headers, TRACESTATE)),
     ...(record.key === null
       ? {}
       : { 'tidemark-key': percentEncode(record.key.subarray(0, RECORD_HEADERS_MAX_BYTES)).slice(0, RECORD_HEADERS_MAX_BYTES) }),

@@ -82,13 +82,18 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     if (signal.aborted) stop()
     signal.addEventListener('abort', stop, { once: true })
     try {
-      for await (const message of this) await handler(message, { signal })
+      for await (const message of this) await this.#client.tracing.process(message, undefined, () => handler(message, { signal }))
     } catch (error) {
       // A handler may throw in response to the abort signal, which is not a failure.
       if (!signal.aborted) throw error
     } finally {
       signal.removeEventListener('abort', stop)
     }
+  }
+
+  /** Calls `work` in a process span for a message or batch from an iterator, and returns its result. `run` does this by itself. */
+  trace<T>(message: Message<K, V> | MessageBatch<K, V>, work: () => T | PromiseLike<T>): Promise<T> {
+    return this.#client.tracing.trace(message, undefined, work)
   }
 
   /** The messages as a web stream. */
@@ -165,7 +170,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
   }
 
   #start(): Promise<void> {
-    this.#started ??= this.#begin()
+    this.#started ??= this.#client.tracing.detached(() => this.#begin())
     return this.#started
   }
 

@@ -54,7 +54,8 @@ export class DeadLetters {
   /** Copies the message to its dead-letter topic. Resolves when the copy is durable. */
   async write(error: unknown, message: Message<unknown, unknown>): Promise<void> {
     const { topic, record } = await this.copyOf(error, message)
-    await this.#producer.send(topic, record)
+    // A dead letter must have the headers of its original, so tracing must not add any.
+    await this.#client.tracing.suppressed(() => this.#producer.send(topic, record))
   }
 
   /** Returns the message's dead-letter topic, which is created if necessary, and a copy with headers that describe the failure. */

@@ -9,12 +9,12 @@ import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { streamOf } from '../consumer/messages.ts'
+import { type MessageBatch, streamOf } from '../consumer/messages.ts'
 import { portionsOf, type TakenBatch } from '../consumer/reader.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import type { ReadTopic } from '../topic.ts'
-import type { PartitionPosition } from '../types.ts'
+import type { Message, PartitionPosition } from '../types.ts'
 import type { PartitionState, Work } from './partition-state.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { GroupEmitter, type GroupEvents, type GroupListener } from './events.ts'
@@ -136,9 +136,11 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     signal?.addEventListener('abort', stop, { once: true })
     const deadLetters = options.onFailure === 'dead-letter' ? new DeadLetters(this.#client, this.group) : undefined
     try {
-      if (this.#settings.isTransactional)
-        await this.#runTransactional(handler as unknown as TransactionalHandler<K, V>, options, deadLetters)
-      else await this.#runPlain(handler, options, deadLetters)
+      await this.#client.tracing.detached(() =>
+        this.#settings.isTransactional
+          ? this.#runTransactional(handler as unknown as TransactionalHandler<K, V>, options, deadLetters)
+          : this.#runPlain(handler, options, deadLetters),
+      )
     } catch (error) {
       if (!(TidemarkError.is(error) && error.code === 'CANCELLED' && error === this.#session.reader.failure)) throw error
     } finally {
@@ -146,6 +148,11 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
       await this.close()
       await deadLetters?.close()
     }
+  }
+
+  /** Calls `work` in a process span for a message or batch from an iterator, and returns its result. `run` does this by itself. */
+  trace<T>(message: Message<K, V> | MessageBatch<K, V>, work: () => T | PromiseLike<T>): Promise<T> {
+    return this.#client.tracing.trace(message, this.group, work)
   }
 
   /**
@@ -209,7 +216,7 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
   async *#fetchedBatches(): AsyncGenerator<{ readonly taken: TakenBatch<K, V>; readonly assigned: PartitionState }, void, undefined> {
     if (this.#settings.isTransactional) throw transactionalUsageError('iteration')
     try {
-      await this.#start('manual')
+      await this.#client.tracing.detached(() => this.#start('manual'))
       for (let next = await this.#session.next(); next !== undefined; next = await this.#session.next()) yield next
     } finally {
       // Leaving the loop does not mark the last message as done.
@@ -235,7 +242,9 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     if (deadLetters !== undefined && settings.onDecodeError === 'fail')
       settings.onDecodeError = (error, message) => deadLetters.write(error, message)
     await this.#start('handled')
-    await runHandler(this.#session, plainProcessor(this.#session, deadLetters?.handlerOf(handler) ?? handler), options, settings.delivery)
+    const traced: GroupHandler<K, V> = (message, context) =>
+      this.#client.tracing.process(message, settings.group, () => handler(message, context), context.signal)
+    await runHandler(this.#session, plainProcessor(this.#session, deadLetters?.handlerOf(traced) ?? traced), options, settings.delivery)
   }
 
   async #runTransactional(handler: TransactionalHandler<K, V>, options: RunOptions, deadLetters: DeadLetters | undefined): Promise<void> {

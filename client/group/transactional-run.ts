@@ -27,13 +27,14 @@ export async function runTransactional<K, V>(run: TransactionalRun<K, V>): Promi
     const { signal } = work.assigned
     let buffer = runner.createBuffer()
     try {
-      if (handleUndecodable === undefined) await buffer.fill((tx) => handler(session.messageOf(work, message), { signal, tx }))
+      const handle = (): Promise<void> => buffer.fill((tx) => handler(session.messageOf(work, message), { signal, tx }))
+      if (handleUndecodable === undefined) await client.tracing.process(message, session.calls.group, handle, signal)
       else await handleUndecodable()
     } catch (error) {
       if (deadLetters === undefined || signal.aborted || (handleUndecodable !== undefined && !deadLettersUndecodable)) throw error
       const { topic, record } = await deadLetters.copyOf(error, message)
       buffer = runner.createBuffer()
-      await buffer.fill((tx) => tx.send(topic, record))
+      await buffer.fill((tx) => client.tracing.suppressed(() => tx.send(topic, record)))
     }
     commits.add(work, buffer)
   }

@@ -9,6 +9,7 @@ import { loadCodec } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { waitAtMost, BACKOFF_MAX_MS, untilAborted } from '../../protocol/retry.ts'
+import { withinSizeLimit } from '../tracing/record-headers.ts'
 import type { Accumulator } from './accumulator.ts'
 import type { SendGroup } from './send-group.ts'
 import type { EncodedRecord } from './record-encoding.ts'
@@ -96,7 +97,7 @@ export class BlockedSends {
     if (group.failure !== undefined) throw group.failure
     const known = this.#client.lastKnownTopic(topic) ?? (await (found ?? this.#lookUp(topic, false, signal)))
     await this.#codecLoading
-    const ready = await untilAborted(encoded, signal)
+    const ready = (await untilAborted(encoded, signal)).map((record) => withinSizeLimit(record, known.maxMessageBytes))
     if (from === 0) await this.#validate(known, ready, sinceMs, signal)
     for (const [index, record] of ready.entries()) {
       if (index < from) continue

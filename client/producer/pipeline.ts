@@ -1,6 +1,7 @@
 /** The path from encoded records to acknowledged batches. A producer has one pipeline, and so does each attempt of a transaction. */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
+import { withinSizeLimit } from '../tracing/record-headers.ts'
 import type { OutgoingRecord } from '../types.ts'
 import { Accumulator, type AccumulatorEvents } from './accumulator.ts'
 import { BlockedSends } from './blocked-sends.ts'
@@ -73,7 +74,8 @@ export class Pipeline {
    */
   #appendFitting(info: TopicInfo, encoded: readonly EncodedRecord[], group: SendGroup): number {
     if (encoded.some((record) => this.accumulator.validate(info, record) !== undefined)) return 0
-    for (const [index, record] of encoded.entries()) {
+    for (const [index, traced] of encoded.entries()) {
+      const record = withinSizeLimit(traced, info.maxMessageBytes)
       if (!this.accumulator.buffer.tryTake(record.sizeBytes)) return index
       this.accumulator.append(info, record, group, index)
     }

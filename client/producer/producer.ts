@@ -8,12 +8,14 @@
  * `produce-stream.ts`. The acknowledgement resolves the promise in `send-group.ts`.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { ClusterClient } from '../cluster-client.ts'
+import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { cancelled, untilAborted } from '../../protocol/retry.ts'
 import { refOf, type TopicRef, type WrittenTopic } from '../topic.ts'
+import type { Operation } from '../tracing/operation.ts'
+import { withinSizeLimit } from '../tracing/record-headers.ts'
 import type { OutgoingRecord, ProducerOptions, Receipt } from '../types.ts'
 import { Pipeline } from './pipeline.ts'
-import { encodeRecord, encodeRecords, isEncoded, isMany } from './record-encoding.ts'
+import { type EncodedRecord, encodeRecord, encodeRecords, isEncoded, isMany } from './record-encoding.ts'
 import { SendGroup } from './send-group.ts'
 import { producerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
@@ -97,6 +99,7 @@ export class Producer implements AsyncDisposable {
       if (signal?.aborted) throw cancelled(signal, 'failed')
       const isSingle = !isMany(records)
       const group = new SendGroup(isSingle ? 1 : records.length, isSingle)
+      if (this.#client.tracing.tracesSends) return this.#sendTraced(refOf(topic), isMany(records) ? records : [records], group, signal)
       this.#submit(refOf(topic), records, group, signal)
       if (signal !== undefined) group.listenTo(signal)
       return group.promise
@@ -132,7 +135,8 @@ export class Producer implements AsyncDisposable {
       this.#enqueueCondition = { ...DEFAULT_CONDITION, bytes: encoded.sizeBytes }
       return false
     }
-    this.#pipeline.accumulator.append(info, encoded, undefined, 0)
+    if (this.#client.tracing.tracesSends) this.#enqueueTraced(info, encoded)
+    else this.#pipeline.accumulator.append(info, encoded, undefined, 0)
     return true
   }
 
@@ -204,6 +208,44 @@ export class Producer implements AsyncDisposable {
     } catch (caught) {
       group.failRest(TidemarkError.from(caught))
     }
+  }
+
+  /** Like `#submit`, in a span that ends with the acknowledgement. */
+  #sendTraced<K, V>(
+    ref: TopicRef<unknown, unknown, K, V>,
+    given: readonly OutgoingRecord<K, V>[],
+    group: SendGroup,
+    signal: AbortSignal | undefined,
+  ): Promise<Receipt | Receipt[]> {
+    const { tracing, runtime } = this.#client
+    let operation: Operation | undefined
+    try {
+      const started = tracing.startSend(ref.name, encodeRecords(ref, given, runtime.clock.now()))
+      operation = started.operation
+      operation.announce(() => tracing.detached(() => this.#pipeline.submit(ref.name, started.records, group, signal, given)))
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      if (operation === undefined) tracing.failSend(ref.name, given.length, error)
+      group.failRest(error)
+    }
+    // Return the derived promise, so that a failure that the application ignores is still an unhandled rejection.
+    const result = operation?.follow(group.promise) ?? group.promise
+    if (signal !== undefined) {
+      group.listenTo(signal)
+      result.catch(() => {})
+    }
+    return result
+  }
+
+  /** Appends a record whose buffer space is reserved, in a span that ends immediately. */
+  #enqueueTraced(info: TopicInfo, encoded: EncodedRecord): void {
+    const { tracing } = this.#client
+    const { accumulator } = this.#pipeline
+    const { operation, records } = tracing.startSend(info.name, [encoded])
+    const record = withinSizeLimit(records[0] as EncodedRecord, info.maxMessageBytes)
+    accumulator.buffer.adjust(record.sizeBytes - encoded.sizeBytes)
+    operation.announce(() => tracing.detached(() => accumulator.append(info, record, undefined, 0)))
+    operation.succeed()
   }
 
   /**

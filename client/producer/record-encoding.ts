@@ -6,9 +6,9 @@ import { DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type DueTime, dueTimeOf } from '../../protocol/delays.ts'
 import { timestampUnitProblem } from '../../protocol/times.ts'
-import type { TopicInfo } from '../cluster-client.ts'
 import { encodeField } from '../serialization.ts'
 import type { TopicRef } from '../topic.ts'
+import type { TopicInfo } from '../topic-metadata.ts'
 import type { HeaderValue, OutgoingHeaders, OutgoingRecord } from '../types.ts'
 
 export interface EncodedRecord {
@@ -21,6 +21,8 @@ export interface EncodedRecord {
   readonly sizeBytes: number
   /** When the record is to be delivered. Set only for delayed records. */
   readonly due?: DueTime | undefined
+  /** How many of the last headers were added by tracing. */
+  readonly traceHeaderCount?: number | undefined
 }
 
 const NO_HEADERS: readonly HeaderEntry[] = []

@@ -37,6 +37,11 @@ export class SendBuffer {
     return true
   }
 
+  /** Adds to a reservation that `tryTake` has just granted, even if that exceeds the limit. `bytes` may be negative. */
+  adjust(bytes: number): void {
+    this.#usedBytes += bytes
+  }
+
   /**
    * Reserves space, waiting if necessary. Rejects with `BUFFER_FULL` after `waitMs` (the remainder of `maxBlock`), or with `CANCELLED` if
    * `signal` aborts.

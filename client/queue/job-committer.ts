@@ -91,6 +91,8 @@ export class JobCommitter {
       this.#taken?.resolve()
       this.#taken = undefined
       await this.#commit(jobs)
+      // Spans that are still open belong to jobs that were dropped.
+      for (const { lease } of jobs) if (lease.operation?.isEnded === false) lease.operation.fail(lease.endError?.() ?? droppedError())
     }
     this.#running = undefined
   }
@@ -103,6 +105,7 @@ export class JobCommitter {
     for (let failureCount = 1; !signal.aborted; failureCount++) {
       jobs = jobs.filter(isStillLeased)
       const error = jobs.length === 0 ? undefined : await this.#attempt(jobs)
+      if (error === undefined) for (const { lease } of jobs) lease.operation?.succeed()
       if (error === undefined || signal.aborted) return
       if (jobs.some(({ lease }) => lease.endError !== undefined)) continue
       if (FATAL_CODES.has(error.code)) {
@@ -130,9 +133,17 @@ export class JobCommitter {
   /** Splits the jobs until it has found those whose output is refused, and commits the others. */
   async #isolate(jobs: readonly FinishedJob[], error: TidemarkError): Promise<void> {
     const parts = TOPIC_CODES.has(error.code) ? byOutputTopics(jobs) : halves(jobs)
-    if (parts.length === 1) for (const { fail } of jobs) fail(error)
-    else for (const part of parts) await this.#commit(part)
+    if (parts.length > 1) for (const part of parts) await this.#commit(part)
+    else
+      for (const { lease, fail } of jobs) {
+        lease.operation?.fail(error)
+        fail(error)
+      }
   }
+}
+
+function droppedError(): TidemarkError {
+  return new TidemarkError('CLOSED', 'the worker stopped before the transaction of the job committed')
 }
 
 function byOutputTopics(jobs: readonly FinishedJob[]): FinishedJob[][] {

@@ -2,6 +2,7 @@
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { JobOutcome, JobTransaction } from '../../protocol/gen/tidemark/v1/queues.ts'
+import type { Operation } from '../tracing/operation.ts'
 
 export class Lease {
   readonly partition: number
@@ -36,6 +37,8 @@ export class Lease {
    * to create and this one is rarely needed.
    */
   endError: (() => TidemarkError) | undefined
+  /** The traced attempt. It ends when the job's outcome is known. Undefined without tracing. */
+  operation: Operation | undefined
   readonly #abortController = new AbortController()
 
   constructor(parts: Pick<Lease, 'partition' | 'attempt' | 'record' | 'isSuspect' | 'arrivedMs' | 'untilMs'>) {

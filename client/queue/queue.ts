@@ -7,7 +7,7 @@ import { type Codec, type CodecLike, codecOf, type ReadTopic, refOf, type TopicR
 import { JobClient, type JobId, type JobStatus, type ResultOptions } from './job-client.ts'
 import { ReceiveSession } from './receive-session.ts'
 import { checkQueue, receiveSettings, workSettings } from './settings.ts'
-import type { JobHandler, QueueOptions, ReceivedJob, ReceiveOptions, TransactionalJobHandler, WorkOptions } from './types.ts'
+import type { Job, JobHandler, QueueOptions, ReceivedJob, ReceiveOptions, TransactionalJobHandler, WorkOptions } from './types.ts'
 import { START_TIMEOUT_MS, WorkSession } from './work-session.ts'
 import type { WorkerSettings } from './worker.ts'
 
@@ -72,7 +72,7 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
     if (signal?.aborted) stop()
     signal?.addEventListener('abort', stop, { once: true })
     try {
-      await session.run()
+      await this.#client.tracing.detached(() => session.run())
     } finally {
       signal?.removeEventListener('abort', stop)
     }
@@ -95,13 +95,18 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
     if (signal?.aborted) stop()
     signal?.addEventListener('abort', stop, { once: true })
     try {
-      await session.start()
+      await this.#client.tracing.detached(() => session.start())
       for (let job = await session.next(); job !== undefined; job = await session.next()) yield job
       if (signal?.aborted) throw cancelled(signal)
     } finally {
       signal?.removeEventListener('abort', stop)
       await session.close()
     }
+  }
+
+  /** Calls `work` in a process span for a job from `receive`, and returns its result. The `work` method does this by itself. */
+  trace<T>(job: Job<K, V>, work: () => T | PromiseLike<T>): Promise<T> {
+    return this.#client.tracing.trace(job, this.group, work)
   }
 
   /** Returns the state of a job, with its progress or its result. `job` is the receipt of `send`, or a partition and an offset. */

@@ -191,19 +191,21 @@ export class WorkSession<K, V> {
   async #run(lease: Lease, job: RunningJob<K, V>): Promise<void> {
     const { signal } = lease
     const output = this.#committer?.createBuffer()
+    const operation = this.#client.tracing.startProcess(job, this.#settings.group)
+    lease.operation = operation
+    const handle = async (): Promise<unknown> =>
+      output === undefined ? (this.#handler as JobHandler<K, V>)(job, { signal }) : output.fill((tx) => this.#handler(job, { signal, tx }))
     try {
-      const returned = await this.#runWithTimeout(lease, async () =>
-        output === undefined
-          ? (this.#handler as JobHandler<K, V>)(job, { signal })
-          : output.fill((tx) => this.#handler(job, { signal, tx })),
-      )
+      const returned = await this.#runWithTimeout(lease, operation === undefined ? handle : () => operation.run(handle))
       if (this.#settings.results !== undefined && !signal.aborted) await this.#keepResult(lease, returned)
       if (!signal.aborted && output?.isEmpty === false) return await this.#commit(lease, job, output)
       if (!signal.aborted) this.#settle(lease, job, JobOutcome.DONE)
     } catch (error) {
       output?.discard()
+      operation?.fail(signal.aborted ? signal.reason : error)
       if (!signal.aborted) this.#settle(lease, job, error instanceof Reject ? JobOutcome.REJECT : JobOutcome.RETRY, error)
     }
+    if (signal.aborted) operation?.fail(signal.reason)
     // The handler was aborted and has returned. Retry the job now, so that other workers do not wait for the lease to expire.
     if (signal.aborted && lease.endError === undefined) this.#settle(lease, job, JobOutcome.RETRY)
   }
@@ -258,6 +260,8 @@ export class WorkSession<K, V> {
     if (error !== undefined) this.#onError?.(error, job)
     const afterMs = outcome === JobOutcome.RETRY && !lease.signal.aborted ? this.#backoffMs(lease.attempt) : 0
     const settled = this.#worker.settle(lease, outcome, { afterMs, reason: reasonOf(error) })
+    // The span includes the acknowledgement, which reveals whether the lease was lost.
+    if (outcome === JobOutcome.DONE) lease.operation?.follow(settled).catch(() => {})
     settled
       .catch((settleError: unknown) => {
         // A cancellation is not a failure of the worker.

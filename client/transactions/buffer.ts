@@ -1,6 +1,6 @@
 /** Implements `Transaction`: keeps encoded records and acknowledgements in memory until they are committed. */
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
-import type { Clock } from '../../runtime/runtime.ts'
+import type { ClusterClient } from '../cluster-client.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
 import { type EncodedRecord, encodeRecord, isEncoded, isMany, withOwnBytes } from '../producer/record-encoding.ts'
 import { refOf, type WrittenTopic } from '../topic.ts'
@@ -23,7 +23,7 @@ export type TopicRecords = ReadonlyMap<string, readonly EncodedRecord[]>
 export type SendAhead = (records: TopicRecords) => Promise<void>
 
 export class TransactionBuffer implements Transaction {
-  readonly #clock: Clock
+  readonly #client: ClusterClient
   readonly #sendAhead: SendAhead | undefined
   readonly #acknowledged: Enlistable[] = []
   #records = new Map<string, EncodedRecord[]>()
@@ -35,8 +35,8 @@ export class TransactionBuffer implements Transaction {
   #isClosed = false
 
   /** Without `sendAhead`, exceeding `limitBytes` fails the transaction. */
-  constructor(clock: Clock, limitBytes: number, sendAhead?: SendAhead) {
-    this.#clock = clock
+  constructor(client: ClusterClient, limitBytes: number, sendAhead?: SendAhead) {
+    this.#client = client
     this.#limitBytes = limitBytes
     this.#sendAhead = sendAhead
   }
@@ -87,13 +87,26 @@ export class TransactionBuffer implements Transaction {
       const given = isMany(records) ? records : [records]
       if (given.some(({ delay, deliverAt }) => delay !== undefined || deliverAt !== undefined))
         throw new TidemarkError('USAGE', `a record for ${ref.name} has delay or deliverAt, which a transaction does not support`)
-      const nowMs = this.#clock.now()
+      const { runtime, tracing } = this.#client
+      const nowMs = runtime.clock.now()
       const encoded = withOwnBytes(
         given.map((record) => encodeRecord(ref, record, nowMs)),
         given,
       )
-      const added =
-        this.#pending === undefined && encoded.every(isEncoded) ? this.#add(ref.name, encoded) : this.#addLater(ref.name, encoded)
+      if (!tracing.tracesSends) return this.#submit(ref.name, encoded)
+      const { operation, records: traced } = tracing.startSend(ref.name, encoded)
+      const submitted = operation.announce(() => this.#submit(ref.name, traced))
+      operation.follow(submitted).catch(() => {})
+      return submitted
+    } catch (error) {
+      return this.#track(Promise.reject(this.#fail(error)))
+    }
+  }
+
+  /** Adds the records after those of all earlier sends. Never throws. */
+  #submit(topic: string, encoded: readonly (EncodedRecord | Promise<EncodedRecord>)[]): Promise<void> {
+    try {
+      const added = this.#pending === undefined && encoded.every(isEncoded) ? this.#add(topic, encoded) : this.#addLater(topic, encoded)
       return added === undefined ? DONE : this.#track(added)
     } catch (error) {
       return this.#track(Promise.reject(this.#fail(error)))

@@ -54,7 +54,7 @@ export class TransactionRunner {
 
   /** Creates a buffer for `commit`. It never uses the network, and fails with `LIMIT_EXCEEDED` beyond the default `bufferBytes`. */
   createBuffer(): TransactionBuffer {
-    return new TransactionBuffer(this.#parts.client.runtime.clock, SETTINGS.bufferBytes)
+    return new TransactionBuffer(this.#parts.client, SETTINGS.bufferBytes)
   }
 
   /**

@@ -63,7 +63,7 @@ export class RunningTransaction {
   async run<Result>(work: (tx: Transaction) => Result | PromiseLike<Result>, bufferBytes: number): Promise<Result> {
     if (this.#cancellation !== undefined) throw this.#cancellation
     const attempt = this.#attempt
-    const buffer = new TransactionBuffer(this.#parts.client.runtime.clock, bufferBytes, (records) => {
+    const buffer = new TransactionBuffer(this.#parts.client, bufferBytes, (records) => {
       this.#isSentAhead = true
       return attempt.sendAhead(records)
     })

@@ -27,6 +27,7 @@ import { idlePartitions, replication } from './replication.ts'
 import { beginReport, line, publish, publishPart, table, writeReport } from './report.ts'
 import { routes } from './routes.ts'
 import { tableLoad } from './tables.ts'
+import { tracing } from './tracing.ts'
 import { transactions } from './transactions.ts'
 
 const CASES: readonly Case[] = [
@@ -50,6 +51,7 @@ const CASES: readonly Case[] = [
   tableLoad,
   filters,
   routes,
+  tracing,
   transactions,
   archiveProduce,
   archiveReads,

@@ -26,6 +26,7 @@ const PAGES = [
   'docs/transactions.md',
   'docs/tasks.md',
   'docs/filters.md',
+  'docs/tracing.md',
   'docs/offset-stores.md',
   'docs/tables.md',
   'docs/routes.md',

@@ -30,6 +30,8 @@ const REQUEST_HEADERS = [
   'content-type',
   'if-match',
   'last-event-id',
+  'traceparent',
+  'tracestate',
   'user-agent',
 ]
 const RESPONSE_HEADERS = ['cache-control', 'content-length', 'content-type', 'retry-after']

@@ -135,6 +135,13 @@ interface Operation {
 
 const json = (schema: JsonSchema) => ({ 'application/json': schema })
 const receipts = { receipt: text, receipts: list(text) }
+const traceHeaders = {
+  traceparent: described(
+    text,
+    'W3C trace context. It is added to each record that has no traceparent header. An invalid value is ignored.',
+  ),
+  tracestate: described(text, 'W3C trace state. It is added together with traceparent.'),
+}
 const settled = json(object({ settled: nonNegativeInteger }))
 
 /** The routes that are not derived from the gRPC API, keyed by method and path. */
@@ -142,7 +149,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   'POST /topics/{topic}/records': {
     summary: 'Writes one record, a list of records, or an NDJSON stream of records. Responds when they are durable.',
     tag: 'Records',
-    headers: { 'if-match': described(text, 'Writes only if this is the end offset of the partition.') },
+    headers: { 'if-match': described(text, 'Writes only if this is the end offset of the partition.'), ...traceHeaders },
     request: {
       'application/json': { anyOf: [object({ records: list(ref('NewRecord')) }), ref('NewRecord')] },
       'application/x-ndjson': ref('NewRecord'),
@@ -291,6 +298,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   'POST /transactions': {
     summary: 'Writes records to any topics and acknowledges jobs, atomically. Responds when the transaction has committed.',
     tag: 'Transactions',
+    headers: traceHeaders,
     request: json(object({ records: list(ref('TransactionRecord')), receipts: list(text) }, [])),
     response: json(
       object({

@@ -16,7 +16,7 @@ import { errorBody } from './status.ts'
 const PRIVATE_NAMES = /^[^.]+$|\.(localhost|internal|local)$/
 
 const ALLOWED_HEADERS =
-  'authorization, content-type, content-encoding, if-match, last-event-id, connect-protocol-version, connect-timeout-ms'
+  'authorization, content-type, content-encoding, if-match, last-event-id, connect-protocol-version, connect-timeout-ms, traceparent, tracestate, baggage'
 const EXPOSED_HEADERS = 'retry-after, www-authenticate'
 const PREFLIGHT_MAX_AGE_SECONDS = 600
 

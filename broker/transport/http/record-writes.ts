@@ -10,6 +10,7 @@ import { interruptionOf, runLongRequest } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
 import { parseRecord, RECORD_FIELDS, recordListOf } from './record-json.ts'
 import { type BodyExchange, contentType, type LineLimits, unsupportedContentType } from './request-body.ts'
+import { type RequestTrace, requestTraceOf, withRequestTrace } from './request-trace.ts'
 import { errorBody } from './status.ts'
 
 /** The limit for a JSON body, and for each line of an NDJSON upload. */
@@ -76,13 +77,14 @@ interface BodyRecords {
  * Reads and validates the records of a JSON body. This is a separate function, so that the body and its parsed JSON can be
  * garbage-collected while the records are being written.
  */
-async function readRecords({ body }: BodyExchange, { runtime }: Broker, writer: TopicWriter): Promise<BodyRecords> {
+async function readRecords({ request, body }: BodyExchange, { runtime }: Broker, writer: TopicWriter): Promise<BodyRecords> {
   const parsed = parseJsonWithSource(await body.read(BODY_BYTES_MAX))
   const list = recordListOf(parsed)
   const isOne = list === undefined
+  const trace = requestTraceOf(request)
   const records: NewRecord[] = []
   for (const json of list ?? [parsed]) {
-    const checked = checkedRecord(writer, json, runtime.clock.now())
+    const checked = checkedRecord(writer, json, runtime.clock.now(), trace)
     const record = checked instanceof Promise ? await checked : checked
     if (TidemarkError.is(record)) return { records, isOne, refusal: record }
     records.push(record)
@@ -114,9 +116,9 @@ type Checked = NewRecord | TidemarkError
  * Parses and validates a record, and returns it or the error. Returns a promise only if this node does not know the record's partition and
  * must check with the controller. This saves large bodies the cost of a promise per record.
  */
-export function checkedRecord(writer: TopicWriter, json: ParsedJson, nowMs: number): Checked | Promise<Checked> {
+export function checkedRecord(writer: TopicWriter, json: ParsedJson, nowMs: number, trace: RequestTrace): Checked | Promise<Checked> {
   try {
-    const record = parseRecord(json, nowMs)
+    const record = withRequestTrace(parseRecord(json, nowMs), trace, writer)
     const refusal = writer.refusalOf(record)
     if (refusal?.code !== 'UNKNOWN_PARTITION') return refusal ?? record
     return writer.confirmedRefusalOf(record).then(
@@ -140,6 +142,7 @@ interface Span {
 async function writeLines(exchange: BodyExchange, broker: Broker, writer: TopicWriter, signal: AbortSignal): Promise<void> {
   const { clock } = broker.runtime
   const progress = new UploadProgress()
+  const trace = requestTraceOf(exchange.request)
   /** The number of the last line that has been processed. */
   let line = 0
   try {
@@ -151,7 +154,7 @@ async function writeLines(exchange: BodyExchange, broker: Broker, writer: TopicW
       for (const text of splitLines(lines)) {
         last++
         if (isBlank(text)) continue
-        const checked = parsedLine(writer, text, clock.now())
+        const checked = parsedLine(writer, text, clock.now(), trace)
         const record = checked instanceof Promise ? await checked : checked
         if (TidemarkError.is(record)) {
           invalid = record
@@ -209,9 +212,9 @@ class UploadProgress {
   }
 }
 
-function parsedLine(writer: TopicWriter, text: Buffer, nowMs: number): Checked | Promise<Checked> {
+function parsedLine(writer: TopicWriter, text: Buffer, nowMs: number, trace: RequestTrace): Checked | Promise<Checked> {
   try {
-    return checkedRecord(writer, parseJsonWithSource(text), nowMs)
+    return checkedRecord(writer, parseJsonWithSource(text), nowMs, trace)
   } catch (caught) {
     const error = TidemarkError.from(caught)
     if (error.code !== 'INVALID_REQUEST' || !text.includes(0x0d)) return error

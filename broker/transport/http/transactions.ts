@@ -15,6 +15,7 @@ import { decodeReceipts } from './receipts.ts'
 import { RECORD_FIELDS, recordListOf } from './record-json.ts'
 import { BODY_BYTES_MAX, checkedRecord } from './record-writes.ts'
 import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'
+import { type RequestTrace, requestTraceOf } from './request-trace.ts'
 
 const FIELDS = ['records', 'receipts']
 
@@ -44,6 +45,7 @@ class TransactionRequest {
   readonly #broker: Broker
   readonly #topics = new Map<string, TopicRecords>()
   #receipts = new Map<Receipt, string>()
+  #trace: RequestTrace = []
   /** The index of the record that has caused each error. */
   readonly #causes = new Map<string, number>()
   readonly #late = new Set<string | undefined>()
@@ -64,6 +66,7 @@ class TransactionRequest {
     if (unknown !== undefined) throw invalidRequest(`unknown field ${JSON.stringify(unknown.slice(0, 80))}, expected records or receipts`)
     if (Object.keys(fields).length === 0)
       throw invalidRequest('records or receipts is required, as in {"records": [{"topic": "orders", "value": 1}]}')
+    this.#trace = requestTraceOf(request)
     this.#receipts = decodeReceipts(fields.receipts ?? [])
     for (const receipt of this.#receipts.keys()) authorize(this.#context.access, workPermissions(receipt))
     for (const [index, json] of (recordListOf(parsed) ?? []).entries()) {
@@ -119,7 +122,7 @@ class TransactionRequest {
       topic.records.push(record)
       topic.indexes.push(index)
     }
-    const checked = checkedRecord(topic.writer, parsed, this.#broker.runtime.clock.now())
+    const checked = checkedRecord(topic.writer, parsed, this.#broker.runtime.clock.now(), this.#trace)
     return checked instanceof Promise ? checked.then(accept) : accept(checked)
   }
 
