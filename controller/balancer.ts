@@ -1,6 +1,6 @@
 /**
- * Runs the active controller's periodic tasks: fencing nodes with expired sessions, preferred leader election, draining nodes, and filling
- * new nodes (reassigning replicas to them until they hold their share).
+ * Runs the active controller's periodic tasks: fencing nodes with expired sessions, preferred leader election, draining nodes, filling
+ * new nodes (reassigning replicas to them until they hold their share), and spreading replicas across racks.
  *
  * `metadata/balancing.ts` computes each step from the image. The balancer holds the remaining state: which nodes are being filled, and
  * whether any work is left.
@@ -11,7 +11,8 @@ import type { Log } from '../runtime/runtime.ts'
 import { drainReplicas, fillNodes, preferLeaders } from './metadata/balancing.ts'
 import type { MetadataDelta, MetadataImage } from './metadata/image.ts'
 import { endFillThrottle, fenceNodes, hasFillThrottle } from './metadata/node-states.ts'
-import { raiseInternal } from './metadata/raise-internal.ts'
+import { awaitedByInternalTopics, raiseInternal } from './metadata/raise-internal.ts'
+import { spreadRacks } from './metadata/spread-racks.ts'
 import type { NodeSessions } from './node-sessions.ts'
 
 /** Computes the records of one step. */
@@ -22,8 +23,10 @@ export class Balancer {
   readonly #log: Log
   /** Nodes being filled: they hold less than an even share of the replicas. Not persisted; `restart` recomputes the set. */
   readonly #filling = new Set<number>()
-  /** Registered nodes that are not draining. */
-  #members: ReadonlySet<number> = new Set()
+  /** The racks of the registered nodes that are not draining, by node id. */
+  #members: ReadonlyMap<number, string> = new Map()
+  /** True from a change of the members or their racks until replicas are spread. At other times, manual assignments stay in place. */
+  #isSpreading = false
   /** The image for which the last round found no work. Balancing is skipped until the image changes. */
   #settled: MetadataImage | undefined
   #isRunning = false
@@ -37,6 +40,7 @@ export class Balancer {
   restart(image: MetadataImage): void {
     this.#filling.clear()
     this.#settled = undefined
+    this.#isSpreading = false
     const partitions = [...image.topics.values()].flatMap((topic) => topic.partitions)
     const held = new Set(partitions.flatMap(({ replicas, addingReplicas }) => replicas.filter((id) => !addingReplicas.includes(id))))
     const receiving = new Set(partitions.flatMap(({ addingReplicas }) => addingReplicas))
@@ -48,7 +52,8 @@ export class Balancer {
   follow(image: MetadataImage, { changedNodes, removedNodes }: Pick<MetadataDelta, 'changedNodes' | 'removedNodes'>): void {
     if (changedNodes.length === 0 && removedNodes.length === 0) return
     const members = membersOf(image)
-    for (const nodeId of members) if (!this.#members.has(nodeId)) this.#filling.add(nodeId)
+    for (const nodeId of members.keys()) if (!this.#members.has(nodeId)) this.#filling.add(nodeId)
+    this.#isSpreading ||= members.size !== this.#members.size || [...members].some(([nodeId, rack]) => this.#members.get(nodeId) !== rack)
     this.#members = members
   }
 
@@ -92,20 +97,32 @@ export class Balancer {
     if (isSettled) this.#settled = firstImage
   }
 
+  #spread(image: MetadataImage): MetadataRecord[] {
+    if (!this.#isSpreading) return []
+    const { records, isDone } = spreadRacks(image)
+    this.#isSpreading = !isDone
+    return records
+  }
+
   #fill(image: MetadataImage): MetadataRecord[] {
     // Only this method removes the throttle on a node that is being filled. Track every node that has such a throttle, so that the throttle
     // is removed even after a controller failover.
     for (const node of image.nodes.values()) if (hasFillThrottle(node)) this.#filling.add(node.nodeId)
-    if (this.#filling.size === 0) return []
+    if (this.#filling.size === 0) return this.#spread(image)
+    this.#isSpreading = true
     // Add replicas to internal topics only while a node is being filled. Otherwise a replica that an operator removes would be added back.
     const raised = raiseInternal(image)
     if (raised.length > 0) return raised
+    // `raiseInternal` must run again when these nodes have caught up, to raise `min.insync.replicas`.
+    for (const nodeId of awaitedByInternalTopics(image)) this.#filling.add(nodeId)
+    const spread = this.#spread(image)
+    if (spread.length > 0) return spread
     const { records, filled } = fillNodes(image, this.#filling)
     for (const nodeId of filled) this.#filling.delete(nodeId)
     return [...records, ...filled.flatMap((nodeId) => endFillThrottle(image.nodes.get(nodeId)))]
   }
 }
 
-function membersOf(image: MetadataImage): Set<number> {
-  return new Set([...image.nodes.values()].filter(({ draining }) => !draining).map(({ nodeId }) => nodeId))
+function membersOf(image: MetadataImage): Map<number, string> {
+  return new Map([...image.nodes.values()].filter(({ draining }) => !draining).map(({ nodeId, rack }) => [nodeId, rack]))
 }

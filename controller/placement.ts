@@ -17,6 +17,28 @@ export interface PlacementNode {
   readonly rack: string
 }
 
+/** A node without a rack counts as its own rack. */
+export function rackOf({ nodeId, rack }: PlacementNode): string {
+  return rack || `node ${nodeId}`
+}
+
+/**
+ * Returns the nodes on which to place new partitions: the available ones, and unavailable ones only as far as they are needed for the
+ * replication factor or to give each replica its own rack. `unavailable` is in order of preference.
+ */
+export function placementNodes(
+  available: readonly PlacementNode[],
+  unavailable: readonly PlacementNode[],
+  replicas: number,
+): PlacementNode[] {
+  const racks = new Set(available.map(rackOf))
+  const missing = Math.max(0, replicas - racks.size)
+  const otherRacks = [...Map.groupBy(unavailable, rackOf)].filter(([rack]) => !racks.has(rack)).slice(0, missing)
+  // With too few racks, use one node of each unavailable rack, so that the remaining replicas go to available nodes.
+  const chosen = [...available, ...otherRacks.flatMap(([, nodes]) => (otherRacks.length === missing ? nodes : nodes.slice(0, 1)))]
+  return [...chosen, ...unavailable.filter((node) => !chosen.includes(node)).slice(0, Math.max(0, replicas - chosen.length))]
+}
+
 /** A node's load during placement. */
 interface Load {
   readonly nodeId: number
@@ -33,7 +55,7 @@ interface Load {
 export function placeReplicas(nodes: readonly PlacementNode[], partitionCount: number, replicas: number, start: number): number[][] {
   invariant(replicas >= 1 && replicas <= nodes.length, 'there are at least as many nodes as replicas')
   const ring = alternateRacks(nodes).map(
-    ({ nodeId, rack }, ringIndex): Load => ({ nodeId, rack, ringIndex, leaderCount: 0, replicaCount: 0 }),
+    (node, ringIndex): Load => ({ nodeId: node.nodeId, rack: rackOf(node), ringIndex, leaderCount: 0, replicaCount: 0 }),
   )
   return Array.from({ length: partitionCount }, (_, partition) => placePartition(ring, replicas, start + partition))
 }
@@ -74,7 +96,7 @@ function isLess(a: readonly number[], b: readonly number[]): boolean {
 /** Orders the nodes round-robin by rack. */
 function alternateRacks(nodes: readonly PlacementNode[]): PlacementNode[] {
   const sorted = [...nodes].sort((a, b) => a.nodeId - b.nodeId)
-  const racks = [...Map.groupBy(sorted, (node) => node.rack).values()].sort((a, b) => b.length - a.length)
+  const racks = [...Map.groupBy(sorted, rackOf).values()].sort((a, b) => b.length - a.length)
   const depth = Math.max(0, ...racks.map((rack) => rack.length))
   return Array.from({ length: depth }, (_, level) => racks.flatMap((rack) => rack[level] ?? [])).flat()
 }

@@ -43,7 +43,7 @@ const ROWS = {
     field: 'rack',
     type: { kind: 'string' },
     defaultText: '',
-    text: 'Rack or availability zone of the node. Replicas are spread across racks.',
+    text: 'Machine, rack or availability zone of the node. Replicas are spread across racks. Set it on all nodes or on none.',
   },
   roles: {
     field: 'roles',

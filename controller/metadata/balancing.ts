@@ -5,16 +5,17 @@
  * - Leadership returns to the preferred replica once it is in sync.
  * - Replicas are reassigned from drained nodes and to new nodes. Only a few run at a time, because each copies a whole partition.
  * - Internal topics get the standard replication factor as nodes are added (`raise-internal.ts`).
+ * - Replicas that share a rack move to other racks when the nodes or their racks change (`spread-racks.ts`).
  *
  * A reassignment replaces one replica with another. The first target replica becomes the leader once all are in sync.
  */
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { wantsPreferred } from './elections.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from './image.ts'
-import { brokersOf, isReassigning, targetReplicas } from './lookup.ts'
+import { brokersOf, isReassigning, targetReplicas, undrainedBrokers } from './lookup.ts'
 import { changePartition, type NodeStates, nodeStates } from './partition-change.ts'
 import { reassignmentTo } from './reassign.ts'
-import { ReplicaLoads } from './replica-loads.ts'
+import { ReplicaLoads, type Share } from './replica-loads.ts'
 
 /** Maximum leader changes per step. Each one forces clients to refresh their metadata. */
 export const ELECTIONS_MAX = 100
@@ -46,6 +47,7 @@ export function drainReplicas(image: MetadataImage): MetadataRecord[] {
   if (![...image.nodes.keys()].some(isDraining)) return []
   const nodes = nodeStates(image)
   const brokers = brokersOf(image)
+  const members = undrainedBrokers(image)
   const loads = new ReplicaLoads(image)
   const records: MetadataRecord[] = []
   let free = freeReassignmentSlots(image, nodes)
@@ -56,8 +58,12 @@ export function drainReplicas(image: MetadataImage): MetadataRecord[] {
       !nodes.isAlive(id) && state.addingReplicas.includes(id) && state.removingReplicas.some(isDraining)
     let target = targetReplicas(state)
     for (const leaving of target.filter((id) => isDraining(id) || isLost(id))) {
-      const next = loads.bestFor(brokers, target, leaving)
+      const staying = target.filter((id) => id !== leaving && !isDraining(id))
+      const next = loads.bestFor(brokers, target, leaving, staying)
       if (next === undefined) continue
+      // Wait for a node that is down or full if the available nodes would put the partition in fewer racks.
+      const racks = loads.racks([...staying, next])
+      if (members.some(({ nodeId }) => loads.racks([...staying, nodeId]) > racks)) continue
       target = loads.relieveLeader(target.with(target.indexOf(leaving), next), leaving === target[0])
     }
     const record = target.some(isDraining) ? undefined : startReassignment({ topic, partition, state }, target, nodes)
@@ -103,14 +109,14 @@ interface Plan {
 }
 
 function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads, free }: Plan): MetadataRecord[] {
-  const share = loads.shareOf(brokers)
+  const share = loads.shareOf(brokers, nodeId)
   const records: MetadataRecord[] = []
   for (const { topic, partition, state } of partitionsOf(image)) {
     if (records.length >= free) break
     if (isReassigning(state)) continue
     const target = targetReplicas(state)
     const next = withNode(target, nodeId, loads, share)
-    if (next === undefined || loads.racks(next) < loads.racks(target)) continue
+    if (next === undefined) continue
     const record = startReassignment({ topic, partition, state }, next, nodes)
     if (record === undefined) continue
     loads.moved(target, next)
@@ -120,26 +126,25 @@ function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads,
 }
 
 /**
- * Returns the replica list `target` with `nodeId` in place of the most loaded node. `nodeId` becomes the preferred leader if it leads fewer
- * partitions than its share and the current one leads more. Returns undefined if no change would improve the balance.
+ * Returns the replica list `target` with `nodeId` in place of the most loaded node that it can replace without reducing the number of
+ * racks. `nodeId` becomes the preferred leader if it leads fewer partitions than its share and the current one leads more. Returns
+ * undefined if no change would improve the balance.
  */
-function withNode(
-  target: readonly number[],
-  nodeId: number,
-  loads: ReplicaLoads,
-  share: ReturnType<ReplicaLoads['shareOf']>,
-): number[] | undefined {
+function withNode(target: readonly number[], nodeId: number, loads: ReplicaLoads, share: Share): number[] | undefined {
   const [first] = target
   const position = target.indexOf(nodeId)
   if (first === undefined || (position < 0 && loads.replicaCount(nodeId) >= share.replicaCount)) return undefined
   const wantsLead = first !== nodeId && loads.leaderCount(nodeId) < share.leaderCount && loads.leaderCount(first) > share.leaderCount
   // The node already has a replica, so it swaps positions with the leader and no data is copied.
   if (position >= 0) return wantsLead ? target.with(position, first).with(0, nodeId) : undefined
-  const fullest = loads.fullest(wantsLead ? target : target.slice(1))
+  const keepsRacks = (id: number): boolean => loads.racks(target.with(target.indexOf(id), nodeId)) >= loads.racks(target)
+  const fullest = loads.fullest((wantsLead ? target : target.slice(1)).filter(keepsRacks))
+  if (fullest === undefined) return undefined
   if (wantsLead) return [nodeId, ...target.filter((id) => id !== fullest)]
-  return fullest !== undefined && loads.replicaCount(fullest) > share.replicaCount
-    ? target.with(target.indexOf(fullest), nodeId)
-    : undefined
+  // The nodes of a large rack may all hold less than the cluster-wide share, so they also share their rack's replicas evenly.
+  const isSameRack = loads.racks([fullest, nodeId]) === 1
+  const limit = isSameRack ? Math.max(share.rackReplicaCount, loads.replicaCount(nodeId) + 1) : share.replicaCount
+  return loads.replicaCount(fullest) > limit ? target.with(target.indexOf(fullest), nodeId) : undefined
 }
 
 export function startReassignment(

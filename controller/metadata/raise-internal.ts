@@ -5,11 +5,11 @@
  * deliberate choice.
  */
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { isInternalTopic } from '../../protocol/internal-topics.ts'
+import { INTERNAL_TOPICS, isInternalTopic } from '../../protocol/internal-topics.ts'
 import { setMinIsr } from './configs.ts'
 import { startReassignment, freeReassignmentSlots } from './balancing.ts'
-import type { MetadataImage } from './image.ts'
-import { brokersOf, isReassigning, targetReplicas } from './lookup.ts'
+import type { MetadataImage, NodeMetadata } from './image.ts'
+import { brokersOf, isReassigning, targetReplicas, undrainedBrokers } from './lookup.ts'
 import { nodeStates } from './partition-change.ts'
 import { ReplicaLoads } from './replica-loads.ts'
 import { REPLICAS_USUAL, USUAL_MIN_ISR } from './topic-defaults.ts'
@@ -23,6 +23,7 @@ const PLACEHOLDER = -1
 export function raiseInternal(image: MetadataImage): MetadataRecord[] {
   const brokers = brokersOf(image)
   if (brokers.length < REPLICAS_USUAL) return []
+  const members = undrainedBrokers(image)
   const nodes = nodeStates(image)
   const loads = new ReplicaLoads(image)
   const records: MetadataRecord[] = []
@@ -32,11 +33,7 @@ export function raiseInternal(image: MetadataImage): MetadataRecord[] {
     for (const [partition, state] of topic.partitions.entries()) {
       const before = targetReplicas(state)
       if (free <= 0 || isReassigning(state) || before.length >= REPLICAS_USUAL) continue
-      let target = before
-      for (let next: number | undefined = before[0]; next !== undefined && target.length < REPLICAS_USUAL; ) {
-        next = loads.bestFor(brokers, [...target, PLACEHOLDER], PLACEHOLDER)
-        if (next !== undefined) target = [...target, next]
-      }
+      const target = withUsualReplicas(before, brokers, members, loads)
       const record = startReassignment({ topic, partition, state }, target, nodes)
       if (record === undefined) continue
       loads.moved(before, target)
@@ -48,4 +45,26 @@ export function raiseInternal(image: MetadataImage): MetadataRecord[] {
     if (isFullyReplicated && topic.config.minInsyncReplicas < USUAL_MIN_ISR) records.push(...setMinIsr(image, topic, USUAL_MIN_ISR))
   }
   return records
+}
+
+/** Returns the nodes that are down or full and have yet to receive a replica of an internal topic. */
+export function awaitedByInternalTopics(image: MetadataImage): number[] {
+  const { mayLead, hasRoom } = nodeStates(image)
+  return [...INTERNAL_TOPICS.keys()]
+    .flatMap((name) => image.topics.get(name)?.partitions ?? [])
+    .flatMap(({ addingReplicas }) => addingReplicas.filter((nodeId) => !mayLead(nodeId) || !hasRoom(nodeId)))
+}
+
+/** Adds replicas on the available `brokers`, or on other `members` if only those add a rack. */
+function withUsualReplicas(
+  replicas: number[],
+  brokers: readonly NodeMetadata[],
+  members: readonly NodeMetadata[],
+  loads: ReplicaLoads,
+): number[] {
+  if (replicas.length >= REPLICAS_USUAL) return replicas
+  const [available, any] = [brokers, members].map((nodes) => loads.bestFor(nodes, [...replicas, PLACEHOLDER], PLACEHOLDER))
+  if (available === undefined || any === undefined) return replicas
+  const next = loads.racks([...replicas, any]) > loads.racks([...replicas, available]) ? any : available
+  return withUsualReplicas([...replicas, next], brokers, members, loads)
 }

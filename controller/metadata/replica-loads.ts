@@ -1,6 +1,14 @@
 /** Counts each node's replicas and preferred leaderships, assuming that all reassignments complete. */
+import { rackOf } from '../placement.ts'
 import type { MetadataImage } from './image.ts'
 import { targetReplicas } from './lookup.ts'
+
+/** A node's even share of the cluster's replicas and leaderships, and of its rack's replicas. Rounded down. */
+export interface Share {
+  readonly replicaCount: number
+  readonly leaderCount: number
+  readonly rackReplicaCount: number
+}
 
 export class ReplicaLoads {
   readonly #image: MetadataImage
@@ -23,10 +31,16 @@ export class ReplicaLoads {
     return this.#leaderCounts.get(nodeId) ?? 0
   }
 
-  /** Returns each node's even share of the replicas and leaderships, rounded down. */
-  shareOf(nodes: readonly unknown[]): { readonly replicaCount: number; readonly leaderCount: number } {
+  /** Returns the even share of `nodeId`, which is one of `nodes`. */
+  shareOf(nodes: readonly { readonly nodeId: number }[], nodeId: number): Share {
     const count = Math.max(1, nodes.length)
-    return { replicaCount: Math.floor(this.#replicas / count), leaderCount: Math.floor(this.#image.partitionCount / count) }
+    const inRack = nodes.filter((node) => this.#rackOf(node.nodeId) === this.#rackOf(nodeId))
+    const rackTotal = inRack.reduce((sum, node) => sum + this.replicaCount(node.nodeId), 0)
+    return {
+      replicaCount: Math.floor(this.#replicas / count),
+      leaderCount: Math.floor(this.#image.partitionCount / count),
+      rackReplicaCount: Math.floor(rackTotal / Math.max(1, inRack.length)),
+    }
   }
 
   moved(from: readonly number[], to: readonly number[]): void {
@@ -41,12 +55,17 @@ export class ReplicaLoads {
 
   /**
    * Picks a node to replace `leaving` in the replica list `target`. Prefers rack diversity, then the fewest preferred leaderships (if
-   * `leaving` is the preferred leader), then the fewest replicas.
+   * `leaving` is the preferred leader), then the fewest replicas. `staying` lists the replicas whose racks count as used.
    */
-  bestFor(nodes: readonly { readonly nodeId: number }[], target: readonly number[], leaving: number): number | undefined {
+  bestFor(
+    nodes: readonly { readonly nodeId: number }[],
+    target: readonly number[],
+    leaving: number,
+    staying = target.filter((id) => id !== leaving),
+  ): number | undefined {
     const position = target.indexOf(leaving)
     const rank = (id: number): readonly [number, number, number] => [
-      -this.racks(target.with(position, id)),
+      -this.racks([...staying, id]),
       position === 0 ? this.leaderCount(id) : this.replicaCount(id),
       this.replicaCount(id),
     ]
@@ -77,7 +96,6 @@ export class ReplicaLoads {
   }
 
   #rackOf(nodeId: number): string {
-    // A node without a rack counts as its own rack.
-    return this.#image.nodes.get(nodeId)?.rack || `node ${nodeId}`
+    return rackOf(this.#image.nodes.get(nodeId) ?? { nodeId, rack: '' })
   }
 }

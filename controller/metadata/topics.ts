@@ -4,7 +4,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { INTERNAL_TOPICS } from '../../protocol/internal-topics.ts'
 import { topicCollisionKey, validateTopicName } from '../../protocol/names.ts'
-import { placeReplicas } from '../placement.ts'
+import { placementNodes, placeReplicas } from '../placement.ts'
 import type {
   CreateTopic,
   CreateTopicResult,
@@ -158,10 +158,10 @@ class Plan {
 
   /**
    * Adds the records for new partitions. Without an explicit assignment, nodes that are down or have a full disk get replicas only if too
-   * few others are available. Those replicas join the ISR when their nodes recover.
+   * few other nodes or racks are available. Those replicas join the ISR when their nodes recover.
    */
   addPartitions(topicId: string, first: number, added: number, replicas: number, places: CreateTopic['places']): void {
-    const nodes = [...this.#available, ...this.#unavailable.slice(0, Math.max(0, replicas - this.#available.length))]
+    const nodes = placementNodes(this.#available, this.#unavailable, replicas)
     const placed = places ?? placeReplicas(nodes, added, replicas, this.#clusterPartitions)
     const isUnavailable = (nodeId: number): boolean => this.#unavailable.some((node) => node.nodeId === nodeId)
     placed.forEach((nodeIds, index) => {

@@ -43,9 +43,11 @@ describe('placeReplicas', () => {
     fc.assert(
       fc.property(cases, ([names, replicas, partitionCount, start]) => {
         const placed = placeReplicas(nodesOf(names), partitionCount, replicas, start)
+        // A node without a rack counts as its own rack.
+        const racksByNode = names.map((name, index) => name || index)
         for (const nodeIds of placed) {
           expect(new Set(nodeIds).size).toBe(replicas)
-          expect(new Set(nodeIds.map((nodeId) => names[nodeId - 1])).size).toBe(Math.min(replicas, new Set(names).size))
+          expect(new Set(nodeIds.map((nodeId) => racksByNode[nodeId - 1])).size).toBe(Math.min(replicas, new Set(racksByNode).size))
         }
         expect(
           spread(
