@@ -10,6 +10,7 @@ import { addPartitionCommands } from './cluster-partitions.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
 import { fetchHealth } from './node-health.ts'
+import { rackWarnings } from './rack-warnings.ts'
 import { note, printOne, printRows } from '../terminal/output.ts'
 import { warnIfNoController } from '../terminal/no-controller-warning.ts'
 
@@ -82,13 +83,14 @@ function summarize(reasons: readonly string[]): string {
   return [...reasons.slice(0, MAX_REASONS_SHOWN), ...(left > 0 ? [`and ${left} more (use --output json to see all)`] : [])].join('; ')
 }
 
-/** Returns the cluster's problems, or an empty list if it is healthy. Appends the nodes' warnings to `warnings`. */
+/** Returns the cluster's problems, or an empty list if it is healthy. Appends the warnings to `warnings`. */
 async function findProblems(options: GlobalOptions, warnings: string[]): Promise<string[]> {
   const timeoutMs = Math.min(CHECK_TIMEOUT_MS, durationOf(options.timeout, '--timeout'))
   try {
     return await withClient({ ...options, timeout: `${timeoutMs}ms` }, async (tm: Tidemark) => {
       const cluster = await tm.admin.describeCluster()
       const topics = await tm.admin.listTopics()
+      warnings.push(...(await placementWarnings(tm, cluster, topics)))
       // List offline partitions before less severe problems, because a long list is truncated.
       return [
         ...clusterReasons(cluster),
@@ -100,6 +102,17 @@ async function findProblems(options: GlobalOptions, warnings: string[]): Promise
   } catch (error) {
     return [TidemarkError.from(error).message]
   }
+}
+
+async function placementWarnings(
+  { admin }: Tidemark,
+  { nodes, controllerId }: ClusterDescription,
+  topics: readonly TopicDescription[],
+): Promise<string[]> {
+  const warnings = rackWarnings(nodes, topics, [])
+  if (warnings.length === 0 || controllerId < 0) return warnings
+  // Listing reassignments needs a controller and a permission that the health check does not require.
+  return rackWarnings(nodes, topics, await admin.cluster.reassignments().catch(() => []))
 }
 
 function clusterReasons(cluster: ClusterDescription): string[] {
