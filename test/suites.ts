@@ -75,6 +75,8 @@ export const EXTENDED = [
   'test/chaos/packets.test.ts',
   'test/e2e/prepare.test.ts',
   'test/e2e/tracing.test.ts',
+  // `deploy-tools.test.ts` needs `.ci/install-kubernetes` and `systemd-analyze`.
+  'test/e2e/deploy-{scaling,tools}.test.ts',
   // `package.test.ts` uses TLS and authentication on the oldest supported Node.
   'test/e2e/oldest-node.test.ts',
   // The crash images cover power loss.
