@@ -4,7 +4,7 @@ import type { TopicDescription } from '../../client/index.ts'
 
 /** Each character is the rack of one node. An upper-case letter is a controller, and a space is a node without a rack. */
 function nodesOf(racks: string) {
-  return [...racks].map((rack, index) => ({
+  return racks.split('').map((rack, index) => ({
     nodeId: index + 1,
     rack: rack.trim().toLowerCase(),
     roles: /[A-Z]/.test(rack) ? ['broker', 'controller'] : ['broker'],

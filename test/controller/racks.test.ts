@@ -31,7 +31,7 @@ class Cluster {
 
   /** Each character is the rack of one node, and a space is a node without a rack. */
   constructor(racks: string) {
-    for (const [index, rack] of [...racks].entries()) this.start(index + 1, rack.trim())
+    for (const [index, rack] of racks.split('').entries()) this.start(index + 1, rack.trim())
   }
 
   get assignments(): number[][] {
@@ -137,7 +137,7 @@ const steps = fc.array(fc.tuple(fc.constantFrom(...(Object.keys(OPERATIONS) as S
 })
 
 function racksOf(names: string, minLength: number) {
-  return fc.array(fc.constantFrom(...names), { minLength, maxLength: 6 }).map((racks) => racks.join(''))
+  return fc.array(fc.constantFrom(...names.split('')), { minLength, maxLength: 6 }).map((racks) => racks.join(''))
 }
 
 async function perform(cluster: Cluster, [operation, node, count, runsBalancer]: Step): Promise<void> {
@@ -209,7 +209,7 @@ describe('with at least as many racks as replicas', () => {
   it.each(['a', 'abc', 'aabbcc'])('gives new nodes in the racks %s a share of their racks', async (added) => {
     const cluster = new Cluster('abc')
     cluster.create(36, 3)
-    for (const [index, rack] of [...added].entries()) {
+    for (const [index, rack] of added.split('').entries()) {
       await cluster.settle()
       cluster.start(4 + index, rack)
     }
@@ -241,7 +241,7 @@ describe('replicas that share a rack', () => {
       cluster.create(60, 3)
       await cluster.settle()
       const before = cluster.assignments
-      for (const [index, rack] of [...racks].entries()) {
+      for (const [index, rack] of racks.split('').entries()) {
         await cluster.settle()
         expect(cluster.assignments).toEqual(before)
         cluster.start(index + 1, rack)
