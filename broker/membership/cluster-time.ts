@@ -19,6 +19,12 @@ const DIFFERENCE_MAX_MS = 30_000
  */
 const TRANSIT_MAX_MS = 1000
 
+/**
+ * A heartbeat that was delayed by a network fault or a stalled process reports a time in the past. A local clock that agreed with the cluster
+ * time before is therefore still used until the reports have disagreed with it for this long.
+ */
+const DISAGREEMENT_ACCEPTED_AFTER_MS = 30_000
+
 /** A forward jump in cluster time is accepted once it has persisted for this long. */
 const JUMP_ACCEPTED_AFTER_MS = 3_600_000
 
@@ -39,6 +45,8 @@ export class ClusterTime implements SharedTime {
   #acceptedOffsetMs: number | undefined
   /** The monotonic time at which the controller first reported a forward jump that has not been accepted yet. */
   #jumpedAtMs: number | undefined
+  /** The offset of the local clock from the monotonic clock when a report last agreed with it, and since when the reports have disagreed. */
+  #confirmed: { readonly offsetMs: number; disagreedAtMs?: number } | undefined
 
   constructor({ clock, log }: Pick<Runtime, 'clock' | 'log'>) {
     this.#clock = clock
@@ -53,6 +61,7 @@ export class ClusterTime implements SharedTime {
     if (time === undefined) return
     const atMs = this.#clock.monotonic()
     this.#lastReport = { time, atMs }
+    this.#compareLocalClock(time, atMs)
     const jumpMs = time.atLeastMs - (this.atLeast() ?? time.atLeastMs)
     if (jumpMs > DIFFERENCE_MAX_MS) {
       if (this.#jumpedAtMs === undefined) this.#log.warn('clock.jumped', { aheadMs: jumpMs, countsInMs: JUMP_ACCEPTED_AFTER_MS })
@@ -75,7 +84,9 @@ export class ClusterTime implements SharedTime {
     const ownMs = this.#clock.now()
     if (this.#lastReport === undefined) return ownMs
     const clusterMs = this.#extrapolate(this.#lastReport.time.atMostMs, this.#lastReport.atMs)
-    return ownMs > clusterMs && ownMs - clusterMs <= TRANSIT_MAX_MS ? ownMs : clusterMs
+    const aheadMs = ownMs - clusterMs
+    if (aheadMs <= TRANSIT_MAX_MS) return Math.max(ownMs, clusterMs)
+    return aheadMs <= DIFFERENCE_MAX_MS && this.#isConfirmed(ownMs) ? ownMs : clusterMs
   }
 
   get skew(): ClockSkew | undefined {
@@ -90,6 +101,20 @@ export class ClusterTime implements SharedTime {
     if (atLeastMs - ownMs > DIFFERENCE_MAX_MS) return { kind: 'behind', differenceMs: atLeastMs - ownMs, ownMs, clusterMs: atLeastMs }
     if (atMostMs - atLeastMs <= DIFFERENCE_MAX_MS) return undefined
     return { kind: 'undecided', differenceMs: atMostMs - atLeastMs, ownMs, clusterMs: atLeastMs }
+  }
+
+  #compareLocalClock({ atMostMs }: ControllerTime, atMs: number): void {
+    const ownMs = this.#clock.now()
+    if (Math.abs(ownMs - atMostMs) <= TRANSIT_MAX_MS) this.#confirmed = { offsetMs: ownMs - atMs }
+    else if (this.#confirmed !== undefined) {
+      this.#confirmed.disagreedAtMs ??= atMs
+      if (atMs - this.#confirmed.disagreedAtMs >= DISAGREEMENT_ACCEPTED_AFTER_MS) this.#confirmed = undefined
+    }
+  }
+
+  /** Whether a recent report agreed with the local clock, and that clock has not jumped since. */
+  #isConfirmed(ownMs: number): boolean {
+    return this.#confirmed !== undefined && Math.abs(ownMs - this.#clock.monotonic() - this.#confirmed.offsetMs) <= TRANSIT_MAX_MS
   }
 
   #extrapolate(ms: number, atMs: number): number {

@@ -7,9 +7,10 @@ const HOUR_MS = 3_600_000
 
 function start(ownAheadMs: number) {
   let monotonic = 100
-  const clock = { now: () => NOW + ownAheadMs + monotonic - 100, monotonic: () => monotonic }
+  let stepMs = 0
+  const clock = { now: () => NOW + ownAheadMs + stepMs + monotonic - 100, monotonic: () => monotonic }
   const time = new ClusterTime({ clock, log: silentLog })
-  return { time, pass: (ms: number) => void (monotonic += ms) }
+  return { time, pass: (ms: number) => void (monotonic += ms), stepOwnClock: (ms: number) => void (stepMs += ms) }
 }
 
 const told = (atLeastMs: number, atMostMs = atLeastMs, clockCount = 3) => ({ atLeastMs, atMostMs, clockCount })
@@ -62,6 +63,30 @@ describe('cluster time on a node', () => {
     const ahead = start(5000).time
     ahead.update(told(NOW))
     expect(ahead.atMost()).toBe(NOW)
+  })
+
+  it('keeps the upper bound when heartbeats are delayed by seconds, so that delayed records do not become due early', () => {
+    const { time, pass } = start(0)
+    time.update(told(NOW))
+    pass(25_000)
+    time.update(told(NOW + 300))
+    expect([time.atLeast(), time.atMost()]).toEqual([NOW + 300, NOW + 25_000])
+    pass(3000)
+    time.update(told(NOW + 25_000))
+    expect(time.atMost()).toBe(NOW + 28_000)
+  })
+
+  it('stops using a local clock that has jumped ahead, or that stays ahead of the reports', () => {
+    const jumped = start(0)
+    jumped.time.update(told(NOW))
+    jumped.stepOwnClock(5000)
+    expect(jumped.time.atMost()).toBe(NOW)
+    const { time, pass } = start(0)
+    time.update(told(NOW))
+    time.update(told(NOW - 5000))
+    pass(30_000)
+    time.update(told(NOW + 25_000))
+    expect(time.atMost()).toBe(NOW + 25_000)
   })
 
   it('does not report skew for heartbeat latency, or for the only clock in the cluster', () => {
