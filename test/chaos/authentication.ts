@@ -1,15 +1,17 @@
 /**
  * Sets up authentication for a chaos run with `--auth`: the nodes enforce ACLs and authenticate to each other. The HTTP clients and the
  * webhook authenticate as one user, with a token. Only that user and the administrator may access the HTTP topic, so a forwarded request
- * fails unless it carries the caller's principal. All other clients are anonymous.
+ * fails unless it carries the caller's principal. The feature clients have their own user and token. All other clients are anonymous.
  */
 import { randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Tidemark } from '../../client/index.ts'
+import { isFeatureProcess, isHttpProcess } from './history.ts'
 import { HTTP_TOPIC, HTTP_WORKERS, WEBHOOK } from './topics.ts'
 
 const HTTP_USER = 'http'
+const FEATURE_USER = 'features'
 const ANONYMOUS = 'ANONYMOUS'
 
 export interface Authentication {
@@ -33,8 +35,8 @@ export function prepareAuthentication(directory: string): Authentication {
   return { settings, admin: { user: 'admin', password } }
 }
 
-/** Creates the ACLs. Resolves with the token of the HTTP clients. */
-export async function grantAccess({ admin }: Tidemark): Promise<string> {
+/** Creates the ACLs. Resolves with a function that returns the token of a client, if it has one. */
+export async function grantAccess({ admin }: Tidemark): Promise<(client: string) => string | undefined> {
   await admin.rules.add([
     { user: ANONYMOUS, operation: 'all', topic: '*' },
     { user: ANONYMOUS, operation: 'all', group: '*' },
@@ -44,6 +46,11 @@ export async function grantAccess({ admin }: Tidemark): Promise<string> {
     { user: HTTP_USER, operation: 'all', topic: HTTP_TOPIC },
     { user: HTTP_USER, operation: 'all', group: HTTP_WORKERS },
     { user: HTTP_USER, operation: 'all', group: WEBHOOK },
+    { user: FEATURE_USER, operation: 'all', topic: '*' },
+    { user: FEATURE_USER, operation: 'all', group: '*' },
+    { user: FEATURE_USER, operation: 'all', topic: HTTP_TOPIC, denied: true },
   ])
-  return admin.users.createToken(HTTP_USER, 'chaos')
+  const httpToken = await admin.users.createToken(HTTP_USER, 'chaos')
+  const featureToken = await admin.users.createToken(FEATURE_USER, 'chaos')
+  return (client) => (isHttpProcess(client) ? httpToken : isFeatureProcess(client) ? featureToken : undefined)
 }

@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { StartedProcess } from '../support/started-process.ts'
 import type { ClientSettings } from './client-process.ts'
-import { isHttpProcess, isTransactionProcess } from './history.ts'
+import { isFeatureProcess, isHttpProcess, isTransactionProcess } from './history.ts'
 import type { Place } from './network.ts'
 
 const DIRECTORY = dirname(fileURLToPath(import.meta.url))
@@ -36,6 +36,7 @@ export class ChaosClient extends StartedProcess {
 }
 
 function programOf({ name, library }: ClientSettings): string {
+  if (isFeatureProcess(name)) return 'features/client.ts'
   if (isHttpProcess(name)) return 'http-client.ts'
   if (isTransactionProcess(name)) return 'transaction-client.ts'
   return library === undefined ? 'client.ts' : 'kafka-client.ts'

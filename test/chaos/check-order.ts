@@ -30,7 +30,7 @@ function checkRealTime(sends: Sends): Anomaly[] {
  * Checks that the records of an idempotent producer are in send order within a partition. For HTTP writes, only the records of one request
  * are compared.
  */
-function checkProducers(sends: Sends): Anomaly[] {
+export function checkProducers(sends: Sends): Anomaly[] {
   const anomalies: Anomaly[] = []
   for (const list of acknowledgedByPartition(sends).values()) {
     const last = new Map<string, Send>()

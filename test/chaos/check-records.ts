@@ -36,7 +36,7 @@ export function checkRecords(history: readonly Entry[], sends: Sends): RecordsCh
   }
   for (const { at, value, outcome } of sends.all) {
     if (at !== undefined) see(seen, at[0], at[1], value)
-    else if (outcome === 'ok') anomalies.push({ kind: 'lost-write', what: `${value} was acknowledged in an upload, and is not in the log` })
+    else if (outcome === 'ok') anomalies.push({ kind: 'lost-write', what: `${value} was acknowledged, and is not in the log` })
   }
   const tolerated = checkValues(seen, sends, anomalies)
   for (const [partition, values] of seen) checkThere(partition, values, final.get(partition) ?? new Map(), sends, anomalies)

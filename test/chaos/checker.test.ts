@@ -5,13 +5,14 @@ import { join } from 'node:path'
 import { afterEach, describe, expect, it } from 'vitest'
 import { ANOMALIES, type AnomalyKind } from './anomalies.ts'
 import { check } from './checker.ts'
+import { PLANTED_FEATURES, VALID_FEATURES } from './features/planted.ts'
 import { HistoryFile, readHistory } from './history.ts'
 import { PLANTED_HTTP, VALID_HTTP } from './planted-http.ts'
 import { PLANTED_TRANSACTIONS, VALID_TRANSACTIONS } from './planted-transactions.ts'
 import { begun, clean, PLANTED } from './planted.ts'
 import type { Writing } from './writing.ts'
 
-const ALL_PLANTED = { ...PLANTED, ...PLANTED_HTTP, ...PLANTED_TRANSACTIONS }
+const ALL_PLANTED = { ...PLANTED, ...PLANTED_HTTP, ...PLANTED_TRANSACTIONS, ...PLANTED_FEATURES }
 
 describe('a history', () => {
   it('with only permitted failures, duplicates and kills has no anomaly', () => {
@@ -41,6 +42,7 @@ describe('a history', () => {
 describe.each([
   ['HTTP clients', VALID_HTTP, PLANTED_HTTP],
   ['transactions', VALID_TRANSACTIONS, PLANTED_TRANSACTIONS],
+  ['the other features', VALID_FEATURES, PLANTED_FEATURES],
 ])('a history of %s', (_name, valid, planted) => {
   it.each(Object.entries(valid))('has no anomaly with %s', (_, history) => {
     expect(check(history().entries).anomalies).toEqual([])

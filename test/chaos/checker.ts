@@ -15,8 +15,11 @@ import { checkOrder } from './check-order.ts'
 import { checkProgress } from './check-progress.ts'
 import { checkRecords } from './check-records.ts'
 import { checkTransactions, type TransactionCounts } from './check-transactions.ts'
+import { checkFeatures } from './features/check.ts'
+import { checkWork, type Counts } from './features/counts.ts'
 import { type Entry, splitHistory } from './history.ts'
 import { type Send, sendsOf } from './sends.ts'
+import { workOf } from './work.ts'
 
 export interface Checked {
   readonly anomalies: readonly Anomaly[]
@@ -41,6 +44,8 @@ export interface Checked {
   /** Counts for the HTTP clients and the webhook. The other counts exclude their operations. */
   readonly http: HttpCounts
   readonly transactions: TransactionCounts
+  /** The work of each feature. Empty unless the run had `--all-features`. */
+  readonly work: Readonly<Record<string, Counts>>
   readonly entries: number
 }
 
@@ -52,13 +57,17 @@ export const STALL_MS = 60_000
 
 /** Runs all checks on a history and counts its operations. `entries` must be sorted by time. */
 export function check(entries: readonly Entry[], stallMs = STALL_MS): Checked {
-  const { main: history, http: httpHistory, transactions: transactionHistory } = splitHistory(entries)
+  const { main: history, http: httpHistory, transactions: transactionHistory, features: featureHistory } = splitHistory(entries)
   const http = checkHttp(httpHistory)
   const transactions = checkTransactions(transactionHistory)
+  const features = checkFeatures(featureHistory)
   const sends = sendsOf(history)
   const records = checkRecords(history, sends)
   const kept = checkKept(history)
   const count = (outcome: Send['outcome']): number => sends.all.reduce((sum, send) => sum + (send.outcome === outcome ? 1 : 0), 0)
+  const work = history.some(({ op }) => op === 'all-features')
+    ? { ...workOf(history, http.counts, transactions.counts), ...features.counts }
+    : {}
   return {
     anomalies: [
       ...records.anomalies,
@@ -76,6 +85,8 @@ export function check(entries: readonly Entry[], stallMs = STALL_MS): Checked {
       ...checkEnds(history),
       ...http.anomalies,
       ...transactions.anomalies,
+      ...features.anomalies,
+      ...checkWork(work),
     ],
     acknowledged: count('ok'),
     failed: count('fail'),
@@ -91,6 +102,7 @@ export function check(entries: readonly Entry[], stallMs = STALL_MS): Checked {
     changes: history.reduce((sum, entry) => sum + (entry.op === 'change' && entry.type === 'ok' ? 1 : 0), 0),
     http: http.counts,
     transactions: transactions.counts,
+    work,
     entries: entries.length,
   }
 }

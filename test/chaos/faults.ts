@@ -6,6 +6,8 @@ import { damage, fillDisk, moveClock, replaceNode } from './disk-faults.ts'
 import { between, type Chance } from '../support/random.ts'
 import type { ChaosClient } from './chaos-client.ts'
 import type { Begun, Fault, Scene } from './fault.ts'
+import { STORE_FAULTS } from './features/store.ts'
+import { FEATURE_TOPICS } from './features/topics.ts'
 import { NETWORK_FAULTS } from './network-faults.ts'
 import { HTTP_TOPIC, TOPIC, TRANSACTION_TOPICS } from './topics.ts'
 import { nameOfNode, SESSION_MS, until, type World } from './world.ts'
@@ -39,6 +41,7 @@ export const FAULTS: readonly Fault[] = [
   { kind: 'disk-full', weight: 1, begin: fillDisk },
   { kind: 'client-kill', weight: 2, begin: killClients },
   { kind: 'client-pause', weight: 1, begin: pauseClients },
+  ...STORE_FAULTS,
 ]
 
 /** Heals the network, and resumes or restarts all processes. */
@@ -90,7 +93,7 @@ async function restartAll({ world }: Scene): Promise<Begun> {
 /** Reorders the replicas of some partitions, or removes one replica. */
 async function reassign({ world, chance }: Scene): Promise<Begun | undefined> {
   const { cluster } = world.admin.admin
-  const topics: readonly string[] = [TOPIC, HTTP_TOPIC, ...TRANSACTION_TOPICS]
+  const topics: readonly string[] = [TOPIC, HTTP_TOPIC, ...TRANSACTION_TOPICS, ...FEATURE_TOPICS]
   const partitions = (await world.partitions()).filter(({ topic }) => topics.includes(topic) && chance() < 0.5)
   const shuffled = (): number[] =>
     world.brokerIds
@@ -134,7 +137,7 @@ function pauseClients({ world, chance }: Scene): Begun | undefined {
  */
 function someClients(world: World, chance: Chance): readonly ChaosClient[] {
   return world
-    .clientsOf('producer', 'worker', 'reader', 'member', 'keeper', 'registrar', 'http-writer', 'http-worker', 'txn-')
+    .clientsOf('producer', 'worker', 'reader', 'member', 'keeper', 'registrar', 'http-writer', 'http-worker', 'txn-', 'feature-')
     .filter(() => chance() < 0.3)
 }
 

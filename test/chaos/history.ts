@@ -8,6 +8,7 @@
  */
 import { closeSync, mkdirSync, openSync, readdirSync, readFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
+import type { FeatureEvent } from './features/history.ts'
 
 export type Seen = readonly [offset: number, value: string]
 
@@ -50,6 +51,7 @@ export function postingValue(process: string, transferId: number, index: number,
 }
 
 export type Happened =
+  | FeatureEvent
   | { readonly op: 'start'; readonly role: 'producer'; readonly idempotent: boolean; readonly library?: KafkaLibrary }
   | { readonly op: 'start'; readonly role: 'worker' | 'reader' | 'keeper' | 'registrar' | 'observer' | 'receiver' | 'nemesis' }
   | { readonly op: 'start'; readonly role: 'member'; readonly group: string; readonly library?: KafkaLibrary }
@@ -59,7 +61,7 @@ export type Happened =
   | { readonly op: 'die'; readonly error: string }
   /**
    * A client starts to send a record. The records of one HTTP request have the same `request` number and, in a conditional write, the same
-   * `ifMatch` position.
+   * `ifMatch` position. `dueMs` is the wall clock time at which a delayed record is due.
    */
   | {
       readonly op: 'send'
@@ -68,8 +70,9 @@ export type Happened =
       readonly value: string
       readonly request?: number
       readonly ifMatch?: At
+      readonly dueMs?: number
     }
-  /** A record was acknowledged. `at` is omitted for an NDJSON upload, whose response has only a summary (the `uploaded` entry). */
+  /** A record was acknowledged. `at` is omitted for a delayed record, and for an NDJSON upload, whose response has only a summary (the `uploaded` entry). */
   | { readonly op: 'send'; readonly type: 'ok'; readonly id: number; readonly at?: At }
   | { readonly op: 'send'; readonly type: Ending; readonly id: number; readonly error: string }
   | { readonly op: 'uploaded'; readonly request: number; readonly spans: readonly UploadedSpan[] }
@@ -99,8 +102,17 @@ export type Happened =
   | { readonly op: 'transactions'; readonly open: readonly string[]; readonly abortedRecords: number }
   /** The webhook receiver accepts a delivery. */
   | { readonly op: 'webhook'; readonly at: At; readonly key: string; readonly value: string }
-  /** Records that were delivered to the application together. `epoch` is a member's assignment epoch, or a Kafka consumer's generation. */
-  | { readonly op: 'poll'; readonly partition: number; readonly epoch?: number; readonly records: readonly Seen[] }
+  /**
+   * Records that were delivered to the application together. `epoch` is a member's assignment epoch, or a Kafka consumer's generation.
+   * `wallMs` is the wall clock time at which delayed records arrived.
+   */
+  | {
+      readonly op: 'poll'
+      readonly partition: number
+      readonly epoch?: number
+      readonly records: readonly Seen[]
+      readonly wallMs?: number
+    }
   /** A member was assigned a partition, and starts at this offset. */
   | { readonly op: 'take'; readonly at: At; readonly epoch: number }
   /** A Kafka consumer joined a new generation and fetches its committed offsets. Its start offsets follow as `take` entries. */
@@ -236,13 +248,19 @@ export function isTransactionProcess(name: string): boolean {
   return name.startsWith('txn-')
 }
 
+/** Whether a process runs the workloads that `--all-features` adds, judging by its name. */
+export function isFeatureProcess(name: string): boolean {
+  return name.startsWith('feature-')
+}
+
 /**
- * Splits a history into the entries of the HTTP topic, those of the transaction workload, and all others. Entries do not name their topic,
- * so the parts must be checked separately. Each part includes the `drained` entry.
+ * Splits a history by workload. Entries do not name their topic, so the parts must be checked separately. The parts with consumers that
+ * must catch up include the `drained` entry.
  */
-export function splitHistory(history: readonly Entry[]): Readonly<Record<'main' | 'http' | 'transactions', readonly Entry[]>> {
+export function splitHistory(history: readonly Entry[]): Readonly<Record<'main' | 'http' | 'transactions' | 'features', readonly Entry[]>> {
   return {
-    main: history.filter(({ process }) => !isHttpProcess(process) && !isTransactionProcess(process)),
+    main: history.filter(({ process }) => !isHttpProcess(process) && !isTransactionProcess(process) && !isFeatureProcess(process)),
+    features: history.filter(({ process }) => isFeatureProcess(process)),
     http: history.filter(({ process, op }) => isHttpProcess(process) || op === 'drained'),
     transactions: history.filter(({ process, op }) => isTransactionProcess(process) || op === 'drained'),
   }

@@ -24,6 +24,21 @@ interface Connection {
   connect(this: Connection): Promise<boolean>
 }
 
+/**
+ * Works around another kafkajs bug: each connection checks its queue of pending requests every millisecond, even if the queue is empty. The
+ * CPU time for that would be missing for the nodes.
+ */
+const { prototype: requestQueue } = createRequire(import.meta.url)('kafkajs/src/network/requestQueue') as { prototype: RequestQueue }
+const { scheduleCheckPendingRequests } = requestQueue
+requestQueue.scheduleCheckPendingRequests = function () {
+  if (this.pending.length > 0) scheduleCheckPendingRequests.call(this)
+}
+
+interface RequestQueue {
+  readonly pending: readonly unknown[]
+  scheduleCheckPendingRequests(this: RequestQueue): void
+}
+
 export const REACH = { connectionTimeout: 3000, requestTimeout: 5000, retry: { retries: 8, initialRetryTime: 100, maxRetryTime: 1000 } }
 const COMMIT_TRIES = 5
 const COMMIT_AGAIN_MS = 300

@@ -3,12 +3,13 @@
  *
  *   npm run chaos -- [--minutes 5] [--faults 0] [--seed 1] [--kinds kill,isolate] [--out directory]
  *     [--network namespaces] [--roles split] [--auth] [--producers 5] [--readers 3] [--members 3] [--workers 3] [--kafka 2] [--libraries kafkajs] [--http 2] [--rate 40]
- *     [--transactions 0]
+ *     [--transactions 0] [--all-features]
  *
  * `--network proxy`, the default, needs no privileges; `namespaces` injects packet-level faults and needs root.
  * `--roles split`: three dedicated controllers and three dedicated brokers.
  * `--auth`: the nodes enforce ACLs, and the HTTP clients authenticate with a token.
  * `--transactions 1`: adds the transaction workload.
+ * `--all-features`: implies `--auth` and transactions, adds the workloads in `features/`, and has defaults that fit two cores.
  * Runs until both `--minutes` and `--faults` are reached. Prints a table, writes `result.json` next to the histories, and exits with status 1
  * if there is an anomaly.
  */
@@ -20,8 +21,12 @@ import { type Authentication, prepareAuthentication } from './authentication.ts'
 import { sleep } from './client-process.ts'
 import { clockFile, mountSmallDisk, movableClock, unmountSmallDisk } from './disk-faults.ts'
 import { FAULTS, heal } from './faults.ts'
+import { finishFeatures } from './features/drain.ts'
+import { verifyAndRestore } from './features/restore.ts'
+import { STORE_FAULTS } from './features/store.ts'
 import { noteFigures } from '../support/figures.ts'
-import { countOf, flagsOf, knownOf } from '../../scripts/flags.ts'
+import { S3_SERVER_MISSING, type S3Server, startS3Server } from '../support/s3-server.ts'
+import { countOf, flagsOf, knownOf, refuse } from '../../scripts/flags.ts'
 import { HistoryFile, KAFKA_LIBRARIES, type Latest, type Seen } from './history.ts'
 import { drainHttpTopic, growHttpTopic } from './http-topic.ts'
 import { NamespaceNetwork } from './namespaces.ts'
@@ -30,7 +35,7 @@ import { ProxyNetwork } from './proxy-network.ts'
 import { faultsOf, judge, print } from './report.ts'
 import { CREW, HTTP_TOPIC, LATEST_TOPIC, PASSING_PREFIX, PASSING_SETTING, TOPIC } from './topics.ts'
 import { finishTransactions } from './transaction-drain.ts'
-import { nameOfNode, until, World } from './world.ts'
+import { nameOfNode, until, withRetries, World } from './world.ts'
 
 const { values: flags } = flagsOf({
   options: {
@@ -42,15 +47,16 @@ const { values: flags } = flagsOf({
     network: { type: 'string', default: 'proxy' },
     roles: { type: 'string', default: 'combined' },
     auth: { type: 'boolean', default: false },
-    producers: { type: 'string', default: '5' },
-    readers: { type: 'string', default: '3' },
-    members: { type: 'string', default: '3' },
-    workers: { type: 'string', default: '3' },
-    kafka: { type: 'string', default: '2' },
+    'all-features': { type: 'boolean', default: false },
+    producers: { type: 'string' },
+    readers: { type: 'string' },
+    members: { type: 'string' },
+    workers: { type: 'string' },
+    kafka: { type: 'string' },
     libraries: { type: 'string', default: KAFKA_LIBRARIES.join() },
-    http: { type: 'string', default: '2' },
-    transactions: { type: 'string', default: '0' },
-    rate: { type: 'string', default: '40' },
+    http: { type: 'string' },
+    transactions: { type: 'string' },
+    rate: { type: 'string' },
   },
 })
 
@@ -63,16 +69,26 @@ const FINAL_TRIES = 6
 /** The end offset of each partition. */
 type Ends = ReadonlyMap<number, number>
 
+const DEFAULT_COUNTS = { producers: 5, readers: 3, members: 3, workers: 3, kafka: 2, http: 2, transactions: 0, rate: 40 }
+const ALL_FEATURES_COUNTS = { producers: 2, readers: 1, members: 2, workers: 1, kafka: 1, http: 1, transactions: 1, rate: 8 }
+
+const hasAllFeatures = flags['all-features']
+const counts = { ...(hasAllFeatures ? ALL_FEATURES_COUNTS : DEFAULT_COUNTS) }
+for (const flag of Object.keys(counts) as (keyof typeof counts)[])
+  counts[flag] = countOf(flag, flags[flag] ?? String(counts[flag]), hasAllFeatures ? 1 : 0)
+if (hasAllFeatures && flags.network !== 'proxy')
+  refuse('--all-features needs --network proxy, because the object store listens on loopback')
 const seed = countOf('seed', flags.seed)
 const faultCount = countOf('faults', flags.faults)
-const httpClients = countOf('http', flags.http)
-const transactionClients = countOf('transactions', flags.transactions)
+const { http: httpClients, transactions: transactionClients } = counts
 const minutes = countOf('minutes', flags.minutes) || (faultCount > 0 ? 0 : 5)
 knownOf('network', [flags.network], ['proxy', 'namespaces'])
 knownOf('roles', [flags.roles], ['combined', 'split'])
 const libraries = knownOf('library', flags.libraries.split(','), KAFKA_LIBRARIES)
 /** The suite name for the recorded results: `chaos`, or a variant such as `chaos-namespaces` or `chaos-split`. */
-const suite = ['chaos', flags.network, flags.roles].filter((word) => word !== 'proxy' && word !== 'combined').join('-')
+const suite = ['chaos', flags.network, flags.roles, ...(hasAllFeatures ? ['all-features'] : [])]
+  .filter((word) => word !== 'proxy' && word !== 'combined')
+  .join('-')
 const directory = resolve(flags.out ?? mkdtempSync(join(tmpdir(), `tidemark-chaos-${seed}-`)))
 const skipped = new Map<string, string>()
 let kinds = knownOf(
@@ -106,27 +122,26 @@ async function run(): Promise<void> {
   if (kinds.includes('clock') && movableClock(join(directory, 'clock')) === undefined) skip('clock', 'needs libfaketime')
   const environment = (nodeId: number): Record<string, string> =>
     kinds.includes('clock') ? (movableClock(clockFile(directory, nodeId)) ?? {}) : {}
+  const store = await startStore()
   const crowd = {
-    producers: countOf('producers', flags.producers),
-    readers: countOf('readers', flags.readers),
-    members: countOf('members', flags.members),
-    workers: countOf('workers', flags.workers),
-    kafka: countOf('kafka', flags.kafka),
+    ...counts,
     libraries: KAFKA_LIBRARIES.filter((library) => libraries.includes(library)),
-    http: httpClients,
-    transactions: transactionClients,
-    recordsPerSecond: countOf('rate', flags.rate),
+    recordsPerSecond: counts.rate,
     controllers: flags.roles === 'split' ? CONTROLLERS : 0,
+    store,
   }
-  const auth = flags.auth ? prepareAuthentication(directory) : undefined
+  const auth = flags.auth || hasAllFeatures ? prepareAuthentication(directory) : undefined
   const world = await World.begin(directory, network, crowd, environment, auth)
   try {
     const log = (text: string): void => console.log(`${Math.round((performance.now() - startedMs) / 1000)} s, ${text}`)
+    if (hasAllFeatures) world.nemesis.write({ op: 'all-features' })
     await injectFaults(world, log)
     await finish(world, auth)
     log('all clients have finished')
+    if (store !== undefined) await verifyAndRestore(world, store, PATIENCE_MS).then(() => log('the restore has finished'))
   } finally {
     await world.end()
+    await store?.close()
     if (isMounted) unmountSmallDisk(directory)
   }
   const result = judge(directory, {
@@ -149,6 +164,13 @@ async function run(): Promise<void> {
     console.log(`to look again: npm run chaos:check ${directory}`)
     process.exitCode = 1
   } else if (!isMounted) rmSync(join(directory, 'nodes'), { recursive: true, force: true })
+}
+
+/** Starts the object store if the run needs one. Otherwise skips the faults of the store. */
+async function startStore(): Promise<S3Server | undefined> {
+  if (hasAllFeatures) return (await startS3Server()) ?? refuse(S3_SERVER_MISSING)
+  for (const { kind } of STORE_FAULTS) if (kinds.includes(kind)) skip(kind, 'only with --all-features')
+  return undefined
 }
 
 async function injectFaults(world: World, log: (text: string) => void): Promise<void> {
@@ -174,17 +196,19 @@ async function finish(world: World, auth: Authentication | undefined): Promise<v
   heal(world)
   const httpDrained = httpClients > 0 ? finishHttp(world) : undefined
   const transactionsDrained = transactionClients > 0 ? finishTransactions(world, PATIENCE_MS) : undefined
+  const featuresDrained = hasAllFeatures ? finishFeatures(world, transactionsDrained, PATIENCE_MS) : undefined
   await Promise.all(world.clientsOf('producer', 'keeper', 'registrar').map((client) => client.stop('SIGTERM')))
-  const ends = await withRetries(() => world.highWatermarks())
+  const ends = await withRetries(() => world.highWatermarks(), PATIENCE_MS)
   await until(async () => {
     const committed = await Promise.all(world.groups.map((group) => world.admin.admin.groups.offsets(group)))
     return committed.every((offsets) =>
       [...ends].every(([partition, end]) => end === 0 || offsets.some((one) => one.partition === partition && Number(one.offset) >= end)),
     )
   }, PATIENCE_MS)
-  if (countOf('workers', flags.workers) > 0) await until(() => world.isWorkedOff(TOPIC, CREW), PATIENCE_MS)
+  if (counts.workers > 0) await until(() => world.isWorkedOff(TOPIC, CREW), PATIENCE_MS)
   const httpEnds = await httpDrained
   await transactionsDrained
+  await featuresDrained
   world.nemesis.write({ op: 'drained' })
   await Promise.all(world.clients.map((client) => client.stop('SIGTERM')))
   let why: unknown
@@ -202,21 +226,9 @@ async function finish(world: World, auth: Authentication | undefined): Promise<v
 /** Stops the HTTP writers and waits for the HTTP consumers to catch up. Resolves with the end offsets of the HTTP topic. */
 async function finishHttp(world: World): Promise<Ends> {
   await Promise.all(world.clientsOf('http-writer').map((client) => client.stop('SIGTERM')))
-  const ends = await withRetries(() => world.highWatermarks(HTTP_TOPIC))
+  const ends = await withRetries(() => world.highWatermarks(HTTP_TOPIC), PATIENCE_MS)
   await drainHttpTopic(world, ends, PATIENCE_MS)
   return ends
-}
-
-async function withRetries<T>(ask: () => Promise<T>): Promise<T> {
-  const giveUpAtMs = performance.now() + PATIENCE_MS
-  for (;;) {
-    try {
-      return await ask()
-    } catch (error) {
-      if (performance.now() > giveUpAtMs) throw error
-      await sleep(200)
-    }
-  }
 }
 
 /** Reads all topics with a new client. Rejects if it does not reach the known end offsets. */

@@ -80,6 +80,12 @@ export function print({ checked, kinds }: Result, skipped: ReadonlyMap<string, s
     `HTTP consumers: ${http.delivered} records read, ${http.jobs} jobs acknowledged, ${http.webhooks} webhook deliveries; ${http.errorResponses} error responses in all`,
   )
   printTransactions(checked.transactions)
+  for (const [feature, counts] of Object.entries(checked.work))
+    console.log(
+      `work of ${feature}: ${Object.entries(counts)
+        .map(([what, count]) => `${count} ${what}`)
+        .join(', ')}`,
+    )
   for (const { kind, what } of anomalies.slice(0, SHOWN_MAX)) console.log(`ANOMALY ${kind}: ${what}`)
   console.log(`anomalies: ${anomalies.length}`)
 }

@@ -4,11 +4,14 @@ import { join } from 'node:path'
 import { connect, type PartitionDescription, type Tidemark } from '../../client/index.ts'
 import { ClusterProcess } from '../support/cluster-process.ts'
 import { freePort, type NodeProcess } from '../support/node-process.ts'
+import type { S3Server } from '../support/s3-server.ts'
 import type { StartedProcess } from '../support/started-process.ts'
 import { type Authentication, grantAccess } from './authentication.ts'
 import { ChaosClient } from './chaos-client.ts'
 import { type ClientSettings, sleep } from './client-process.ts'
-import { HistoryFile, isHttpProcess, type KafkaLibrary } from './history.ts'
+import { archiveSettings, STORE } from './features/store.ts'
+import { createFeatures } from './features/topics.ts'
+import { HistoryFile, type KafkaLibrary } from './history.ts'
 import type { Network, Place } from './network.ts'
 import {
   HTTP_PARTITIONS,
@@ -31,6 +34,9 @@ export const REPLICAS = 3
 
 /** Length of the standard error tail that is recorded when a process exits. */
 const SAID_MAX = 4000
+
+/** With all features, 30 clients that retry at once would otherwise take so much CPU time that the nodes miss their heartbeats. */
+const LOW_PRIORITY = ['nice', '-n', '10']
 
 const RECEIVER = 'http-receiver-1'
 
@@ -65,6 +71,8 @@ export interface Crowd {
   readonly recordsPerSecond: number
   /** The number of dedicated controllers, numbered after the brokers. With 0, the brokers are also the controllers. */
   readonly controllers: number
+  /** The object store. With it, the run also has the archive, routes, a schedule and the feature clients. */
+  readonly store: S3Server | undefined
 }
 
 export class World {
@@ -76,10 +84,13 @@ export class World {
   readonly directory: string
   readonly admin: Tidemark
   readonly groups: readonly string[]
+  readonly store: S3Server | undefined
   /** Nodes with a corrupt file, which they may not have read yet. */
   readonly damaged = new Set<number>()
 
-  private constructor(parts: Pick<World, 'cluster' | 'network' | 'clients' | 'nemesis' | 'histories' | 'directory' | 'admin' | 'groups'>) {
+  private constructor(
+    parts: Pick<World, 'cluster' | 'network' | 'clients' | 'nemesis' | 'histories' | 'directory' | 'admin' | 'groups' | 'store'>,
+  ) {
     this.cluster = parts.cluster
     this.network = parts.network
     this.clients = parts.clients
@@ -88,6 +99,7 @@ export class World {
     this.directory = parts.directory
     this.admin = parts.admin
     this.groups = parts.groups
+    this.store = parts.store
   }
 
   /** Starts the nodes and clients. `environment` returns additional variables for each node. */
@@ -109,7 +121,14 @@ export class World {
     const places = await Promise.all(Array.from({ length: REPLICAS + crowd.controllers }, (_, at) => network.place(nameOfNode(at + 1))))
     const hosts = places.map(({ host }) => host)
     const receiver = crowd.http > 0 ? await placeReceiver(network) : undefined
-    const settings = { ...NODE_SETTINGS, ...auth?.settings, ...(receiver && { TIDEMARK_PUSH_ALLOW: receiver.address }) }
+    const { store } = crowd
+    if (store !== undefined) network.listens(STORE, Number(new URL(store.endpoint).port))
+    const settings = {
+      ...NODE_SETTINGS,
+      ...auth?.settings,
+      ...(store && archiveSettings(store)),
+      ...(receiver && { TIDEMARK_PUSH_ALLOW: receiver.address }),
+    }
     const cluster = await ClusterProcess.prepare(join(directory, 'nodes'), hosts, settings)
     if (crowd.controllers > 0) splitRoles(cluster)
     for (const [at, node] of cluster.nodes.entries()) {
@@ -123,23 +142,25 @@ export class World {
     })
     await Promise.all(cluster.nodes.map((node) => node.start()))
     const admin = await connect(cluster.addresses, { clientId: 'nemesis', requestTimeout: '5s', ...(auth && { auth: auth.admin }) })
-    const token = auth && (await grantAccess(admin))
+    const tokenOf = auth && (await grantAccess(admin))
     await createTopics(admin, crowd)
     const groups = [...GROUPS, ...(crowd.kafka > 0 ? crowd.libraries : [])]
     const shared = { addresses: cluster.addresses, topic: TOPIC, groups, history: histories, recordsPerSecond: crowd.recordsPerSecond }
     const clients = await Promise.all(
       rolesOf(crowd).map(async (one) => {
-        const own = { ...one, ...shared, ...(token !== undefined && isHttpProcess(one.name) && { token }) }
+        const token = tokenOf?.(one.name)
+        const own = { ...one, ...shared, ...(token !== undefined && { token }) }
         if (one.name === RECEIVER && receiver !== undefined)
           return new ChaosClient({ ...own, webhookAddress: receiver.address }, receiver.place)
-        return new ChaosClient(own, await network.place(one.name))
+        const place = await network.place(one.name)
+        return new ChaosClient(own, store === undefined ? place : { ...place, through: LOW_PRIORITY })
       }),
     )
     for (const client of clients) {
       watch(client.name, client)
       client.start()
     }
-    return new World({ cluster, network, clients, nemesis, histories, directory, admin, groups })
+    return new World({ cluster, network, clients, nemesis, histories, directory, admin, groups, store })
   }
 
   node(nodeId: number): NodeProcess {
@@ -227,14 +248,15 @@ export function nameOfNode(nodeId: number): string {
   return `node-${nodeId}`
 }
 
-async function createTopics({ admin }: Tidemark, crowd: Crowd): Promise<void> {
+async function createTopics(tm: Tidemark, crowd: Crowd): Promise<void> {
   const create = (name: string, partitions: number, configs: Readonly<Record<string, string>>): Promise<unknown> =>
-    admin.createTopic(name, { partitions, replicas: REPLICAS, configs })
+    tm.admin.createTopic(name, { partitions, replicas: REPLICAS, configs })
   await create(TOPIC, PARTITIONS, { 'segment.bytes': '1MiB' })
   await create(LATEST_TOPIC, 2, LATEST_CONFIGS)
   await create(RECENT_TOPIC, 1, RECENT_CONFIGS)
   if (crowd.http > 0) await create(HTTP_TOPIC, HTTP_PARTITIONS, {})
   if (crowd.transactions > 0) for (const topic of TRANSACTION_TOPICS) await create(topic, TRANSACTION_PARTITIONS, TRANSACTION_CONFIGS)
+  if (crowd.store !== undefined) await createFeatures(tm, REPLICAS)
 }
 
 /** Adds the webhook receiver to the test network, so that network faults also affect webhook deliveries. */
@@ -257,7 +279,7 @@ function splitRoles({ nodes }: ClusterProcess): void {
 
 type Role = Pick<ClientSettings, 'role' | 'index' | 'name' | 'group' | 'library'>
 
-function rolesOf({ producers, readers, members, workers, kafka, libraries, http, transactions }: Crowd): Role[] {
+function rolesOf({ producers, readers, members, workers, kafka, libraries, http, transactions, store }: Crowd): Role[] {
   const many = (count: number, role: Role['role'], name: string, more: Partial<Role> = {}): Role[] =>
     Array.from({ length: count }, (_, index) => ({ role, index, name: `${name}-${index + 1}`, group: '', ...more }))
   return [
@@ -283,7 +305,22 @@ function rolesOf({ producers, readers, members, workers, kafka, libraries, http,
     ...many(transactions, 'reader', 'txn-reader-kafkajs', { library: 'kafkajs' }),
     ...many(2 * transactions, 'member', 'txn-member'),
     ...many(2 * transactions, 'worker', 'txn-worker'),
+    ...many(store === undefined ? 0 : 1, 'producer', 'feature-writer'),
+    ...many(store === undefined ? 0 : 1, 'reader', 'feature-reader'),
   ]
+}
+
+/** Repeats a request until it succeeds. Rejects with its last error after `patienceMs`. */
+export async function withRetries<T>(request: () => Promise<T>, patienceMs: number): Promise<T> {
+  const giveUpAtMs = performance.now() + patienceMs
+  for (;;) {
+    try {
+      return await request()
+    } catch (error) {
+      if (performance.now() > giveUpAtMs) throw error
+      await sleep(200)
+    }
+  }
 }
 
 /** Polls `isTrue`, treating errors as false. Returns false on timeout. */

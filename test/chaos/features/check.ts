@@ -1,0 +1,51 @@
+/** Checks the histories of the workloads that `--all-features` adds, and counts their work. */
+import { ERRORS, type ErrorCode } from '../../../protocol/errors.ts'
+import type { Anomaly } from '../anomalies.ts'
+import type { Entry } from '../history.ts'
+import { checkArchive } from './check-archive.ts'
+import { checkDelays, checkSchedule } from './check-delays.ts'
+import { checkResults } from './check-results.ts'
+import { checkRoutes } from './check-routes.ts'
+import { checkTable } from './check-table.ts'
+import type { Counts, WorkloadResult } from './counts.ts'
+import { entriesOf, type Workload, WORKLOADS } from './history.ts'
+
+const CHECKS: Readonly<Record<Workload, (history: readonly Entry[]) => WorkloadResult>> = {
+  archive: checkArchive,
+  routes: checkRoutes,
+  delays: checkDelays,
+  schedule: checkSchedule,
+  results: checkResults,
+  table: checkTable,
+  acl: checkAcl,
+}
+
+export function checkFeatures(history: readonly Entry[]): {
+  readonly anomalies: readonly Anomaly[]
+  readonly counts: Readonly<Record<string, Counts>>
+} {
+  const results = WORKLOADS.map((workload) => ({ workload, ...CHECKS[workload](entriesOf(history, workload)) }))
+  return {
+    anomalies: [
+      ...results.flatMap(({ workload, anomalies }) => anomalies.map(({ kind, what }) => ({ kind, what: `${workload}: ${what}` }))),
+      ...history.flatMap(checkError),
+    ],
+    counts: Object.fromEntries(results.map(({ workload, counts }) => [workload, counts])),
+  }
+}
+
+function checkAcl(history: readonly Entry[]): WorkloadResult {
+  const requests = history.filter((entry) => entry.op === 'forbidden')
+  const allowed = requests.filter(({ isDenied }) => !isDenied)
+  return {
+    anomalies: allowed.map(({ process }) => ({ kind: 'acl-bypass', what: `a forbidden request of ${process} succeeded` })),
+    counts: { 'requests denied': requests.length - allowed.length },
+  }
+}
+
+/** The clients send only valid requests, so an error must be retriable or the timeout of a send. */
+function checkError(entry: Entry): Anomaly[] {
+  if (entry.op === 'die') return [{ kind: 'wrong-error', what: `${entry.process} ended with ${entry.error}` }]
+  if (!('error' in entry) || entry.error === 'DELIVERY_TIMED_OUT' || ERRORS[entry.error as ErrorCode]?.retriable) return []
+  return [{ kind: 'wrong-error', what: `${entry.process} got ${entry.error}${'why' in entry ? `: ${entry.why}` : ''}` }]
+}

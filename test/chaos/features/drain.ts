@@ -1,0 +1,149 @@
+/** Ends the workloads of `--all-features`: stops the writer, waits for the cluster to finish its work, and does the final reads. */
+import type { Message } from '../../../client/index.ts'
+import { HistoryFile, type Happened, type Seen } from '../history.ts'
+import { until, withRetries, type World } from '../world.ts'
+import { historyNameOf, type RouteCopy, type RouteInput, type Workload } from './history.ts'
+import { outcomeOf } from './result-client.ts'
+import {
+  DELAYED_TOPIC,
+  JOBS_QUEUE,
+  JOBS_TOPIC,
+  ROUTES,
+  SCHEDULE,
+  SCHEDULE_TOPIC,
+  TABLE_END_KEYS,
+  TABLE_TOPIC,
+  TIERED_TOPIC,
+} from './topics.ts'
+import { runTimeOf, valueOf } from './workload.ts'
+
+const STATUS_CONCURRENCY = 32
+
+type RawMessage = Message<Buffer, Buffer>
+
+/** Never rejects. `sourcesEnded` resolves when the other workloads have stopped writing to the sources of the routes. */
+export async function finishFeatures(world: World, sourcesEnded: Promise<unknown> | undefined, patienceMs: number): Promise<void> {
+  await Promise.all(world.clientsOf('feature-writer').map((client) => client.stop('SIGTERM')))
+  const drain = new Drain(world, patienceMs)
+  await Promise.all([
+    recordFinal(world, 'archive', () => drain.log(TIERED_TOPIC, valueOf)),
+    recordFinal(world, 'routes', () => Promise.resolve(sourcesEnded).then(() => drain.routes())),
+    recordFinal(world, 'delays', () => drain.delays()),
+    recordFinal(world, 'schedule', () => drain.schedule()),
+    recordFinal(world, 'results', () => drain.results()),
+    recordFinal(world, 'table', () => drain.table()),
+  ])
+}
+
+/** Writes the entries that `read` returns to the history. Records a failure as a stall. */
+export async function recordFinal(
+  world: World,
+  workload: Workload,
+  read: () => Promise<readonly Happened[]>,
+  name = 'final',
+): Promise<void> {
+  const history = new HistoryFile(world.histories, historyNameOf(workload, `${name}.1`))
+  try {
+    for (const entry of await read()) history.write(entry)
+  } catch (error) {
+    world.nemesis.write({ op: 'not whole', what: `the ${name} step of the ${workload} workload failed: ${String(error)}` })
+  } finally {
+    history.close()
+  }
+}
+
+class Drain {
+  readonly #world: World
+  readonly #patienceMs: number
+
+  constructor(world: World, patienceMs: number) {
+    this.#world = world
+    this.#patienceMs = patienceMs
+  }
+
+  async log(topic: string, textOf: (message: RawMessage) => string): Promise<Happened[]> {
+    const records = await this.#read(topic, (message) => ({
+      partition: message.partition,
+      seen: [Number(message.offset), textOf(message)] as Seen,
+    }))
+    const partitions = Map.groupBy(records, ({ partition }) => partition)
+    return Array.from(partitions, ([partition, own]) => ({ op: 'final', partition, records: own.map(({ seen }) => seen) }))
+  }
+
+  async routes(): Promise<Happened[]> {
+    const entries: Happened[] = []
+    for (const { name, from, to, keyPrefix } of ROUTES) {
+      await this.#waitUntil(`route ${name} has no lag`, async () => (await this.#world.admin.admin.routes.describe(name)).lag === 0)
+      await this.#waitUntil(`${to} has no open transaction`, async () =>
+        (await this.#world.admin.admin.offsets(to)).every(({ highWatermark, lastStableOffset }) => lastStableOffset === highWatermark),
+      )
+      const inputs = await this.#read(
+        from,
+        (message): RouteInput => [
+          `${from}/${message.partition}/${message.offset}`,
+          valueOf(message),
+          String(message.key).startsWith(keyPrefix),
+        ],
+      )
+      const copies = await this.#read(
+        to,
+        (message): RouteCopy => [String(message.headers.get('tidemark-route-origin')), valueOf(message), message.partition],
+      )
+      entries.push({ op: 'routed', route: name, inputs, copies })
+    }
+    return entries
+  }
+
+  async delays(): Promise<Happened[]> {
+    await this.#waitUntilDelivered(DELAYED_TOPIC)
+    return this.log(DELAYED_TOPIC, valueOf)
+  }
+
+  async schedule(): Promise<Happened[]> {
+    const { schedules } = this.#world.admin.admin
+    const healedMs = Date.now()
+    await this.#waitUntil('the schedule runs again', async () => (await schedules.list()).some(({ last = 0 }) => last >= healedMs))
+    await withRetries(() => schedules.pause(SCHEDULE), this.#patienceMs)
+    await this.#waitUntilDelivered(SCHEDULE_TOPIC)
+    return this.log(SCHEDULE_TOPIC, runTimeOf)
+  }
+
+  async results(): Promise<Happened[]> {
+    await this.#waitUntil('all jobs are finished', () => this.#world.isWorkedOff(JOBS_TOPIC, JOBS_QUEUE.group))
+    const queue = this.#world.admin.queue(JOBS_TOPIC, JOBS_QUEUE)
+    const jobs = (await this.#read(JOBS_TOPIC, ({ partition, offset }) => ({ partition, offset: Number(offset) }))).values()
+    const entries: Happened[] = []
+    const requestStatuses = async (): Promise<void> => {
+      for (const job of jobs)
+        entries.push(outcomeOf([job.partition, job.offset], await withRetries(() => queue.status(job), this.#patienceMs)))
+    }
+    await Promise.all(Array.from({ length: STATUS_CONCURRENCY }, requestStatuses))
+    return entries
+  }
+
+  async table(): Promise<Happened[]> {
+    const ends = TABLE_END_KEYS.map((key, partition) => ({ key, partition, value: 'end' }))
+    await this.#world.admin.producer().send(TABLE_TOPIC, ends)
+    const latest = new Map(await this.#read(TABLE_TOPIC, ({ key, value }) => [String(key), value] as const))
+    const contents = [...latest].flatMap(([key, value]) => (value === null ? [] : [[key, String(value)] as const]))
+    return [{ op: 'table', source: 'log', contents: Object.fromEntries(contents) }]
+  }
+
+  #waitUntilDelivered(topic: string): Promise<void> {
+    return this.#waitUntil(`all delayed records of ${topic} are delivered`, async () => {
+      const { waiting, due } = await this.#world.admin.admin.delayed.count(topic)
+      return waiting + due === 0
+    })
+  }
+
+  /** Records a timeout as a stall, and continues, so that the checker also reports what is missing. */
+  async #waitUntil(condition: string, isTrue: () => Promise<boolean>): Promise<void> {
+    if (!(await until(isTrue, this.#patienceMs)))
+      this.#world.nemesis.write({ op: 'not whole', what: `timed out waiting until ${condition}` })
+  }
+
+  #read<T>(topic: string, convert: (message: RawMessage) => T): Promise<T[]> {
+    const read = (): Promise<T[]> => Array.fromAsync(this.#world.admin.consumer(topic, { start: 'earliest', end: 'now' }), convert)
+    return withRetries(read, this.#patienceMs)
+  }
+}
