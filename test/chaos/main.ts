@@ -74,8 +74,7 @@ const ALL_FEATURES_COUNTS = { producers: 2, readers: 1, members: 2, workers: 1, 
 
 const hasAllFeatures = flags['all-features']
 const counts = { ...(hasAllFeatures ? ALL_FEATURES_COUNTS : DEFAULT_COUNTS) }
-for (const flag of Object.keys(counts) as (keyof typeof counts)[])
-  counts[flag] = countOf(flag, flags[flag] ?? String(counts[flag]), hasAllFeatures ? 1 : 0)
+for (const flag of Object.keys(counts) as (keyof typeof counts)[]) counts[flag] = countOf(flag, flags[flag] ?? String(counts[flag]))
 if (hasAllFeatures && flags.network !== 'proxy')
   refuse('--all-features needs --network proxy, because the object store listens on loopback')
 const seed = countOf('seed', flags.seed)

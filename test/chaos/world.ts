@@ -255,7 +255,8 @@ async function createTopics(tm: Tidemark, crowd: Crowd): Promise<void> {
   await create(LATEST_TOPIC, 2, LATEST_CONFIGS)
   await create(RECENT_TOPIC, 1, RECENT_CONFIGS)
   if (crowd.http > 0) await create(HTTP_TOPIC, HTTP_PARTITIONS, {})
-  if (crowd.transactions > 0) for (const topic of TRANSACTION_TOPICS) await create(topic, TRANSACTION_PARTITIONS, TRANSACTION_CONFIGS)
+  if (crowd.transactions > 0 || crowd.store !== undefined)
+    for (const topic of TRANSACTION_TOPICS) await create(topic, TRANSACTION_PARTITIONS, TRANSACTION_CONFIGS)
   if (crowd.store !== undefined) await createFeatures(tm, REPLICAS)
 }
 

@@ -75,7 +75,9 @@ class Drain {
     for (const { name, from, to, keyPrefix } of ROUTES) {
       await this.#waitUntil(`route ${name} has no lag`, async () => (await this.#world.admin.admin.routes.describe(name)).lag === 0)
       await this.#waitUntil(`${to} has no open transaction`, async () =>
-        (await this.#world.admin.admin.offsets(to)).every(({ highWatermark, lastStableOffset }) => lastStableOffset === highWatermark),
+        (await this.#world.admin.admin.offsets(to)).every(
+          ({ highWatermark, lastStableOffset = highWatermark }) => lastStableOffset === highWatermark,
+        ),
       )
       const inputs = await this.#read(
         from,
