@@ -1,4 +1,5 @@
 /** Computes the node's readiness, health problems and warnings. */
+import { minInsyncOf } from '../../../controller/metadata/lookup.ts'
 import { formatTimeSpan, isoOf } from '../../../protocol/times.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -176,4 +177,16 @@ function replicaReasons(broker: HealthDeps): HealthReason[] {
 /** Partitions that this node leads without all of their replicas in sync. */
 export function underReplicated(broker: HealthDeps): Partition[] {
   return [...broker.partitions.open()].filter(({ isLeader, metadata }) => isLeader && metadata.isr.length < metadata.replicas.length)
+}
+
+/** Partitions that this node leads and that reject writes with `NOT_ENOUGH_REPLICAS`. */
+export function underMinIsr(broker: HealthDeps): Partition[] {
+  return underReplicated(broker).filter(({ config, metadata }) => metadata.isr.length < minInsyncOf(config, metadata.replicas.length))
+}
+
+/** The number of partitions in the cluster that have no leader. */
+export function offlinePartitionCount({ view }: HealthDeps): number {
+  let count = 0
+  for (const { partitions } of view.image.topics.values()) for (const { leader } of partitions) if (leader < 0) count++
+  return count
 }

@@ -10,7 +10,8 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { Lazy } from '../../../runtime/lazy.ts'
 import { type Access, ANONYMOUS, CLUSTER_NAME, FULL_ACCESS } from '../../access/access.ts'
 import type { Broker } from '../../broker.ts'
-import { isNodeReady, type NodeHealth, nodeHealth, queueWarnings } from '../../monitoring/operations/health.ts'
+import { featureWarnings } from '../../monitoring/feature-warnings.ts'
+import { isNodeReady, type NodeHealth, nodeHealth } from '../../monitoring/operations/health.ts'
 import { peerOf } from '../port.ts'
 import { accessOf, challengeOf, clientAddressOf, contextOf, type Exchange, pathOf, reply, setErrorHeaders } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
@@ -143,28 +144,7 @@ async function healthFor(broker: Broker, exchange: Exchange, health: NodeHealth)
     const isHidden = topics.some((topic) => broker.view.image.topics.has(topic) && !access.allows('describe', 'topic', topic))
     return { code, message: isHidden ? `the details name a topic that ${access.principal} may not describe` : message }
   })
-  const blocked =
-    broker.lazyTransactions.present === undefined
-      ? []
-      : (await import('../../monitoring/transaction-warnings.ts')).transactionWarnings(access, broker)
-  const statuses = broker.lazyRoutes.present?.statuses
-  const routes =
-    statuses === undefined ? [] : (await import('../../monitoring/route-warnings.ts')).routeWarnings(access, statuses, broker.runtime.clock)
-  const warnings = [
-    ...health.warnings,
-    ...queueWarnings(access, broker),
-    ...blocked,
-    ...routes,
-    ...(await archiveWarningsOf(access, broker)),
-  ]
-  return healthBody({ ...health, reasons, warnings })
-}
-
-async function archiveWarningsOf(access: Access, { lazyArchive, config, runtime }: Broker): Promise<NodeHealth['warnings']> {
-  const archive = lazyArchive.present
-  if (archive === undefined) return []
-  const { archiveWarnings } = await import('../../monitoring/archive-warnings.ts')
-  return archiveWarnings(access, archive.report(), config.archive.everyMs, runtime.clock.now())
+  return healthBody({ ...health, reasons, warnings: [...health.warnings, ...(await featureWarnings(access, broker))] })
 }
 
 function replyTextError(exchange: Exchange, error: TidemarkError): void {

@@ -2,14 +2,14 @@
  * Renders `/metrics` in the Prometheus text format. The counters are plain fields of the components that update them. This file maps those
  * fields to metric names at scrape time, and loads prom-client on the first scrape.
  *
- * Client-supplied values are used as labels only for groups, queues, webhooks, routes and partitions with transactions, whose cardinality
- * `limits.group_metrics` bounds. For other per-partition numbers, use `tidemark offsets`.
+ * Client-supplied values are used as labels only for groups, queues, webhooks, routes, dead-letter topics and partitions with transactions,
+ * whose cardinality `limits.group_metrics` bounds. For other per-partition numbers, use `tidemark offsets`.
  */
 import { hostOf } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
-import { nodeHealth, underReplicated } from '../../monitoring/operations/health.ts'
+import { offlinePartitionCount, underMinIsr, underReplicated } from '../../monitoring/operations/health.ts'
 import { histogramLines } from './histogram.ts'
 import { renderProtocolMetrics } from './protocol-metrics.ts'
 
@@ -17,17 +17,17 @@ interface Sample {
   readonly name: string
   readonly help: string
   readonly type: 'counter' | 'gauge'
-  readonly read: (broker: Broker, context: RequestContext) => number
+  readonly read: (broker: Broker) => number
 }
 
 const SAMPLES: readonly Sample[] = [
-  {
-    name: 'tidemark_node_healthy',
-    help: '1 if the node is serving and healthy, otherwise 0',
-    type: 'gauge',
-    read: (broker, context) => (nodeHealth(context, broker).isHealthy ? 1 : 0),
-  },
   { name: 'tidemark_node_partitions', help: 'Partitions on this node', type: 'gauge', read: (broker) => broker.partitions.count },
+  {
+    name: 'tidemark_node_leader_partitions',
+    help: 'Partitions that this node leads',
+    type: 'gauge',
+    read: (broker) => [...broker.partitions.open()].filter(({ isLeader }) => isLeader).length,
+  },
   {
     name: 'tidemark_node_failed_partitions',
     help: 'Partitions on this node that could not be opened',
@@ -39,6 +39,18 @@ const SAMPLES: readonly Sample[] = [
     help: 'Partitions that this node leads and that have replicas outside the ISR',
     type: 'gauge',
     read: (broker) => underReplicated(broker).length,
+  },
+  {
+    name: 'tidemark_node_under_min_isr_partitions',
+    help: 'Partitions that this node leads and whose ISR is smaller than min.insync.replicas',
+    type: 'gauge',
+    read: (broker) => underMinIsr(broker).length,
+  },
+  {
+    name: 'tidemark_cluster_offline_partitions',
+    help: 'Partitions of the whole cluster that have no leader, according to the metadata of this node',
+    type: 'gauge',
+    read: offlinePartitionCount,
   },
   {
     name: 'tidemark_node_connections',
@@ -273,8 +285,8 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
   const { Registry, collectDefaultMetrics, Gauge, Counter } = await import('prom-client')
   const registry = new Registry()
   for (const { name, help, type, read } of SAMPLES) {
-    if (type === 'gauge') new Gauge({ name, help, registers: [registry] }).set(read(broker, context))
-    else new Counter({ name, help, registers: [registry] }).inc(read(broker, context))
+    if (type === 'gauge') new Gauge({ name, help, registers: [registry] }).set(read(broker))
+    else new Counter({ name, help, registers: [registry] }).inc(read(broker))
   }
   processRegistry ??= new Registry()
   if (!isCollecting) {
@@ -304,8 +316,17 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
       : (await import('./transaction-metrics.ts')).renderTransactionMetrics(broker, isShown)
   const archiver = broker.config.archive.url === '' ? undefined : broker.lazyArchive.present
   const archive = archiver === undefined ? '' : (await import('./archive-metrics.ts')).renderArchiveMetrics(broker, archiver, isShown)
-  const process = await processRegistry.metrics()
-  return `${nodeMetrics}${latency}${renderProtocolMetrics(broker)}${groups}${queues}${webhooks}${routes}${transactions}${archive}${process}`
+  const [{ renderDiskMetrics, renderHealthMetrics }, { renderDeadLetterMetrics }] = await Promise.all([
+    import('./health-metrics.ts'),
+    import('./dead-letter-metrics.ts'),
+  ])
+  const [health, disk, deadLetters] = await Promise.all([
+    renderHealthMetrics(context, broker),
+    renderDiskMetrics(context, broker),
+    renderDeadLetterMetrics(broker, isShown),
+  ])
+  const features = [groups, queues, deadLetters, webhooks, routes, transactions, archive]
+  return [health, nodeMetrics, disk, latency, renderProtocolMetrics(broker), ...features, await processRegistry.metrics()].join('')
 }
 
 /**

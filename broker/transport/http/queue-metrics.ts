@@ -28,6 +28,11 @@ const FAMILIES: readonly Family<QueueDescription>[] = [
   total('cancelled', 'cancelled', 'Jobs that were cancelled'),
   total('dead_lettered', 'deadLettered', 'Jobs that were copied to the dead-letter topic'),
   total('expired', 'expired', 'Unfinished jobs that retention, or a request to delete records, removed from the log'),
+  {
+    name: 'tidemark_queue_last_expired_timestamp_seconds',
+    help: 'Unix time at which an unfinished job was last removed from the log by retention or deletion; 0 if none was',
+    read: ({ totals }) => totals.lastExpiredMs / 1000,
+  },
   total('compacted', 'compacted', 'Unfinished jobs that compaction removed from the log'),
   total('purged', 'purged', 'Jobs that a purge discarded'),
   total('filtered', 'filtered', 'Records that did not match the filter of the queue'),

@@ -1,0 +1,32 @@
+/** Collects the health warnings of the features that this node has loaded. */
+import type { Access } from '../access/access.ts'
+import type { Archive } from '../archive/archive.ts'
+import type { PartitionServices } from '../partitions/services.ts'
+import type { Routes } from '../routes/routes.ts'
+import { type HealthDeps, type HealthReason, queueWarnings } from './operations/health.ts'
+
+type FeatureWarningsDeps = HealthDeps &
+  Pick<PartitionServices, 'runtime'> & {
+    readonly lazyTransactions: { readonly present: unknown }
+    readonly lazyRoutes: { readonly present: Routes | undefined }
+    readonly lazyArchive: { readonly present: Archive | undefined }
+  }
+
+/** The warnings about queues, transactions, routes and the archive. They name only resources that the caller may describe. */
+export async function featureWarnings(access: Access, broker: FeatureWarningsDeps): Promise<HealthReason[]> {
+  const { lazyTransactions, lazyRoutes, lazyArchive, config, runtime } = broker
+  const warnings = queueWarnings(access, broker)
+  if (lazyTransactions.present !== undefined) {
+    const { transactionWarnings } = await import('./transaction-warnings.ts')
+    warnings.push(...transactionWarnings(access, broker))
+  }
+  if (lazyRoutes.present !== undefined) {
+    const { routeWarnings } = await import('./route-warnings.ts')
+    warnings.push(...routeWarnings(access, lazyRoutes.present.statuses, runtime.clock))
+  }
+  if (lazyArchive.present !== undefined) {
+    const { archiveWarnings } = await import('./archive-warnings.ts')
+    warnings.push(...archiveWarnings(access, lazyArchive.present.report(), config.archive.everyMs, runtime.clock.now()))
+  }
+  return warnings
+}

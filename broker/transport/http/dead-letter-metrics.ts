@@ -1,0 +1,86 @@
+/**
+ * The metrics of the dead-letter partitions that this node leads. They are read from the logs, so they cover queues, webhooks and consumer
+ * groups alike, and keep their values across restarts and failovers.
+ */
+import { deadLetterSources, truncatedDeadLetterSource } from '../../../protocol/dead-letters.ts'
+import { waitAtMost } from '../../../protocol/retry.ts'
+import type { TopicFilter } from '../../access/topic-visibility.ts'
+import type { Broker } from '../../broker.ts'
+import type { Partition } from '../../partitions/partition.ts'
+import { type Family, familyLines, gauge } from './metric-lines.ts'
+
+/** How long a scrape waits for the logs. A partition that has not been read by then keeps its previous values. */
+const READ_TIMEOUT_MS = 2000
+
+interface DeadLetters {
+  readonly topic: string
+  readonly partition: number
+  readonly highWatermark: number
+  readonly newestMs: number
+}
+
+const FAMILIES: readonly Family<DeadLetters>[] = [
+  {
+    name: 'tidemark_dead_letters_total',
+    help: 'Dead letters written to a partition of a dead-letter topic, as its high watermark',
+    type: 'counter',
+    read: ({ highWatermark }) => highWatermark,
+  },
+  {
+    name: 'tidemark_dead_letter_last_timestamp_seconds',
+    help: 'Unix time of the newest dead letter in a partition of a dead-letter topic; 0 if there is none',
+    read: ({ newestMs }) => newestMs / 1000,
+  },
+]
+
+/** The last result for each partition, so that a scrape reads only the logs that have grown. */
+const results = new WeakMap<Partition, DeadLetters>()
+/** The partitions with a read in progress. Reads must not pile up on a disk that hangs. */
+const reads = new WeakMap<Partition, Promise<void>>()
+
+export async function renderDeadLetterMetrics(broker: Broker, isShown: TopicFilter): Promise<string> {
+  const { topics } = broker.view.image
+  // The name of a dead-letter topic contains the name of its source.
+  const sourcesOf = (topic: string): string[] => deadLetterSources(topic).filter((source) => topics.has(source))
+  const partitions = [...broker.partitions.open()].filter(
+    ({ isLeader, topic }) => isLeader && (sourcesOf(topic).length > 0 || truncatedDeadLetterSource(topic) !== undefined),
+  )
+  if (partitions.length === 0) return ''
+  await waitAtMost(broker.runtime.timers, READ_TIMEOUT_MS, Promise.all(partitions.map(refresh)))
+  const max = broker.config.limits.groupMetricsMax
+  const named = partitions
+    .flatMap((partition) => results.get(partition) ?? [])
+    .filter(({ topic }) => isShown(topic) && sourcesOf(topic).every(isShown))
+    // Newest first, so that the limit does not hide a new dead letter from alerts.
+    .sort((a, b) => b.newestMs - a.newestMs)
+    .slice(0, max)
+  const lines = [
+    ...gauge(
+      'tidemark_dead_letter_partitions_unnamed',
+      'Partitions omitted from the dead-letter metrics because of limits.group_metrics',
+      Math.max(0, partitions.length - max),
+    ),
+    ...familyLines(FAMILIES, named, ({ topic, partition }) => ({ topic, partition })),
+  ]
+  return `${lines.join('\n')}\n`
+}
+
+async function refresh(partition: Partition): Promise<void> {
+  if (results.get(partition)?.highWatermark === partition.highWatermark) return
+  const read = reads.get(partition) ?? readLog(partition).finally(() => reads.delete(partition))
+  reads.set(partition, read)
+  await read
+}
+
+async function readLog(replica: Partition): Promise<void> {
+  const { topic, partition, highWatermark, log } = replica
+  try {
+    // A new leader's high watermark may be too low at first, which would look like a counter reset.
+    replica.checkWatermarkKnown()
+    const newest = await log.offsetOfMaxTimestamp(highWatermark)
+    results.set(replica, { topic, partition, highWatermark, newestMs: newest?.timestampMs ?? 0 })
+  } catch {
+    // The next scrape tries again. Storage errors are reported by the health metrics.
+    results.delete(replica)
+  }
+}
