@@ -8,6 +8,8 @@
 #
 # The files are mounted individually, so that certs/ca.key and certs/admin.key stay on the host. A container does not see a mounted file
 # being replaced: after renewing the certificates, restart the nodes one at a time.
+#
+# The monitoring profile needs a token for Prometheus in certs/prometheus.token first; see docs/monitoring.md.
 x-settings: &settings
   TIDEMARK_INSECURE: "false"
   TIDEMARK_TLS_CA: /certs/ca.pem
@@ -34,3 +36,15 @@ services:
   tidemark-1: *node
   tidemark-2: *node
   tidemark-3: *node
+
+  prometheus:
+    volumes:
+      - ./deploy/monitoring/prometheus.secure.yml:/etc/prometheus/prometheus.yml:ro
+      - ./certs/ca.pem:/certs/ca.pem:ro
+      # Unlike the short syntax, this fails if the file is missing, instead of creating a directory in its place.
+      - type: bind
+        source: ./certs/prometheus.token
+        target: /certs/prometheus.token
+        read_only: true
+        bind:
+          create_host_path: false

@@ -7,6 +7,10 @@
 #
 # Both work unchanged, including with Kafka clients: each node has one listener per network and advertises the matching addresses.
 # There is no authentication. docker-compose.secure.yml adds TLS, authentication and ACLs.
+#
+# The monitoring profile adds Prometheus (http://localhost:9090) and Grafana (http://localhost:3000); see docs/monitoring.md.
+#
+#   docker compose --profile monitoring up --build --wait
 name: tidemark
 
 x-settings: &settings
@@ -66,7 +70,38 @@ services:
     ports: ["127.0.0.1:19094:19092"]
     volumes: ["tidemark-3:/data"]
 
+  prometheus:
+    profiles: [monitoring]
+    image: prom/prometheus:v3.5.0
+    restart: unless-stopped
+    ports: ["127.0.0.1:9090:9090"]
+    volumes:
+      - prometheus:/prometheus
+      - ./deploy/monitoring/prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ./deploy/monitoring/alerts.yml:/etc/prometheus/alerts.yml:ro
+
+  grafana:
+    profiles: [monitoring]
+    image: grafana/grafana:12.1.0
+    restart: unless-stopped
+    environment:
+      # Anyone who can reach the port can view the dashboards. Login is disabled, so the default admin password cannot be used.
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer
+      GF_AUTH_BASIC_ENABLED: "false"
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/cluster.json
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+      GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
+      GF_ANALYTICS_CHECK_FOR_PLUGIN_UPDATES: "false"
+    ports: ["127.0.0.1:3000:3000"]
+    volumes:
+      - ./deploy/monitoring/grafana/provisioning/datasources:/etc/grafana/provisioning/datasources:ro
+      - ./deploy/monitoring/grafana/provisioning/dashboards:/etc/grafana/provisioning/dashboards:ro
+      - ./deploy/monitoring/grafana/dashboards:/etc/grafana/dashboards:ro
+
 volumes:
+  prometheus: {}
   tidemark-1: {}
   tidemark-2: {}
   tidemark-3: {}

@@ -65,11 +65,11 @@ export function readComposeFile(...paths: readonly string[]): ComposeFile {
   for (const key of Object.keys(file)) check(['name', 'services', 'volumes'].includes(key) || key.startsWith('x-'), `unknown key ${key}`)
   check(isMap(file.services) && isMap(file.volumes), 'services and volumes are maps')
   const volumes = new Set(Object.keys(file.volumes as object))
-  const services = Object.entries(file.services as Record<string, Record<string, unknown>>).map(([name, service]) =>
-    serviceOf(name, service, volumes),
-  )
+  // Services with a profile are not nodes, and do not start by default.
+  const nodes = Object.entries(file.services as Record<string, Tree>).filter(([, { profiles }]) => profiles === undefined)
+  const services = nodes.map(([name, service]) => serviceOf(name, service, volumes))
   const hostPorts = services.map(({ port }) => port.host)
-  const made = Object.values(file.services as Record<string, Record<string, unknown>>)
+  const made = nodes.map(([, service]) => service)
   check(made.filter(({ build }) => build !== undefined).length === 1, 'one service builds the image')
   check(new Set(made.map(({ image }) => image)).size === 1, 'every service runs the same image')
   check(new Set(hostPorts).size === hostPorts.length, 'every service is published at a port of its own')

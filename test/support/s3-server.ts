@@ -17,7 +17,7 @@ const SERVICES = ['s3', 'master', 'volume', 'filer']
 const PORT_FLAGS = SERVICES.flatMap((service) => [`${service}.port`, `${service}.port.grpc`])
 
 /** Runs the server until standard input closes, so that it also stops if the test process is killed. */
-const SUPERVISOR = 'exec 3<&0; "$@" & server=$!; (read -r _ <&3; kill -KILL $server) >/dev/null 2>&1 & wait $server'
+export const SUPERVISOR = 'exec 3<&0; "$@" & server=$!; (read -r _ <&3; kill -KILL $server) >/dev/null 2>&1 & wait $server'
 
 export interface S3Server {
   readonly endpoint: string

@@ -1,0 +1,239 @@
+# Prometheus alerting rules for tidemark; see docs/monitoring.md.
+#
+# The scrape configuration must give every node the labels job="tidemark" and cluster="<a name for the cluster>".
+# Each runbook_url starts with the external label tidemark_docs_url, which prometheus.yml explains.
+#
+# The series of a group or queue move to another node in a failover, and two nodes can report them briefly. The rules therefore aggregate
+# them with max, and never with sum.
+groups:
+  - name: tidemark-cluster
+    rules:
+      - alert: TidemarkNodeDown
+        expr: up{job="tidemark"} == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus cannot scrape node {{ $labels.instance }}."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#node-down"
+
+      # Under-replication also makes a node unhealthy, but has its own alert with a longer delay.
+      - alert: TidemarkNodeUnhealthy
+        expr: tidemark_node_problem{code!="UNDER_REPLICATED"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Node {{ $labels.instance }} reports {{ $labels.code }}."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#node-unhealthy"
+
+      - alert: TidemarkPartitionsOffline
+        expr: max by (cluster) (tidemark_cluster_offline_partitions) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} partitions have no leader."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#offline-partitions"
+
+      - alert: TidemarkPartitionsUnderMinIsr
+        expr: sum by (cluster) (tidemark_node_under_min_isr_partitions) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} partitions have too few in-sync replicas to accept writes."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#partitions-below-the-minimum-isr"
+
+      - alert: TidemarkPartitionsUnderReplicated
+        expr: sum by (cluster) (tidemark_node_under_replicated_partitions) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} partitions are under-replicated."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#under-replicated-partitions"
+
+      - alert: TidemarkDiskSpaceLow
+        expr: tidemark_storage_free_bytes / tidemark_storage_total_bytes < 0.15
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk space free."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#low-disk-space"
+
+      - alert: TidemarkReplicaCorrupted
+        expr: increase(tidemark_replica_damaged_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.instance }} has detected a corrupt replica within the last hour."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#corrupt-replica"
+
+      - alert: TidemarkEventLoopSlow
+        expr: tidemark_nodejs_eventloop_lag_p99_seconds > 0.1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The p99 event loop delay of node {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#slow-event-loop"
+
+      - alert: TidemarkCertificateWarning
+        expr: tidemark_node_certificate_warnings > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A certificate of node {{ $labels.instance }} expires soon or is invalid."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#expiring-or-invalid-certificate"
+
+      - alert: TidemarkClockSkew
+        expr: tidemark_node_warning{code="CLOCK_OFF"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of node {{ $labels.instance }} differs from those of the other nodes."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#clock-skew"
+
+      # The nodes compare the archive lag with their own archive.every.
+      - alert: TidemarkArchiveBehind
+        expr: max by (cluster) (tidemark_node_warning{code="ARCHIVE_BEHIND"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Uploads to the archive are failing or behind."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#archive-lag"
+
+      - alert: TidemarkTransactionBlocking
+        expr: max by (cluster) (tidemark_transactions_oldest_seconds) > 120
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A transaction has been open for {{ $value | humanizeDuration }} and blocks consumers."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocking-transaction"
+
+  - name: tidemark-consumers
+    rules:
+      - alert: TidemarkGroupStalled
+        expr: |
+          max by (cluster, group, topic) (tidemark_group_last_progress_seconds) > 300
+          unless on (cluster, group) tidemark_group_paused == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Group {{ $labels.group }} has unread records in {{ $labels.topic }} and has not committed for {{ $value | humanizeDuration }}."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#stalled-consumer-group"
+
+      - alert: TidemarkGroupLagging
+        expr: |
+          max by (cluster, group, topic) (tidemark_group_lag_seconds) > 600
+          unless on (cluster, group) tidemark_group_paused == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#consumer-lag"
+
+      # increase() of a counter would miss the first dead letter, because the series starts at 1.
+      - alert: TidemarkDeadLetters
+        expr: time() - max by (cluster, topic) (tidemark_dead_letter_last_timestamp_seconds) < 900
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.topic }} has received dead letters within the last 15 minutes."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#new-dead-letters"
+
+      # The queue on a dead-letter topic only tracks which dead letters are resolved, and has no workers.
+      - alert: TidemarkQueueBacklog
+        expr: |
+          max by (cluster, group, topic) (tidemark_queue_oldest_seconds{topic!~".+[.]dead"}) > 900
+          unless on (cluster, group) tidemark_queue_paused == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The oldest unfinished job of {{ $labels.group }} in {{ $labels.topic }} is {{ $value | humanizeDuration }} old."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#queue-backlog"
+
+      - alert: TidemarkQueueLimitReached
+        expr: |
+          max by (cluster, group, topic) (tidemark_queue_limit_reached) == 1
+          unless on (cluster, group) tidemark_queue_paused == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Jobs of {{ $labels.group }} in {{ $labels.topic }} are waiting because of a queue limit."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#queue-limit-reached"
+
+      # This alert and the next include paused queues, because retention does not pause.
+      - alert: TidemarkQueueRetentionRisk
+        expr: max by (cluster, group, topic) (tidemark_queue_retention_risk) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Retention will soon delete unfinished jobs of {{ $labels.group }} in {{ $labels.topic }}."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#queue-retention-risk"
+
+      - alert: TidemarkQueueJobsExpired
+        expr: time() - max by (cluster, group, topic) (tidemark_queue_last_expired_timestamp_seconds) < 3600
+        labels:
+          severity: critical
+        annotations:
+          summary: "Unfinished jobs of {{ $labels.group }} in {{ $labels.topic }} were deleted within the last hour."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#expired-jobs"
+
+      - alert: TidemarkQueueResultsBlocked
+        expr: max by (cluster) (tidemark_node_warning{code="QUEUE_RESULTS_BLOCKED"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A queue cannot write to its results topic."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocked-job-results"
+
+      # The gauge drops to 0 while the node probes the endpoint.
+      - alert: TidemarkWebhookFailing
+        expr: |
+          max by (cluster, subscription, topic) (max_over_time(tidemark_push_held[5m])) == 1
+          unless on (cluster, subscription) label_replace(tidemark_queue_paused == 1, "subscription", "$1", "group", "(.+)")
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The endpoint of webhook {{ $labels.subscription }} keeps failing."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#failing-webhook"
+
+      - alert: TidemarkRouteBlocked
+        expr: max by (cluster, route) (tidemark_route_blocked) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Route {{ $labels.route }} is blocked by an error."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocked-route"
+
+      - alert: TidemarkRouteRecordsLost
+        expr: max by (cluster) (tidemark_node_warning{code="ROUTE_RECORDS_LOST"}) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "Records were deleted before a route copied them."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#records-lost-by-a-route"
+
+      - alert: TidemarkDelayedRecordsOverdue
+        expr: max by (cluster) (tidemark_delayed_records_due) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Delayed records are due but have not been delivered."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#overdue-delayed-records"

@@ -1,0 +1,508 @@
+# Unit tests of the alerting rules, for `promtool test rules`. A value is sampled every minute, and `1x20` repeats it for 20 minutes.
+# Each check lists all alerts of that name, so the other series of a test are cases that must not fire.
+rule_files: [../../../deploy/monitoring/alerts.yml]
+evaluation_interval: 1m
+
+tests:
+  - name: a node is down, another restarts quickly, and another job is down
+    interval: 1m
+    external_labels: { tidemark_docs_url: "https://git.example.com/tidemark/" }
+    input_series:
+      - series: 'up{cluster="a", instance="n1", job="tidemark"}'
+        values: 1 0x9
+      - series: 'up{cluster="a", instance="n2", job="tidemark"}'
+        values: 1 1 0 1x9
+      - series: 'up{cluster="a", instance="web", job="web"}'
+        values: 0x9
+    alert_rule_test:
+      - { alertname: TidemarkNodeDown, eval_time: 1m, exp_alerts: [] }
+      - alertname: TidemarkNodeDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: a, instance: n1, job: tidemark }
+            exp_annotations:
+              summary: Prometheus cannot scrape node n1.
+              runbook_url: https://git.example.com/tidemark/docs/troubleshooting.md#node-down
+
+  - name: a node has a full disk, and another is only under-replicated
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_problem{cluster="a", instance="n1", code="DISK_FULL"}'
+        values: 1x3 stale
+      - series: 'tidemark_node_problem{cluster="a", instance="n2", code="UNDER_REPLICATED"}'
+        values: 1x9
+    alert_rule_test:
+      - { alertname: TidemarkNodeUnhealthy, eval_time: 0m, exp_alerts: [] }
+      - alertname: TidemarkNodeUnhealthy
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: a, instance: n1, code: DISK_FULL }
+            exp_annotations:
+              summary: Node n1 reports DISK_FULL.
+              runbook_url: docs/troubleshooting.md#node-unhealthy
+      - { alertname: TidemarkNodeUnhealthy, eval_time: 4m, exp_alerts: [] }
+
+  - name: every node reports the same offline partitions
+    interval: 1m
+    input_series:
+      - series: 'tidemark_cluster_offline_partitions{cluster="a", instance="n1"}'
+        values: 2x9
+      - series: 'tidemark_cluster_offline_partitions{cluster="a", instance="n2"}'
+        values: 2x9
+      - series: 'tidemark_cluster_offline_partitions{cluster="b", instance="n1"}'
+        values: 0x9
+    alert_rule_test:
+      - { alertname: TidemarkPartitionsOffline, eval_time: 0m, exp_alerts: [] }
+      - alertname: TidemarkPartitionsOffline
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: a }
+            exp_annotations:
+              summary: 2 partitions have no leader.
+              runbook_url: docs/troubleshooting.md#offline-partitions
+
+  - name: two leaders are below the minimum ISR
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_under_min_isr_partitions{cluster="a", instance="n1"}'
+        values: 2x9
+      - series: 'tidemark_node_under_min_isr_partitions{cluster="a", instance="n2"}'
+        values: 1x9
+      - series: 'tidemark_node_under_min_isr_partitions{cluster="b", instance="n1"}'
+        values: 0x9
+    alert_rule_test:
+      - { alertname: TidemarkPartitionsUnderMinIsr, eval_time: 0m, exp_alerts: [] }
+      - alertname: TidemarkPartitionsUnderMinIsr
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: a }
+            exp_annotations:
+              summary: 3 partitions have too few in-sync replicas to accept writes.
+              runbook_url: docs/troubleshooting.md#partitions-below-the-minimum-isr
+
+  - name: one cluster stays under-replicated, and another recovers
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_under_replicated_partitions{cluster="a", instance="n1"}'
+        values: 2x9
+      - series: 'tidemark_node_under_replicated_partitions{cluster="a", instance="n2"}'
+        values: 1x9
+      - series: 'tidemark_node_under_replicated_partitions{cluster="b", instance="n1"}'
+        values: 0 0 4x3 0x9
+    alert_rule_test:
+      - { alertname: TidemarkPartitionsUnderReplicated, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkPartitionsUnderReplicated
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: 3 partitions are under-replicated.
+              runbook_url: docs/troubleshooting.md#under-replicated-partitions
+
+  - name: disks have 14% and 16% free
+    interval: 1m
+    input_series:
+      - series: 'tidemark_storage_free_bytes{cluster="a", instance="n1"}'
+        values: 14x9
+      - series: 'tidemark_storage_total_bytes{cluster="a", instance="n1"}'
+        values: 100x9
+      - series: 'tidemark_storage_free_bytes{cluster="b", instance="n1"}'
+        values: 16x9
+      - series: 'tidemark_storage_total_bytes{cluster="b", instance="n1"}'
+        values: 100x9
+    alert_rule_test:
+      - { alertname: TidemarkDiskSpaceLow, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkDiskSpaceLow
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, instance: n1 }
+            exp_annotations:
+              summary: Node n1 has 14% of its disk space free.
+              runbook_url: docs/troubleshooting.md#low-disk-space
+
+  - name: a node detects corruption, and another restarts after earlier corruption
+    interval: 1m
+    input_series:
+      - series: 'tidemark_replica_damaged_total{cluster="a", instance="n1"}'
+        values: 0 0 1x70
+      - series: 'tidemark_replica_damaged_total{cluster="a", instance="n2"}'
+        values: 1 0x70
+    alert_rule_test:
+      - { alertname: TidemarkReplicaCorrupted, eval_time: 1m, exp_alerts: [] }
+      - alertname: TidemarkReplicaCorrupted
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, instance: n1 }
+            exp_annotations:
+              summary: Node n1 has detected a corrupt replica within the last hour.
+              runbook_url: docs/troubleshooting.md#corrupt-replica
+      - { alertname: TidemarkReplicaCorrupted, eval_time: 65m, exp_alerts: [] }
+
+  - name: one node is overloaded, and another has a spike
+    interval: 1m
+    input_series:
+      - series: 'tidemark_nodejs_eventloop_lag_p99_seconds{cluster="a", instance="n1"}'
+        values: 0.25x9
+      - series: 'tidemark_nodejs_eventloop_lag_p99_seconds{cluster="a", instance="n2"}'
+        values: 0.01x3 0.9x1 0.01x9
+    alert_rule_test:
+      - { alertname: TidemarkEventLoopSlow, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkEventLoopSlow
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, instance: n1 }
+            exp_annotations:
+              summary: The p99 event loop delay of node n1 is 250ms.
+              runbook_url: docs/troubleshooting.md#slow-event-loop
+
+  - name: one certificate has a warning
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_certificate_warnings{cluster="a", instance="n1"}'
+        values: 1x9
+      - series: 'tidemark_node_certificate_warnings{cluster="a", instance="n2"}'
+        values: 0x9
+    alert_rule_test:
+      - { alertname: TidemarkCertificateWarning, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkCertificateWarning
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, instance: n1 }
+            exp_annotations:
+              summary: A certificate of node n1 expires soon or is invalid.
+              runbook_url: docs/troubleshooting.md#expiring-or-invalid-certificate
+
+  - name: one clock is wrong
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="CLOCK_OFF"}'
+        values: _ 1x9
+      - series: 'tidemark_node_warning{cluster="b", instance="n1", code="CERTIFICATE"}'
+        values: 1x9
+    alert_rule_test:
+      - { alertname: TidemarkClockSkew, eval_time: 5m, exp_alerts: [] }
+      - alertname: TidemarkClockSkew
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, instance: n1, code: CLOCK_OFF }
+            exp_annotations:
+              summary: The clock of node n1 differs from those of the other nodes.
+              runbook_url: docs/troubleshooting.md#clock-skew
+
+  - name: the archive is behind
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="ARCHIVE_BEHIND"}'
+        values: _ 1x9
+      - series: 'tidemark_node_warning{cluster="b", instance="n1", code="CERTIFICATE"}'
+        values: 1x9
+    alert_rule_test:
+      - { alertname: TidemarkArchiveBehind, eval_time: 5m, exp_alerts: [] }
+      - alertname: TidemarkArchiveBehind
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: Uploads to the archive are failing or behind.
+              runbook_url: docs/troubleshooting.md#archive-lag
+
+  - name: one transaction stays open, and another times out
+    interval: 1m
+    input_series:
+      - series: 'tidemark_transactions_oldest_seconds{cluster="a", instance="n1"}'
+        values: 0+60x9
+      - series: 'tidemark_transactions_oldest_seconds{cluster="b", instance="n1"}'
+        values: 0 0 0 60 0x9
+    alert_rule_test:
+      - { alertname: TidemarkTransactionBlocking, eval_time: 3m, exp_alerts: [] }
+      - alertname: TidemarkTransactionBlocking
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: A transaction has been open for 4m 0s and blocks consumers.
+              runbook_url: docs/troubleshooting.md#blocking-transaction
+
+  - name: a group stalls, its namesake in another cluster is paused, and another group is idle
+    interval: 1m
+    input_series:
+      - series: 'tidemark_group_last_progress_seconds{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 0+60x20
+      - series: 'tidemark_group_paused{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 0x20
+      - series: 'tidemark_group_last_progress_seconds{cluster="b", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 0+60x20
+      - series: 'tidemark_group_paused{cluster="b", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 1x20
+      - series: 'tidemark_group_last_progress_seconds{cluster="a", instance="n1", group="idle", topic="orders", partition="0"}'
+        values: 0x20
+    alert_rule_test:
+      - { alertname: TidemarkGroupStalled, eval_time: 6m, exp_alerts: [] }
+      - alertname: TidemarkGroupStalled
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: a, group: billing, topic: orders }
+            exp_annotations:
+              summary: Group billing has unread records in orders and has not committed for 7m 0s.
+              runbook_url: docs/troubleshooting.md#stalled-consumer-group
+
+  - name: the old and the new coordinator both report a group
+    interval: 1m
+    input_series:
+      - series: 'tidemark_group_last_progress_seconds{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 200x9
+      - series: 'tidemark_group_last_progress_seconds{cluster="a", instance="n2", group="billing", topic="orders", partition="0"}'
+        values: 200x9
+    alert_rule_test:
+      - { alertname: TidemarkGroupStalled, eval_time: 5m, exp_alerts: [] }
+
+  - name: a resumed group commits within a minute
+    interval: 1m
+    input_series:
+      - series: 'tidemark_group_last_progress_seconds{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 900x3 0x9
+      - series: 'tidemark_group_paused{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 1x2 0x9
+    alert_rule_test:
+      - { alertname: TidemarkGroupStalled, eval_time: 3m, exp_alerts: [] }
+      - { alertname: TidemarkGroupStalled, eval_time: 4m, exp_alerts: [] }
+
+  - name: a group lags, its namesake in another cluster is paused, and another group is idle
+    interval: 1m
+    input_series:
+      - series: 'tidemark_group_lag_seconds{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 660x20
+      - series: 'tidemark_group_paused{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 0x20
+      - series: 'tidemark_group_lag_seconds{cluster="b", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 660x20
+      - series: 'tidemark_group_paused{cluster="b", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 1x20
+      - series: 'tidemark_group_lag_seconds{cluster="a", instance="n1", group="idle", topic="orders", partition="0"}'
+        values: 0x20
+      - series: 'tidemark_group_lag_seconds{cluster="a", instance="n2", group="billing", topic="orders", partition="0"}'
+        values: 660x20
+    alert_rule_test:
+      - { alertname: TidemarkGroupLagging, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkGroupLagging
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, group: billing, topic: orders }
+            exp_annotations:
+              summary: Group billing is 11m 0s behind in orders.
+              runbook_url: docs/troubleshooting.md#consumer-lag
+
+  - name: the series appears with the first dead letter
+    interval: 1m
+    input_series:
+      - series: 'tidemark_dead_letter_last_timestamp_seconds{cluster="a", instance="n1", topic="orders.billing.dead", partition="0"}'
+        values: _x20 1190x20
+      - series: 'tidemark_dead_letter_last_timestamp_seconds{cluster="b", instance="n1", topic="orders.billing.dead", partition="0"}'
+        values: 0x40
+    alert_rule_test:
+      - { alertname: TidemarkDeadLetters, eval_time: 19m, exp_alerts: [] }
+      - alertname: TidemarkDeadLetters
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, topic: orders.billing.dead }
+            exp_annotations:
+              summary: orders.billing.dead has received dead letters within the last 15 minutes.
+              runbook_url: docs/troubleshooting.md#new-dead-letters
+      - alertname: TidemarkDeadLetters
+        eval_time: 34m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, topic: orders.billing.dead }
+            exp_annotations:
+              summary: orders.billing.dead has received dead letters within the last 15 minutes.
+              runbook_url: docs/troubleshooting.md#new-dead-letters
+      - { alertname: TidemarkDeadLetters, eval_time: 35m, exp_alerts: [] }
+
+  - name: old dead letters move to another node
+    interval: 1m
+    input_series:
+      - series: 'tidemark_dead_letter_last_timestamp_seconds{cluster="a", instance="n1", topic="orders.billing.dead", partition="0"}'
+        values: 60x29 stale
+      - series: 'tidemark_dead_letter_last_timestamp_seconds{cluster="a", instance="n2", topic="orders.billing.dead", partition="0"}'
+        values: _x31 60x9
+    alert_rule_test:
+      - { alertname: TidemarkDeadLetters, eval_time: 29m, exp_alerts: [] }
+      - { alertname: TidemarkDeadLetters, eval_time: 31m, exp_alerts: [] }
+      - { alertname: TidemarkDeadLetters, eval_time: 32m, exp_alerts: [] }
+
+  - name: a queue has an old job, unlike an idle queue; a paused queue and unresolved dead letters do not count
+    interval: 1m
+    input_series:
+      - series: 'tidemark_queue_oldest_seconds{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 960x20
+      - series: 'tidemark_queue_paused{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 0x20
+      - series: 'tidemark_queue_oldest_seconds{cluster="b", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 960x20
+      - series: 'tidemark_queue_paused{cluster="b", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 1x20
+      - series: 'tidemark_queue_oldest_seconds{cluster="a", instance="n1", group="idle", topic="orders", partition="0"}'
+        values: 0x20
+      - series: 'tidemark_queue_oldest_seconds{cluster="a", instance="n1", group="billing", topic="orders.billing.dead", partition="0"}'
+        values: 960x20
+    alert_rule_test:
+      - { alertname: TidemarkQueueBacklog, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkQueueBacklog
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, group: billing, topic: orders }
+            exp_annotations:
+              summary: The oldest unfinished job of billing in orders is 16m 0s old.
+              runbook_url: docs/troubleshooting.md#queue-backlog
+
+  - name: a running and a paused queue are at their limit
+    interval: 1m
+    input_series:
+      - series: 'tidemark_queue_limit_reached{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 1x20
+      - series: 'tidemark_queue_paused{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 0x20
+      - series: 'tidemark_queue_limit_reached{cluster="b", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 1x20
+      - series: 'tidemark_queue_paused{cluster="b", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 1x20
+      - series: 'tidemark_queue_limit_reached{cluster="a", instance="n1", group="idle", topic="orders", partition="0"}'
+        values: 0x20
+    alert_rule_test:
+      - { alertname: TidemarkQueueLimitReached, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkQueueLimitReached
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, group: billing, topic: orders }
+            exp_annotations:
+              summary: Jobs of billing in orders are waiting because of a queue limit.
+              runbook_url: docs/troubleshooting.md#queue-limit-reached
+
+  - name: retention threatens a paused queue
+    interval: 1m
+    input_series:
+      - series: 'tidemark_queue_retention_risk{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 1x9
+      - series: 'tidemark_queue_paused{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 1x9
+      - series: 'tidemark_queue_retention_risk{cluster="b", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 0x9
+    alert_rule_test:
+      - { alertname: TidemarkQueueRetentionRisk, eval_time: 0m, exp_alerts: [] }
+      - alertname: TidemarkQueueRetentionRisk
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: a, group: billing, topic: orders }
+            exp_annotations:
+              summary: Retention will soon delete unfinished jobs of billing in orders.
+              runbook_url: docs/troubleshooting.md#queue-retention-risk
+
+  - name: jobs expire once, and the coordinator moves later
+    interval: 1m
+    input_series:
+      - series: 'tidemark_queue_last_expired_timestamp_seconds{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 0x61 3700x65 stale
+      - series: 'tidemark_queue_last_expired_timestamp_seconds{cluster="a", instance="n2", group="billing", topic="orders", partition="0"}'
+        values: _x128 3700x5
+      - series: 'tidemark_queue_last_expired_timestamp_seconds{cluster="b", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 0x135
+    alert_rule_test:
+      - { alertname: TidemarkQueueJobsExpired, eval_time: 61m, exp_alerts: [] }
+      - alertname: TidemarkQueueJobsExpired
+        eval_time: 62m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: a, group: billing, topic: orders }
+            exp_annotations:
+              summary: Unfinished jobs of billing in orders were deleted within the last hour.
+              runbook_url: docs/troubleshooting.md#expired-jobs
+      - { alertname: TidemarkQueueJobsExpired, eval_time: 129m, exp_alerts: [] }
+
+  - name: a results topic rejects writes
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="QUEUE_RESULTS_BLOCKED"}'
+        values: _ 1x9
+      - series: 'tidemark_node_warning{cluster="b", instance="n1", code="CERTIFICATE"}'
+        values: 1x9
+    alert_rule_test:
+      - { alertname: TidemarkQueueResultsBlocked, eval_time: 5m, exp_alerts: [] }
+      - alertname: TidemarkQueueResultsBlocked
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: A queue cannot write to its results topic.
+              runbook_url: docs/troubleshooting.md#blocked-job-results
+
+  - name: an endpoint fails between probes, another recovers, and a third webhook is paused
+    interval: 1m
+    input_series:
+      - series: 'tidemark_push_held{cluster="a", instance="n1", subscription="billing", topic="orders"}'
+        values: 1x3 0 1x3 0 1x9
+      - series: 'tidemark_push_held{cluster="a", instance="n1", subscription="mail", topic="orders"}'
+        values: 1x1 0x20
+      - series: 'tidemark_push_held{cluster="b", instance="n1", subscription="billing", topic="orders"}'
+        values: 1x20
+      - series: 'tidemark_queue_paused{cluster="b", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 1x20
+    alert_rule_test:
+      - { alertname: TidemarkWebhookFailing, eval_time: 9m, exp_alerts: [] }
+      - alertname: TidemarkWebhookFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, subscription: billing, topic: orders }
+            exp_annotations:
+              summary: The endpoint of webhook billing keeps failing.
+              runbook_url: docs/troubleshooting.md#failing-webhook
+
+  - name: a route is blocked on one node
+    interval: 1m
+    input_series:
+      - series: 'tidemark_route_blocked{cluster="a", instance="n1", route="errors"}'
+        values: 1x9
+      - series: 'tidemark_route_blocked{cluster="a", instance="n2", route="errors"}'
+        values: 0x9
+      - series: 'tidemark_route_blocked{cluster="b", instance="n1", route="errors"}'
+        values: 0x9
+    alert_rule_test:
+      - { alertname: TidemarkRouteBlocked, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkRouteBlocked
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, route: errors }
+            exp_annotations:
+              summary: Route errors is blocked by an error.
+              runbook_url: docs/troubleshooting.md#blocked-route
+
+  - name: a route loses records
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="ROUTE_RECORDS_LOST"}'
+        values: _ 1x9
+      - series: 'tidemark_node_warning{cluster="b", instance="n1", code="CERTIFICATE"}'
+        values: 1x9
+    alert_rule_test:
+      - { alertname: TidemarkRouteRecordsLost, eval_time: 0m, exp_alerts: [] }
+      - alertname: TidemarkRouteRecordsLost
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: a }
+            exp_annotations:
+              summary: Records were deleted before a route copied them.
+              runbook_url: docs/troubleshooting.md#records-lost-by-a-route
+
+  - name: due records stay in one cluster, and are delivered in another
+    interval: 1m
+    input_series:
+      - series: 'tidemark_delayed_records_due{cluster="a", instance="n1"}'
+        values: 3x9
+      - series: 'tidemark_delayed_records_due{cluster="b", instance="n1"}'
+        values: 0 5 0 5 0 5 0
+    alert_rule_test:
+      - { alertname: TidemarkDelayedRecordsOverdue, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkDelayedRecordsOverdue
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: Delayed records are due but have not been delivered.
+              runbook_url: docs/troubleshooting.md#overdue-delayed-records
