@@ -91,6 +91,7 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'DeadLetters/RedriveDeadLetters': [group('read'), topic('read'), topic('write')],
   'DeadLetters/DropDeadLetters': [group('read'), topic('read')],
   'Push/CreateSubscription': [group('read'), topic('read')],
+  'Push/ValidateSubscription': [group('read'), topic('read')],
   'Push/UpdateSubscription': [group('read'), topic('read')],
   'Push/ListSubscriptions': [group('describe'), topic('describe')],
   'Push/PauseSubscription': [group('read'), topic('read')],

@@ -31,6 +31,6 @@ export const SCHEDULE_CHANGE: ChangeDescriber<ScheduleChange, unknown> = {
     const { kind: action, name } = change
     if (change.kind !== 'create') return { action, type: 'schedule', name }
     const { topic, cron, zone } = change.definition
-    return { action, type: 'schedule', name, details: `${cron} (${zone || 'UTC'}) to ${topic}` }
+    return { action: change.replace === true ? 'alter' : action, type: 'schedule', name, details: `${cron} (${zone || 'UTC'}) to ${topic}` }
   },
 }

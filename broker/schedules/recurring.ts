@@ -55,7 +55,7 @@ export interface ScheduleDescription extends Omit<Schedule, 'changeId' | 'owner'
 }
 
 export type ScheduleChange =
-  | { readonly kind: 'create'; readonly name: string; readonly definition: ScheduleDefinition }
+  | { readonly kind: 'create'; readonly name: string; readonly definition: ScheduleDefinition; readonly replace?: boolean }
   | { readonly kind: 'pause' | 'resume' | 'delete' | 'adopt'; readonly name: string }
   | { readonly kind: 'run-now'; readonly name: string; readonly changeId: number }
 
@@ -80,6 +80,8 @@ export function afterChange(
   nextRun: NextRun,
   caller?: ScheduleOwner,
 ): ScheduleStep | undefined {
+  if (change.kind === 'create' && change.replace === true && current !== undefined)
+    return replaced(current, change.definition, nowMs, nextRun, caller)
   if (change.kind === 'create') return created(current, change.definition, nowMs, nextRun, caller)
   if (current === undefined)
     throw new TidemarkError('UNKNOWN_SCHEDULE', `no schedule named ${JSON.stringify(change.name)}`, { outcome: 'failed' })
@@ -128,6 +130,28 @@ function adopted(current: Schedule, owner: ScheduleOwner | undefined): ScheduleS
   return owner === undefined || isDeepStrictEqual(current.owner, owner) ? undefined : { schedule: { ...current, owner } }
 }
 
+function firstRun({ cron, zone }: ScheduleDefinition, nowMs: number, nextRun: NextRun): number {
+  const nextMs = nextRun(cron, zone, nowMs)
+  if (nextMs !== undefined) return nextMs
+  const message = `the cron expression ${JSON.stringify(cron)} never matches: check the day and the month`
+  throw new TidemarkError('INVALID_SCHEDULE', message, { outcome: 'failed' })
+}
+
+/** Updates a schedule in place. If its timing is unchanged, so is its next run, even if that is already due. */
+function replaced(
+  current: Schedule,
+  definition: ScheduleDefinition,
+  nowMs: number,
+  nextRun: NextRun,
+  caller: ScheduleOwner | undefined,
+): ScheduleStep | undefined {
+  const isSameTiming = current.cron === definition.cron && current.zone === definition.zone
+  if (!isSameTiming) checkUnambiguous(definition)
+  const nextMs = isSameTiming ? current.nextMs : firstRun(definition, nowMs, nextRun)
+  const schedule = { ...current, ...definition, nextMs: current.isPaused ? undefined : nextMs, owner: caller ?? current.owner }
+  return isDeepStrictEqual(schedule, current) ? undefined : { schedule }
+}
+
 function created(
   current: Schedule | undefined,
   definition: ScheduleDefinition,
@@ -138,15 +162,7 @@ function created(
   // Reject ambiguous timing only for a new schedule. Applications create their schedules at every start, which must keep working for an
   // ambiguous schedule that already exists.
   if (current === undefined) checkUnambiguous(definition)
-  const nextMs = nextRun(definition.cron, definition.zone, nowMs)
-  if (nextMs === undefined)
-    throw new TidemarkError(
-      'INVALID_SCHEDULE',
-      `the cron expression ${JSON.stringify(definition.cron)} never matches: check the day and the month`,
-      {
-        outcome: 'failed',
-      },
-    )
+  const nextMs = firstRun(definition, nowMs, nextRun)
   if (current === undefined) return { schedule: { ...definition, isPaused: false, nextMs, lastMs: undefined, changeId: 0, owner: caller } }
   const { isPaused: _paused, nextMs: _next, lastMs: _last, changeId: _change, owner, ...currentDefinition } = current
   // Creating an identical schedule again makes the caller its owner, unless it belongs to another user. An application that creates its

@@ -41,7 +41,7 @@ export function ownerFor({ view }: Node, { kind }: ScheduleChange, { principal, 
 export function authorizeChange(access: Access, change: ScheduleChange, current: Pick<Schedule, 'topic'> | undefined): void {
   if (change.kind === 'create') {
     access.check('write', 'topic', change.definition.topic)
-    return
+    if (change.replace !== true || current === undefined) return
   }
   const alias = `the topic of schedule ${JSON.stringify(change.name)}`
   const refusal = current && indirectRefusal(access, 'write', current.topic, alias)

@@ -85,7 +85,7 @@ export class ScheduleAdmin {
       blocked: '',
       recordHidden: false,
     }
-    return descriptionOf((await this.#client.call('createSchedule', { schedule }, { signal })).schedule as Schedule)
+    return descriptionOf((await this.#client.call('createSchedule', { schedule, replace: false }, { signal })).schedule as Schedule)
   }
 
   /** Lists the schedules, sorted by name. */

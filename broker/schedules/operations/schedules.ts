@@ -64,13 +64,13 @@ export async function listSchedules(
 export async function previewSchedule(
   { access }: RequestContext,
   broker: ScheduleOperationDeps,
-  { topic, cron, zone }: Pick<ScheduleDefinition, 'topic' | 'cron' | 'zone'>,
+  { topic, cron, zone, allowMissingTopic }: Pick<ScheduleDefinition, 'topic' | 'cron' | 'zone'> & { readonly allowMissingTopic?: boolean },
 ): Promise<number[]> {
   broker.checkServing()
   access.check('write', 'topic', topic)
   checkCron(cron)
   checkUnambiguous({ cron, zone })
-  await topicOf(broker, { topic, topicId: undefined })
+  if (allowMissingTopic !== true) await topicOf(broker, { topic, topicId: undefined })
   const { nextRun } = await import('../cron.ts')
   const times: number[] = []
   let next = nextRun(cron, zone || 'UTC', broker.time.atMost())

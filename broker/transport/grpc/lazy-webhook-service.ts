@@ -5,6 +5,7 @@ export const WEBHOOKS: LazyService = {
   name: 'tidemark.v1.Push',
   calls: [
     'CreateSubscription',
+    'ValidateSubscription',
     'UpdateSubscription',
     'ListSubscriptions',
     'PauseSubscription',

@@ -126,7 +126,7 @@ export class GrpcRemoteNode implements RemoteBroker {
     ])
     return decodeChanged(
       change.kind === 'create'
-        ? await this.#call(SchedulesService.createSchedule, encodeCreation(change.definition))
+        ? await this.#call(SchedulesService.createSchedule, encodeCreation(change))
         : await this.#call(SchedulesService.changeSchedule, encodeScheduleChange(change)),
     )
   }

@@ -12,7 +12,7 @@ import {
 import { topicIdOf } from '../../../protocol/ids.ts'
 import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
 import type { DelayedRecord, DelayRecordsRequest as DelayOperationRequest } from '../../schedules/operations/delayed-records.ts'
-import type { ScheduleChange, ScheduleDefinition, ScheduleDescription } from '../../schedules/recurring.ts'
+import type { ScheduleChange, ScheduleDescription } from '../../schedules/recurring.ts'
 import { fromScheduleMessage, NO_STATUS, toScheduleMessage } from '../../schedules/schedule-records.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
 
@@ -55,10 +55,10 @@ function decodeDelayed({ record, partition, due, originalDelayMs }: DelayedRecor
   }
 }
 
-export function decodeCreation({ schedule }: CreateScheduleRequest): ScheduleChange {
+export function decodeCreation({ schedule, replace }: CreateScheduleRequest): ScheduleChange {
   if (schedule === undefined) throw new TidemarkError('INVALID_REQUEST', 'the request has no schedule field', { outcome: 'failed' })
   const { name, topic, partition, key, value, headers, cron, zone } = fromScheduleMessage(schedule)
-  return { kind: 'create', name, definition: { name, topic, partition, key, value, headers, cron, zone } }
+  return { kind: 'create', name, definition: { name, topic, partition, key, value, headers, cron, zone }, replace }
 }
 
 const KINDS = {
@@ -87,8 +87,8 @@ export function encodeScheduleChange(change: Exclude<ScheduleChange, { kind: 'cr
   return { name: change.name, action: ACTIONS[change.kind], changeId: change.kind === 'run-now' ? change.changeId : 0 }
 }
 
-export function encodeCreation(definition: ScheduleDefinition): CreateScheduleRequest {
-  return { schedule: toScheduleMessage({ ...definition, isPaused: false, nextMs: undefined, lastMs: undefined, ...NO_STATUS }) }
+export function encodeCreation({ definition, replace = false }: Extract<ScheduleChange, { kind: 'create' }>): CreateScheduleRequest {
+  return { schedule: toScheduleMessage({ ...definition, isPaused: false, nextMs: undefined, lastMs: undefined, ...NO_STATUS }), replace }
 }
 
 export function decodeSchedules({ schedules }: ListSchedulesResponse): readonly ScheduleDescription[] {

@@ -5,6 +5,7 @@ import type {
   CreateSubscriptionResponse,
   ListSubscriptionsResponse,
   PushSubscription as PushSubscriptionMessage,
+  ValidateSubscriptionRequest,
 } from '../../../protocol/gen/tidemark/v1/push.ts'
 import type { CreatedWebhook, CreateWebhookRequest, WebhookDescription, WebhookSettings } from '../../webhooks/operations/webhooks.ts'
 
@@ -12,6 +13,10 @@ import type { CreatedWebhook, CreateWebhookRequest, WebhookDescription, WebhookS
 export function decodeCreateWebhook({ subscription, ...options }: CreateSubscriptionRequest): CreateWebhookRequest {
   if (subscription === undefined) throw new TidemarkError('INVALID_REQUEST', 'the request has no subscription field', { outcome: 'failed' })
   return { ...options, subscription }
+}
+
+export function decodeValidateWebhook(request: ValidateSubscriptionRequest): CreateWebhookRequest {
+  return decodeCreateWebhook({ ...request, fromStart: false })
 }
 
 export function encodeCreated({ subscription, secret }: CreatedWebhook): CreateSubscriptionResponse {

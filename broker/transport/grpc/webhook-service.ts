@@ -11,14 +11,16 @@ import {
   resumeWebhook,
   testWebhook,
   updateWebhook,
+  validateWebhook,
 } from '../../webhooks/operations/webhooks.ts'
 import { handlersFor } from './calls.ts'
-import { decodeCreateWebhook, encodeCreated, encodeWebhook, encodeWebhooks } from './webhook-codec.ts'
+import { decodeCreateWebhook, decodeValidateWebhook, encodeCreated, encodeWebhook, encodeWebhooks } from './webhook-codec.ts'
 
 export function createWebhookService(broker: Broker): PushServer {
   const handle = handlersFor(broker)
   return {
     createSubscription: handle(decodeCreateWebhook, createWebhook, encodeCreated),
+    validateSubscription: handle(decodeValidateWebhook, validateWebhook, (differences) => differences),
     updateSubscription: handle(
       ({ filter, ...change }) => ({ ...change, filter: filter?.conditions }),
       updateWebhook,

@@ -1,8 +1,10 @@
 /** Webhook administration: create, update, list, pause, resume, test and delete. `../delivery.ts` sends the records. */
+import { hash, timingSafeEqual } from 'node:crypto'
 import type { StoredSubscription } from '../../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
+import { WEBHOOK_DEFAULTS } from '../../../protocol/webhook-defaults.ts'
 import { ownerOf } from '../../access/owner-access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
@@ -38,14 +40,10 @@ const URL_LENGTH_MAX = 2000
 const HEADERS_MAX = 20
 const HEADER_NAME_LENGTH_MAX = 100
 const HEADER_LENGTH_MAX = 2000
-const CONCURRENCY_DEFAULT = 10
 const CONCURRENCY_MAX = 500
-const ATTEMPTS_DEFAULT = 10
 const ATTEMPTS_MAX = 1000
-const TIMEOUT_DEFAULT_MS = 15_000
 const TIMEOUT_MIN_MS = 100
 const TIMEOUT_MAX_MS = 600_000
-const BACKOFF_DEFAULT_MS = 5000
 const BACKOFF_MIN_MS = 10
 const BACKOFF_MAX_MS = 3_600_000
 const SECRET_BYTES = 32
@@ -122,16 +120,7 @@ export async function createWebhook(
   await broker.catchUp.ensureTopics([topic])
   if (!broker.view.image.topics.has(topic)) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
   const given = secret === '' ? undefined : parseSecret(secret)
-  const { concurrency, attemptsMax, timeoutMs, backoffMs } = requested
-  const settings = {
-    ...requested,
-    filter: [...requested.filter],
-    headers: { ...requested.headers },
-    concurrency: concurrency || CONCURRENCY_DEFAULT,
-    attemptsMax: attemptsMax || ATTEMPTS_DEFAULT,
-    timeoutMs: timeoutMs || TIMEOUT_DEFAULT_MS,
-    backoffMs: backoffMs || BACKOFF_DEFAULT_MS,
-  }
+  const settings = withDefaults(requested)
   checkSettings(broker, settings)
   const existing = await findWebhook(broker, name)
   if (existing !== undefined) {
@@ -152,6 +141,48 @@ export async function createWebhook(
   }
   await broker.controller.send('alterPush', { name, before: undefined, after: created }, context)
   return { subscription: redact(created), secret: formatSecret(created.secret) }
+}
+
+/** Validates a webhook without storing it. Reports which of its write-only settings differ from those of the existing webhook. */
+export async function validateWebhook(
+  context: RequestContext,
+  broker: WebhookOperationDeps,
+  { subscription, secret }: CreateWebhookRequest,
+): Promise<{ readonly changedHeaders: string[]; readonly secretChanged: boolean }> {
+  broker.checkServing()
+  const { name, headers } = subscription
+  checkPermissions(context, subscription)
+  validateGroupId(name)
+  checkSettings(broker, withDefaults(subscription))
+  const given = secret === '' ? undefined : parseSecret(secret)
+  const existing = await findWebhook(broker, name)
+  if (broker.view.image.routes.has(name)) throw invalidRequest(`cannot create webhook ${name}: a route has this name`)
+  if (existing === undefined) return { changedHeaders: [], secretChanged: false }
+  checkIndirect(context.access, 'read', existing.topic, topicAlias(name))
+  const isSameHeader = (header: string): boolean =>
+    Object.hasOwn(existing.headers, header) && isSameSecret(existing.headers[header] ?? '', headers[header] ?? '')
+  return {
+    changedHeaders: Object.keys(headers).filter((header) => !isSameHeader(header)),
+    secretChanged: given !== undefined && !isSameSecret(given, existing.secret),
+  }
+}
+
+/** Compares in constant time. */
+function isSameSecret(one: string | Buffer, other: string | Buffer): boolean {
+  return timingSafeEqual(hash('sha256', one, 'buffer'), hash('sha256', other, 'buffer'))
+}
+
+function withDefaults(requested: WebhookSettings): WebhookSettings & Pick<StoredSubscription, 'filter' | 'headers'> {
+  const { concurrency, attemptsMax, timeoutMs, backoffMs } = requested
+  return {
+    ...requested,
+    filter: [...requested.filter],
+    headers: { ...requested.headers },
+    concurrency: concurrency || WEBHOOK_DEFAULTS.concurrency,
+    attemptsMax: attemptsMax || WEBHOOK_DEFAULTS.attemptsMax,
+    timeoutMs: timeoutMs || WEBHOOK_DEFAULTS.timeoutMs,
+    backoffMs: backoffMs || WEBHOOK_DEFAULTS.backoffMs,
+  }
 }
 
 export async function updateWebhook(

@@ -138,6 +138,7 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'DeadLetters/DropDeadLetters': { request: (topic, group) => ({ topic, group }) },
   'Groups/DeleteOffsets': { request: (topic, group) => ({ group, topics: [{ topic }] }) },
   'Push/CreateSubscription': { request: (topic, group) => ({ subscription: subscription(topic, group) }) },
+  'Push/ValidateSubscription': { request: (topic, group) => ({ subscription: subscription(topic, group) }) },
   'Push/UpdateSubscription': { request: (_, group) => ({ name: group, concurrency: 2 }) },
   'Push/ListSubscriptions': { request: (_, group) => ({ name: group }) },
   'Push/PauseSubscription': { request: (_, group) => ({ name: group }) },

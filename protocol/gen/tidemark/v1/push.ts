@@ -64,6 +64,23 @@ export interface CreateSubscriptionResponse {
   secret: string;
 }
 
+/** The settings to validate. The topic does not have to exist yet. */
+export interface ValidateSubscriptionRequest {
+  subscription:
+    | PushSubscription
+    | undefined;
+  /** The signing secret. If empty, it is not compared. */
+  secret: string;
+}
+
+/** The differences from the existing webhook that ListSubscriptions does not reveal. Empty if no webhook has the name. */
+export interface ValidateSubscriptionResponse {
+  /** The names of the request's headers that the webhook does not have, or has with another value. */
+  changedHeaders: string[];
+  /** The webhook has another signing secret. */
+  secretChanged: boolean;
+}
+
 /** The settings to change. Absent fields keep their values. */
 export interface UpdateSubscriptionRequest {
   name: string;
@@ -586,6 +603,142 @@ export const CreateSubscriptionResponse: MessageFns<CreateSubscriptionResponse> 
       ? PushSubscription.fromPartial(object.subscription)
       : undefined;
     message.secret = object.secret ?? "";
+    return message;
+  },
+};
+
+function createBaseValidateSubscriptionRequest(): ValidateSubscriptionRequest {
+  return { subscription: undefined, secret: "" };
+}
+
+export const ValidateSubscriptionRequest: MessageFns<ValidateSubscriptionRequest> = {
+  encode(message: ValidateSubscriptionRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.subscription !== undefined) {
+      PushSubscription.encode(message.subscription, writer.uint32(10).fork()).join();
+    }
+    if (message.secret !== "") {
+      writer.uint32(18).string(message.secret);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ValidateSubscriptionRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseValidateSubscriptionRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.subscription = PushSubscription.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.secret = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ValidateSubscriptionRequest>, I>>(base?: I): ValidateSubscriptionRequest {
+    return ValidateSubscriptionRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ValidateSubscriptionRequest>, I>>(object: I): ValidateSubscriptionRequest {
+    const message = createBaseValidateSubscriptionRequest();
+    message.subscription = (object.subscription !== undefined && object.subscription !== null)
+      ? PushSubscription.fromPartial(object.subscription)
+      : undefined;
+    message.secret = object.secret ?? "";
+    return message;
+  },
+};
+
+function createBaseValidateSubscriptionResponse(): ValidateSubscriptionResponse {
+  return { changedHeaders: [], secretChanged: false };
+}
+
+export const ValidateSubscriptionResponse: MessageFns<ValidateSubscriptionResponse> = {
+  encode(message: ValidateSubscriptionResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.changedHeaders) {
+      writer.uint32(10).string(v!);
+    }
+    if (message.secretChanged !== false) {
+      writer.uint32(16).bool(message.secretChanged);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ValidateSubscriptionResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseValidateSubscriptionResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.changedHeaders.push(reader.string());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.secretChanged = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ValidateSubscriptionResponse>, I>>(base?: I): ValidateSubscriptionResponse {
+    return ValidateSubscriptionResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ValidateSubscriptionResponse>, I>>(object: I): ValidateSubscriptionResponse {
+    const message = createBaseValidateSubscriptionResponse();
+    message.changedHeaders = object.changedHeaders?.map((e) => e) || [];
+    message.secretChanged = object.secretChanged ?? false;
     return message;
   },
 };
@@ -1877,6 +2030,18 @@ export const PushService = {
       Buffer.from(CreateSubscriptionResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CreateSubscriptionResponse => CreateSubscriptionResponse.decode(value),
   },
+  /** Validates settings without storing them, and compares them with the header values and the secret of an existing webhook. */
+  validateSubscription: {
+    path: "/tidemark.v1.Push/ValidateSubscription" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ValidateSubscriptionRequest): Buffer =>
+      Buffer.from(ValidateSubscriptionRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ValidateSubscriptionRequest => ValidateSubscriptionRequest.decode(value),
+    responseSerialize: (value: ValidateSubscriptionResponse): Buffer =>
+      Buffer.from(ValidateSubscriptionResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ValidateSubscriptionResponse => ValidateSubscriptionResponse.decode(value),
+  },
   /** Changes the settings that are present in the request. */
   updateSubscription: {
     path: "/tidemark.v1.Push/UpdateSubscription" as const,
@@ -1954,6 +2119,8 @@ export const PushService = {
 export interface PushServer extends UntypedServiceImplementation {
   /** Creates a webhook, which delivers the records that are produced after the response. Succeeds if an identical webhook exists. */
   createSubscription: handleUnaryCall<CreateSubscriptionRequest, CreateSubscriptionResponse>;
+  /** Validates settings without storing them, and compares them with the header values and the secret of an existing webhook. */
+  validateSubscription: handleUnaryCall<ValidateSubscriptionRequest, ValidateSubscriptionResponse>;
   /** Changes the settings that are present in the request. */
   updateSubscription: handleUnaryCall<UpdateSubscriptionRequest, UpdateSubscriptionResponse>;
   /** Lists the webhooks that the caller may describe, with their delivery status, sorted by name. */

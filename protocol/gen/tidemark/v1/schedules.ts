@@ -223,7 +223,14 @@ export interface Schedule {
 /** The schedule to create. */
 export interface CreateScheduleRequest {
   /** The new schedule. Its `paused` field and all later fields are ignored. The caller becomes the owner. */
-  schedule: Schedule | undefined;
+  schedule:
+    | Schedule
+    | undefined;
+  /**
+   * If a different schedule has the name, update it in place. It keeps its last run and its paused state. Requires `write` on its current
+   * topic too.
+   */
+  replace: boolean;
 }
 
 /** Returned when the schedule is durable. */
@@ -236,6 +243,8 @@ export interface PreviewScheduleRequest {
   topic: string;
   cron: string;
   zone: string;
+  /** Do not require the topic to exist. */
+  allowMissingTopic: boolean;
 }
 
 /** The next run times. */
@@ -1526,13 +1535,16 @@ export const Schedule: MessageFns<Schedule> = {
 };
 
 function createBaseCreateScheduleRequest(): CreateScheduleRequest {
-  return { schedule: undefined };
+  return { schedule: undefined, replace: false };
 }
 
 export const CreateScheduleRequest: MessageFns<CreateScheduleRequest> = {
   encode(message: CreateScheduleRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.schedule !== undefined) {
       Schedule.encode(message.schedule, writer.uint32(10).fork()).join();
+    }
+    if (message.replace !== false) {
+      writer.uint32(16).bool(message.replace);
     }
     return writer;
   },
@@ -1558,6 +1570,14 @@ export const CreateScheduleRequest: MessageFns<CreateScheduleRequest> = {
             message.schedule = Schedule.decode(reader, reader.uint32());
             continue;
           }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.replace = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1578,6 +1598,7 @@ export const CreateScheduleRequest: MessageFns<CreateScheduleRequest> = {
     message.schedule = (object.schedule !== undefined && object.schedule !== null)
       ? Schedule.fromPartial(object.schedule)
       : undefined;
+    message.replace = object.replace ?? false;
     return message;
   },
 };
@@ -1640,7 +1661,7 @@ export const CreateScheduleResponse: MessageFns<CreateScheduleResponse> = {
 };
 
 function createBasePreviewScheduleRequest(): PreviewScheduleRequest {
-  return { topic: "", cron: "", zone: "" };
+  return { topic: "", cron: "", zone: "", allowMissingTopic: false };
 }
 
 export const PreviewScheduleRequest: MessageFns<PreviewScheduleRequest> = {
@@ -1653,6 +1674,9 @@ export const PreviewScheduleRequest: MessageFns<PreviewScheduleRequest> = {
     }
     if (message.zone !== "") {
       writer.uint32(26).string(message.zone);
+    }
+    if (message.allowMissingTopic !== false) {
+      writer.uint32(32).bool(message.allowMissingTopic);
     }
     return writer;
   },
@@ -1694,6 +1718,14 @@ export const PreviewScheduleRequest: MessageFns<PreviewScheduleRequest> = {
             message.zone = reader.string();
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.allowMissingTopic = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1714,6 +1746,7 @@ export const PreviewScheduleRequest: MessageFns<PreviewScheduleRequest> = {
     message.topic = object.topic ?? "";
     message.cron = object.cron ?? "";
     message.zone = object.zone ?? "";
+    message.allowMissingTopic = object.allowMissingTopic ?? false;
     return message;
   },
 };
