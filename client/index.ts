@@ -69,6 +69,22 @@ export type {
   DelayedListOptions,
   DelayedRecord,
 } from './admin/delayed-admin.ts'
+export { ApplyError, ConfigurationError } from './admin/declarative/errors.ts'
+export type { ExportedConfiguration, ExportedWebhook, ExportOptions } from './admin/declarative/export-types.ts'
+export type {
+  AclSpec,
+  AppliedChange,
+  ApplyOptions,
+  Configuration,
+  ConfigurationPlan,
+  ConfigurationProblem,
+  PlannedChange,
+  QuotaSpec,
+  RouteSpec,
+  ScheduleSpec,
+  TopicSpec,
+  WebhookSpec,
+} from './admin/declarative/types.ts'
 export type { ArchiveAdmin } from './admin/archive-admin.ts'
 export type {
   ArchiveContents,

@@ -81,6 +81,7 @@ export const EXTENDED = [
   'test/e2e/oldest-node.test.ts',
   // The crash images cover power loss.
   'test/integration/power-cuts.test.ts',
+  'test/integration/declarative/large.test.ts',
   'test/integration/table-memory.test.ts',
   'test/log/compaction-crash.test.ts',
   // `applications-kill.test.ts` kills nodes under all three features at once.

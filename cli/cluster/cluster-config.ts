@@ -1,10 +1,10 @@
 /** `tidemark cluster config`: shows and changes the cluster-wide topic defaults and the replication throttles. */
 import type { Command } from 'commander'
+import { recordDeletions } from '../../client/admin/record-deletions.ts'
 import type { ConfigEntry } from '../../client/index.ts'
 import { clusterKeyOf } from '../../protocol/cluster-config.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { isCompacted, isRetentionLimited, parseTopicConfig } from '../../protocol/topic-config.ts'
-import { formatDuration, formatSize } from '../../protocol/units.ts'
+import { parseTopicConfig } from '../../protocol/topic-config.ts'
 import { collect, pairOf, wholeNumber } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, printRows } from '../terminal/output.ts'
@@ -59,11 +59,5 @@ function newDeletions(current: readonly ConfigEntry[], set: Readonly<Record<stri
   const changed = Object.entries(set).map(([name, value]) => [clusterKeyOf(name), value] as const)
   const before = parseTopicConfig({}, Object.fromEntries(entries))
   const after = parseTopicConfig({}, Object.fromEntries([...kept, ...changed]))
-  const isLowered = (limit: 'retentionMs' | 'retentionBytes'): boolean =>
-    after[limit] < (isRetentionLimited(after) && !isRetentionLimited(before) ? Number.POSITIVE_INFINITY : before[limit])
-  return [
-    ...(isLowered('retentionMs') ? [`records older than ${formatDuration(after.retentionMs)}`] : []),
-    ...(isLowered('retentionBytes') ? [`the oldest records beyond ${formatSize(after.retentionBytes)} per partition`] : []),
-    ...(isCompacted(after) && !isCompacted(before) ? ['all but the newest record of each key'] : []),
-  ]
+  return recordDeletions(before, after)
 }

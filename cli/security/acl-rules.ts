@@ -1,4 +1,5 @@
 /** Converts the options of `tidemark acl` to ACL rules. */
+import { ALL_OPERATIONS, kindOf, nameOf, OPERATIONS } from '../../client/admin/acl-text.ts'
 import type { Rule, RuleOperation, RuleResource } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nearestName } from '../../protocol/nearest-name.ts'
@@ -15,25 +16,13 @@ export interface RuleFlags {
   readonly host?: string
 }
 
-type Kind = 'topic' | 'group' | 'transactional id' | 'cluster'
-
-/** The operations that apply to each resource type. */
-const OPERATIONS: Readonly<Record<Kind, readonly RuleOperation[]>> = {
-  topic: ['all', 'read', 'write', 'create', 'delete', 'alter', 'describe', 'describe-configs', 'alter-configs'],
-  group: ['all', 'read', 'describe', 'delete'],
-  'transactional id': ['all', 'write', 'describe'],
-  cluster: ['all', 'create', 'alter', 'describe', 'cluster-action', 'describe-configs', 'alter-configs', 'idempotent-write'],
-}
-
-const ALL: readonly string[] = [...new Set(Object.values(OPERATIONS).flat())]
-
 /** Parses an operation name. For an unknown name, throws `USAGE` and suggests the closest valid one. */
 export function operationOf(text: string): RuleOperation {
-  if (ALL.includes(text)) return text as RuleOperation
-  const nearest = nearestName(text, ALL)
+  if (ALL_OPERATIONS.includes(text as RuleOperation)) return text as RuleOperation
+  const nearest = nearestName(text, ALL_OPERATIONS)
   throw new TidemarkError(
     'USAGE',
-    `unknown operation ${JSON.stringify(text)}; ${nearest === undefined ? `expected one of ${ALL.join(', ')}` : `did you mean ${nearest}?`}`,
+    `unknown operation ${JSON.stringify(text)}; ${nearest === undefined ? `expected one of ${ALL_OPERATIONS.join(', ')}` : `did you mean ${nearest}?`}`,
   )
 }
 
@@ -73,23 +62,4 @@ export function rulesOf(user: string, flags: RuleFlags): Rule[] {
   const unused = operations.find((operation) => !rules.some((rule) => rule.operation === operation))
   if (unused !== undefined) throw new TidemarkError('USAGE', `operation ${unused} does not apply to any of the specified resources`)
   return rules
-}
-
-export function nameOf(resource: RuleResource): string {
-  if ('topic' in resource) return `topic ${resource.topic}`
-  if ('group' in resource) return `group ${resource.group}`
-  return 'cluster' in resource ? 'cluster' : `transactional id ${resource.transactionalId}`
-}
-
-function kindOf(resource: RuleResource): Kind {
-  if ('topic' in resource) return 'topic'
-  if ('group' in resource) return 'group'
-  return 'cluster' in resource ? 'cluster' : 'transactional id'
-}
-
-/** Formats a rule, for example `app may read topic orders.*`. */
-export function formatRule(rule: Rule): string {
-  const subject = rule.user !== '*' ? rule.user : rule.denied ? 'everybody' : 'every authenticated user'
-  const hostClause = rule.host === undefined || rule.host === '*' ? '' : ` from ${rule.host}`
-  return `${subject} ${rule.denied ? 'may not' : 'may'} ${rule.operation === 'all' ? 'do everything with' : rule.operation} ${nameOf(rule)}${hostClause}`
 }

@@ -1,6 +1,6 @@
 /** `tidemark quota …`: manages produce and consume byte-rate quotas. */
 import type { Command } from 'commander'
-import type { QuotaSubject } from '../../client/index.ts'
+import { formatSubject, type QuotaSubject } from '../../client/admin/quota-admin.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { formatSize } from '../../protocol/units.ts'
 import { sizeOf } from '../terminal/arguments.ts'
@@ -95,13 +95,6 @@ async function remove(flags: SubjectFlags, options: GlobalOptions): Promise<void
     await admin.quotas.delete(subject)
     note(existed ? `quota deleted: ${formatSubject(subject)}` : 'no such quota; `tidemark quota list` shows all quotas')
   })
-}
-
-/** Formats the subject of a quota, for example `user reports, each client`. */
-function formatSubject({ user, clientId }: QuotaSubject): string {
-  const nameOf = (kind: string, name: string | undefined): string[] =>
-    name === undefined ? [] : [name === '' ? `each ${kind}` : `${kind} ${name}`]
-  return [...nameOf('user', user), ...nameOf('client', clientId)].join(', ')
 }
 
 function subjectOf({ forUser: user, client, eachUser, eachClient }: SubjectFlags): QuotaSubject {

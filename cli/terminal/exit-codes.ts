@@ -1,7 +1,7 @@
 /** Maps error codes to the exit status of the CLI. */
 import { ERRORS, type ErrorCode } from '../../protocol/errors.ts'
 
-export const EXIT = { ok: 0, failed: 1, usage: 2, notFound: 3, refused: 4, unhealthy: 10, interrupted: 130 } as const
+export const EXIT = { ok: 0, failed: 1, usage: 2, notFound: 3, refused: 4, unhealthy: 10, differences: 11, interrupted: 130 } as const
 
 const USAGE_CODES: ReadonlySet<ErrorCode> = new Set([
   'USAGE',

@@ -148,7 +148,7 @@ function patternOf(resource: RuleResource): Pick<AccessRule, 'resourceType' | 'r
 }
 
 /** Converts a rule to its gRPC message. Throws `USAGE` for an invalid topic name, because such a rule could never match. */
-function wireRule(rule: Rule): AccessRule {
+export function wireRule(rule: Rule): AccessRule {
   // Reject unknown fields, because a misspelt `denied` would turn a deny rule into an allow rule.
   checkKnown<object>(rule, RULE_FIELDS, 'a rule')
   const { user, operation, host = '*', denied = false } = rule
@@ -179,7 +179,7 @@ function wireFilter(filter: RuleFilter): WireFilter {
   return { ...common, ...named, pattern: prefixed ? PATTERN.prefixed : PATTERN.exact }
 }
 
-function ruleOf({ principal, host, operation, resourceType, resourceName, prefixed, denied }: AccessRule): Rule {
+export function ruleOf({ principal, host, operation, resourceType, resourceName, prefixed, denied }: AccessRule): Rule {
   const name = prefixed ? `${resourceName}*` : resourceName
   const user = principal.replace(/^User:/, '')
   return { user, operation: operation as RuleOperation, ...resourceOf(resourceType, name), host, denied }

@@ -14,6 +14,8 @@ import { Attempts, changeWithVersionCheck, readCurrentVersion } from './changes.
 import type { ClusterClient } from '../cluster-client.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
 import { listOffsets, listPartitionOffsets, LATEST, toOffset } from '../consumer/positions.ts'
+import type { ExportedConfiguration, ExportOptions } from './declarative/export-types.ts'
+import type { AppliedChange, ApplyOptions, Configuration, ConfigurationPlan } from './declarative/types.ts'
 import { DelayedAdmin } from './delayed-admin.ts'
 import { GroupAdmin } from './group-admin.ts'
 import { QueueAdmin } from '../queue/queue-admin.ts'
@@ -25,7 +27,7 @@ import { RuleAdmin } from './acl-admin.ts'
 import { ArchiveAdmin } from './archive-admin.ts'
 import { RouteAdmin } from './route-admin.ts'
 import { ScheduleAdmin } from './schedule-admin.ts'
-import { changeTopic, type CreatedTopic, type CreateTopicOptions, createTopic, deleteTopic, growTopic } from './topic-changes.ts'
+import { alterTopicConfigs, type CreatedTopic, type CreateTopicOptions, createTopic, deleteTopic, growTopic } from './topic-changes.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 import { TransactionAdmin } from './transaction-admin.ts'
@@ -192,6 +194,24 @@ export class Admin {
     this.transactions = new TransactionAdmin(client)
   }
 
+  /** Returns the changes that `apply` would make, and changes nothing. Throws a `ConfigurationError` that lists all problems. */
+  async diff(configuration: Configuration, options: AdminCall = {}): Promise<ConfigurationPlan> {
+    return (await import('./declarative/apply.ts')).diff(this.#client, configuration, options)
+  }
+
+  /**
+   * Creates and updates resources so that they match `configuration`, and returns the changes. Applying it again changes nothing, so an
+   * application can call this at every startup. Throws a `ConfigurationError` before the first change, or an `ApplyError` after it.
+   */
+  async apply(configuration: Configuration, options: ApplyOptions = {}): Promise<AppliedChange[]> {
+    return (await import('./declarative/apply.ts')).apply(this.#client, configuration, options)
+  }
+
+  /** Exports topics, ACLs, quotas, schedules, webhooks and routes, without secrets. Throws if the caller may not see all of them. */
+  async export(options: ExportOptions = {}): Promise<ExportedConfiguration> {
+    return (await import('./declarative/export.ts')).exportConfiguration(this.#client, options)
+  }
+
   /** Creates a topic. Resolves once the topic accepts writes. Throws `TOPIC_ALREADY_EXISTS` if the name is in use. */
   createTopic(topic: TopicName, options: CreateTopicOptions = {}): Promise<CreatedTopic> {
     return createTopic(this.#client, nameOf(topic), options)
@@ -241,14 +261,7 @@ export class Admin {
     change: { readonly set?: Readonly<Record<string, string>>; readonly reset?: readonly string[] },
     options: AdminCall & { readonly validateOnly?: boolean } = {},
   ): Promise<void> {
-    const resource = { scope: ConfigScope.TOPIC, name: nameOf(topic) }
-    const alteration = { resource, set: { ...change.set }, reset: [...(change.reset ?? [])] }
-    const attempts = new Attempts(options)
-    const request = { resources: [alteration], validateOnly: options.validateOnly ?? false }
-    const error = await changeTopic(this.#client, resource.name, attempts, async (asOfVersion) => {
-      return (await this.#client.call('alterConfigs', { ...request, asOfVersion }, attempts)).resources[0]?.error
-    })
-    attempts.throwIf(error)
+    await alterTopicConfigs(this.#client, nameOf(topic), change, options)
   }
 
   /** Lists the cluster-wide topic defaults and replication throttles. With `nodeId`, lists the throttles of that node. */

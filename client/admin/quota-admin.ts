@@ -23,7 +23,7 @@ export interface QuotaDescription extends QuotaSubject {
   readonly consumeBytes: number | undefined
 }
 
-const KEYS = { produce: 'producer_byte_rate', consume: 'consumer_byte_rate' } as const
+export const QUOTA_KEYS = { produce: 'producer_byte_rate', consume: 'consumer_byte_rate' } as const
 
 /** Administration of quotas: `tidemark.admin.quotas`. */
 export class QuotaAdmin {
@@ -37,7 +37,7 @@ export class QuotaAdmin {
   async list(options: AdminCall = {}): Promise<QuotaDescription[]> {
     const { quotas } = await this.#client.call('describeQuotas', {}, options)
     return quotas.map(({ user, clientId, limits }) => {
-      return { user, clientId, produceBytes: limits[KEYS.produce], consumeBytes: limits[KEYS.consume] }
+      return { user, clientId, produceBytes: limits[QUOTA_KEYS.produce], consumeBytes: limits[QUOTA_KEYS.consume] }
     })
   }
 
@@ -45,7 +45,7 @@ export class QuotaAdmin {
   set(subject: QuotaSubject, limits: QuotaLimits, options: AdminCall = {}): Promise<void> {
     const given = (['produce', 'consume'] as const).flatMap((name) => {
       const value = limits[name]
-      return value === undefined ? [] : [{ key: KEYS[name], bytes: value === null ? undefined : parseSize(value, name) }]
+      return value === undefined ? [] : [{ key: QUOTA_KEYS[name], bytes: value === null ? undefined : parseSize(value, name) }]
     })
     const set = given.flatMap(({ key, bytes }) => (bytes === undefined ? [] : [[key, bytes]]))
     const reset = given.flatMap(({ key, bytes }) => (bytes === undefined ? [key] : []))
@@ -54,7 +54,7 @@ export class QuotaAdmin {
 
   /** Deletes a quota. Deleting a quota that does not exist is not an error. */
   delete(subject: QuotaSubject, options: AdminCall = {}): Promise<void> {
-    return this.#alter(subject, {}, Object.values(KEYS), options)
+    return this.#alter(subject, {}, Object.values(QUOTA_KEYS), options)
   }
 
   async #alter({ user, clientId }: QuotaSubject, set: Record<string, number>, reset: readonly string[], options: AdminCall): Promise<void> {
@@ -62,4 +62,11 @@ export class QuotaAdmin {
     const [result] = (await this.#client.call('alterQuotas', request, options)).quotas
     if (result?.error !== undefined) throw fromErrorDetail(result.error, 'failed')
   }
+}
+
+/** Formats the subject of a quota, for example `user reports, each client`. */
+export function formatSubject({ user, clientId }: QuotaSubject): string {
+  const nameOf = (kind: string, name: string | undefined): string[] =>
+    name === undefined ? [] : [name === '' ? `each ${kind}` : `${kind} ${name}`]
+  return [...nameOf('user', user), ...nameOf('client', clientId)].join(', ')
 }

@@ -1,12 +1,12 @@
 /**
- * Creates, grows and deletes topics.
+ * Creates, alters, grows and deletes topics.
  *
  * An attempt whose response was lost may have been applied. If a retry then finds the topic already in the requested state, the call
  * succeeds. See `changes.ts` for attempts that arrive late.
  */
 import { toErrorDetail } from '../../protocol/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import type { CreateTopic, CreateTopicResult, TopicDescription } from '../../protocol/gen/tidemark/v1/cluster.ts'
+import { ConfigScope, type CreateTopic, type CreateTopicResult, type TopicDescription } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import type { Durability, PartitionerName } from '../../protocol/topic-config.ts'
 import { type Duration, type Size, UINT32_MAX } from '../../protocol/units.ts'
@@ -138,8 +138,24 @@ export async function growTopic(client: ClusterClient, name: string, partitions:
   if (options.validateOnly !== true) client.updatePartitionCount(name, partitions)
 }
 
+export async function alterTopicConfigs(
+  client: ClusterClient,
+  name: string,
+  change: { readonly set?: Readonly<Record<string, string>>; readonly reset?: readonly string[] },
+  options: ChangeOptions,
+): Promise<void> {
+  const resource = { scope: ConfigScope.TOPIC, name }
+  const alteration = { resource, set: { ...change.set }, reset: [...(change.reset ?? [])] }
+  const attempts = new Attempts(options)
+  const request = { resources: [alteration], validateOnly: options.validateOnly ?? false }
+  const error = await changeTopic(client, name, attempts, async (asOfVersion) => {
+    return (await client.call('alterConfigs', { ...request, asOfVersion }, attempts)).resources[0]?.error
+  })
+  attempts.throwIf(error)
+}
+
 /** Applies a versioned change to a topic. Fails if the topic is deleted and recreated between two attempts. */
-export function changeTopic(
+function changeTopic(
   client: ClusterClient,
   name: string,
   attempts: Attempts,

@@ -27,6 +27,7 @@ const PAGES = [
   'docs/tasks.md',
   'docs/filters.md',
   'docs/tracing.md',
+  'docs/declarative-configuration.md',
   'docs/offset-stores.md',
   'docs/tables.md',
   'docs/routes.md',

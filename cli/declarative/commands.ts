@@ -1,0 +1,105 @@
+/** `tidemark diff`, `apply` and `export`: manage resources with a YAML file. */
+import type { Command } from 'commander'
+import { ApplyError } from '../../client/admin/declarative/errors.ts'
+import type { AppliedChange, PlannedChange } from '../../client/index.ts'
+import { printable } from '../../protocol/printable.ts'
+import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
+import { plural } from '../terminal/arguments.ts'
+import { EXIT } from '../terminal/exit-codes.ts'
+import { note, printRows, write } from '../terminal/output.ts'
+import { confirm } from '../terminal/prompt.ts'
+
+interface ExportFlags {
+  readonly partial?: boolean
+  readonly derived?: boolean
+}
+
+const FILE = 'a YAML file, or - for standard input'
+const NO_CHANGES = 'no changes: the cluster matches the file'
+
+export function addDiff(program: Command): void {
+  program
+    .command('diff')
+    .description(`show the changes that \`apply\` would make; exits with status ${EXIT.differences} if there are any`)
+    .argument('<file>', FILE)
+    .action((path: string, _flags: object, command: Command) => diff(path, command.optsWithGlobals()))
+}
+
+export function addApply(program: Command): void {
+  program
+    .command('apply')
+    .description('create and update the topics, ACLs, quotas, schedules, webhooks and routes in a file')
+    .argument('<file>', FILE)
+    .action((path: string, _flags: object, command: Command) => apply(path, command.optsWithGlobals()))
+}
+
+export function addExport(program: Command): void {
+  program
+    .command('export')
+    .description('print the topics, ACLs, quotas, schedules, webhooks and routes as a file for `apply`')
+    .option('--partial', 'export what you may see and list the omissions, instead of failing')
+    .option('--derived', 'also export the dead-letter and results topics that queues have created')
+    .action((flags: ExportFlags, command: Command) => exportFile(flags, command.optsWithGlobals()))
+}
+
+async function diff(path: string, options: GlobalOptions): Promise<void> {
+  const { withConfigurationFile } = await import('./configuration-file.ts')
+  await withConfigurationFile(path, options, async (admin, file) => {
+    const { changes, unauthorized } = await admin.diff(file.configuration)
+    if (changes.length > 0) process.exitCode = EXIT.differences
+    await (options.output === 'table' ? write(formatPlan(changes)) : printChanges(changes, options))
+    for (const problem of unauthorized) note(`not validated: ${file.format(problem)}`)
+    note(changes.length === 0 ? NO_CHANGES : `${plural(changes.length, 'change')} to apply`)
+  })
+}
+
+async function apply(path: string, options: GlobalOptions): Promise<void> {
+  const { withConfigurationFile } = await import('./configuration-file.ts')
+  const isTable = options.output === 'table'
+  const abort = new AbortController()
+  const showPlan = async (changes: readonly PlannedChange[]): Promise<void> => {
+    if (isTable) await write(formatPlan(changes))
+    else if (options.yes !== true) process.stderr.write(formatPlan(changes))
+    await confirm(`Apply ${plural(changes.length, 'change')}`, options)
+    // From here on, an interrupt must not exit before the command has reported which changes were made.
+    interruptSignal().addEventListener('abort', () => abort.abort())
+  }
+  await withConfigurationFile(path, options, async (admin, { configuration }) => {
+    try {
+      const changes = await admin.apply(configuration, { confirm: showPlan, signal: abort.signal })
+      if (!isTable) await printChanges(changes, options)
+      note(changes.length === 0 ? NO_CHANGES : `${plural(changes.length, 'change')} applied`)
+    } catch (error) {
+      if (!(error instanceof ApplyError)) throw error
+      await (isTable ? write(`\n${error.changes.map(formatResult).join('')}`) : printChanges(error.changes, options))
+      note('the applied changes remain; run the command again to make the others')
+      throw error
+    }
+  })
+}
+
+async function exportFile({ partial = false, derived = false }: ExportFlags, options: GlobalOptions): Promise<void> {
+  const { formatJson, formatYaml } = await import('./yaml-output.ts')
+  const exported = await withClient(options, ({ admin }) => admin.export({ partial, derived }))
+  const { output } = options
+  await write(output === 'json' || output === 'jsonl' ? formatJson(exported, output === 'json' ? 2 : 0) : formatYaml(exported))
+  for (const text of exported.omitted) note(`omitted: ${text}`)
+}
+
+function printChanges(changes: readonly PlannedChange[], { output }: GlobalOptions): Promise<void> {
+  const rows = changes.map((change) => ({ ...change }))
+  return printRows(rows, output)
+}
+
+function formatPlan(changes: readonly PlannedChange[]): string {
+  const lines = changes.flatMap(({ action, kind, name, fields, warnings }) => [
+    `${action === 'create' ? '+' : '~'} ${kind} ${name}`,
+    ...fields.map(({ field, from, to }) => `    ${field}: ${from === undefined ? '' : `${from} -> `}${to}`),
+    ...warnings.map((warning) => `    warning: ${warning}`),
+  ])
+  return lines.map((line) => `${printable(line)}\n`).join('')
+}
+
+function formatResult({ status, action, kind, name, error }: AppliedChange): string {
+  return `${printable(`${status}: ${action} ${kind} ${name}${error === undefined ? '' : `: ${error}`}`)}\n`
+}

@@ -1,0 +1,82 @@
+/** Loads a configuration file, and reports its problems with their positions. */
+import { createReadStream } from 'node:fs'
+import { dirname } from 'node:path'
+import { readConfiguration } from '../../client/admin/declarative/desired-state.ts'
+import { ConfigurationError } from '../../client/admin/declarative/errors.ts'
+import type { Admin, Configuration, ConfigurationProblem } from '../../client/index.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { decodeText } from '../../protocol/text-files.ts'
+import { type GlobalOptions, withClient } from '../connection/connect.ts'
+import { asUsage, plural } from '../terminal/arguments.ts'
+import { EXIT } from '../terminal/exit-codes.ts'
+import { note, printOne } from '../terminal/output.ts'
+import { resolveReferences } from './secret-references.ts'
+import { type FileProblem, YamlFile } from './yaml-file.ts'
+
+const FILE_BYTES_MAX = 64 * 1024 * 1024
+
+export interface ConfigurationFile {
+  readonly configuration: Configuration
+  /** Formats a problem as `file:line:column: message`. */
+  format(problem: ConfigurationProblem): string
+}
+
+/** Calls `work` with the content of a file. If the file has problems, prints all of them and sets the exit status instead. */
+export async function withConfigurationFile(
+  path: string,
+  options: GlobalOptions,
+  work: (admin: Admin, file: ConfigurationFile) => Promise<void>,
+): Promise<void> {
+  const name = path === '-' ? '<stdin>' : path
+  const bytes = await readBytes(path, name)
+  const yaml = new YamlFile(asUsage(() => decodeText(bytes, name)))
+  if (yaml.value === undefined) return report(name, yaml.problems, options)
+  const configuration = yaml.value as Configuration
+  const locate = (problems: readonly ConfigurationProblem[]): FileProblem[] => problems.map((problem) => yaml.locate(problem))
+  const inFile = [...yaml.problems, ...locate(resolveReferences(configuration, dirname(path)))]
+  let { problems } = await readConfiguration(configuration)
+  const isValid = inFile.length + problems.length === 0
+  try {
+    await withClient(options, async ({ admin }) => {
+      // An invalid file is still compared with the cluster, so that one run reports all problems.
+      if (isValid) await work(admin, { configuration, format: (problem) => formatLine(name, yaml.locate(problem)) })
+      else await admin.diff(configuration)
+    })
+    if (isValid) return
+  } catch (error) {
+    if (error instanceof ConfigurationError) problems = error.problems
+    else if (isValid) throw error
+    else note(`the file was not checked against the cluster: ${TidemarkError.from(error).message}`)
+  }
+  // A value that could not be read is absent from the configuration. Do not also report it as missing.
+  const reported = new Set(inFile.map(({ line, column }) => `${line}:${column}`))
+  await report(name, [...inFile, ...locate(problems).filter(({ line, column }) => !reported.has(`${line}:${column}`))], options)
+}
+
+async function readBytes(path: string, name: string): Promise<Buffer> {
+  const chunks: Buffer[] = []
+  let size = 0
+  try {
+    for await (const chunk of (path === '-' ? process.stdin : createReadStream(path)) as AsyncIterable<Buffer>) {
+      size += chunk.length
+      if (size > FILE_BYTES_MAX) throw new Error(`it is larger than ${FILE_BYTES_MAX} bytes`)
+      chunks.push(chunk)
+    }
+  } catch (cause) {
+    throw new TidemarkError('USAGE', `${name} cannot be read: ${(cause as Error).message}`, { cause })
+  }
+  return Buffer.concat(chunks)
+}
+
+function formatLine(name: string, { line, column, message }: FileProblem): string {
+  return `${name}:${line}:${column}: ${message}`
+}
+
+async function report(name: string, found: readonly FileProblem[], { output }: GlobalOptions): Promise<void> {
+  const unique = new Map(found.map((problem) => [formatLine(name, problem), problem]))
+  const problems = [...unique.values()].sort((a, b) => a.line - b.line || a.column - b.column)
+  process.exitCode = EXIT.usage
+  for (const problem of problems) note(formatLine(name, problem))
+  note(`error: ${name} has ${plural(problems.length, 'problem')} [INVALID_CONFIG]. Nothing was changed.`)
+  if (output !== 'table') await printOne({ problems: problems.map((problem) => ({ file: name, ...problem })) }, output)
+}

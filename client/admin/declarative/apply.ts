@@ -1,0 +1,73 @@
+/** Compares a configuration with a cluster, and applies the differences. `Admin` loads this file on first use. */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { cancelled } from '../../../protocol/retry.ts'
+import type { ClusterClient } from '../../cluster-client.ts'
+import { checkKnown } from '../../known-options.ts'
+import type { AdminCall } from '../admin-call.ts'
+import { planAcls } from './acls.ts'
+import { readConfiguration } from './desired-state.ts'
+import { ApplyError, ConfigurationError } from './errors.ts'
+import { isDenial, mapConcurrently, Planner, type Stage, type Step } from './planner.ts'
+import { planQuotas } from './quotas.ts'
+import { planRoutes } from './routes.ts'
+import { planSchedules } from './schedules.ts'
+import { planTopics } from './topics.ts'
+import type { AppliedChange, ApplyOptions, Configuration, ConfigurationPlan } from './types.ts'
+import { planWebhooks } from './webhooks.ts'
+
+export async function diff(client: ClusterClient, configuration: Configuration, call: AdminCall): Promise<ConfigurationPlan> {
+  const planner = new Planner(client, call)
+  const stages = await plan(planner, configuration)
+  return { changes: stages.flat().flatMap(({ changes }) => changes), unauthorized: planner.unauthorized }
+}
+
+export async function apply(client: ClusterClient, configuration: Configuration, options: ApplyOptions): Promise<AppliedChange[]> {
+  checkKnown(options, { confirm: true, signal: true }, 'apply')
+  const { confirm, ...call } = options
+  const planner = new Planner(client, call)
+  const stages = await plan(planner, configuration)
+  if (planner.unauthorized.length > 0) throw new ConfigurationError(planner.unauthorized)
+  const steps = stages.flat()
+  if (steps.length > 0) await confirm?.(steps.flatMap(({ changes }) => changes))
+  const results = new Map<Step, Pick<AppliedChange, 'status' | 'error'>>()
+  const report = (): AppliedChange[] =>
+    steps.flatMap((step) => step.changes.map((change) => ({ ...change, status: 'skipped' as const, ...results.get(step) })))
+  const run = async (step: Step): Promise<void> => {
+    if (call.signal?.aborted === true) throw cancelled(call.signal, 'failed')
+    try {
+      await step.run()
+      results.set(step, { status: 'applied' })
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      results.set(step, { status: statusOf(error), error: error.message })
+      throw error
+    }
+  }
+  try {
+    for (const stage of stages) await mapConcurrently(stage, run)
+  } catch (error) {
+    throw new ApplyError(TidemarkError.from(error), report())
+  }
+  return report()
+}
+
+/** Returns the stages in dependency order. ACLs come last, so that a new deny rule cannot lock the caller out of the other changes. */
+async function plan(planner: Planner, configuration: Configuration): Promise<Stage[]> {
+  const desired = await readConfiguration(configuration)
+  const stages = [
+    ...(await planTopics(planner, desired.topics)),
+    ...(await planQuotas(planner, desired.quotas)),
+    // Routes and webhooks start at the end of their topics, so they must exist before a new schedule writes its first record.
+    ...(await planWebhooks(planner, desired.webhooks)),
+    ...(await planRoutes(planner, desired.routes)),
+    ...(await planSchedules(planner, desired.schedules)),
+    ...(await planAcls(planner, desired.acls)),
+  ]
+  if (desired.problems.length > 0) throw new ConfigurationError(desired.problems)
+  return stages
+}
+
+function statusOf({ code, outcome, retriable }: TidemarkError): 'failed' | 'indeterminate' {
+  if (outcome !== undefined && !isDenial(code)) return outcome === 'failed' ? 'failed' : 'indeterminate'
+  return retriable || code === 'CANCELLED' || code === 'INTERNAL' ? 'indeterminate' : 'failed'
+}

@@ -1,0 +1,35 @@
+/** Validates a configuration as far as that is possible without a cluster. */
+import type { Rule } from '../acl-admin.ts'
+import { readAcls } from './acls.ts'
+import { Field } from './field.ts'
+import { type DesiredQuota, readQuotas } from './quotas.ts'
+import { type DesiredRoute, readRoutes } from './routes.ts'
+import { type DesiredSchedule, readSchedules } from './schedule-specs.ts'
+import { type DesiredTopic, readTopics } from './topic-specs.ts'
+import type { ConfigurationProblem } from './types.ts'
+import { type DesiredWebhook, readWebhooks } from './webhook-specs.ts'
+
+/** The resources that are complete enough to be compared with a cluster. Planning adds to `problems`. */
+export interface DesiredState {
+  readonly problems: readonly ConfigurationProblem[]
+  readonly topics: readonly DesiredTopic[]
+  readonly acls: readonly Rule[]
+  readonly quotas: readonly DesiredQuota[]
+  readonly schedules: readonly DesiredSchedule[]
+  readonly webhooks: readonly DesiredWebhook[]
+  readonly routes: readonly DesiredRoute[]
+}
+
+export async function readConfiguration(configuration: unknown): Promise<DesiredState> {
+  const root = new Field(configuration ?? null)
+  root.hasFields(['topics', 'acls', 'quotas', 'schedules', 'webhooks', 'routes'], { rules: 'acls', push: 'webhooks' })
+  return {
+    problems: root.problems,
+    topics: readTopics(root.get('topics')),
+    acls: readAcls(root.get('acls')),
+    quotas: readQuotas(root.get('quotas')),
+    schedules: await readSchedules(root.get('schedules')),
+    webhooks: readWebhooks(root.get('webhooks')),
+    routes: readRoutes(root.get('routes'), root.get('webhooks')),
+  }
+}

@@ -1,0 +1,163 @@
+/** Exports the resources of a cluster as a configuration. `Admin` loads this file on first use. */
+import { isDeepStrictEqual } from 'node:util'
+import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { AccessRule } from '../../../protocol/gen/tidemark/v1/access.ts'
+import type { TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster.ts'
+import type { ClusterClient } from '../../cluster-client.ts'
+import { checkKnown } from '../../known-options.ts'
+import { metadataRequest } from '../../topic-metadata.ts'
+import { ruleOf, wireRule } from '../acl-admin.ts'
+import { formatRule } from '../acl-text.ts'
+import type { AdminCall } from '../admin-call.ts'
+import { QuotaAdmin } from '../quota-admin.ts'
+import { RouteAdmin } from '../route-admin.ts'
+import { PushAdmin } from '../webhook-admin.ts'
+import { aclSpec, quotaSpec, routeSpec, scheduleSpec, topicSpec, webhookSpec } from './export-specs.ts'
+import type { ExportedConfiguration, ExportOptions } from './export-types.ts'
+import { batchesOf, isDenial, mapConcurrently } from './planner.ts'
+import { currentSettings, currentTopics } from './topic-state.ts'
+import type { AclSpec, ScheduleSpec, TopicSpec } from './types.ts'
+
+export function exportConfiguration(client: ClusterClient, options: ExportOptions): Promise<ExportedConfiguration> {
+  checkKnown(options, { partial: true, derived: true, signal: true }, 'export')
+  return new Exporter(client, options).run()
+}
+
+class Exporter {
+  readonly #client: ClusterClient
+  readonly #options: ExportOptions
+  readonly #call: AdminCall
+  readonly #omitted: string[] = []
+
+  constructor(client: ClusterClient, options: ExportOptions) {
+    this.#client = client
+    this.#options = options
+    this.#call = options.signal === undefined ? {} : { signal: options.signal }
+  }
+
+  async run(): Promise<ExportedConfiguration> {
+    const [client, call] = [this.#client, this.#call]
+    const listRules = async (): Promise<AccessRule[]> => (await client.call('listRules', { filter: undefined }, call)).rules
+    const rules = await this.#list('ACLs', listRules())
+    const quotas = await this.#list('quotas', new QuotaAdmin(client).list(call))
+    const schedules = await this.#schedules()
+    const webhooks = await this.#list('webhooks', new PushAdmin(client).list(call))
+    const routes = await this.#list('routes', new RouteAdmin(client).list(call))
+    const used = [
+      ...schedules.map(([, { to }]) => to),
+      ...webhooks.map(({ topic }) => topic),
+      ...routes.flatMap(({ from, to }) => [from, to]),
+    ]
+    const topics = await this.#topics(new Set(used))
+    // Checked last, so that a permission that was revoked during the export is noticed.
+    await this.#checkVisibility(rules.length === 0 ? rules : await listRules())
+    const variables = new Set<string>()
+    const sections = {
+      topics: Object.fromEntries(topics),
+      acls: this.#acls(rules),
+      quotas: quotas.map(quotaSpec),
+      schedules: Object.fromEntries(schedules),
+      webhooks: Object.fromEntries(webhooks.map((webhook) => [webhook.name, webhookSpec(webhook, variables)])),
+      routes: Object.fromEntries(routes.map((route) => [route.name, routeSpec(route)])),
+    }
+    const configuration = Object.fromEntries(Object.entries(sections).filter(([, section]) => Object.keys(section).length > 0))
+    return { configuration, omitted: this.#omitted }
+  }
+
+  /** Records that something cannot be exported. Throws unless a partial export was requested, and for errors such as a timeout. */
+  #omit(what: string, caught: unknown): void {
+    const error = TidemarkError.from(caught)
+    if (!isDenial(error.code) && error.code !== 'UNSUPPORTED') throw error
+    if (this.#options.partial !== true)
+      throw new TidemarkError(error.code, `the export would omit ${what} (the partial option allows that): ${error.message}`, {
+        cause: error,
+      })
+    this.#omitted.push(`${what}: ${error.message}`)
+  }
+
+  async #list<T>(what: string, listing: Promise<T[]>): Promise<T[]> {
+    try {
+      return await listing
+    } catch (error) {
+      this.#omit(`all ${what}`, error)
+      return []
+    }
+  }
+
+  async #schedules(): Promise<(readonly [string, ScheduleSpec])[]> {
+    const { schedules } = await this.#client.call('listSchedules', {}, this.#call)
+    for (const { name, topic } of schedules.filter(({ recordHidden }) => recordHidden))
+      this.#omit(`schedule ${name}`, new TidemarkError('TOPIC_AUTHORIZATION_FAILED', `its record requires the read permission on ${topic}`))
+    return schedules.filter(({ recordHidden }) => !recordHidden).map((schedule) => [schedule.name, scheduleSpec(schedule)])
+  }
+
+  async #topics(used: ReadonlySet<unknown>): Promise<(readonly [string, TopicSpec])[]> {
+    const all = await currentTopics(this.#client, this.#call)
+    const isSkipped = (topic: TopicDescription): boolean => this.#options.derived !== true && !used.has(topic.name) && isDerived(topic, all)
+    const visible = [...all.values()].filter(({ internal }) => !internal)
+    for (const { name } of visible.filter(isSkipped)) this.#omitted.push(`topic ${name}: its queue creates it when it is needed`)
+    const topics = visible.filter((topic) => !isSkipped(topic))
+    const names = topics.map(({ name }) => name)
+    const settings = await currentSettings(this.#client, names, this.#call)
+    return topics.flatMap((topic) => {
+      const found = settings.get(topic.name) ?? []
+      if (!(found instanceof TidemarkError)) return [[topic.name, topicSpec(topic, found)] as const]
+      // A topic that was deleted during the export is no longer part of the configuration.
+      if (found.code !== 'UNKNOWN_TOPIC') this.#omit(`topic ${topic.name}`, found)
+      return []
+    })
+  }
+
+  #acls(rules: readonly AccessRule[]): AclSpec[] {
+    const message = 'it was added through another API, with a resource name that a configuration cannot express'
+    for (const rule of rules.filter((one) => !isExpressible(one)))
+      this.#omit(`the ACL "${formatRule(ruleOf(rule))}"`, new TidemarkError('UNSUPPORTED', message))
+    const specs = rules.filter(isExpressible).map((rule) => aclSpec(ruleOf(rule)))
+    return specs
+      .map((spec) => [JSON.stringify(spec), spec] as const)
+      .sort(([a], [b]) => (a < b ? -1 : 1))
+      .map(([, spec]) => spec)
+  }
+
+  /**
+   * Lists silently skip what the caller may not describe. Nodes authorize a lookup by name before they check existence, so this looks up
+   * `*`, which only a wildcard ACL allows, and every name that an ACL denies to any user.
+   */
+  async #checkVisibility(rules: readonly AccessRule[]): Promise<void> {
+    const denials = rules.filter(({ denied, operation }) => denied && (operation === 'describe' || operation === 'all'))
+    const namesOf = (type: string): string[] => [
+      ...new Set(['*', ...denials.filter(({ resourceType }) => resourceType === type).map(({ resourceName }) => resourceName)]),
+    ]
+    for (const names of batchesOf(namesOf('topic'))) {
+      const { topics } = await this.#client.call('describeTopics', metadataRequest(names), this.#call)
+      const error = topics.find((topic) => isDenial(topic.error?.code))?.error
+      if (error !== undefined)
+        this.#omit('any topics that you may not describe, with their schedules, webhooks and routes', fromErrorDetail(error))
+    }
+    const lookUp = (name: string): Promise<unknown> =>
+      this.#client.call('listSubscriptions', { name }, this.#call).catch((error: unknown) => {
+        if (TidemarkError.from(error).code !== 'UNKNOWN_SUBSCRIPTION') throw error
+      })
+    await mapConcurrently(namesOf('group'), lookUp).catch((error: unknown) =>
+      this.#omit('any webhooks and routes that you may not describe', error),
+    )
+  }
+}
+
+/** Whether a queue created the topic: it is named `<topic>.<group>.dead` or `.results`, and has the message size that queues set. */
+function isDerived({ name, configs }: TopicDescription, all: ReadonlyMap<string, unknown>): boolean {
+  const [, stem = '', suffix] = /^(.+)\.(dead|results)$/.exec(name) ?? []
+  return (
+    configs['max.message.bytes'] === (suffix === 'dead' ? '64MiB' : '2MiB') &&
+    [...stem.matchAll(/\./g)].some(({ index }) => all.has(stem.slice(0, index)))
+  )
+}
+
+function isExpressible(rule: AccessRule): boolean {
+  try {
+    return isDeepStrictEqual(wireRule(ruleOf(rule)), { ...rule })
+  } catch {
+    return false
+  }
+}

@@ -1,0 +1,110 @@
+/** The state and helpers that the planners of all resource kinds share. */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { nearestName } from '../../../protocol/nearest-name.ts'
+import type { ClusterClient } from '../../cluster-client.ts'
+import type { AdminCall } from '../admin-call.ts'
+import { CONCURRENT_CHANGES_MAX } from '../change-queue.ts'
+import type { Field } from './field.ts'
+import type { ConfigurationProblem, PlannedChange } from './types.ts'
+
+/** The number of resources in one request. It is below every per-request limit of a node. */
+export const BATCH_SIZE = 500
+
+/** Each suggestion compares a name with all topic names, so only the first few unknown topics get one. */
+const SUGGESTIONS_MAX = 20
+
+/** One or more changes, and the calls that make them. */
+export interface Step {
+  readonly changes: readonly PlannedChange[]
+  run(): Promise<void>
+}
+
+/** Steps that do not depend on each other and can run concurrently. */
+export type Stage = readonly Step[]
+
+/** A topic as it will be after the plan is applied. Undefined fields are not known. */
+export interface PlannedTopic {
+  readonly partitions: number | undefined
+  readonly isCompacted: boolean | undefined
+  readonly maxMessageBytes: number | undefined
+}
+
+export class Planner {
+  readonly client: ClusterClient
+  readonly call: AdminCall
+  readonly unauthorized: ConfigurationProblem[] = []
+  /** The topics of the configuration, and those of the cluster that the caller may describe. */
+  readonly topics = new Map<string, PlannedTopic>()
+  #suggestions = 0
+
+  constructor(client: ClusterClient, call: AdminCall) {
+    this.client = client
+    this.call = call
+  }
+
+  updateTopic(name: string, known: Partial<PlannedTopic>): void {
+    this.topics.set(name, { partitions: undefined, isCompacted: undefined, maxMessageBytes: undefined, ...this.topics.get(name), ...known })
+  }
+
+  /** Whether the topic will exist. If not, records a problem for `field`. */
+  requireTopic(field: Field, name: string): boolean {
+    if (this.topics.has(name)) return true
+    const nearest = this.#suggestions++ < SUGGESTIONS_MAX ? nearestName(name, [...this.topics.keys()]) : undefined
+    const hint = nearest === undefined ? 'add it to topics, or check that you may describe it' : `did you mean ${nearest}?`
+    field.fail(`topic ${name} is neither in the configuration nor in the cluster; ${hint}`)
+    return false
+  }
+
+  /** Records why the cluster rejected a validation request. Rethrows an error that is not caused by the configuration. */
+  rejected(field: Field, caught: unknown): undefined {
+    const error = TidemarkError.from(caught)
+    if (isDenial(error.code)) this.unauthorized.push({ path: field.path, message: error.message })
+    else if (!error.retriable && /^(INVALID_|LIMIT_EXCEEDED$|UPGRADE_REQUIRED$)/.test(error.code)) field.fail(error.message)
+    else throw error
+    return undefined
+  }
+}
+
+export function isDenial(code: string | undefined): boolean {
+  return code?.endsWith('_AUTHORIZATION_FAILED') === true
+}
+
+export function batchesOf<T>(items: readonly T[], size = BATCH_SIZE): T[][] {
+  return Array.from({ length: Math.ceil(items.length / size) }, (_, at) => items.slice(at * size, (at + 1) * size))
+}
+
+/** Maps items with bounded concurrency. After a failure it starts no further item, waits for those in flight, and throws. */
+export async function mapConcurrently<T, Result>(items: readonly T[], map: (item: T) => Promise<Result>): Promise<Result[]> {
+  const results: Result[] = []
+  const errors: unknown[] = []
+  const remaining = items.entries()
+  const work = async (): Promise<void> => {
+    for (const [at, item] of remaining) {
+      if (errors.length > 0) return
+      try {
+        results[at] = await map(item)
+      } catch (error) {
+        errors.push(error)
+      }
+    }
+  }
+  await Promise.all(Array.from({ length: CONCURRENT_CHANGES_MAX }, work))
+  if (errors.length > 0) throw errors[0]
+  return results
+}
+
+/** The plan entry for a setting, or none if `to` is undefined or equals `from`. */
+export function difference(field: string, from: string | number | boolean | undefined, to: typeof from): PlannedChange['fields'] {
+  return to === undefined || to === from ? [] : [{ field, ...(from !== undefined && { from: String(from) }), to: String(to) }]
+}
+
+/** The plan entry for `paused`. A new resource is not paused. */
+export function pausedDifference(current: { readonly paused: boolean } | undefined, paused: boolean | undefined): PlannedChange['fields'] {
+  return current === undefined && paused === false ? [] : difference('paused', current?.paused, paused)
+}
+
+/** The plan entry for a filter. The order of conditions has no effect. */
+export function filterDifference(from: readonly string[] | undefined, to: readonly string[] | undefined): PlannedChange['fields'] {
+  const format = (conditions: typeof from): string | undefined => conditions && JSON.stringify([...new Set(conditions)].sort())
+  return from === undefined && to?.length === 0 ? [] : difference('filter', format(from), format(to))
+}

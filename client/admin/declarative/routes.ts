@@ -1,0 +1,87 @@
+/** Reads and plans the `routes` section. */
+import { deadLetterSources } from '../../../protocol/dead-letters.ts'
+import { validateGroupId } from '../../../protocol/names.ts'
+import { RouteAdmin, type RouteDescription } from '../route-admin.ts'
+import { PushAdmin } from '../webhook-admin.ts'
+import type { Field } from './field.ts'
+import { difference, filterDifference, pausedDifference, type Planner, type Stage, type Step } from './planner.ts'
+
+export interface DesiredRoute {
+  readonly field: Field
+  readonly name: string
+  readonly from: string
+  readonly to: string
+  readonly filter: readonly string[] | undefined
+  readonly start: 'latest' | 'earliest' | undefined
+  readonly paused: boolean | undefined
+}
+
+const SYNONYMS = { source: 'from', target: 'to', fromStart: 'start' }
+
+export function readRoutes(section: Field, webhooks: Field): DesiredRoute[] {
+  return section.entries().flatMap(([name, field]) => {
+    field.name(name, validateGroupId)
+    if (webhooks.get(name).isSet) field.fail('a webhook has the same name; routes and webhooks share the names of groups')
+    if (!field.hasFields(['from', 'to', 'filter', 'start', 'paused'], SYNONYMS)) return []
+    const [from, to] = ['from', 'to'].map((key) => field.get(key).required().topic())
+    const settings = {
+      filter: field.get('filter').filter(),
+      start: field.get('start').choice(['latest', 'earliest']),
+      paused: field.get('paused').boolean(),
+    }
+    return from === undefined || to === undefined ? [] : [{ field, name, from, to, ...settings }]
+  })
+}
+
+export async function planRoutes(planner: Planner, desired: readonly DesiredRoute[]): Promise<Stage[]> {
+  if (desired.length === 0) return []
+  const { client, call } = planner
+  const current = new Map((await new RouteAdmin(client).list(call)).map((route) => [route.name, route]))
+  const added = desired.filter(({ name }) => !current.has(name))
+  const webhooks = new Set(added.length === 0 ? [] : (await new PushAdmin(client).list(call)).map(({ name }) => name))
+  const sources = new Map<string, string[]>()
+  const link = ({ from, to }: Pick<DesiredRoute, 'from' | 'to'>): void => void sources.set(to, [...(sources.get(to) ?? []), from])
+  for (const route of current.values()) link(route)
+  for (const route of added) {
+    const { field, name, from, to } = route
+    for (const key of ['from', 'to'] as const) planner.requireTopic(field.get(key), route[key])
+    if (webhooks.has(name)) field.fail('a webhook in the cluster has the same name')
+    if (upstreamOf(from, sources).has(to)) field.get('to').fail(`the route would close a loop: records of ${to} already reach ${from}`)
+    else link(route)
+  }
+  return [desired.flatMap((route) => stepOf(planner, route, current.get(route.name)) ?? [])]
+}
+
+/** The topic itself, and all topics whose records reach it through routes or as dead letters. */
+function upstreamOf(topic: string, sources: ReadonlyMap<string, readonly string[]>): Set<string> {
+  const found = new Set([topic])
+  for (const to of found) for (const from of [...(sources.get(to) ?? []), ...deadLetterSources(to)]) found.add(from)
+  return found
+}
+
+function stepOf({ client, call }: Planner, desired: DesiredRoute, current: RouteDescription | undefined): Step | undefined {
+  const { field, name, from, to, filter = [], start = 'latest', paused } = desired
+  for (const key of ['from', 'to'] as const) {
+    if (current === undefined || current[key] === desired[key]) continue
+    field.get(key).fail(`the route copies ${key} ${current[key]}, which cannot be changed: use a new name, or delete the route first`)
+  }
+  const filtering = filterDifference(current?.filter, desired.filter)
+  const pausing = pausedDifference(current && { paused: current.state === 'paused' }, paused)
+  const created = [
+    ...difference('from', undefined, from),
+    ...difference('to', undefined, to),
+    ...difference('start', undefined, desired.start),
+  ]
+  const fields = [...(current === undefined ? created : []), ...filtering, ...pausing]
+  if (fields.length === 0) return undefined
+  const admin = new RouteAdmin(client)
+  return {
+    changes: [{ action: current ? 'update' : 'create', kind: 'route', name, fields, warnings: [] }],
+    async run() {
+      if (current === undefined) await admin.create(name, { from, to, filter, start, ...call })
+      if (pausing.length > 0 && paused === true) await admin.pause(name, call)
+      if (current !== undefined && filtering.length > 0) await admin.update(name, { filter, ...call })
+      if (pausing.length > 0 && paused === false) await admin.resume(name, call)
+    },
+  }
+}

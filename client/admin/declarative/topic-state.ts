@@ -1,0 +1,33 @@
+/** Reads the current topics and their settings. */
+import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import type { TidemarkError } from '../../../protocol/errors.ts'
+import { type ConfigEntry, ConfigScope, type TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster.ts'
+import type { ClusterClient } from '../../cluster-client.ts'
+import { metadataRequest } from '../../topic-metadata.ts'
+import type { AdminCall } from '../admin-call.ts'
+import { batchesOf } from './planner.ts'
+
+export type Setting = Pick<ConfigEntry, 'key' | 'value' | 'defaultValue' | 'source'>
+
+/** The topics that the caller may describe, sorted by name. Fails unless the node can confirm that its metadata is current. */
+export async function currentTopics(client: ClusterClient, call: AdminCall): Promise<Map<string, TopicDescription>> {
+  const { topics } = await client.call('describeTopics', { ...metadataRequest(), current: true }, call)
+  return new Map(topics.map((topic) => [topic.name, topic]))
+}
+
+/** The effective settings of each topic, or the error that prevented reading them. */
+export async function currentSettings(
+  client: ClusterClient,
+  names: readonly string[],
+  call: AdminCall,
+): Promise<Map<string, readonly Setting[] | TidemarkError>> {
+  const settings = new Map<string, readonly Setting[] | TidemarkError>()
+  for (const batch of batchesOf(names)) {
+    const request = { resources: batch.map((name) => ({ scope: ConfigScope.TOPIC, name })) }
+    for (const [at, { error, entries }] of (await client.call('describeConfigs', request, call)).resources.entries()) {
+      const found = entries.map(({ key, value, defaultValue, source }) => ({ key, value, defaultValue, source }))
+      settings.set(batch[at] as string, error === undefined ? found : fromErrorDetail(error))
+    }
+  }
+  return settings
+}

@@ -1,0 +1,205 @@
+/** Plans the creation of topics, changes of their settings, and additional partitions. */
+import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { ConfigScope, type TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster.ts'
+import type { ErrorDetail } from '../../../protocol/gen/tidemark/v1/errors.ts'
+import { parseJavaLong } from '../../../protocol/java-values.ts'
+import { keptSetting } from '../../../protocol/kept-settings.ts'
+import { isCompacted, parseTopicConfig, parseTopicSetting, TOPIC_SETTINGS, type TopicConfig } from '../../../protocol/topic-config.ts'
+import { readCurrentTopic } from '../changes.ts'
+import { recordDeletions } from '../record-deletions.ts'
+import { alterTopicConfigs, createTopic, growTopic } from '../topic-changes.ts'
+import { batchesOf, difference, type Planner, type Stage, type Step } from './planner.ts'
+import type { DesiredTopic } from './topic-specs.ts'
+import { currentSettings, currentTopics, type Setting } from './topic-state.ts'
+import type { PlannedChange } from './types.ts'
+
+interface Alteration {
+  readonly topic: DesiredTopic
+  readonly set: Record<string, string>
+  readonly reset: string[]
+  readonly change: PlannedChange
+}
+
+interface Growth {
+  readonly topic: DesiredTopic
+  readonly from: number
+  readonly to: number
+}
+
+/** Also fills `planner.topics`, which the other planners use. */
+export async function planTopics(planner: Planner, desired: readonly DesiredTopic[]): Promise<Stage[]> {
+  const { client, call } = planner
+  const current = await currentTopics(client, call)
+  for (const { name, partitions, configs, maxMessageBytes } of current.values())
+    planner.updateTopic(name, {
+      partitions: partitions.length,
+      isCompacted: configs['cleanup.policy']?.includes('compact'),
+      maxMessageBytes,
+    })
+  const missing = desired.filter(({ name }) => !current.has(name))
+  const configured = desired.filter(({ name, settings }) => current.has(name) && settings.size > 0)
+  const names = configured.map(({ name }) => name)
+  const settings = await currentSettings(client, names, call)
+  const alterations = configured.flatMap((topic) => alterationOf(planner, topic, settings.get(topic.name) ?? []) ?? [])
+  const growths = desired.flatMap((topic) => growthOf(planner, topic, current.get(topic.name)) ?? [])
+  for (const batch of batchesOf(missing)) await validateCreations(planner, batch)
+  for (const batch of batchesOf(alterations)) await validateAlterations(planner, batch)
+  for (const batch of batchesOf(growths)) await validateGrowths(planner, batch)
+  const alter = ({ topic, set, reset, change }: Alteration): Step => ({
+    changes: [change],
+    run: () => alterTopicConfigs(client, topic.name, { set, reset }, call),
+  })
+  return [missing.map((topic) => creationStep(planner, topic)), alterations.map(alter), growths.map((one) => growthStep(planner, one))]
+}
+
+function configsOf({ settings }: DesiredTopic): Record<string, string> {
+  return Object.fromEntries([...settings].flatMap(([key, { text }]) => (text === null ? [] : [[key, text]])))
+}
+
+/** A form of a setting's value that is equal for equivalent texts, such as `7d` and `604800000`. */
+function normalized(key: string, text: string): string {
+  const setting = TOPIC_SETTINGS[key]
+  if (setting !== undefined)
+    return String(parseTopicSetting(key, setting, text))
+      .split(',')
+      .sort()
+      .join(',')
+  return keptSetting(key)?.kind === 'boolean' ? text.trim().toLowerCase() : String(parseJavaLong(text.trim()) ?? text.trim())
+}
+
+function alterationOf(planner: Planner, topic: DesiredTopic, entries: readonly Setting[] | TidemarkError): Alteration | undefined {
+  if (entries instanceof TidemarkError) return topic.field.fail(`cannot compare the settings: ${entries.message}`)
+  const current = new Map(entries.map((entry) => [entry.key, entry]))
+  const set: Record<string, string> = {}
+  const reset: string[] = []
+  const fields: PlannedChange['fields'][number][] = []
+  for (const [key, { field, text }] of topic.settings) {
+    const entry = current.get(key)
+    const isOwn = entry?.source === 'topic'
+    const target = text ?? entry?.defaultValue ?? ''
+    const isSame = entry !== undefined && (text === null && !isOwn ? true : normalized(key, entry.value) === normalized(key, target))
+    if (TOPIC_SETTINGS[key]?.fixed === true) {
+      if (!isSame) field.fail(`${key} is ${entry?.value} and cannot be changed: create a new topic and copy the records with a route`)
+      continue
+    }
+    // An inherited value that equals the desired one is still set, so that a later change of the cluster's default does not affect it.
+    if (text === null ? !isOwn : isOwn && isSame) continue
+    if (text === null) reset.push(key)
+    else set[key] = text
+    fields.push(...difference(key, entry && `${entry.value}${isOwn ? '' : ' (default)'}`, text ?? `${target} (default)`))
+  }
+  const before = effectiveConfig(entries, {}, [])
+  const after = effectiveConfig(entries, set, reset)
+  planner.updateTopic(topic.name, { isCompacted: isCompacted(after), maxMessageBytes: after.maxMessageBytes })
+  const warnings = recordDeletions(before, after).map((records) => `can delete ${records}`)
+  if (fields.length === 0) return undefined
+  return { topic, set, reset, change: { action: 'update', kind: 'topic', name: topic.name, fields, warnings } }
+}
+
+function effectiveConfig(entries: readonly Setting[], set: Alteration['set'], reset: readonly string[]): TopicConfig {
+  const known = entries.filter(({ key }) => Object.hasOwn(TOPIC_SETTINGS, key))
+  return parseTopicConfig(set, Object.fromEntries(known.map((one) => [one.key, reset.includes(one.key) ? one.defaultValue : one.value])))
+}
+
+function growthOf(planner: Planner, topic: DesiredTopic, current: TopicDescription | undefined): Growth | undefined {
+  if (current === undefined) return undefined
+  const { field, name, replicas = current.replicas } = topic
+  const from = current.partitions.length
+  const to = topic.partitions ?? from
+  if (replicas !== current.replicas)
+    field
+      .get('replicas')
+      .fail(`the topic has ${current.replicas}: change the replication factor with \`tidemark cluster reassign move\`, then apply again`)
+  if (to < from)
+    field.get('partitions').fail(`the topic has ${from} partitions and can only grow: write ${from}, or create a new topic and a route`)
+  if (to <= from) return undefined
+  planner.updateTopic(name, { partitions: to })
+  return { topic, from, to }
+}
+
+function reject(planner: Planner, { field }: DesiredTopic, error: ErrorDetail | undefined): void {
+  if (error === undefined) return
+  const key = error.code === 'INVALID_PARTITIONS' ? 'partitions' : error.code === 'INVALID_REPLICATION_FACTOR' ? 'replicas' : undefined
+  const cause = fromErrorDetail(error)
+  if (key === undefined) planner.rejected(field, cause)
+  else field.get(key).fail(cause.message)
+}
+
+async function validateCreations(planner: Planner, batch: readonly DesiredTopic[]): Promise<void> {
+  const topics = batch.map((topic) => {
+    return { name: topic.name, partitions: topic.partitions ?? 0, replicas: topic.replicas ?? 0, configs: configsOf(topic), places: [] }
+  })
+  const { topics: results } = await planner.client.call('createTopics', { topics, validateOnly: true }, planner.call)
+  for (const [at, topic] of batch.entries()) {
+    const { error, partitions } = results[at] ?? {}
+    const configs = configsOf(topic)
+    const config = parseTopicConfig(configs)
+    planner.updateTopic(topic.name, {
+      partitions: topic.partitions ?? (partitions || undefined),
+      isCompacted: isCompacted(config),
+      maxMessageBytes: 'max.message.bytes' in configs ? config.maxMessageBytes : undefined,
+    })
+    // A concurrent request has created the topic. The step compares it with the configuration.
+    if (error?.code !== 'TOPIC_ALREADY_EXISTS') reject(planner, topic, error)
+  }
+}
+
+async function validateAlterations(planner: Planner, batch: readonly Alteration[]): Promise<void> {
+  const resources = batch.map(({ topic, set, reset }) => ({ resource: { scope: ConfigScope.TOPIC, name: topic.name }, set, reset }))
+  const { resources: results } = await planner.client.call('alterConfigs', { resources, validateOnly: true, asOfVersion: 0 }, planner.call)
+  for (const [at, { topic }] of batch.entries()) reject(planner, topic, results[at]?.error)
+}
+
+async function validateGrowths(planner: Planner, batch: readonly Growth[]): Promise<void> {
+  const topics = batch.map(({ topic, to }) => ({ name: topic.name, partitions: to, places: [] }))
+  const { topics: results } = await planner.client.call('growTopics', { topics, validateOnly: true, asOfVersion: 0 }, planner.call)
+  for (const [at, growth] of batch.entries()) {
+    const error = results[at]?.error
+    if (!(await isGrownConcurrently(planner, growth, error))) reject(planner, growth.topic, error)
+  }
+}
+
+async function isGrownConcurrently({ client, call }: Planner, { topic, to }: Growth, error?: { readonly code: string }): Promise<boolean> {
+  return error?.code === 'INVALID_PARTITIONS' && (await readCurrentTopic(client, topic.name, call.signal)).topic.partitions.length === to
+}
+
+function growthStep(planner: Planner, growth: Growth): Step {
+  const { name } = growth.topic
+  const warnings = ['maps keys to other partitions, so the order of a key is not preserved across the change']
+  return {
+    changes: [{ action: 'update', kind: 'topic', name, fields: difference('partitions', growth.from, growth.to), warnings }],
+    run: () =>
+      growTopic(planner.client, name, growth.to, planner.call).catch(async (error: unknown) => {
+        if (!(await isGrownConcurrently(planner, growth, TidemarkError.from(error)))) throw error
+      }),
+  }
+}
+
+function creationStep(planner: Planner, topic: DesiredTopic): Step {
+  const { name, partitions, replicas } = topic
+  const configs = configsOf(topic)
+  const fields = Object.entries({ partitions, replicas, ...configs }).flatMap(([key, value]) => difference(key, undefined, value))
+  const options = { ...(partitions !== undefined && { partitions }), ...(replicas !== undefined && { replicas }), configs, ...planner.call }
+  return {
+    changes: [{ action: 'create', kind: 'topic', name, fields, warnings: [] }],
+    async run() {
+      try {
+        await createTopic(planner.client, name, options)
+      } catch (error) {
+        if (TidemarkError.from(error).code !== 'TOPIC_ALREADY_EXISTS' || !(await matches(planner, topic))) throw error
+      }
+    },
+  }
+}
+
+/** Whether a topic that was created after the plan was made has the desired settings. */
+async function matches({ client, call }: Planner, desired: DesiredTopic): Promise<boolean> {
+  const { error, partitions, replicas, configs } = (await readCurrentTopic(client, desired.name, call.signal)).topic
+  if (error !== undefined) throw fromErrorDetail(error, 'failed')
+  const hasSettings = Object.entries(configsOf(desired)).every(([key, text]) => {
+    const value = configs[key]
+    return value !== undefined && normalized(key, value) === normalized(key, text)
+  })
+  return hasSettings && (desired.partitions ?? partitions.length) === partitions.length && (desired.replicas ?? replicas) === replicas
+}

@@ -1,0 +1,69 @@
+import { expect, it } from 'vitest'
+import { startTidemark } from '../../testing/index.ts'
+import { useNode } from './node.ts'
+import { NO_CONTEXTS, runCli } from './support.ts'
+
+const { cli, env, node } = useNode()
+
+it('reports the problems of the file and those that the cluster finds together, with positions', async () => {
+  const file = `topics:
+  a: { partitons: 2, replicas: 3 }
+schedules:
+  s: { cron: 'at noon', to: a, value: 007 }
+webhooks:
+  w: { topic: a, url: { env: UNSET_URL }, secret: whsec_hunter2 }
+`
+  const { code, stderr, stdout } = await cli(['apply', '-', '--yes', '-o', 'json'], file)
+  expect(code).toBe(2)
+  expect(stderr.match(/^<stdin>:\d+:\d+/gm)).toEqual(['2:8', '2:22', '4:8', '4:32', '6:18', '6:43'].map((at) => `<stdin>:${at}`))
+  expect(stderr).not.toContain('hunter2')
+  expect(JSON.parse(stdout)).toMatchObject({ problems: { length: 6, 0: { file: '<stdin>', line: 2, column: 8 } } })
+})
+
+it('apply prints the plan and requires confirmation', async () => {
+  const asked = await cli(['apply', '-'], 'topics: [unconfirmed]')
+  expect(asked).toMatchObject({ code: 2, stdout: '+ topic unconfirmed\n', stderr: expect.stringContaining('pass --yes') })
+  expect(await cli(['diff', '-'], 'topics: [unconfirmed]')).toMatchObject({ code: 11 })
+})
+
+it('an export that PowerShell has saved recreates the resources in an empty cluster, and contains no secret', async () => {
+  const { admin } = await node().connect()
+  await admin.apply({
+    topics: {
+      '0123': { partitions: 2, retention: { age: '1d', bytes: '1GiB' } },
+      no: { 'cleanup.policy': '', configs: { preallocate: true } },
+    },
+    acls: [{ user: '*', operation: 'all', group: 'g.*', host: '127.0.0.1', denied: true }],
+    quotas: [{ eachUser: true, clientId: 'größe', consume: 1000 }],
+    schedules: {
+      text: {
+        cron: '0 0 29 2 *',
+        to: '0123',
+        value: '{ "größe": 1.50 }\r\n',
+        headers: [
+          ['a', '1'],
+          ['a', null],
+        ],
+        paused: true,
+      },
+      binary: { cron: '0 0 29 2 *', zone: 'Asia/Tokyo', to: '0123', partition: 1, key: Buffer.from([0xff]), value: null },
+    },
+    // The topic of this webhook gets no records, so nothing is sent.
+    webhooks: { w: { topic: 'no', url: 'https://hooks.invalid/?token=hunter2', headers: { 'x-key': 'hunter2' }, timeout: '1m' } },
+    routes: { r: { from: 'no', to: '0123', filter: 'value.id=12345678901234567890', paused: true } },
+  })
+  await admin.createTopic('no.w.dead', { configs: { 'max.message.bytes': '64MiB' } })
+  await admin.createTopic('no.exam.results')
+  const { stdout } = await runCli(['export'], { env: env() })
+  expect(stdout).not.toMatch(/hunter2|whsec_|__/)
+  expect(stdout).toMatch(/^# Omitted: topic no.w.dead.*\ntopics:[^]*no.exam.results:/)
+  await using empty = await startTidemark()
+  const secrets = { WEBHOOK_W_URL: 'https://hooks.invalid/?token=hunter2', WEBHOOK_W_X_KEY: 'hunter2' }
+  const input = Buffer.from(`\ufeff${stdout.replaceAll('\n', '\r\n')}`, 'utf16le')
+  const options = { env: { ...NO_CONTEXTS, ...secrets, TIDEMARK_BOOTSTRAP: empty.address }, input }
+  const applied = await runCli(['apply', '-', '--yes'], options)
+  expect(applied).toMatchObject({ code: 0, stderr: '9 changes applied\n' })
+  expect(applied.stdout).not.toContain('hunter2')
+  expect(await runCli(['diff', '-'], options)).toMatchObject({ code: 0, stdout: '' })
+  expect((await (await empty.connect()).admin.export()).configuration).toEqual((await admin.export()).configuration)
+})
