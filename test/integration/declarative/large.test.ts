@@ -20,5 +20,5 @@ it.for(TOPOLOGIES)('applies and exports more resources than any request takes, o
   expect(await admin.apply(wanted)).toEqual([])
   const { configuration } = await admin.export()
   expect(Object.keys(configuration.topics ?? {})).toHaveLength(1100)
-  expect((await admin.diff(configuration as Configuration)).changes).toEqual([])
+  expect((await admin.diff(configuration as unknown as Configuration)).changes).toEqual([])
 })
