@@ -34,7 +34,7 @@ export async function withConfigurationFile(
   const configuration = yaml.value as Configuration
   const locate = (problems: readonly ConfigurationProblem[]): FileProblem[] => problems.map((problem) => yaml.locate(problem))
   const inFile = [...yaml.problems, ...locate(resolveReferences(configuration, dirname(path)))]
-  let { problems } = await readConfiguration(configuration)
+  let problems: readonly ConfigurationProblem[] = (await readConfiguration(configuration)).root.problems
   const isValid = inFile.length + problems.length === 0
   try {
     await withClient(options, async ({ admin }) => {

@@ -74,12 +74,7 @@ export class YamlFile {
     const { line } = this.#lines.linePos(offset)
     if (this.problems.at(-1)?.line === line) return
     const text = this.#text.slice(this.#lines.lineStarts[line - 1], this.#lines.lineStarts[line])
-    const hint = /[:,[-] *[*@]/.test(text)
-      ? `; ${QUOTE_HINT}`
-      : code === 'TAG_RESOLVE_FAILED'
-        ? '; put text that starts with ! in quotes'
-        : ''
-    this.#fail(offset, `invalid YAML: ${message}${hint}`)
+    this.#fail(offset, `invalid YAML: ${message}${hintFor(text, code)}`)
   }
 
   #convert(node: unknown, path: Path, offset = offsetOf(node)): unknown {
@@ -167,6 +162,12 @@ export class YamlFile {
       }
     }
   }
+}
+
+function hintFor(line: string, code: YAMLError['code']): string {
+  if (line.includes('\u00a0')) return '; the line contains a no-break space: replace it with a space'
+  if (/[:,[-] *[*@]/.test(line)) return `; ${QUOTE_HINT}`
+  return code === 'TAG_RESOLVE_FAILED' ? '; put text that starts with ! in quotes' : ''
 }
 
 function isEmpty(node: unknown): boolean {

@@ -1,6 +1,7 @@
 /** `tidemark quota …`: manages produce and consume byte-rate quotas. */
 import type { Command } from 'commander'
-import { formatSubject, type QuotaSubject } from '../../client/admin/quota-admin.ts'
+import { formatSubject } from '../../client/admin/quota-text.ts'
+import type { QuotaSubject } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { formatSize } from '../../protocol/units.ts'
 import { sizeOf } from '../terminal/arguments.ts'

@@ -1,12 +1,12 @@
-import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { YamlFile } from '../../cli/declarative/yaml-file.ts'
 import { formatJson, formatYaml } from '../../cli/declarative/yaml-output.ts'
 import { readConfiguration } from '../../client/admin/declarative/desired-state.ts'
+import { fc } from '../support/properties.ts'
 
 async function problemsOf(text: string): Promise<string> {
   const file = new YamlFile(text)
-  const found = file.value === undefined ? [] : (await readConfiguration(file.value)).problems.map((problem) => file.locate(problem))
+  const found = file.value === undefined ? [] : (await readConfiguration(file.value)).root.problems.map((problem) => file.locate(problem))
   return [...file.problems, ...found].map(({ line, column, message }) => `${line}:${column}: ${message}`).join('\n')
 }
 
@@ -18,6 +18,7 @@ it.for([
   ['- a', '1:1: expected a mapping, got a list'],
   ['topics: {}\n---\nacls: []', '3:1: the file has more than one YAML document'],
   ['topics:\n\ta: {}', '2:1: invalid YAML: Tabs'],
+  ['topics:\n  a:\u00a0{}\n  b: {}', 'no-break space'],
   ['topics:\n  a: {}\n  a: {}', '3:3: topics.a: duplicate key; the first is in line 2'],
   ['rules: []', '1:1: rules: unknown field; did you mean acls?'],
   ['topics:\n  a: { partitons: 1 }', '2:8: topics.a.partitons: unknown topic setting; did you mean partitions?'],
@@ -66,7 +67,7 @@ it('keeps the exact numbers of a schedule', async () => {
 
 it('exports any text as ASCII that is read back unchanged', () => {
   const traps = fc.constantFrom('no', '0123', '1e3', '*', '<<', '', 'null', '~', '__proto__', ' a', 'a\r\n', '\u0085', '\ufeff', '# x')
-  const text = fc.oneof(traps, fc.string(), fc.string({ unit: 'binary' }))
+  const text = fc.oneof(traps, fc.string(), fc.string({ unit: fc.constantFrom(...'\0\t\n\r "\\\x7f\xa0ü\u2028\uffff😀') }))
   const roundTrip = fc.property(text, text, (name, value) => {
     const configuration = { schedules: { [name]: { cron: value, to: 't', value, headers: { [name]: value } } } }
     const exported = { configuration, omitted: [name] }

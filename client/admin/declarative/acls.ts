@@ -49,11 +49,14 @@ function resourceOf(field: Field): RuleResource | undefined {
  * The new ACLs are added atomically if they fit in one request. Otherwise deny rules come first, so that an allow rule never grants too
  * much in between. Deny rules on the cluster come last, because they can revoke the caller's permission to add ACLs.
  */
-export async function planAcls({ client, call }: Planner, desired: readonly Rule[]): Promise<Stage[]> {
+export async function planAcls(planner: Planner, section: Field, desired: readonly Rule[]): Promise<Stage[]> {
   if (desired.length === 0) return []
+  const { client, call } = planner
   const admin = new RuleAdmin(client)
   const added = new Map(desired.map((rule) => [JSON.stringify(rule), rule]))
   for (const rule of await admin.list({}, call)) added.delete(JSON.stringify(rule))
+  // An empty request checks the caller's permission and changes nothing.
+  if (added.size > 0) await client.call('addRules', { rules: [] }, call).catch((error: unknown) => planner.rejected(section, error))
   const rank = (rule: Rule): number => (rule.denied !== true ? 1 : 'cluster' in rule ? 2 : 0)
   const ordered = [...added.values()].sort((a, b) => rank(b) - rank(a))
   // The batches are formed from the end, so that the last one is full and holds the deny rules on the cluster together.
@@ -64,7 +67,9 @@ export async function planAcls({ client, call }: Planner, desired: readonly Rule
 
 function changeOf(rule: Rule): PlannedChange {
   const { operation, host = '*' } = rule
+  const locksOut = rule.denied === true && 'cluster' in rule && ['all', 'alter', 'describe'].includes(operation)
   const warnings = [
+    ...(locksOut ? ['prevents the user from applying ACLs, unless it is a superuser'] : []),
     ...(OPERATIONS[kindOf(rule)].includes(operation) ? [] : [`${operation} is not a usual operation for a ${kindOf(rule)}`]),
     ...(host === '*' || isIP(host) !== 0 ? [] : [`${host} is not an IP address, so the ACL matches no client`]),
   ]

@@ -61,9 +61,10 @@ async function plan(planner: Planner, configuration: Configuration): Promise<Sta
     ...(await planWebhooks(planner, desired.webhooks)),
     ...(await planRoutes(planner, desired.routes)),
     ...(await planSchedules(planner, desired.schedules)),
-    ...(await planAcls(planner, desired.acls)),
+    ...(await planAcls(planner, desired.root.get('acls'), desired.acls)),
   ]
-  if (desired.problems.length > 0) throw new ConfigurationError(desired.problems)
+  const { problems } = desired.root
+  if (problems.length > 0) throw new ConfigurationError(problems)
   return stages
 }
 

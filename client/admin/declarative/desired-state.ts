@@ -6,12 +6,11 @@ import { type DesiredQuota, readQuotas } from './quotas.ts'
 import { type DesiredRoute, readRoutes } from './routes.ts'
 import { type DesiredSchedule, readSchedules } from './schedule-specs.ts'
 import { type DesiredTopic, readTopics } from './topic-specs.ts'
-import type { ConfigurationProblem } from './types.ts'
 import { type DesiredWebhook, readWebhooks } from './webhook-specs.ts'
 
-/** The resources that are complete enough to be compared with a cluster. Planning adds to `problems`. */
+/** The resources that are complete enough to be compared with a cluster. Planning adds to `root.problems`. */
 export interface DesiredState {
-  readonly problems: readonly ConfigurationProblem[]
+  readonly root: Field
   readonly topics: readonly DesiredTopic[]
   readonly acls: readonly Rule[]
   readonly quotas: readonly DesiredQuota[]
@@ -24,7 +23,7 @@ export async function readConfiguration(configuration: unknown): Promise<Desired
   const root = new Field(configuration ?? null)
   root.hasFields(['topics', 'acls', 'quotas', 'schedules', 'webhooks', 'routes'], { rules: 'acls', push: 'webhooks' })
   return {
-    problems: root.problems,
+    root,
     topics: readTopics(root.get('topics')),
     acls: readAcls(root.get('acls')),
     quotas: readQuotas(root.get('quotas')),

@@ -1,7 +1,8 @@
 /** Reads and plans the `quotas` section. */
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { formatSize, parseSize } from '../../../protocol/units.ts'
-import { formatSubject, QUOTA_KEYS, QuotaAdmin, type QuotaSubject } from '../quota-admin.ts'
+import { QUOTA_KEYS, QuotaAdmin, type QuotaSubject } from '../quota-admin.ts'
+import { formatSubject } from '../quota-text.ts'
 import type { Field } from './field.ts'
 import { batchesOf, difference, type Planner, type Stage } from './planner.ts'
 import type { PlannedChange } from './types.ts'

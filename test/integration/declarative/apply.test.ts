@@ -161,10 +161,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const admin = await adminOf('viewer', [
       { operation: 'describe', topic: '*' },
       { operation: 'create', topic: 'e-1' },
+      { operation: 'describe', cluster: true },
     ])
     const wanted = { topics: { 'e-1': {}, 'e-2': {} } }
     expect(await admin.diff(wanted)).toMatchObject({ changes: { length: 2 }, unauthorized: [{ path: ['topics', 'e-2'] }] })
     expect(await problemsOf(admin.apply(wanted))).toEqual([expect.stringContaining('may not create topic "e-2"')])
+    const withAcl = { topics: ['e-1'], acls: [{ user: 'e', operation: 'read', topic: 'e-1' }] } as const
+    expect(await problemsOf(admin.apply(withAcl))).toEqual([expect.stringMatching(/^acls: .*may not alter the cluster/)])
     expect((await admin.diff(wanted)).changes).toHaveLength(2)
   })
 
