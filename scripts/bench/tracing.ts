@@ -2,9 +2,9 @@
 import { context, propagation, trace } from '@opentelemetry/api'
 import { AlwaysOffSampler, AlwaysOnSampler, NodeTracerProvider, type Sampler } from '@opentelemetry/sdk-trace-node'
 import { connect, type Tidemark } from '../../client/index.ts'
-import { type Case, median, type Result, ratioResult, timed, withNode } from './harness.ts'
+import { type Case, type Result, ratioResult, withNode } from './harness.ts'
 
-const ROUNDS = 5
+const ROUNDS = 6
 const RECORD_COUNT = 50_000
 const SENDS_IN_FLIGHT = 1000
 const VALUE = Buffer.alloc(100)
@@ -26,12 +26,12 @@ export const tracing: Case = {
       const results: Result[] = []
       for (const [mode, sampler] of Object.entries(MODES)) {
         const rounds: { ours: Rates; baseline: Rates }[] = []
-        // The first round is a warm-up.
-        for (let round = 0; round <= ROUNDS; round++)
+        // The best round is reported, which filters out the warm-up and other load on the machine.
+        for (let round = 0; round < ROUNDS; round++)
           rounds.push({ baseline: await ratesOf(untraced), ours: await withSdk(sampler, () => ratesOf(tm)) })
         for (const operation of ['send', 'consume'] as const) {
-          const rate = (side: 'ours' | 'baseline'): number => median(rounds.slice(1).map((round) => round[side][operation]))
-          const parts = { ours: rate('ours'), baseline: rate('baseline'), unit: 'records/s', against: 'tracing: false, no SDK' }
+          const rate = (side: 'ours' | 'baseline'): number => Math.max(...rounds.map((round) => round[side][operation]))
+          const parts = { ours: rate('ours'), baseline: rate('baseline'), unit: 'records/CPU-s', against: 'tracing: false, no SDK' }
           results.push(ratioResult({ name: `tracing: ${operation}, ${mode}`, ...parts }))
         }
       }
@@ -48,6 +48,14 @@ async function withSdk<T>(sampler: Sampler | undefined, work: () => Promise<T>):
   }
 }
 
+/** The CPU time that this process spends on `work`. Tracing costs only the client, and other load affects this less than elapsed time. */
+async function cpuMsOf(work: () => Promise<void>): Promise<number> {
+  const before = process.cpuUsage()
+  await work()
+  const { user, system } = process.cpuUsage(before)
+  return (user + system) / 1000
+}
+
 let topicCount = 0
 
 /** Sends each record with its own `send`, and consumes it with its own handler call, so that each has two spans. */
@@ -56,11 +64,11 @@ async function ratesOf(tm: Tidemark): Promise<Rates> {
   await tm.admin.createTopic(topic, { partitions: 1, durability: 'replicated' })
   const producer = tm.producer()
   await producer.ready({ topic })
-  const sendMs = await timed(async () => {
+  const sendMs = await cpuMsOf(async () => {
     for (let sent = 0; sent < RECORD_COUNT; sent += SENDS_IN_FLIGHT)
       await Promise.all(Array.from({ length: SENDS_IN_FLIGHT }, () => producer.send(topic, { value: VALUE })))
   })
-  const consumeMs = await timed(() => tm.consumer(topic, { start: 'earliest', end: 'now' }).run(() => {}))
+  const consumeMs = await cpuMsOf(() => tm.consumer(topic, { start: 'earliest', end: 'now' }).run(() => {}))
   await tm.admin.deleteTopic(topic)
   return { send: (RECORD_COUNT * 1000) / sendMs, consume: (RECORD_COUNT * 1000) / consumeMs }
 }

@@ -71,6 +71,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(spans.all).toHaveLength(5)
   })
 
+  it('traces a table write in the context of its caller', async () => {
+    const name = await newTopic({ 'cleanup.policy': 'compact' })
+    const spans = new Spans()
+    await using table = await inSpan('start-up', () => tm.table(name))
+    await inSpan('request', () => table.set('k', 'v'))
+    expect(spans.ancestors(await spans.one(`send ${name}`))).toEqual(['request'])
+  })
+
   it('sets the status of failed sends and transactions', async () => {
     const name = await newTopic()
     const spans = new Spans()
