@@ -73,7 +73,9 @@ async function apply(path: string, options: GlobalOptions): Promise<void> {
       if (!(error instanceof ApplyError)) throw error
       await (isTable ? write(`\n${error.changes.map(formatResult).join('')}`) : printChanges(error.changes, options))
       note('the applied changes remain; run the command again to make the others')
-      throw error
+      // Status 2 would claim that the file was refused and nothing was changed.
+      note(`error: ${error.message} [${error.code}]`)
+      process.exitCode = error.code === 'CANCELLED' ? EXIT.interrupted : EXIT.failed
     }
   })
 }

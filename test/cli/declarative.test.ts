@@ -67,3 +67,16 @@ it('an export that PowerShell has saved recreates the resources in an empty clus
   expect(await runCli(['diff', '-'], options)).toMatchObject({ code: 0, stdout: '' })
   expect((await (await empty.connect()).admin.export()).configuration).toEqual((await admin.export()).configuration)
 })
+
+it('apply lists what was and was not done when a change fails', async () => {
+  const { admin } = await node().connect()
+  await admin.createTopic('idle')
+  // A deleted webhook leaves its queue, and a route cannot take the name of a queue.
+  await admin.push.create('taken', { topic: 'idle', url: 'https://hooks.invalid/' })
+  await admin.push.delete('taken')
+  const file = 'topics: [copy]\nroutes: { taken: { from: idle, to: copy } }\nacls: [{ user: a, operation: read, topic: copy }]'
+  const { code, stdout, stderr } = await cli(['apply', '-', '--yes'], file)
+  expect(stdout).toMatch(/\napplied: create topic copy\nfailed: create route taken: .*a queue has this name\nskipped: create acl a may/)
+  expect(stderr).toContain('apply stopped after 1 of 3 changes')
+  expect(code).toBe(1)
+})

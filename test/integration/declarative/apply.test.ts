@@ -66,6 +66,20 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(rotated.changes[0]?.fields).toEqual([{ field: 'headers.Authorization', to: '(hidden)' }])
   })
 
+  it('an updated schedule runs at its new time, with its new record', async () => {
+    const timed = (cron: string, value: string): Configuration => ({
+      topics: ['retimed'],
+      schedules: { retimed: { cron, to: 'retimed', value } },
+    })
+    await cluster.tm.admin.apply(timed('0 0 29 2 *', 'old'))
+    await cluster.tm.admin.apply(timed('* * * * * *', 'new'))
+    for await (const { value } of cluster.tm.consumer('retimed', { start: 'earliest' })) {
+      expect(String(value)).toBe('new')
+      break
+    }
+    await cluster.tm.admin.schedules.delete('retimed')
+  })
+
   it('reports all problems and impossible changes together, and changes nothing', async () => {
     const { admin } = cluster.tm
     await admin.apply(everyKind('c'))
