@@ -67,7 +67,8 @@ it('keeps the exact numbers of a schedule', async () => {
 
 it('exports any text as ASCII that is read back unchanged', () => {
   const traps = fc.constantFrom('no', '0123', '1e3', '*', '<<', '', 'null', '~', '__proto__', ' a', 'a\r\n', '\u0085', '\ufeff', '# x')
-  const text = fc.oneof(traps, fc.string(), fc.string({ unit: fc.constantFrom(...'\0\t\n\r "\\\x7f\xa0ü\u2028\uffff😀') }))
+  const unit = fc.constantFrom('\0', '\t', '\n', '\r', ' ', '"', '\\', '\x7f', '\xa0', 'ü', '\u2028', '\uffff', '😀')
+  const text = fc.oneof(traps, fc.string(), fc.string({ unit }))
   const roundTrip = fc.property(text, text, (name, value) => {
     const configuration = { schedules: { [name]: { cron: value, to: 't', value, headers: { [name]: value } } } }
     const exported = { configuration, omitted: [name] }
