@@ -175,7 +175,7 @@ export class Broker implements PartitionServices {
     this.controller = parts.controller
     this.catchUp = new MetadataCatchUp(parts.controller, parts.view, runtime.timers)
     this.controllerId = parts.controllerId
-    this.#ackTimeouts = new AckTimeouts(runtime, () => this.isStopping)
+    this.#ackTimeouts = new AckTimeouts(runtime)
     this.#openStore = parts.openStore
     this.partitions = parts.createPartitions((partition) => this.#ackTimeouts.watch(partition), {
       isConfigured: config.archive.url !== '',

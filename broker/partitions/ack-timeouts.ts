@@ -1,6 +1,6 @@
 /**
  * Times out writes that are still waiting for their acknowledgement at their deadline. One timer serves all partitions, and runs only while
- * a write is waiting.
+ * a write is waiting. It keeps running during shutdown, which waits for background tasks that may be waiting for a write.
  */
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { Partition } from './partition.ts'
@@ -9,13 +9,12 @@ const SWEEP_INTERVAL_MS = 1000
 
 export class AckTimeouts {
   readonly #runtime: Pick<Runtime, 'clock' | 'timers'>
-  readonly #isStopping: () => boolean
   readonly #waiting = new Set<Partition>()
   #timer: Timer | undefined
+  #isClosed = false
 
-  constructor(runtime: Pick<Runtime, 'clock' | 'timers'>, isStopping: () => boolean) {
+  constructor(runtime: Pick<Runtime, 'clock' | 'timers'>) {
     this.#runtime = runtime
-    this.#isStopping = isStopping
   }
 
   /** Starts checking the deadlines of a partition's pending acknowledgements, until it has none left. */
@@ -25,6 +24,7 @@ export class AckTimeouts {
   }
 
   close(): void {
+    this.#isClosed = true
     this.#timer?.cancel()
     this.#timer = undefined
   }
@@ -40,6 +40,6 @@ export class AckTimeouts {
       partition.expireWaiters(nowMs)
       if (!partition.isWaiting) this.#waiting.delete(partition)
     }
-    if (this.#waiting.size > 0 && !this.#isStopping()) this.#schedule()
+    if (this.#waiting.size > 0 && !this.#isClosed) this.#schedule()
   }
 }

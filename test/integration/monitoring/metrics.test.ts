@@ -117,6 +117,4 @@ it('reports expired jobs and their warning to a user who may describe only the c
       [expired]: expect.toSatisfy((seconds: number) => seconds >= startedSeconds),
       'node_warning{code="QUEUE_JOBS_EXPIRED"}': 1,
     })
-  // The metrics show a change before it is committed. A purge waits for that commit, so that the nodes do not stop during it.
-  await cluster.tm.admin.queues.purge({ topic: 'orders', group: 'mailers' })
 })

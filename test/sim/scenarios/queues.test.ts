@@ -277,3 +277,26 @@ describe('a job', () => {
     }),
   )
 })
+
+describe('a coordinator whose followers crash', () => {
+  it('stops although its retention check waits for a commit', () =>
+    play({ config: { retentionCheckMs: 1000 } }, async (s) => {
+      s.acceptDeletion()
+      const ledState = (node: SimNode) =>
+        [...(node.life?.inside?.broker()?.partitions.open() ?? [])].find(
+          ({ topic, isLeader, highWatermark }) => topic === '__queue_state' && isLeader && highWatermark > 0,
+        )
+      const { begun, work } = crewOf(s, HOUR_MS)
+      work('a', forever)
+      await s.send(20)
+      await until(s, () => begun.length > 0)
+      const coordinator = s.cluster.nodes.find(ledState) as SimNode
+      await s.lead(coordinator.nodeId)
+      await s.cluster.run(s.admin.deleteRecords(TOPIC, 0, 20n))
+      await s.until('the expired jobs are being committed', () => ledState(coordinator)?.isWaiting === true)
+      for (const follower of s.followers) follower.kill()
+      let isStopped = false
+      void coordinator.stop().then(() => (isStopped = true))
+      await s.until('the node has stopped', () => isStopped)
+    }))
+})
