@@ -27,8 +27,12 @@ export const tracing: Case = {
       for (const [mode, sampler] of Object.entries(MODES)) {
         const rounds: { ours: Rates; baseline: Rates }[] = []
         // The best round is reported, which filters out the warm-up and other load on the machine.
-        for (let round = 0; round < ROUNDS; round++)
-          rounds.push({ baseline: await ratesOf(untraced), ours: await withSdk(sampler, () => ratesOf(tm)) })
+        for (let round = 0; round < ROUNDS; round++) {
+          // Alternate the order between rounds.
+          const first = round % 2 === 0 ? await ratesOf(untraced) : undefined
+          const ours = await withSdk(sampler, () => ratesOf(tm))
+          rounds.push({ ours, baseline: first ?? (await ratesOf(untraced)) })
+        }
         for (const operation of ['send', 'consume'] as const) {
           const rate = (side: 'ours' | 'baseline'): number => Math.max(...rounds.map((round) => round[side][operation]))
           const parts = { ours: rate('ours'), baseline: rate('baseline'), unit: 'records/CPU-s', against: 'tracing: false, no SDK' }
