@@ -8,6 +8,8 @@ const KEYS = 20
 const OPEN_MAX = 100
 const CHANGES_PER_TOPIC = 8
 const CHANGE_EVERY_MS = 300
+/** In a run with a low record rate, topics are changed less often too, so that fewer of them accumulate. */
+const RECORDS_PER_CHANGE = 7.5
 
 /**
  * Writes successive values for its own keys to the compacted topic. Also writes them to the topic with size-based retention, which is never
@@ -71,6 +73,6 @@ export async function register({ tm, history, stop, process: name, settings, nex
       const error = TidemarkError.from(caught)
       history.write({ op: 'change', type: endingOf(error), id, error: error.code, why: describe(error) })
     }
-    await sleep(CHANGE_EVERY_MS, stop)
+    await sleep(Math.max(CHANGE_EVERY_MS, (1000 * RECORDS_PER_CHANGE) / settings.recordsPerSecond), stop)
   }
 }

@@ -48,7 +48,8 @@ function middleAndWorst(sorted: readonly number[]): { readonly p50Ms: number | u
   return { p50Ms: whole(sorted[sorted.length >> 1]), maxMs: whole(sorted.at(-1)) }
 }
 
-const SHOWN_MAX = 20
+/** The number of anomalies of each kind that are printed. */
+const SHOWN_MAX = 10
 
 export function print({ checked, kinds }: Result, skipped: ReadonlyMap<string, string>): void {
   const table = new Table({
@@ -86,7 +87,10 @@ export function print({ checked, kinds }: Result, skipped: ReadonlyMap<string, s
         .map(([what, count]) => `${count} ${what}`)
         .join(', ')}`,
     )
-  for (const { kind, what } of anomalies.slice(0, SHOWN_MAX)) console.log(`ANOMALY ${kind}: ${what}`)
+  for (const [kind, own] of Map.groupBy(anomalies, (anomaly) => anomaly.kind)) {
+    for (const { what } of own.slice(0, SHOWN_MAX)) console.log(`ANOMALY ${kind}: ${what}`)
+    if (own.length > SHOWN_MAX) console.log(`ANOMALY ${kind}: ${own.length - SHOWN_MAX} more`)
+  }
   console.log(`anomalies: ${anomalies.length}`)
 }
 

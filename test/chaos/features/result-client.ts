@@ -53,7 +53,7 @@ export function solveJobs(context: WorkloadContext): Promise<void> {
         if (state === 'failed') throw new Reject(result)
         return result
       },
-      { concurrency: 16, lease: '2s', retry, signal: stop },
+      { concurrency: 16, lease: '3s', retry, signal: stop },
     )
   return repeat(context, 500, work, 1)
 }
