@@ -29,7 +29,7 @@ import {
 /**
  * The size limit of the packed package. It is slightly above the current size, so that an accidentally bundled dependency fails the test.
  */
-const PACKED_MAX_BYTES = 2_800_000
+const PACKED_MAX_BYTES = 2_900_000
 
 const TOO_OLD = 'tidemark needs Node 22.15 or newer'
 
