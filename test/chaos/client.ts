@@ -14,6 +14,8 @@ import { work } from './worker.ts'
 const WINDOW = 200
 const KEYS = 40
 const LOOK_EVERY_MS = 400
+/** In a run with a low record rate, the offsets are polled less often too. */
+const RECORDS_PER_LOOK = 5
 /** Maximum time for a stopping reader to reach the end of the topic. */
 const END_MS = 60_000
 
@@ -182,6 +184,6 @@ async function observe({ tm, history, stop, nextId }: TidemarkLife): Promise<voi
     const recent = await tm.admin.offsets(RECENT_TOPIC, { signal: stop }).catch(() => [])
     for (const { partition, earliest, highWatermark } of recent)
       history.write({ op: 'kept', partition, start: Number(earliest), end: Number(highWatermark) })
-    await sleep(LOOK_EVERY_MS, stop)
+    await sleep(Math.max(LOOK_EVERY_MS, (1000 * RECORDS_PER_LOOK) / settings.recordsPerSecond), stop)
   }
 }

@@ -70,7 +70,7 @@ const FINAL_TRIES = 6
 type Ends = ReadonlyMap<number, number>
 
 const DEFAULT_COUNTS = { producers: 5, readers: 3, members: 3, workers: 3, kafka: 2, http: 2, transactions: 0, rate: 40 }
-const ALL_FEATURES_COUNTS = { producers: 2, readers: 1, members: 2, workers: 2, kafka: 1, http: 1, transactions: 1, rate: 8 }
+const ALL_FEATURES_COUNTS = { producers: 2, readers: 1, members: 2, workers: 2, kafka: 1, http: 1, transactions: 1, rate: 4 }
 
 const hasAllFeatures = flags['all-features']
 const counts = { ...(hasAllFeatures ? ALL_FEATURES_COUNTS : DEFAULT_COUNTS) }

@@ -7,9 +7,9 @@ import { TIERED_TOPIC, TIERED_VALUE_BYTES } from './topics.ts'
 import { repeat, valueOf, type WorkloadContext } from './workload.ts'
 
 const KEYS = 20
-const WRITE_EVERY_MS = 70
-const READ_EVERY_MS = 1500
-const READ_RECORDS = 100
+const WRITE_EVERY_MS = 200
+const READ_EVERY_MS = 3000
+const READ_RECORDS = 30
 
 export function writeTiered(context: WorkloadContext): Promise<void> {
   const { tm, history, process } = context

@@ -6,7 +6,7 @@ import type { Seen } from '../history.ts'
 import { DELAYED_TOPIC, SCHEDULE_TOPIC } from './topics.ts'
 import { repeat, runTimeOf, valueOf, type WorkloadContext } from './workload.ts'
 
-const SEND_EVERY_MS = 200
+const SEND_EVERY_MS = 400
 const DELAYS_MS = [1000, 4000, 12_000]
 const DELIVER_AT_SHARE = 0.2
 const CANCEL_SHARE = 0.1

@@ -6,11 +6,11 @@ import type { At, Happened } from '../history.ts'
 import { JOBS_QUEUE, JOBS_TOPIC } from './topics.ts'
 import { repeat, type WorkloadContext } from './workload.ts'
 
-const SUBMIT_EVERY_MS = 250
-const POLL_EVERY_MS = 300
+const SUBMIT_EVERY_MS = 500
+const POLL_EVERY_MS = 1000
 const HANDLER_MAX_MS = 200
 const CANCEL_SHARE = 0.1
-const REJECT_SHARE = 0.05
+const REJECT_SHARE = 0.1
 const RETRY_SHARE = 0.1
 const UNFINISHED: readonly string[] = ['waiting', 'delayed', 'running']
 

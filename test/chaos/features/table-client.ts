@@ -5,7 +5,7 @@ import { TABLE_END_KEYS, TABLE_TOPIC } from './topics.ts'
 import { recordError, repeat, type WorkloadContext } from './workload.ts'
 
 const KEYS = 30
-const WRITE_EVERY_MS = 200
+const WRITE_EVERY_MS = 500
 const DELETE_SHARE = 0.3
 /** How long a stopping process waits for its table to reach the end of the topic. */
 const CONVERGE_MS = 60_000

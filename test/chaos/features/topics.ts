@@ -4,7 +4,7 @@ import { ACCOUNTS_TOPIC } from '../topics.ts'
 
 /** Keeps only one or two segments of each partition on disk. Older records are only in the archive. */
 export const TIERED_TOPIC = 'chaos-tiered'
-export const TIERED_VALUE_BYTES = 1024
+export const TIERED_VALUE_BYTES = 4096
 
 export const DELAYED_TOPIC = 'chaos-delayed'
 
