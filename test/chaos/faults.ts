@@ -10,7 +10,7 @@ import { STORE_FAULTS } from './features/store.ts'
 import { FEATURE_TOPICS } from './features/topics.ts'
 import { NETWORK_FAULTS } from './network-faults.ts'
 import { HTTP_TOPIC, TOPIC, TRANSACTION_TOPICS } from './topics.ts'
-import { nameOfNode, SESSION_MS, until, type World } from './world.ts'
+import { nameOfNode, until, type World } from './world.ts'
 
 const kill = ({ world, victim }: Scene): Promise<Begun | undefined> => killNodes(world, [victim])
 const pause = ({ world, victim }: Scene): Begun | undefined => pauseNodes(world, [victim])
@@ -142,6 +142,6 @@ function someClients(world: World, chance: Chance): readonly ChaosClient[] {
 }
 
 /** Draws the time for which injected faults last. More than half of the draws exceed the session timeout. */
-export function holdMs(chance: Chance): number {
-  return between(chance, SESSION_MS * 0.3, SESSION_MS * 1.8)
+export function holdMs(chance: Chance, sessionMs: number): number {
+  return between(chance, sessionMs * 0.3, sessionMs * 1.8)
 }

@@ -108,7 +108,7 @@ export class Nemesis {
         const one = await this.#begin(fault)
         if (one !== undefined) begun.push({ kind: fault.kind, ...one })
       }
-      await sleep(holdMs(this.#chance))
+      await sleep(holdMs(this.#chance, this.#world.sessionMs))
     }
     heal(this.#world)
     await Promise.all(begun.map(async ({ end }) => end?.()))

@@ -29,7 +29,9 @@ import {
 } from './topics.ts'
 
 export const GROUPS = ['by-hand', 'auto'] as const
-export const SESSION_MS = 2000
+const SESSION_MS = 2000
+/** With all features, a node that is busy with recovery would miss the short timeouts, and each fencing would cause more recovery work. */
+const RELAXED_SESSION_MS = 6000
 export const REPLICAS = 3
 
 /** Length of the standard error tail that is recorded when a process exits. */
@@ -52,6 +54,12 @@ const NODE_SETTINGS = {
   TIDEMARK_LIMITS_DISK_MIN_FREE: '2MiB',
   TIDEMARK_SHUTDOWN_TIMEOUT: '20s',
   TIDEMARK_LOG_FORMAT: 'json',
+}
+
+const RELAXED_TIMEOUTS = {
+  TIDEMARK_SESSION_TIMEOUT: `${RELAXED_SESSION_MS}ms`,
+  TIDEMARK_HEARTBEAT_INTERVAL: '1s',
+  TIDEMARK_REPLICA_LAG_MAX: '12s',
 }
 
 /** The number of clients of each role. `members` is per group. */
@@ -126,7 +134,7 @@ export class World {
     const settings = {
       ...NODE_SETTINGS,
       ...auth?.settings,
-      ...(store && archiveSettings(store)),
+      ...(store && { ...RELAXED_TIMEOUTS, ...archiveSettings(store) }),
       ...(receiver && { TIDEMARK_PUSH_ALLOW: receiver.address }),
     }
     const cluster = await ClusterProcess.prepare(join(directory, 'nodes'), hosts, settings)
@@ -165,6 +173,11 @@ export class World {
 
   node(nodeId: number): NodeProcess {
     return this.cluster.nodes[nodeId - 1] as NodeProcess
+  }
+
+  /** The session timeout of the nodes. */
+  get sessionMs(): number {
+    return this.store === undefined ? SESSION_MS : RELAXED_SESSION_MS
   }
 
   get nodeIds(): readonly number[] {
