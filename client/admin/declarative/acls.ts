@@ -66,11 +66,12 @@ export async function planAcls(planner: Planner, section: Field, desired: readon
 }
 
 function changeOf(rule: Rule): PlannedChange {
-  const { operation, host = '*' } = rule
+  const { user, operation, host = '*' } = rule
   const locksOut = rule.denied === true && 'cluster' in rule && ['all', 'alter', 'describe'].includes(operation)
   const warnings = [
     ...(locksOut ? ['prevents the user from applying ACLs, unless it is a superuser'] : []),
     ...(OPERATIONS[kindOf(rule)].includes(operation) ? [] : [`${operation} is not a usual operation for a ${kindOf(rule)}`]),
+    ...(/^.+\*$/.test(user) ? [`user names have no prefix match, so the ACL applies only to a user named ${user}`] : []),
     ...(host === '*' || isIP(host) !== 0 ? [] : [`${host} is not an IP address, so the ACL matches no client`]),
   ]
   return { action: 'create', kind: 'acl', name: formatRule(rule), fields: [], warnings }

@@ -28,7 +28,8 @@ export async function apply(client: ClusterClient, configuration: Configuration,
   const stages = await plan(planner, configuration)
   if (planner.unauthorized.length > 0) throw new ConfigurationError(planner.unauthorized)
   const steps = stages.flat()
-  if (steps.length > 0) await confirm?.(steps.flatMap(({ changes }) => changes))
+  if (steps.length > 0 && (await confirm?.(steps.flatMap(({ changes }) => changes))) === false)
+    throw new TidemarkError('CANCELLED', 'the plan was not confirmed, so nothing was changed', { outcome: 'failed' })
   const results = new Map<Step, Pick<AppliedChange, 'status' | 'error'>>()
   const report = (): AppliedChange[] =>
     steps.flatMap((step) => step.changes.map((change) => ({ ...change, status: 'skipped' as const, ...results.get(step) })))

@@ -70,9 +70,13 @@ class Exporter {
     const error = TidemarkError.from(caught)
     if (!isDenial(error.code) && error.code !== 'UNSUPPORTED') throw error
     if (this.#options.partial !== true)
-      throw new TidemarkError(error.code, `the export would omit ${what} (the partial option allows that): ${error.message}`, {
-        cause: error,
-      })
+      throw new TidemarkError(
+        error.code,
+        `the export would omit ${what} (--partial, or the library's option partial, accepts that): ${error.message}`,
+        {
+          cause: error,
+        },
+      )
     this.#omitted.push(`${what}: ${error.message}`)
   }
 

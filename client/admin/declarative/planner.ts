@@ -98,6 +98,11 @@ export function difference(field: string, from: string | number | boolean | unde
   return to === undefined || to === from ? [] : [{ field, ...(from !== undefined && { from: String(from) }), to: String(to) }]
 }
 
+/** The client does not know its own principal, so it cannot tell whether an update changes the owner. */
+export function ownerWarning(owner: string): string {
+  return `if you are not ${owner}, you replace that user as the owner`
+}
+
 /** The plan entry for `paused`. A new resource is not paused. */
 export function pausedDifference(current: { readonly paused: boolean } | undefined, paused: boolean | undefined): PlannedChange['fields'] {
   return current === undefined && paused === false ? [] : difference('paused', current?.paused, paused)

@@ -43,7 +43,7 @@ function nameOf(quota: Field, key: string, defaultKey: string): string | undefin
 function limitOf(field: Field): number | null | undefined {
   if (field.value === null || field.value === 'none') return null
   const text = field.scalar()
-  const bytes = text === undefined ? undefined : field.attempt(() => parseSize(text, 'the limit'))
+  const bytes = text === undefined ? undefined : field.attempt(() => parseSize(text.replace(/\/s$/, ''), 'the limit'))
   return bytes === 0 ? field.fail('the limit must be at least 1 byte per second; null removes it') : bytes
 }
 
@@ -63,13 +63,23 @@ export async function planQuotas(planner: Planner, desired: readonly DesiredQuot
     const fields = LIMITS.flatMap((limit) =>
       quota[limit] === undefined ? [] : difference(limit, rate(existing?.[`${limit}Bytes`]), rate(quota[limit])),
     )
-    const isStar = subject.user === '*' || subject.clientId === '*'
-    const warnings = isStar ? ['* is not a wildcard in a quota; for a default quota, use eachUser or eachClient'] : []
+    const warnings = warningsOf(subject)
     const change: PlannedChange = { action: existing ? 'update' : 'create', kind: 'quota', name: formatSubject(subject), fields, warnings }
     return fields.length === 0 ? [] : [{ quota, change }]
   })
   for (const batch of batchesOf(changed.map(({ quota }) => quota))) await validate(planner, batch)
   return [changed.map(({ quota, change }) => ({ changes: [change], run: () => admin.set(quota.subject, quota, call) }))]
+}
+
+/** Warns about names that are valid, but that do not match the users or clients that their author probably meant. */
+function warningsOf({ user = '', clientId = '' }: QuotaSubject): string[] {
+  const hasStar = user.endsWith('*') || clientId.endsWith('*')
+  return [
+    ...(hasStar ? ['* is not a wildcard in a quota; for a default quota, use eachUser or eachClient'] : []),
+    ...(user.startsWith('User:')
+      ? [`a quota names its user without the prefix User:, so this one does not apply to ${user.slice(5)}`]
+      : []),
+  ]
 }
 
 async function validate(planner: Planner, batch: readonly DesiredQuota[]): Promise<void> {

@@ -7,7 +7,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Schedule } from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { fromRecordMessage, type RecordContent, toRecordMessage } from '../../../protocol/record-message.ts'
 import { ScheduleAdmin } from '../schedule-admin.ts'
-import { difference, mapConcurrently, pausedDifference, type Planner, type Stage, type Step } from './planner.ts'
+import { difference, mapConcurrently, ownerWarning, pausedDifference, type Planner, type Stage, type Step } from './planner.ts'
 import type { DesiredSchedule } from './schedule-specs.ts'
 import type { PlannedChange } from './types.ts'
 
@@ -35,7 +35,7 @@ async function stepOf(planner: Planner, desired: DesiredSchedule, current: Sched
   if (changed.length > 0) checkRecord(planner, desired, after)
   if (before?.cron !== after.cron || before.zone !== after.zone) await validateTiming(planner, desired, after)
   const owner = changed.length > 0 && current?.owner !== 'User:ANONYMOUS' ? current?.owner : undefined
-  const warnings = owner ? [`the caller becomes the owner, currently ${owner}`] : []
+  const warnings = owner ? [ownerWarning(owner)] : []
   const { topic, cron, zone, partition } = after
   const record = toRecordMessage(after)
   const schedule = { name, topic, cron, zone, partition, record, paused: false, owner: '', blocked: '', recordHidden: false }

@@ -110,7 +110,7 @@ function growthOf(planner: Planner, topic: DesiredTopic, current: TopicDescripti
   if (replicas !== current.replicas)
     field
       .get('replicas')
-      .fail(`the topic has ${current.replicas}: change the replication factor with \`tidemark cluster reassign move\`, then apply again`)
+      .fail(`the replication factor is ${current.replicas}: change it with \`tidemark cluster reassign move\`, then apply again`)
   if (to < from)
     field.get('partitions').fail(`the topic has ${from} partitions and can only grow: write ${from}, or create a new topic and a route`)
   if (to <= from) return undefined

@@ -128,6 +128,6 @@ export interface ConfigurationPlan {
 }
 
 export interface ApplyOptions extends AdminCall {
-  /** Called with a non-empty plan before the first change. If it throws, nothing is changed. */
-  readonly confirm?: (changes: readonly PlannedChange[]) => void | Promise<void>
+  /** Called with a non-empty plan before the first change. If it throws or returns false, nothing is changed and `apply` rejects. */
+  readonly confirm?: (changes: readonly PlannedChange[]) => boolean | void | Promise<boolean | void>
 }

@@ -8,6 +8,7 @@ import {
   filterDifference,
   isDenial,
   mapConcurrently,
+  ownerWarning,
   pausedDifference,
   type Planner,
   type Stage,
@@ -50,6 +51,7 @@ async function creationStep(planner: Planner, desired: DesiredWebhook): Promise<
     ...difference('topic', undefined, topic),
     ...visibleDifferences(undefined, desired),
     ...Object.keys(subscription.headers).map((header) => ({ field: `headers.${header}`, to: HIDDEN })),
+    ...difference('secret', undefined, secret === '' ? undefined : HIDDEN),
     ...difference('start', undefined, fromStart ? 'earliest' : undefined),
     ...pausedDifference(undefined, paused),
   ]
@@ -86,7 +88,7 @@ async function updateStep(planner: Planner, desired: DesiredWebhook, existing: P
   if (changed.length + pausing.length === 0) return undefined
   const warnings = [
     ...(hidden?.secretChanged === true ? ['rotates the signing secret; the previous one stays valid for 24 hours'] : []),
-    ...(changed.length > 0 && existing.owner !== 'User:ANONYMOUS' ? [`the caller becomes the owner, currently ${existing.owner}`] : []),
+    ...(changed.length > 0 && existing.owner !== 'User:ANONYMOUS' ? [ownerWarning(existing.owner)] : []),
   ]
   const update = {
     ...{ name, url, concurrency, attemptsMax, timeoutMs, backoffMs, newSecret: secret },

@@ -66,6 +66,30 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(rotated.changes[0]?.fields).toEqual([{ field: 'headers.Authorization', to: '(hidden)' }])
   })
 
+  it('changes nothing if confirm returns false, and applies the plan if it returns true', async () => {
+    const { admin } = cluster.tm
+    const wanted: Configuration = { topics: ['confirmed'] }
+    for (const confirm of [() => false, async () => false])
+      await expect(admin.apply(wanted, { confirm })).rejects.toMatchObject({ code: 'CANCELLED', outcome: 'failed' })
+    expect(await admin.apply(wanted, { confirm: () => true })).toMatchObject([{ name: 'confirmed', status: 'applied' }])
+  })
+
+  it('warns about ACLs and quotas whose user name does not match as it seems to', async () => {
+    const { changes } = await cluster.tm.admin.diff({
+      quotas: [
+        { user: 'User:bob', produce: '1MiB' },
+        { user: 'team-*', produce: '1MiB/s' },
+      ],
+      acls: ['team-*', '*'].map((user) => ({ user, operation: 'read', topic: 'secret', denied: true })),
+    })
+    expect(changes.map(({ warnings }) => warnings.join())).toEqual([
+      expect.stringContaining('does not apply to bob'),
+      expect.stringContaining('not a wildcard'),
+      expect.stringContaining('only to a user named team-*'),
+      '',
+    ])
+  })
+
   it('an updated schedule runs at its new time, with its new record', async () => {
     const timed = (cron: string, value: string): Configuration => ({
       topics: ['retimed'],
