@@ -64,6 +64,11 @@ export class PendingRecords {
     return this.#waiting.firstMs
   }
 
+  /** The earliest due time of all pending records. Infinity if there is none. */
+  get earliestDueMs(): number {
+    return Math.min(this.#due.firstMs ?? Number.POSITIVE_INFINITY, this.#waiting.firstMs ?? Number.POSITIVE_INFINITY)
+  }
+
   /** The number of pending records of each topic, by topic id. */
   get counts(): ReadonlyMap<string, PendingCounts> {
     return this.#topics

@@ -89,6 +89,11 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     return this.#active?.pending.dueCount ?? 0
   }
 
+  /** The earliest due time of the undelivered records. Infinity if there is none. */
+  get earliestDueMs(): number {
+    return this.#active?.pending.earliestDueMs ?? Number.POSITIVE_INFINITY
+  }
+
   /** Stores records, and resolves with their due times when they are committed. With a `producer`, retries are deduplicated. */
   async store(records: readonly TimedRecord[], producer: ProducerStamp | undefined): Promise<number[]> {
     const pending = this.checkActive()

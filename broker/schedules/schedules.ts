@@ -105,6 +105,12 @@ export class Schedules {
     }
   }
 
+  /** How long the most overdue record in the partitions that this node leads has been due. 0 if none is due. */
+  get overdueMs(): number {
+    const earliestMs = Math.min(...this.#leadership.shards().map(({ earliestDueMs }) => earliestDueMs))
+    return Math.max(0, this.nowMs() - earliestMs)
+  }
+
   /** This node's clock in milliseconds since 1970, clamped to the bounds of the cluster time. */
   nowMs(): number {
     const { time, runtime } = this.#broker

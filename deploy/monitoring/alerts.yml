@@ -229,8 +229,9 @@ groups:
           summary: "Records were deleted before a route copied them."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#records-lost-by-a-route"
 
+      # The number of due records would not do: with a steady flow, some are being delivered at every scrape.
       - alert: TidemarkDelayedRecordsOverdue
-        expr: max by (cluster) (tidemark_delayed_records_due) > 0
+        expr: max by (cluster) (tidemark_delayed_overdue_seconds) > 60
         for: 5m
         labels:
           severity: warning

@@ -154,6 +154,12 @@ const SAMPLES: readonly Sample[] = [
     type: 'gauge',
     read: ({ lazySchedules }) => lazySchedules.present?.counts.due ?? 0,
   },
+  {
+    name: 'tidemark_delayed_overdue_seconds',
+    help: 'Time since the oldest undelivered delayed record became due; 0 if none is due',
+    type: 'gauge',
+    read: ({ lazySchedules }) => (lazySchedules.present?.overdueMs ?? 0) / 1000,
+  },
   { name: 'tidemark_fetch_parked', help: 'Fetches waiting for records', type: 'gauge', read: (broker) => broker.purgatory.parkedCount },
   {
     name: 'tidemark_fetch_unsent_bytes',

@@ -490,13 +490,13 @@ tests:
               summary: Records were deleted before a route copied them.
               runbook_url: docs/troubleshooting.md#records-lost-by-a-route
 
-  - name: due records stay in one cluster, and are delivered in another
+  - name: due records stay in one cluster, and are delivered continuously in another
     interval: 1m
     input_series:
-      - series: 'tidemark_delayed_records_due{cluster="a", instance="n1"}'
-        values: 3x9
-      - series: 'tidemark_delayed_records_due{cluster="b", instance="n1"}'
-        values: 0 5 0 5 0 5 0
+      - series: 'tidemark_delayed_overdue_seconds{cluster="a", instance="n1"}'
+        values: 61+60x9
+      - series: 'tidemark_delayed_overdue_seconds{cluster="b", instance="n1"}'
+        values: 0.3x9
     alert_rule_test:
       - { alertname: TidemarkDelayedRecordsOverdue, eval_time: 4m, exp_alerts: [] }
       - alertname: TidemarkDelayedRecordsOverdue

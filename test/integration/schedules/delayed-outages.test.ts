@@ -91,6 +91,13 @@ it('a new leader keeps cancellations, ids and the order, and does not cancel rec
   expect(await deliveredValues(tm, 'stalled')).toEqual([...numbers(delivering), ...textsOf(listed.slice(-10))])
 })
 
+/** The highest `tidemark_delayed_overdue_seconds` of all nodes. */
+async function overdueSeconds(): Promise<number> {
+  const headers = { ...cluster.user?.headers }
+  const pages = await Promise.all(cluster.nodes.map(async (node) => (await fetch(cluster.url('/metrics', node), { headers })).text()))
+  return Math.max(...pages.map((page) => Number(/^tidemark_delayed_overdue_seconds (\S+)$/m.exec(page)?.[1])))
+}
+
 it('a record that its topic rejects when it is due stays listed, does not block others, and can be cancelled', async () => {
   const { tm } = cluster
   const stopped = await withoutLeader('strict')
@@ -102,8 +109,10 @@ it('a record that its topic rejects when it is due stays listed, does not block 
   await tm.admin.alterConfigs('strict', { set: { 'max.message.bytes': '2KiB' } })
   await cluster.start(stopped)
   await expect.poll(async () => textsOf(await Array.fromAsync(tm.admin.delayed.list('strict')))).toEqual([values[0]])
+  await expect.poll(overdueSeconds).toBeGreaterThan(0)
   // Poll, because the node keeps retrying the delivery, and a record cannot be cancelled during an attempt.
   await expect.poll(() => tm.admin.delayed.cancel('strict', { all: true })).toMatchObject({ cancelled: 1 })
+  await expect.poll(overdueSeconds).toBe(0)
   expect(await deliveredValues(tm, 'strict')).toEqual(['small'])
 })
 
