@@ -15,8 +15,10 @@ interface CreateFlags {
   readonly partition?: string
 }
 
+const CONFIRMATIONS = { pause: 'paused', resume: 'resumed', delete: 'deleted', runNow: 'has run', adopt: 'adopted' }
+
 /** The subcommands that take only a schedule name. */
-const CHANGES: readonly (readonly [name: string, description: string, method: 'pause' | 'resume' | 'delete' | 'runNow' | 'adopt'])[] = [
+const CHANGES: readonly (readonly [name: string, description: string, method: keyof typeof CONFIRMATIONS])[] = [
   ['pause', 'pause a schedule', 'pause'],
   ['resume', 'resume a schedule at its next run; runs missed while it was paused are skipped', 'resume'],
   ['delete', 'delete a schedule', 'delete'],
@@ -50,9 +52,10 @@ export function addSchedule(program: Command): void {
     schedule
       .command(`${name} <name>`)
       .description(description)
-      .action((scheduleName: string, _flags: object, command: Command) =>
-        change(command.optsWithGlobals(), (schedules) => schedules[method](scheduleName)),
-      )
+      .action(async (scheduleName: string, _flags: object, command: Command) => {
+        await change(command.optsWithGlobals(), (schedules) => schedules[method](scheduleName))
+        note(`schedule ${scheduleName} ${CONFIRMATIONS[method]}`)
+      })
 }
 
 function create(name: string, { to, cron, zone, key, value, header, partition }: CreateFlags, options: GlobalOptions): Promise<void> {

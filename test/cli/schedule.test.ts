@@ -12,7 +12,7 @@ it('creates, lists, pauses, runs and deletes a schedule', async () => {
   })
   expect(await cli(['schedule', 'run-now', 'nightly'])).toMatchObject({ code: 0 })
   expect((await cli(['consume', 'reports', '--offset', 'start', '-n', '1', '-f', '%v %h'])).stdout).toMatch(/^x tidemark-schedule=nightly/)
-  expect(await cli(['schedule', 'pause', 'nightly'])).toMatchObject({ code: 0 })
+  expect(await cli(['schedule', 'pause', 'nightly'])).toMatchObject({ code: 0, stderr: 'schedule nightly paused\n' })
   expect(await json('schedule', 'list')).toEqual([expect.objectContaining({ name: 'nightly', paused: true, value: 'x' })])
   expect(await cli(['schedule', 'delete', 'nightly'])).toMatchObject({ code: 0 })
   expect(await json('schedule', 'list')).toEqual([])
