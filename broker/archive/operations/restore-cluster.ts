@@ -91,7 +91,9 @@ export async function restoreCluster(
     ),
     ...(done && catalog.image.version === 0 ? ['the archive has no metadata snapshot, so users, ACLs and settings are missing'] : []),
     ...(done && keepsAudit
-      ? [`this cluster keeps its own ${AUDIT_TOPIC}; restore the archived one from cluster ${catalog.clusterId} under another name`]
+      ? [
+          `this cluster keeps its own ${AUDIT_TOPIC}; to restore the archived one, run \`tidemark archive restore ${AUDIT_TOPIC} --cluster ${catalog.clusterId} --as old-audit\``,
+        ]
       : []),
   ]
   return {
