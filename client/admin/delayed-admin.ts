@@ -5,6 +5,7 @@ import { type RecordJson, recordJson } from '../../protocol/record-json.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
 import type { AdminCall } from './admin-call.ts'
+import { batchesOf } from './batches.ts'
 import { Attempts } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown } from '../known-options.ts'
@@ -145,7 +146,7 @@ export class DelayedAdmin {
       throw usage('select the delayed records to cancel with exactly one of `ids`, a filter (`key`, `dueFrom`, `dueBefore`), and `all`')
     const total = { cancelled: 0, delivering: 0, lowerBound: false }
     try {
-      for (const batch of ids === undefined ? [[]] : batchesOf([...new Set(ids)])) {
+      for (const batch of ids === undefined ? [[]] : batchesOf([...new Set(ids)], REQUEST_RECORDS_MAX)) {
         let cursor = ''
         do {
           const step = await this.#cancelStep({ topic: nameOf(topic), ids: batch, filter, all, dryRun, cursor }, signal)
@@ -184,11 +185,6 @@ export class DelayedAdmin {
     const msOf = (time: Time | undefined): number | undefined => (time === undefined ? undefined : parseTime(time, nowMs))
     return { key: (await encodeField(ref.key, key, ref.name, 'key')) ?? undefined, dueFromMs: msOf(dueFrom), dueBeforeMs: msOf(dueBefore) }
   }
-}
-
-function batchesOf(ids: readonly string[]): string[][] {
-  const count = Math.ceil(ids.length / REQUEST_RECORDS_MAX)
-  return Array.from({ length: count }, (_, at) => ids.slice(at * REQUEST_RECORDS_MAX, (at + 1) * REQUEST_RECORDS_MAX))
 }
 
 function recordOf({ id, dueMs, partition, record }: PendingRecord): DelayedRecord {

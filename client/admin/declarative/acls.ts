@@ -3,7 +3,8 @@ import { isIP } from 'node:net'
 import { type Rule, RuleAdmin, type RuleResource, ruleOf, wireRule } from '../acl-admin.ts'
 import { ALL_OPERATIONS, formatRule, kindOf, OPERATIONS } from '../acl-text.ts'
 import type { Field } from './field.ts'
-import { batchesOf, type Planner, type Stage } from './planner.ts'
+import { batchesOf } from '../batches.ts'
+import type { Planner, Stage } from './planner.ts'
 import type { PlannedChange } from './types.ts'
 
 const RESOURCES = ['topic', 'group', 'transactionalId', 'cluster'] as const

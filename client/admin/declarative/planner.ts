@@ -1,6 +1,7 @@
 /** The state and helpers that the planners of all resource kinds share. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { nearestName } from '../../../protocol/nearest-name.ts'
+import { forEachConcurrently } from '../../../runtime/concurrently.ts'
 import type { ClusterClient } from '../../cluster-client.ts'
 import type { AdminCall } from '../admin-call.ts'
 import { CONCURRENT_CHANGES_MAX } from '../change-queue.ts'
@@ -69,26 +70,18 @@ export function isDenial(code: string | undefined): boolean {
   return code?.endsWith('_AUTHORIZATION_FAILED') === true
 }
 
-export function batchesOf<T>(items: readonly T[], size = BATCH_SIZE): T[][] {
-  return Array.from({ length: Math.ceil(items.length / size) }, (_, at) => items.slice(at * size, (at + 1) * size))
-}
-
 /** Maps items with bounded concurrency. After a failure it starts no further item, waits for those in flight, and throws. */
 export async function mapConcurrently<T, Result>(items: readonly T[], map: (item: T) => Promise<Result>): Promise<Result[]> {
   const results: Result[] = []
   const errors: unknown[] = []
-  const remaining = items.entries()
-  const work = async (): Promise<void> => {
-    for (const [at, item] of remaining) {
-      if (errors.length > 0) return
-      try {
-        results[at] = await map(item)
-      } catch (error) {
-        errors.push(error)
-      }
+  await forEachConcurrently([...items.entries()], CONCURRENT_CHANGES_MAX, async ([at, item]) => {
+    if (errors.length > 0) return
+    try {
+      results[at] = await map(item)
+    } catch (error) {
+      errors.push(error)
     }
-  }
-  await Promise.all(Array.from({ length: CONCURRENT_CHANGES_MAX }, work))
+  })
   if (errors.length > 0) throw errors[0]
   return results
 }

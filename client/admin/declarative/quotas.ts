@@ -4,7 +4,8 @@ import { formatSize, parseSize } from '../../../protocol/units.ts'
 import { QUOTA_KEYS, QuotaAdmin, type QuotaSubject } from '../quota-admin.ts'
 import { formatSubject } from '../quota-text.ts'
 import type { Field } from './field.ts'
-import { batchesOf, difference, type Planner, type Stage } from './planner.ts'
+import { batchesOf } from '../batches.ts'
+import { BATCH_SIZE, difference, type Planner, type Stage } from './planner.ts'
 import type { PlannedChange } from './types.ts'
 
 export interface DesiredQuota {
@@ -67,7 +68,8 @@ export async function planQuotas(planner: Planner, desired: readonly DesiredQuot
     const change: PlannedChange = { action: existing ? 'update' : 'create', kind: 'quota', name: formatSubject(subject), fields, warnings }
     return fields.length === 0 ? [] : [{ quota, change }]
   })
-  for (const batch of batchesOf(changed.map(({ quota }) => quota))) await validate(planner, batch)
+  const quotas = changed.map(({ quota }) => quota)
+  for (const batch of batchesOf(quotas, BATCH_SIZE)) await validate(planner, batch)
   return [changed.map(({ quota, change }) => ({ changes: [change], run: () => admin.set(quota.subject, quota, call) }))]
 }
 
