@@ -1,7 +1,7 @@
 /** Route definitions in the cluster metadata. Pure. */
-import { deadLetterSources } from '../../protocol/dead-letters.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { type MetadataRecord, StoredRoute } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { findPath, type Hop } from '../../protocol/route-paths.ts'
 import type { AlterRouteRequest } from '../requests.ts'
 import type { Decision } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
@@ -11,13 +11,6 @@ export type { StoredRoute } from '../../protocol/gen/tidemark/v1/metadata.ts'
 
 /** Maximum number of routes. Each can have a transaction in progress on every node. */
 export const ROUTES_MAX = 1000
-
-/** A path that records take between two topics. Without a route, `to` is a dead-letter topic of `from`. */
-export interface Hop {
-  readonly from: string
-  readonly to: string
-  readonly route?: string
-}
 
 /** Creates, updates or deletes a route. Throws `INVALID_UPDATE_VERSION` if its current state is not `before`. */
 export function alterRoute(image: MetadataImage, { name, before, after }: AlterRouteRequest): Decision<Record<string, never>> {
@@ -45,21 +38,6 @@ export function checkNewRoute(
 
 export function describeHop({ from, to, route }: Hop): string {
   return `${route === undefined ? 'dead letters' : `route ${route}`} (${from} -> ${to})`
-}
-
-/** Returns the shortest path from one topic to another, if any. Searches backwards, because a dead-letter topic names its source. */
-function findPath(routes: Iterable<StoredRoute>, start: string, end: string): Hop[] | undefined {
-  const byTarget = Map.groupBy(routes, ({ target }) => target)
-  const nextHops = new Map<string, Hop | undefined>([[end, undefined]])
-  for (const to of nextHops.keys()) {
-    const routed = (byTarget.get(to) ?? []).map(({ name, source }) => ({ from: source, to, route: name }))
-    for (const hop of [...routed, ...deadLetterSources(to).map((from) => ({ from, to }))])
-      if (!nextHops.has(hop.from)) nextHops.set(hop.from, hop)
-  }
-  if (!nextHops.has(start)) return undefined
-  const path: Hop[] = []
-  for (let hop = nextHops.get(start); hop !== undefined; hop = nextHops.get(hop.to)) path.push(hop)
-  return path
 }
 
 function isSame(one: StoredRoute | undefined, other: StoredRoute | undefined): boolean {

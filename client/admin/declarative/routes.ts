@@ -1,6 +1,6 @@
 /** Reads and plans the `routes` section. */
-import { deadLetterSources } from '../../../protocol/dead-letters.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
+import { findPath, type RouteEnds } from '../../../protocol/route-paths.ts'
 import { RouteAdmin, type RouteDescription } from '../route-admin.ts'
 import { PushAdmin } from '../webhook-admin.ts'
 import type { Field } from './field.ts'
@@ -39,24 +39,15 @@ export async function planRoutes(planner: Planner, desired: readonly DesiredRout
   const current = new Map((await new RouteAdmin(client).list(call)).map((route) => [route.name, route]))
   const added = desired.filter(({ name }) => !current.has(name))
   const webhooks = new Set(added.length === 0 ? [] : (await new PushAdmin(client).list(call)).map(({ name }) => name))
-  const sources = new Map<string, string[]>()
-  const link = ({ from, to }: Pick<DesiredRoute, 'from' | 'to'>): void => void sources.set(to, [...(sources.get(to) ?? []), from])
-  for (const route of current.values()) link(route)
+  const linked = Array.from(current.values(), ({ name, from, to }): RouteEnds => ({ name, source: from, target: to }))
   for (const route of added) {
     const { field, name, from, to } = route
     for (const key of ['from', 'to'] as const) planner.requireTopic(field.get(key), route[key])
     if (webhooks.has(name)) field.fail('a webhook in the cluster has the same name')
-    if (upstreamOf(from, sources).has(to)) field.get('to').fail(`the route would close a loop: records of ${to} already reach ${from}`)
-    else link(route)
+    if (findPath(linked, to, from) === undefined) linked.push({ name, source: from, target: to })
+    else field.get('to').fail(`the route would close a loop: records of ${to} already reach ${from}`)
   }
   return [desired.flatMap((route) => stepOf(planner, route, current.get(route.name)) ?? [])]
-}
-
-/** The topic itself, and all topics whose records reach it through routes or as dead letters. */
-function upstreamOf(topic: string, sources: ReadonlyMap<string, readonly string[]>): Set<string> {
-  const found = new Set([topic])
-  for (const to of found) for (const from of [...(sources.get(to) ?? []), ...deadLetterSources(to)]) found.add(from)
-  return found
 }
 
 function stepOf({ client, call }: Planner, desired: DesiredRoute, current: RouteDescription | undefined): Step | undefined {
