@@ -20,6 +20,11 @@ function topicNameProblem(name: string): string | undefined {
   return undefined
 }
 
+/** Returns the rule that a schedule name violates, or undefined if it is valid. */
+export function scheduleNameProblem(name: string): string | undefined {
+  return /^[a-zA-Z0-9._-]{1,249}$/.test(name) ? undefined : 'use 1 to 249 letters, digits, dots, hyphens and underscores'
+}
+
 export const GROUP_ID_MAX_LENGTH = 249
 
 /** Throws `INVALID_GROUP_ID`, stating the violated rule, if `id` is not a valid group id. */

@@ -1,5 +1,6 @@
 /** Schedule administration: create, change, list and preview. */
 import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import { scheduleNameProblem } from '../../../protocol/names.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
@@ -13,9 +14,6 @@ import { checkRecord, topicOf } from './delayed-records.ts'
 export type ScheduleOperationDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'time' | 'view'> & {
   readonly lazySchedules: LazyCoordinator<Schedules>
 }
-
-/** A valid schedule name. The rule is the same as for topic names. */
-const NAME = /^[a-zA-Z0-9._-]{1,249}$/
 
 const CRON_LENGTH_MAX = 1000
 const PREVIEW_RUNS_MAX = 5
@@ -86,8 +84,8 @@ async function validated(
 ): Promise<ScheduleDefinition> {
   const { name, topic, cron, zone } = definition
   access.check('write', 'topic', topic)
-  if (!NAME.test(name))
-    throw invalidRequest(`invalid schedule name ${JSON.stringify(name)}: use 1 to 249 letters, digits, dots, hyphens and underscores`)
+  const problem = scheduleNameProblem(name)
+  if (problem !== undefined) throw invalidRequest(`invalid schedule name ${JSON.stringify(name)}: ${problem}`)
   checkCron(cron)
   await broker.catchUp.ensurePartitions(topic, [definition])
   const target = await topicOf(broker, { topic, topicId: undefined })

@@ -1,5 +1,6 @@
 /** Reads the `schedules` section of a configuration. */
 import type { HeaderEntry } from '../../../protocol/batch-builder.ts'
+import { scheduleNameProblem } from '../../../protocol/names.ts'
 import { stringifyLossless } from '../../lossless-json.ts'
 import type { Codec } from '../../topic.ts'
 import type { Field } from './field.ts'
@@ -26,7 +27,8 @@ const SYNONYMS = { topic: 'to', timezone: 'zone', timeZone: 'zone', schedule: 'c
 export async function readSchedules(section: Field): Promise<DesiredSchedule[]> {
   const schedules: DesiredSchedule[] = []
   for (const [name, field] of section.entries()) {
-    if (!/^[\w.-]{1,249}$/.test(name)) field.fail('invalid schedule name: use 1 to 249 letters, digits, dots, hyphens and underscores')
+    const problem = scheduleNameProblem(name)
+    if (problem !== undefined) field.fail(`invalid schedule name: ${problem}`)
     if (!field.hasFields(FIELDS, SYNONYMS)) continue
     const to = field.get('to').required()
     const topic = to.topic()
