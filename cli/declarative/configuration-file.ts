@@ -1,5 +1,4 @@
 /** Loads a configuration file, and reports its problems with their positions. */
-import { createReadStream } from 'node:fs'
 import { dirname } from 'node:path'
 import { readConfiguration } from '../../client/admin/declarative/desired-state.ts'
 import { ConfigurationError } from '../../client/admin/declarative/errors.ts'
@@ -9,6 +8,7 @@ import { decodeText } from '../../protocol/text-files.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { asUsage, plural } from '../terminal/arguments.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
+import { readInput } from '../terminal/file-input.ts'
 import { note, printOne } from '../terminal/output.ts'
 import { resolveReferences } from './secret-references.ts'
 import { type FileProblem, YamlFile } from './yaml-file.ts'
@@ -28,7 +28,8 @@ export async function withConfigurationFile(
   work: (admin: Admin, file: ConfigurationFile) => Promise<void>,
 ): Promise<void> {
   const name = path === '-' ? '<stdin>' : path
-  const bytes = await readBytes(path, name)
+  const bytes = await readInput(path, name, FILE_BYTES_MAX)
+  if (bytes === undefined) throw new TidemarkError('USAGE', `${name} cannot be read: it is larger than ${FILE_BYTES_MAX} bytes`)
   const yaml = new YamlFile(asUsage(() => decodeText(bytes, name)))
   if (yaml.value === undefined) return report(name, yaml.problems, options)
   const configuration = yaml.value as Configuration
@@ -51,21 +52,6 @@ export async function withConfigurationFile(
   // A value that could not be read is absent from the configuration. Do not also report it as missing.
   const reported = new Set(inFile.map(({ line, column }) => `${line}:${column}`))
   await report(name, [...inFile, ...locate(problems).filter(({ line, column }) => !reported.has(`${line}:${column}`))], options)
-}
-
-async function readBytes(path: string, name: string): Promise<Buffer> {
-  const chunks: Buffer[] = []
-  let size = 0
-  try {
-    for await (const chunk of (path === '-' ? process.stdin : createReadStream(path)) as AsyncIterable<Buffer>) {
-      size += chunk.length
-      if (size > FILE_BYTES_MAX) throw new Error(`it is larger than ${FILE_BYTES_MAX} bytes`)
-      chunks.push(chunk)
-    }
-  } catch (cause) {
-    throw new TidemarkError('USAGE', `${name} cannot be read: ${(cause as Error).message}`, { cause })
-  }
-  return Buffer.concat(chunks)
 }
 
 function formatLine(name: string, { line, column, message }: FileProblem): string {

@@ -1,8 +1,8 @@
 /** Reads the keys and values of the `table` commands from arguments, files and standard input. */
-import { createReadStream } from 'node:fs'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { markOf } from '../../protocol/text-files.ts'
 import { RECORD_BYTES_MAX } from '../records/lines.ts'
+import { readInput } from '../terminal/file-input.ts'
 import { note } from '../terminal/output.ts'
 
 export interface KeyFlags {
@@ -27,26 +27,11 @@ export async function readValue(text: string | undefined, { file, valueBase64 }:
   if (text !== undefined || valueBase64)
     throw new TidemarkError('USAGE', `--file and ${valueBase64 ? '--value-base64' : 'a value argument'} cannot be combined`)
   const name = file === '-' ? 'standard input' : file
-  const value = await readAll(file === '-' ? process.stdin : createReadStream(file), name)
+  const value = await readInput(file, name, RECORD_BYTES_MAX)
+  if (value === undefined) throw new TidemarkError('USAGE', `${name} exceeds the maximum record size of ${RECORD_BYTES_MAX} bytes`)
   const [encoding] = markOf(value) ?? []
   if (encoding !== undefined) note(`warning: ${name} starts with a ${encoding} byte order mark, which is stored as part of the value`)
   return value
-}
-
-async function readAll(input: AsyncIterable<Buffer>, name: string): Promise<Buffer> {
-  const chunks: Buffer[] = []
-  let bytes = 0
-  try {
-    for await (const chunk of input) {
-      chunks.push(chunk)
-      bytes += chunk.length
-      if (bytes > RECORD_BYTES_MAX) break
-    }
-  } catch (error) {
-    throw new TidemarkError('USAGE', `${name} cannot be read: ${(error as Error).message}`, { cause: error })
-  }
-  if (bytes > RECORD_BYTES_MAX) throw new TidemarkError('USAGE', `${name} exceeds the maximum record size of ${RECORD_BYTES_MAX} bytes`)
-  return Buffer.concat(chunks)
 }
 
 /** Decodes strictly, because `Buffer.from` skips invalid characters. Padding is optional. */
