@@ -99,7 +99,7 @@ async function digestsOf(tm: Tidemark, ends: Ends, groups: readonly string[]): P
   return digests
 }
 
-/** Hashes the committed records below `ends`. Of a compacted topic, only the latest record of each key that is not deleted counts. */
+/** Hashes the committed records below `ends`. For a compacted topic, hashes only the latest value of each key that has no tombstone. */
 async function digestOf(tm: Tidemark, topic: string, ends: readonly bigint[]): Promise<Digest> {
   const partitions: { readonly hash: Hash; records: number }[] = ends.map(() => ({ hash: createHash('sha256'), records: 0 }))
   const add = (partition: number, text: string): void => {
