@@ -146,7 +146,17 @@ export class ClusterClient {
 
   /** Fetches the list of nodes and updates the known addresses. */
   async describeCluster(control: CallControl = {}): Promise<UnaryCalls['describeCluster'][1]> {
-    const response = await this.call('describeCluster', {}, control)
+    const failures: TidemarkError[] = []
+    const onFailure = (error: TidemarkError): void => {
+      failures.push(error)
+      control.onFailure?.(error)
+    }
+    const response = await this.call('describeCluster', {}, { ...control, onFailure }).catch((caught: unknown) => {
+      // The last attempt may start just before the deadline. Its timeout must not hide why all earlier attempts failed.
+      const earlier = failures.slice(0, -1)
+      const isCutShort = TidemarkError.from(caught).code === 'REQUEST_TIMED_OUT' && earlier.every(({ code }) => code === 'UNAVAILABLE')
+      throw (isCutShort ? earlier.at(-1) : undefined) ?? caught
+    })
     this.#nodes.learnAll(response.nodes)
     this.#metadataVersion = Math.max(this.#metadataVersion, response.metadataVersion)
     return response

@@ -52,3 +52,22 @@ it('doubles the attempt timeout after each timeout, so that a slow node can resp
   await client.call('describeCluster', {}, { attemptTimeoutMs: 1500 })
   expect(givenMs).toEqual([1500, 3000, 6000])
 })
+
+it.each([
+  { fails: 'the last attempt times out', hangsFromMs: 4400, expected: 'ECONNREFUSED' },
+  { fails: 'several attempts time out', hangsFromMs: 1000, expected: 'no response' },
+  { fails: 'the only attempt times out', hangsFromMs: 0, attemptTimeoutMs: 5000, expected: 'no response' },
+])('fails to describe the cluster with $expected if $fails', async ({ hangsFromMs, attemptTimeoutMs = 1000, expected }) => {
+  const runtime = lateRuntime(0)
+  let timeouts = 0
+  const call = async (_name: string, _request: unknown, { timeoutMs }: { readonly timeoutMs: number }): Promise<unknown> => {
+    if (runtime.clock.monotonic() < hangsFromMs) throw new TidemarkError('UNAVAILABLE', 'ECONNREFUSED')
+    timeouts++
+    await sleep(timeoutMs, runtime.timers)
+    throw new TidemarkError('REQUEST_TIMED_OUT', 'no response')
+  }
+  const transport = { connection: () => ({ call }) as unknown as Connection, close() {} }
+  const client = new ClusterClient({ runtime, transport, bootstrap: ['down:1'], requestTimeoutMs: 5000 })
+  await expect(client.describeCluster({ attemptTimeoutMs })).rejects.toThrow(expected)
+  expect(timeouts).toBeGreaterThan(0)
+})
