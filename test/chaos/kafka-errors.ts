@@ -1,4 +1,5 @@
 /** Maps the errors of the Kafka client libraries to tidemark error codes, which use the same numbers. */
+import { KAFKA_CODE } from '../../broker/transport/kafka/errors.ts'
 import { ERRORS, type ErrorCode } from '../../protocol/errors.ts'
 
 const BY_NUMBER = new Map<number, ErrorCode>(Object.entries(ERRORS).map(([code, { number }]) => [number, code as ErrorCode]))
@@ -17,6 +18,8 @@ const OF_NETWORK: readonly unknown[] = [
   'PLT_KFK_TIMEOUT',
 ]
 
+const OF_FETCH_SESSIONS: readonly unknown[] = [KAFKA_CODE.fetchSessionIdNotFound, KAFKA_CODE.invalidFetchSessionEpoch]
+
 interface Thrown {
   readonly name?: string
   readonly code?: unknown
@@ -27,13 +30,23 @@ interface Thrown {
   readonly errors?: readonly unknown[]
 }
 
-/** Returns the last error code from a node, UNAVAILABLE for a network error, or else the text of the error chain. */
+/**
+ * Returns the last error code from a node, UNAVAILABLE for a network error, or else the text of the error chain.
+ *
+ * A fetch session error counts only if no other error occurred. After a failover, @platformatic/kafka retries a fetch on the new leader
+ * while another one is in flight there, and sends the same session epoch twice. That can repeat until its retries are exhausted.
+ */
 export function codeOf(thrown: unknown): string {
-  const all = [...chainOf(thrown)]
+  const chain = [...chainOf(thrown)]
+  const others = chain.filter(({ apiCode }) => !OF_FETCH_SESSIONS.includes(apiCode))
+  return knownCodeOf(others) ?? knownCodeOf(chain) ?? chain.map(({ name, message }) => `${name}: ${message}`).join(' < ')
+}
+
+function knownCodeOf(all: readonly Thrown[]): string | undefined {
   const number = all.flatMap(({ code, apiCode = code }) => (typeof apiCode === 'number' ? [apiCode] : [])).at(-1)
   if (number !== undefined) return BY_NUMBER.get(number) ?? `Kafka's error ${number}`
-  if (all.some(({ name, code, message }) => [name, code, message].some((word) => OF_NETWORK.includes(word)))) return 'UNAVAILABLE'
-  return all.map(({ name, message }) => `${name}: ${message}`).join(' < ')
+  const isOfNetwork = all.some(({ name, code, message }) => [name, code, message].some((word) => OF_NETWORK.includes(word)))
+  return isOfNetwork ? 'UNAVAILABLE' : undefined
 }
 
 function* chainOf(thrown: unknown): Generator<Thrown> {

@@ -1,27 +1,44 @@
 /** Producers and consumer group members for the chaos test, implemented with kafkajs. */
 import { createRequire } from 'node:module'
+import type { Socket } from 'node:net'
 import kafkajs from 'kafkajs'
 import type { ClientSettings, Life } from './client-process.ts'
 import { sleep } from './client-process.ts'
 import type { KafkaClients } from './kafka-client.ts'
 import { codeOf } from './kafka-errors.ts'
 
-const { Kafka, logLevel, Partitioners } = kafkajs
+const { Kafka, KafkaJSRequestTimeoutError, logLevel, Partitioners } = kafkajs
 
 /**
  * Works around a kafkajs bug: it keeps the partial response of a broken connection, prepends it to the data of the next connection, and
  * then cannot parse any response. Every run breaks connections this way, so the bug would hide all other results.
  */
 const { prototype } = createRequire(import.meta.url)('kafkajs/src/network/connection.js') as { prototype: Connection }
-const { connect } = prototype
+const { connect, send } = prototype
 prototype.connect = function () {
   if (!this.isConnected()) Object.assign(this, { chunks: [], bytesBuffered: 0, bytesNeeded: 4 })
   return connect.call(this)
 }
 
+/**
+ * Closes a connection when a request times out, as the Java client does. kafkajs would retry on the same connection until TCP gives up,
+ * which never happens on a connection that the proxy has left half open.
+ */
+prototype.send = async function (request) {
+  const { socket } = this
+  try {
+    return await send.call(this, request)
+  } catch (error) {
+    if (error instanceof KafkaJSRequestTimeoutError) socket?.destroy(error)
+    throw error
+  }
+}
+
 interface Connection {
+  readonly socket: Socket | undefined
   isConnected(): boolean
   connect(this: Connection): Promise<boolean>
+  send(this: Connection, request: unknown): Promise<unknown>
 }
 
 /**

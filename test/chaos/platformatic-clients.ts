@@ -5,7 +5,30 @@ import type { KafkaClients } from './kafka-client.ts'
 import { codeOf } from './kafka-errors.ts'
 
 function reach({ addresses, name }: ClientSettings) {
-  return { clientId: name, bootstrapBrokers: [...addresses], timeout: 5000, connectTimeout: 3000, retries: 10, retryDelay: 500 }
+  return {
+    clientId: name,
+    bootstrapBrokers: [...addresses],
+    timeout: 5000,
+    requestTimeout: 10_000,
+    connectTimeout: 3000,
+    retries: 10,
+    retryDelay: 500,
+  }
+}
+
+/**
+ * Closes a consumer even if its LeaveGroup request fails. The library would otherwise restore the membership. The consumer could then rejoin
+ * without topics and, as the leader of the group, assign no partitions to its successor.
+ */
+async function closeForGood(consumer: Pick<Consumer, 'close' | 'memberId'>): Promise<void> {
+  try {
+    await consumer.close(true)
+  } catch (error) {
+    // Without a member id, the library sends no LeaveGroup request.
+    consumer.memberId = null
+    await consumer.close(true)
+    throw error
+  }
 }
 
 export const PLATFORMATIC: KafkaClients = {
@@ -37,7 +60,7 @@ export const PLATFORMATIC: KafkaClients = {
       taken.clear()
       history.write({ op: 'join', epoch: generationId ?? -1 })
     })
-    const close = (): void => void consumer.close(true).catch(() => {})
+    const close = (): void => void closeForGood(consumer).catch(() => {})
     stop.addEventListener('abort', close, { once: true })
     try {
       const stream = await consumer.consume({
@@ -65,7 +88,7 @@ export const PLATFORMATIC: KafkaClients = {
       }
     } finally {
       stop.removeEventListener('abort', close)
-      await consumer.close(true)
+      await closeForGood(consumer)
     }
   },
 }
