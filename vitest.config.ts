@@ -1,7 +1,20 @@
 /** The Vitest projects. `test/suites.ts` lists their files. */
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
-import { CHAOS, E2E, EXTENDED, HEAVY, INTEGRATION, ISOLATED, MOCKING, SEARCHES, SLOW_UNIT, SMOKE, UNIT } from './test/suites.ts'
+import {
+  CHAOS,
+  E2E,
+  EXTENDED,
+  EXTENDED_CHAOS,
+  HEAVY,
+  INTEGRATION,
+  ISOLATED,
+  MOCKING,
+  SEARCHES,
+  SLOW_UNIT,
+  SMOKE,
+  UNIT,
+} from './test/suites.ts'
 
 /** The longest files. If they started last, one worker would run them while the others are idle. */
 const LONG = /(\w+-search|crash\/(crash|level)|integration\/cluster|e2e\/\w+)\.test\.ts$/
@@ -43,12 +56,13 @@ export default defineConfig({
       project('smoke', { include: SMOKE, isolate: false }),
       project('slow-unit', { include: SLOW_UNIT, exclude: [...SEARCHES, ...EXTENDED], isolate: false }),
       project('integration', { include: INTEGRATION, exclude: [...SMOKE, ...ISOLATED, ...MOCKING, ...EXTENDED], isolate: false }),
-      project('isolated', { include: ISOLATED, exclude: [...SMOKE, ...HEAVY, ...CHAOS, ...MOCKING, ...EXTENDED] }),
+      project('isolated', { include: ISOLATED, exclude: [...SMOKE, ...HEAVY, ...CHAOS, ...MOCKING, ...EXTENDED, ...EXTENDED_CHAOS] }),
       project('chaos', { include: CHAOS, sequence: { groupOrder: 1 } }),
       project('mocking', { include: MOCKING, experimental: { viteModuleRunner: true } }),
       project('searches', { include: SEARCHES, testTimeout: 3_600_000 }),
       project('e2e', { include: E2E, exclude: EXTENDED, testTimeout: 900_000, hookTimeout: 900_000 }),
       project('extended', { include: EXTENDED, testTimeout: 900_000, hookTimeout: 900_000 }),
+      project('extended-chaos', { include: EXTENDED_CHAOS, testTimeout: 900_000, sequence: { groupOrder: 1 } }),
       ...(process.env['TIDEMARK_HEAVY_TESTS'] === undefined ? [] : [heavy]),
     ],
   },

@@ -70,23 +70,33 @@ export const SEARCHES = ['test/sim/exhaustive/{raft,replica}-search.test.ts', 't
 /** Tests that clone, install and pack the project as a user would. */
 export const E2E = ['test/e2e/**/*.test.ts']
 
-/** Slow tests that `.ci/run` omits to stay within its time limit. Run them after a change that affects them. */
+/**
+ * Slow tests that `.ci/run` omits to stay within its time limit. Run them after a change that affects them, and before a release. Each
+ * comment names the related tests that CI does run.
+ */
 export const EXTENDED = [
-  'test/chaos/packets.test.ts',
-  'test/e2e/prepare.test.ts',
-  'test/e2e/tracing.test.ts',
-  // `deploy-tools.test.ts` needs `.ci/install-kubernetes` and `systemd-analyze`.
-  'test/e2e/deploy-{scaling,tools}.test.ts',
-  // `package.test.ts` uses TLS and authentication on the oldest supported Node.
-  'test/e2e/oldest-node.test.ts',
-  // The crash images cover power loss.
+  // Installation and deployment: `e2e/{bootstrap,package,compose}`. `deploy-tools` needs `.ci/install-kubernetes` and `systemd-analyze`.
+  'test/e2e/{prepare,oldest-node,tracing,image,compose-secure}.test.ts',
+  'test/e2e/deploy-{kubernetes,scaling,systemd,tools}.test.ts',
+  // Upgrades from and to unreleased versions: `promises/{rolling-upgrade,mixed-versions,archive-upgrade}`.
+  'test/promises/{upgrade-and-downgrade,transactions-upgrade}.test.ts',
+  'test/faults/versions.test.ts',
+  // Killed processes: the chaos run, `applications-kill`, and the failover tests of each feature.
+  'test/integration/{group-cluster,table-kills,routes/kills,queues/latest-kills,queues/processes}.test.ts',
+  'test/integration/{archive/disaster,forwarding/crashes,offset-stores/failures}.test.ts',
+  // Power loss: the crash images.
   'test/integration/power-cuts.test.ts',
-  'test/integration/declarative/large.test.ts',
-  'test/integration/table-memory.test.ts',
   'test/log/compaction-crash.test.ts',
-  // `applications-kill.test.ts` kills nodes under all three features at once.
-  'test/integration/{table-kills,routes/kills,queues/latest-kills}.test.ts',
+  // Membership changes under faults: the seeded simulation.
+  'test/sim/scenarios/{joining,storms}.test.ts',
+  // Large inputs and memory limits: `broker/limits/` and `log/read-memory`.
+  'test/integration/{read-memory,request-memory,table-memory,declarative/large}.test.ts',
+  // Accessibility, lag history and the overview: the other console tests.
+  'test/integration/console/{pages,history,overview}.test.ts',
 ]
+
+/** The extended tests that start after the others, for the same reasons as `CHAOS`. */
+export const EXTENDED_CHAOS = ['test/chaos/packets.test.ts']
 
 /** Tests that need the whole machine for minutes. Only `npm run test:faults` runs them. */
 export const HEAVY = ['test/faults/heavy/**/*.test.ts']
