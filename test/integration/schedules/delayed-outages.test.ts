@@ -111,7 +111,13 @@ it('a record that its topic rejects when it is due stays listed, does not block 
   await expect.poll(async () => textsOf(await Array.fromAsync(tm.admin.delayed.list('strict')))).toEqual([values[0]])
   await expect.poll(overdueSeconds).toBeGreaterThan(0)
   // Poll, because the node keeps retrying the delivery, and a record cannot be cancelled during an attempt.
-  await expect.poll(() => tm.admin.delayed.cancel('strict', { all: true })).toMatchObject({ cancelled: 1 })
+  // The restarted node also takes back the leadership of its shards. A cancellation that is retried because of that reports a lower bound.
+  const isCancelled = async (): Promise<boolean> => {
+    const { cancelled, delivering, lowerBound } = await tm.admin.delayed.cancel('strict', { all: true })
+    return delivering === 0 && (cancelled === 1 || lowerBound)
+  }
+  await expect.poll(isCancelled).toBe(true)
+  expect(await Array.fromAsync(tm.admin.delayed.list('strict'))).toEqual([])
   await expect.poll(overdueSeconds).toBe(0)
   expect(await deliveredValues(tm, 'strict')).toEqual(['small'])
 })
