@@ -15,7 +15,7 @@ import { headersIn, inSpan, messagesOf, running, SPAN_ID, Spans, TRACE_ID, TRACE
 const errorOf = ({ status, attributes }: ReadableSpan): string =>
   status.code === SpanStatusCode.ERROR ? String(attributes['error.type']) : 'none'
 
-describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   let cluster: Deployment
   let tm: Tidemark
   let topicCount = 0
@@ -90,6 +90,33 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await expect(cancelled).rejects.toMatchObject({ code: 'CANCELLED' })
     await expect(tm.transaction(() => Promise.reject(new RangeError('no')))).rejects.toThrow('no')
     expect(spans.all.map(errorOf)).toEqual(['UNKNOWN_PARTITION', 'SERIALIZATION_FAILED', 'CANCELLED', 'RangeError'])
+  })
+
+  it('continues a trace through a partition that was added while the consumer ran', async () => {
+    const name = await newTopic()
+    const spans = new Spans()
+    const consumer = tm.consumer(name, { group: `g-${name}`, start: 'earliest' })
+    running((signal) => consumer.run(() => {}, { signal }))
+    await tm.producer().send(name, { value: 'before' })
+    await spans.one(`process ${name}`)
+    await tm.admin.growTopic(name, 2)
+    await inSpan('request', () => tm.producer().send(name, { value: 'after', partition: 1 }))
+    const added = (await spans.until(`process ${name}`, 2))[1] as ReadableSpan
+    expect(added.attributes['messaging.destination.partition.id']).toBe('1')
+    expect(spans.ancestors(added)).toEqual([`send ${name}`, 'request'])
+  })
+
+  it.runIf(isSecured)('fails the span of a send after its permission is revoked', async () => {
+    const name = await newTopic()
+    const write = { operation: 'write', topic: name } as const
+    const { token } = await cluster.createUser('writer', [write, { operation: 'describe', topic: name }])
+    const producer = (await cluster.connect({ auth: { token } })).producer()
+    const spans = new Spans()
+    await producer.send(name, { value: 'allowed' })
+    await cluster.admin.admin.rules.remove([{ user: 'writer', ...write }])
+    await cluster.untilInSync()
+    await expect(producer.send(name, { value: 'denied' })).rejects.toMatchObject({ code: 'TOPIC_AUTHORIZATION_FAILED' })
+    expect(spans.all.map(errorOf)).toEqual(['none', 'TOPIC_AUTHORIZATION_FAILED'])
   })
 
   it('keeps a traceparent of another trace, and replaces a copied or invalid one', async () => {
