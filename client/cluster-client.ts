@@ -10,6 +10,7 @@ import { type TopicInfo, TopicMetadata, metadataRequest } from './topic-metadata
 import { Tracing } from './tracing/tracing.ts'
 import type { Connection, Transport, UnaryCalls } from './transport/transport.ts'
 import { linkAbort } from '../runtime/abort.ts'
+import { Warnings } from './warnings.ts'
 
 export type { PartitionLeader, TopicInfo } from './topic-metadata.ts'
 
@@ -56,6 +57,7 @@ export class ClusterClient {
   /** The client id from the `connect` options. Empty if the application did not set one. */
   readonly clientId: string
   readonly tracing: Tracing
+  readonly warnings: Warnings
   readonly #nodes: KnownNodes
   readonly #metadata: TopicMetadata
   #metadataVersion = 0
@@ -68,6 +70,8 @@ export class ClusterClient {
     readonly requestTimeoutMs: number
     readonly clientId?: string | undefined
     readonly tracing?: Tracing
+    /** Default: warnings are discarded. */
+    readonly emitWarning?: (message: string, code: string) => void
   }) {
     this.runtime = parts.runtime
     this.transport = parts.transport
@@ -75,6 +79,7 @@ export class ClusterClient {
     this.changes = new ChangeQueue(parts.runtime.clock, parts.requestTimeoutMs)
     this.clientId = parts.clientId ?? ''
     this.tracing = parts.tracing ?? new Tracing(false, this.clientId)
+    this.warnings = new Warnings(parts.runtime.clock, parts.emitWarning)
     this.#nodes = new KnownNodes(parts.bootstrap)
     this.#metadata = new TopicMetadata(
       this.runtime.clock,
@@ -224,6 +229,7 @@ export class ClusterClient {
   close(): void {
     this.#closed.abort(new TidemarkError('CLOSED'))
     this.transport.close()
+    this.warnings.flush()
   }
 
   async #describe(names: readonly string[], create: readonly string[]): Promise<DescribeTopicsResponse> {

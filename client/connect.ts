@@ -89,7 +89,7 @@ export class Tidemark implements AsyncDisposable {
     options: ConsumerOptions | GroupConsumerOptions | TransactionalConsumerOptions,
   ): Consumer<K, V> | GroupConsumer<K, V> | TransactionalConsumer<K, V> {
     if (options?.group !== undefined) {
-      const member = new GroupConsumer<K, V>(this.#client, topics, options, emitWarning)
+      const member = new GroupConsumer<K, V>(this.#client, topics, options)
       this.#members.add(member)
       void member.ended.then(() => this.#members.delete(member))
       return member
@@ -113,7 +113,6 @@ export class Tidemark implements AsyncDisposable {
         this.#members.add(session)
         void session.ended.then(() => this.#members.delete(session))
       },
-      warn: emitWarning,
     })
   }
 
@@ -134,7 +133,7 @@ export class Tidemark implements AsyncDisposable {
       this.#members.add(table)
       return () => void this.#members.delete(table)
     }
-    const host = { client: this.#client, admin: this.admin, producer: () => this.producer(), warn: emitWarning, track }
+    const host = { client: this.#client, admin: this.admin, producer: () => this.producer(), track }
     return this.#client.tracing.detached(() => tables.Table.open(host, topic, options))
   }
 
@@ -202,6 +201,7 @@ export async function connect(bootstrap: string | number | readonly string[], op
     runtime,
     transport: detachedTransport(authenticated, tracing),
     tracing,
+    emitWarning,
     bootstrap: addresses,
     requestTimeoutMs: parseDuration(options.requestTimeout ?? '30s', 'requestTimeout'),
     clientId: options.clientId,

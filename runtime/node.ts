@@ -40,9 +40,9 @@ export function environmentVariable(name: string): string | undefined {
   return process.env[name] || undefined
 }
 
-/** Prints a warning of the library to standard error, unless the application handles the process's `warning` event. */
-export function emitWarning(message: string): void {
-  process.emitWarning(message, 'TidemarkWarning')
+/** Emits a warning of the library as the process's `warning` event. Node.js prints it to standard error. */
+export function emitWarning(message: string, code: string): void {
+  process.emitWarning(message, 'TidemarkWarning', code)
 }
 
 /** Discards all events. The default for clients and tests. */

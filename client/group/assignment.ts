@@ -255,7 +255,11 @@ export class Assignment<K, V> {
         }
         // The partitions were never assigned, so there is no `lost` event that could report the failure.
         if (error instanceof StoreError && ![...this.all].some(({ state, startError }) => state === 'starting' && startError !== undefined))
-          this.#parts.settings.warn(`group ${this.#parts.settings.group} cannot start reading yet, and keeps trying: ${error.message}`)
+          client.warnings.warn(
+            'TIDEMARK_GROUP_CANNOT_START',
+            `group ${calls.group}`,
+            `cannot start reading yet, and keeps trying: ${error.message}`,
+          )
         for (const assigned of live) assigned.startError = error
         await sleep(backoffMs(attempt, client.runtime.random, error.retryAfterMs), client.runtime.timers, leaving).catch(() => {})
         if (live.length === 1 || (isFencing(error) && attempt === 1)) continue

@@ -58,10 +58,9 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     client: ClusterClient,
     topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[] | RegExp,
     options: GroupConsumerOptions | TransactionalConsumerOptions,
-    warn: (message: string) => void,
   ) {
     this.#client = client
-    this.#settings = groupSettings(options, warn)
+    this.#settings = groupSettings(options)
     this.#session = new GroupSession(client, subscriptionTo(topics), this.#settings, this.#emitter)
     const { signal } = options
     const abort = (): void => this.#session.fail(cancelled(signal))

@@ -11,7 +11,6 @@ import type { Delivery, GroupConsumerOptions, OffsetStore, TransactionalConsumer
 const STALL_TIMEOUT_DEFAULT = '15m'
 
 export interface GroupSettings extends ConsumerSettings {
-  readonly warn: (message: string) => void
   readonly group: string
   readonly start: GroupConsumerOptions['start']
   readonly instanceId: string
@@ -51,7 +50,7 @@ const KNOWN_OPTIONS: KnownOptions<GroupConsumerOptions> = {
 }
 
 /** Validates the options of a group consumer and applies defaults. Throws `USAGE` or `INVALID_GROUP_ID` for an invalid option. */
-export function groupSettings(options: GroupConsumerOptions | TransactionalConsumerOptions, warn: GroupSettings['warn']): GroupSettings {
+export function groupSettings(options: GroupConsumerOptions | TransactionalConsumerOptions): GroupSettings {
   validateGroupId(options.group)
   checkKnown(options, KNOWN_OPTIONS, 'a group consumer')
   if (options.start === undefined)
@@ -66,7 +65,6 @@ export function groupSettings(options: GroupConsumerOptions | TransactionalConsu
   if (delivery === 'at-most-once' && options.commit !== undefined)
     throw new TidemarkError('USAGE', '`commit` is not allowed with at-most-once delivery, which always commits before handling')
   return {
-    warn,
     ...readingSettings(options, STALL_TIMEOUT_DEFAULT),
     group: options.group,
     start: options.start,

@@ -20,8 +20,6 @@ export interface QueueSession {
 /** The callbacks through which a queue uses the `Tidemark` client that created it. */
 export interface QueueHost {
   readonly opened: (session: QueueSession) => void
-  /** Reports a warning if the application has not set `onWarning`. */
-  readonly warn: (message: string) => void
 }
 
 /**
@@ -131,7 +129,8 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
   }
 
   #common({
-    onWarning = this.#host.warn,
+    onWarning = (message) =>
+      this.#client.warnings.warn('TIDEMARK_QUEUE_SETTINGS', `queue ${this.#ref.name} of group ${this.group}`, message),
   }: Pick<ReceiveOptions, 'onWarning'>): Pick<WorkerSettings, 'group' | 'topic' | 'fromEnd' | 'filter' | 'results' | 'onWarning'> {
     const filter = Filter.from(this.#options.filter).conditions
     return {

@@ -7,13 +7,11 @@ import type { TableChange, TableEvents, TableListener } from './types.ts'
 type Listener = (event: never) => unknown
 
 export class TableEmitter<K, V> {
-  readonly #topic: string
   readonly #warn: (message: string) => void
   /** The arrays are replaced, not modified, so that a listener can add or remove listeners during an event. */
   readonly #listeners: Record<keyof TableEvents<K, V>, readonly Listener[]> = { change: [], error: [] }
 
-  constructor(topic: string, warn: (message: string) => void) {
-    this.#topic = topic
+  constructor(warn: (message: string) => void) {
     this.#warn = warn
   }
 
@@ -35,14 +33,14 @@ export class TableEmitter<K, V> {
   }
 
   emitError(error: TidemarkError): void {
-    if (this.#listeners.error.length === 0) this.#warn(`table ${this.#topic}: ${error.message} (${error.code})`)
+    if (this.#listeners.error.length === 0) this.#warn(`${error.message} (${error.code})`)
     for (const listener of this.#listeners.error) call(listener, error, this.#errorListenerFailed)
   }
 
   readonly #changeListenerFailed = (cause: unknown): void =>
     this.emitError(new TidemarkError('USAGE', `a change listener threw: ${reasonOf(cause)}`, { cause }))
 
-  readonly #errorListenerFailed = (cause: unknown): void => this.#warn(`table ${this.#topic}: an error listener threw: ${reasonOf(cause)}`)
+  readonly #errorListenerFailed = (cause: unknown): void => this.#warn(`an error listener threw: ${reasonOf(cause)}`)
 }
 
 function call(listener: Listener, event: unknown, onFailure: (error: unknown) => void): void {

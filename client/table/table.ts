@@ -25,7 +25,6 @@ export interface TableHost {
   readonly client: ClusterClient
   readonly admin: Admin
   readonly producer: () => Producer
-  readonly warn: (message: string) => void
   /** Tracks a table so that the client can close it. Returns a function that ends the tracking. */
   readonly track: (table: { close(): Promise<void> }) => () => void
 }
@@ -50,7 +49,7 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
     this.#host = host
     this.#format = new TableFormat(refOf(like))
     const { topic } = this.#format
-    this.#events = new TableEmitter(topic, host.warn)
+    this.#events = new TableEmitter((problem) => client.warnings.warn('TIDEMARK_TABLE_ERROR', `table ${topic}`, problem))
     this.#view = new TableView(this.#format, this.#events, options, client.runtime.random)
     this.#follower = new Follower({ client, admin, topic, sink: this.#view, report: (error) => this.#events.emitError(error) })
     const versionsOf = (id: string) => this.#view.contents.versionsOf(id)

@@ -384,7 +384,9 @@ describe('SQLite only', () => {
     onTestFinished(() => warn.mockRestore())
     await database.query('BEGIN IMMEDIATE')
     const { assigned, stop } = start(consumer({ offsets: openSqlite().offsets }), () => {})
-    await expect.poll(() => warn.mock.calls).toEqual([[expect.stringMatching(/cannot start.*database is locked/), 'TidemarkWarning']])
+    await expect
+      .poll(() => warn.mock.calls)
+      .toEqual([[expect.stringMatching(/cannot start.*database is locked/), 'TidemarkWarning', 'TIDEMARK_GROUP_CANNOT_START']])
     await database.query('COMMIT')
     await assigned
     await stop()
