@@ -63,7 +63,8 @@ export async function stallMs(tm: Tidemark, cluster: ClusterProcess, { isActiveC
   let longestMs = 0
   const write = async (partition: number): Promise<void> => {
     while (!ended.signal.aborted) {
-      longestMs = Math.max(longestMs, await timed(() => tm.producer().send(TOPIC, { value, partition })))
+      const sendMs = await timed(() => tm.producer().send(TOPIC, { value, partition }))
+      longestMs = Math.max(longestMs, sendMs)
       await sleep(SEND_INTERVAL_MS)
     }
   }
