@@ -19,8 +19,8 @@ export interface QuorumSender {
   readonly port: number
   /** How many times quorum recovery has replaced the quorum, as known to the sender. See `RaftState.generation`. */
   readonly generation: number
-  /** The sender started without a clean shutdown and has had no leader since, so its data directory may be a restored copy. */
-  readonly isUnverified?: boolean | undefined
+  /** How the sender's previous process ended. Set from a restart until the sender has had a leader. */
+  readonly wasCleanShutdown?: boolean | undefined
 }
 
 export interface QuorumTransport {

@@ -158,7 +158,7 @@ export class RaftDriver implements QuorumReceiver {
       random: () => runtime.random.float(),
     })
     if (meta.index > 0) this.#install(data)
-    this.#restartVotes = new RestartVotes(runtime, options.restart)
+    this.#restartVotes = new RestartVotes(runtime, storage.lastIndex() > 0 ? options.restart : undefined)
     this.#bootstrap = new Bootstrap(options, this.raw)
     this.#earlyElection = new EarlyElection({
       timers: runtime.timers,
@@ -220,7 +220,6 @@ export class RaftDriver implements QuorumReceiver {
     this.addresses.recordSender(message.from, sender)
     if (this.#bootstrap.handleResponse(message, sender.directoryId)) this.#pollBootstrap()
     const status = this.raw.status()
-    if (this.#restartVotes.ignores(message, sender, status)) return
     const end = this.#storage.lastIndex()
     const conflict = historyConflict(message, this.#storage, status.term, { index: this.#appliedIndex, term: this.#appliedTerm })
     // A heartbeat commits only entries that this node has acknowledged, so a higher commit index means that the node has lost data.
@@ -232,7 +231,7 @@ export class RaftDriver implements QuorumReceiver {
         ),
       )
     else if (conflict !== undefined) this.#fail(conflict)
-    else this.input(() => this.raw.step(message))
+    else for (const admitted of this.#restartVotes.admit(message, sender, status)) this.input(() => this.raw.step(admitted))
     this.#noteContact(message.from)
   }
 
@@ -406,7 +405,7 @@ export class RaftDriver implements QuorumReceiver {
         port,
         generation,
         ...run,
-        ...(this.#restartVotes.isUnverified && { isUnverified: true }),
+        wasCleanShutdown: this.#restartVotes.wasCleanShutdown,
       })
     }
   }

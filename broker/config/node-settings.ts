@@ -299,7 +299,7 @@ const ROWS = {
     field: 'recoveryWaitMs',
     type: duration(0, 86_400_000),
     defaultText: '30s',
-    text: 'How long a partition stays offline, after all its in-sync replicas have stopped, while only one of them is back. The wait lets the controller compare its log with a second one, in case its disk is damaged. The setting of the active controller applies.',
+    text: 'How long a partition stays offline, after all its in-sync replicas have stopped, while only one of them is back. The wait lets the controller compare its log with a second one, in case its disk is damaged. The setting of the active controller applies. After a crash, a bare majority of the controllers waits as long for another one.',
   },
   'groups.session_timeout': {
     field: 'groups.sessionTimeoutMs',

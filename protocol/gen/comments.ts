@@ -1281,7 +1281,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.QuorumMessage.starts": "How many times the sender has started from its data directory. The receiver uses it with incarnation_id to detect an outdated copy of that directory.",
  "tidemark.v1.QuorumMessage.host": "The sender's address, which the receiver's log may not contain yet. Empty if the sender does not know it.",
  "tidemark.v1.QuorumMessage.generation": "The number of times the quorum has been recovered from a single controller. Messages from an earlier generation are rejected.",
- "tidemark.v1.QuorumMessage.is_unverified": "The sender started without a clean shutdown and has had no leader since, so its data directory may be a restored copy.",
+ "tidemark.v1.QuorumMessage.was_clean_shutdown": "How the sender's previous process ended. Set from a restart until the sender has had a leader.",
  "tidemark.v1.QuorumEntry": "One entry of the Raft log.",
  "tidemark.v1.QuorumEntry.data": "An encoded MetadataBatch. Empty for a new leader's first entry.",
  "tidemark.v1.QuorumChange": "A membership change of one node.",

@@ -34,8 +34,8 @@ export interface Cell {
 /** How a cell passed; see the README. */
 export type Outcome = 'repaired' | 'remedied' | 'reported' | 'undetectable'
 
-/** Longer than an election, a session timeout and `recovery_wait` together. */
-const PAIR_MS = 4000
+/** Longer than an election, a session timeout and the `recovery_wait` of both the quorum and the partitions. */
+const PAIR_MS = 5500
 const RECOVERY_MS = 30_000
 
 /** Rejects if the cell fails. */
@@ -44,13 +44,11 @@ export async function runCell(cell: Cell, print: Print): Promise<Outcome> {
   // A damaged replica counts as complete until the damage is found, so durability is checked at the end instead of after every event.
   cluster.oracles.acceptsLoss = true
   cluster.oracles.expectsError = (nodeId, event) => nodeId === DAMAGED || event === 'replica.incomplete' || event === 'cluster.lost'
-  // The invariants assume a single history of the metadata.
-  if (mayForkMetadata(cell)) cluster.oracles.check = () => {}
   for (const node of cluster.nodes) node.snapshotEvery = SNAPSHOT_EVERY
   cluster.trace.say('test', `DAMAGE ${cell.name}`)
   await installTree(cluster.node(DAMAGED), cell.tree)
   // If only the absent node can reveal a loss, it must return within `recovery_wait`. In the other cells, that wait expires.
-  const recoveryWaitMs = (cell.stop.scope === 'staggered' || cell.kind === './') && isUndetectable(cell) ? RECOVERY_MS : 1000
+  const recoveryWaitMs = (cell.stop.scope === 'staggered' || cell.kind === './') && isUndetectable(cell) ? 3 * PAIR_MS : 1000
   const operator = new Operator(cluster, cell.tree, cell.state.versions.current, recoveryWaitMs)
   return cell.stop.scope === 'single' ? recoverSingle(cell, cluster, operator) : recoverCluster(cell, cluster, operator)
 }
@@ -61,7 +59,6 @@ async function recoverCluster(cell: Cell, cluster: SimCluster, operator: Operato
   const probe = tm.producer().send('orders', { value: PROBE })
   probe.catch(() => {})
   await startNodes(cell, cluster, operator)
-  if (mayForkMetadata(cell) && (await reportsConflict(cluster))) return 'reported'
   const until = async (isTrue: () => boolean, what: string): Promise<void> => {
     if (!(await operator.until(isTrue, RECOVERY_MS))) throw new Broken(`${what}: ${problemsOf(cluster).join('; ')}`)
   }
@@ -82,16 +79,6 @@ async function recoverCluster(cell: Cell, cluster: SimCluster, operator: Operato
   for await (const { findings } of verifyDataDir(files, DATA))
     for (const { severity, file, problem } of findings) must(severity !== 'damage', `${file} is still damaged: ${problem}`)
   return operator.refusals.length > 0 ? 'remedied' : 'repaired'
-}
-
-/** Whether the whole directory is a copy from its last run, and starts beside a crashed voter that lags. */
-function mayForkMetadata({ kind, damage, stop }: Cell): boolean {
-  return kind === './' && damage === 'older' && stop.scope === 'staggered' && stop.how === 'crash'
-}
-
-/** Whether a node exits because of conflicting metadata when the last node has been started. */
-function reportsConflict(cluster: SimCluster): Promise<boolean> {
-  return cluster.until(() => cluster.nodes.some(({ life }) => String(life?.failure).includes('conflicts with')), PAIR_MS)
 }
 
 async function startNodes({ stop, start }: Cell, cluster: SimCluster, operator: Operator): Promise<void> {

@@ -52,7 +52,7 @@ function receive(wire: QuorumMessage, pieces: SnapshotPieces, receiver: QuorumRe
     toDirectoryId: wire.toDirectoryId,
     starts: wire.starts,
     incarnationId: wire.incarnationId,
-    isUnverified: wire.isUnverified,
+    wasCleanShutdown: wire.wasCleanShutdown,
     host: wire.host,
     port: wire.port,
     generation: wire.generation,

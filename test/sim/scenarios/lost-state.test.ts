@@ -76,14 +76,43 @@ it('a controller exits and keeps its metadata if a restored directory has electe
     expect((await active.disk.image()).quorum.entries).toEqual(entries)
   }))
 
-it('a controller that shut down cleanly votes with a crashed one only after recovery_wait', () =>
+it.each(['shut down cleanly', 'crashed'])('a controller that has %s elects a leader with a crashed one only after recovery_wait', (how) =>
   play({ config: { recoveryWaitMs: 5000 } }, async (s) => {
     const [node, behind, active] = unsupervised(s)
-    await s.cluster.run(behind.stop())
+    if (how === 'crashed') behind.kill()
+    else await s.cluster.run(behind.stop())
     for (const one of [node, active]) one.kill()
     for (const one of [node, behind]) one.start()
     await s.advance(4900)
     expect(s.cluster.activeController).toBeUndefined()
-    expect(s.countOf('quorum.vote-postponed', behind.nodeId)).toBe(1)
+    expect(s.countOf('quorum.vote-postponed', node.nodeId)).toBe(1)
     await s.until('the two have started', () => node.isUp && behind.isUp)
+  }),
+)
+
+it('two controllers elect a leader without a wait if both have shut down cleanly, or if one has stayed up', () =>
+  play({ config: { recoveryWaitMs: 86_400_000 } }, async (s) => {
+    const [node, other, active] = unsupervised(s)
+    await s.cluster.run(Promise.all([node, other, active].map((one) => one.stop())))
+    for (const one of [node, other]) one.start()
+    await s.until('the two have started', () => node.isUp && other.isUp)
+    node.kill()
+    await s.until('the quorum is lost', () => s.cluster.activeController === undefined)
+    node.start()
+    await s.until('the crashed node has started', () => node.isUp)
+  }))
+
+it('a restored directory and a lagging controller keep the metadata of a third that starts within recovery_wait', () =>
+  play({ config: { recoveryWaitMs: 30_000 } }, async (s) => {
+    const [node, behind, active] = unsupervised(s)
+    const image = await node.disk.image()
+    behind.kill()
+    await s.cluster.run(s.admin.alterConfigs(TOPIC, { set: { 'segment.ms': '1h' } }))
+    for (const one of [node, active]) one.kill()
+    node.disk.restored(image)
+    for (const one of [node, behind]) one.start()
+    await s.advance(20_000)
+    active.start()
+    await s.until('all have started', () => s.cluster.isWhole)
+    expect(s.cluster.image.topics.get(TOPIC)?.config.segmentMs).toBe(3_600_000)
   }))

@@ -11,7 +11,8 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 const DIRECTORY = `/data/topics/${TOPIC}-0`
 const SEGMENT = `${DIRECTORY}/${'0'.repeat(20)}.log`
 const NO_COMPARISON = { config: { recoveryWaitMs: 0 } }
-const LONG_WAIT = { config: { recoveryWaitMs: 600_000 } }
+/** `start` outlasts the wait of two controllers for the third, but not the wait of the partition, which begins afterwards. */
+const LONG_WAIT = { config: { recoveryWaitMs: 15_000 } }
 
 const brokerOf = (s: Scenario, nodeId: number) => s.node(nodeId).life?.inside?.broker() ?? expect.unreachable()
 const healthOf = (s: Scenario, nodeId: number) =>
@@ -92,6 +93,7 @@ describe('the comparison of logs', () => {
       s.cluster.oracles.damaged.add(1)
       await loseTail(s, 1)
       await start(s, 1, 2)
+      expect(s.state.leader).not.toBe(-1)
       await s.send(1)
     }))
 

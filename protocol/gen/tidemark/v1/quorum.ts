@@ -100,8 +100,8 @@ export interface QuorumMessage {
   port: number;
   /** The number of times the quorum has been recovered from a single controller. Messages from an earlier generation are rejected. */
   generation: number;
-  /** The sender started without a clean shutdown and has had no leader since, so its data directory may be a restored copy. */
-  isUnverified?: boolean | undefined;
+  /** How the sender's previous process ended. Set from a restart until the sender has had a leader. */
+  wasCleanShutdown?: boolean | undefined;
 }
 
 /** One entry of the Raft log. */
@@ -197,7 +197,7 @@ function createBaseQuorumMessage(): QuorumMessage {
     host: "",
     port: 0,
     generation: 0,
-    isUnverified: undefined,
+    wasCleanShutdown: undefined,
   };
 }
 
@@ -266,8 +266,8 @@ export const QuorumMessage: MessageFns<QuorumMessage> = {
     if (message.generation !== 0) {
       writer.uint32(168).uint32(message.generation);
     }
-    if (message.isUnverified !== undefined) {
-      writer.uint32(176).bool(message.isUnverified);
+    if (message.wasCleanShutdown !== undefined) {
+      writer.uint32(176).bool(message.wasCleanShutdown);
     }
     return writer;
   },
@@ -458,7 +458,7 @@ export const QuorumMessage: MessageFns<QuorumMessage> = {
               break;
             }
 
-            message.isUnverified = reader.bool();
+            message.wasCleanShutdown = reader.bool();
             continue;
           }
         }
@@ -499,7 +499,7 @@ export const QuorumMessage: MessageFns<QuorumMessage> = {
     message.host = object.host ?? "";
     message.port = object.port ?? 0;
     message.generation = object.generation ?? 0;
-    message.isUnverified = object.isUnverified ?? undefined;
+    message.wasCleanShutdown = object.wasCleanShutdown ?? undefined;
     return message;
   },
 };
