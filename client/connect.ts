@@ -1,4 +1,5 @@
 /** The entry point of the library: `connect` and the `Tidemark` client that it returns. */
+import { isRegExp } from 'node:util/types'
 import { TidemarkError } from '../protocol/errors.ts'
 import { parseDuration } from '../protocol/units.ts'
 import { emitWarning, environmentVariable, nodeClock, nodeRandom, nodeTimers } from '../runtime/node.ts'
@@ -94,7 +95,7 @@ export class Tidemark implements AsyncDisposable {
       void member.ended.then(() => this.#members.delete(member))
       return member
     }
-    if (topics instanceof RegExp) throw new TidemarkError('USAGE', 'subscribing by regular expression requires a consumer group')
+    if (isRegExp(topics)) throw new TidemarkError('USAGE', 'subscribing by regular expression requires a consumer group')
     if (options && ('delivery' in options || 'offsets' in options))
       throw new TidemarkError('USAGE', 'the options `delivery` and `offsets` require `group`')
     return new Consumer<K, V>(this.#client, topics, options)

@@ -1,5 +1,6 @@
 /** JSON parsing and serialization that preserve the text of every number, for `json({ lossless: true })`. */
 import { TidemarkError } from '../protocol/errors.ts'
+import { brand } from '../runtime/identity.ts'
 
 /** `JSON.rawJSON` exists in every supported Node, but not yet in TypeScript's library types. */
 const rawJson = (text: string): unknown => (JSON as unknown as { rawJSON(text: string): unknown }).rawJSON(text)
@@ -23,6 +24,7 @@ export class JsonNumber {
     return rawJson(this.text)
   }
 }
+brand(JsonNumber, 'JsonNumber')
 
 export function parseLossless(text: string): unknown {
   return JSON.parse(text, (_name, value: unknown, context?: { readonly source: string }) =>

@@ -1,6 +1,8 @@
 /** Invokes the key and value codecs of a topic, and adds the record's location to their errors. */
+import { isUint8Array } from 'node:util/types'
 import { type RecordPlace, TidemarkError } from '../protocol/errors.ts'
-import { bytesCodec, type Codec, looseCodec } from './topic.ts'
+import { thrownMessage } from '../runtime/identity.ts'
+import { type Codec, codecKind, looseCodec } from './topic.ts'
 
 type Part = 'key' | 'value' | 'result'
 
@@ -14,7 +16,7 @@ export function encodeField<T>(
   if (field === null || field === undefined) return null
   if (isPassThrough(codec) && field instanceof Buffer) return field
   try {
-    const encoded: unknown = codec.encode(isPassThrough(codec) || !(field instanceof Uint8Array) ? field : (Buffer.from(field) as T))
+    const encoded: unknown = codec.encode(isPassThrough(codec) || !isUint8Array(field) ? field : (Buffer.from(field) as T))
     if (encoded instanceof Buffer) return encoded
     return isThenable(encoded) ? mapAsync(encoded, bytesOf, encodingFailure(topic, part)) : bytesOf(encoded)
   } catch (error) {
@@ -63,7 +65,7 @@ function identity<T>(value: T): T {
  * use the bytes after the application has modified them.
  */
 export function isPassThrough(codec: unknown): boolean {
-  return codec === bytesCodec || codec === looseCodec
+  return codec === looseCodec || codecKind(codec) === 'bytes'
 }
 
 function mapAsync<A, B>(promise: PromiseLike<A>, then: (value: A) => B, fail: (error: unknown) => TidemarkError): Promise<B> {
@@ -78,7 +80,7 @@ function mapAsync<A, B>(promise: PromiseLike<A>, then: (value: A) => B, fail: (e
 
 function bytesOf(encoded: unknown): Buffer {
   if (Buffer.isBuffer(encoded)) return encoded
-  if (encoded instanceof Uint8Array) return Buffer.from(encoded.buffer, encoded.byteOffset, encoded.byteLength)
+  if (isUint8Array(encoded)) return Buffer.from(encoded.buffer, encoded.byteOffset, encoded.byteLength)
   throw new TidemarkError('SERIALIZATION_FAILED', `its codec returned ${encoded === null ? 'null' : typeof encoded}, expected bytes`)
 }
 
@@ -87,6 +89,6 @@ function isThenable<T>(value: T | PromiseLike<T>): value is PromiseLike<T> {
 }
 
 function serializationError(error: unknown, location: string, record?: RecordPlace): TidemarkError {
-  const reason = error instanceof Error ? error.message : String(error)
+  const reason = thrownMessage(error)
   return new TidemarkError('SERIALIZATION_FAILED', `${location}: ${reason}`, { cause: error, outcome: 'failed', record })
 }

@@ -1,6 +1,7 @@
 /** Typed topics: a topic name together with codecs for its keys and values. */
 import { utf8Bytes } from '../protocol/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
+import { thrownMessage } from '../runtime/identity.ts'
 import { checkKnown } from './known-options.ts'
 import { parseLossless, stringifyLossless } from './lossless-json.ts'
 
@@ -50,10 +51,24 @@ export type WrittenTopic<K, V> = TopicLike<unknown, unknown, K, V>
 
 export type CodecLike<T> = Codec<T> | (T extends string ? 'string' : never) | (T extends Buffer ? 'bytes' : never)
 
+type CodecKind = 'string' | 'bytes' | 'json' | 'custom'
+
+const KIND = Symbol.for('tidemark.codec.kind')
+
+/** Marks a built-in codec. The mark is not enumerable, so a codec that is derived with spread syntax is a custom one. */
+function builtIn<C>(kind: CodecKind, codec: C): C {
+  return Object.defineProperty(codec, KIND, { value: kind })
+}
+
+/** Identifies a built-in codec, including one from another copy of the library. */
+export function codecKind(codec: unknown): CodecKind {
+  return (codec as { readonly [KIND]?: CodecKind } | undefined)?.[KIND] ?? 'custom'
+}
+
 /** The codec for UTF-8 strings. Equivalent to `'string'`. */
-export const stringCodec: Codec<string> = { encode: utf8Bytes, decode: (bytes) => bytes.toString() }
+export const stringCodec: Codec<string> = builtIn('string', { encode: utf8Bytes, decode: (bytes) => bytes.toString() })
 /** The codec that passes bytes through unchanged. Equivalent to `'bytes'`. */
-export const bytesCodec: Codec<Buffer> = { encode: (value) => value, decode: (bytes) => bytes }
+export const bytesCodec: Codec<Buffer> = builtIn('bytes', { encode: (value) => value, decode: (bytes) => bytes })
 
 export interface JsonOptions {
   /**
@@ -92,15 +107,7 @@ export function json<T>(first?: StandardSchema<T> | JsonOptions, second?: JsonOp
       return schema === undefined ? (value as T) : check(schema, value)
     },
   }
-  jsonCodecs.add(codec)
-  return codec
-}
-
-const jsonCodecs = new WeakSet<object>()
-
-/** Whether `json` created this codec. Its decoded values never reference the bytes that they were decoded from. */
-export function isJsonCodec(codec: object): boolean {
-  return jsonCodecs.has(codec)
+  return builtIn('json', codec)
 }
 
 export type CodecOption = Codec<unknown> | 'string' | 'bytes'
@@ -150,7 +157,7 @@ function fromJson(bytes: Buffer, parse: (text: string) => unknown): unknown {
   try {
     return parse(bytes.toString())
   } catch (error) {
-    throw new TidemarkError('SERIALIZATION_FAILED', `a value is not JSON: ${error instanceof Error ? error.message : String(error)}`, {
+    throw new TidemarkError('SERIALIZATION_FAILED', `a value is not JSON: ${thrownMessage(error)}`, {
       cause: error,
     })
   }

@@ -30,6 +30,7 @@ import { crc32c } from '../protocol/crc32c.ts'
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import { invariant } from '../runtime/invariant.ts'
 import { isTemporary, writeFileAtomic } from '../runtime/atomic-file.ts'
+import { isError, thrownMessage } from '../runtime/identity.ts'
 import type { Files } from '../runtime/runtime.ts'
 import type { Entry, HardState, Snapshot } from './raft/messages.ts'
 import { lostStateRemedy, type RaftChange, type RaftState, type RaftStore } from './raft-store.ts'
@@ -354,7 +355,7 @@ async function loadLevel(): Promise<typeof import('level')> {
   try {
     return await import('level')
   } catch (cause) {
-    const [reason] = String(cause instanceof Error ? cause.message : cause).split('\n')
+    const [reason] = String(isError(cause) ? cause.message : cause).split('\n')
     const message = `storing data on disk requires the package level, which failed to load (${reason}): run \`npm install level\``
     throw new TidemarkError('DATA_DIR_INVALID', message, { cause })
   }
@@ -368,8 +369,8 @@ async function openDatabase(store: string, name: string): Promise<Database> {
     await database.open()
     return database
   } catch (error) {
-    const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error
-    const message = cause instanceof Error ? cause.message : String(cause)
+    const cause = isError(error) && isError(error.cause) ? error.cause : error
+    const message = thrownMessage(cause)
     const code = codeOf(cause)
     const remedy = code === 'CORRUPT_LOG' ? `. ${lostStateRemedy(store)}` : ''
     throw new TidemarkError(code, `the quorum state in ${path} cannot be opened: ${message}${remedy}`, { cause: error })
@@ -377,18 +378,18 @@ async function openDatabase(store: string, name: string): Promise<Database> {
 }
 
 function codeOf(error: unknown): ErrorCode {
-  const code = error instanceof Error && 'code' in error ? error.code : undefined
+  const code = isError(error) && 'code' in error ? error.code : undefined
   if (code === 'LEVEL_LOCKED') return 'DATA_DIR_LOCKED'
   // Report a full disk as such, so that the node is not mistaken for a corrupt one and replaced.
   if (isFull(error)) return 'DISK_FULL'
   // LevelDB reports a missing manifest as an I/O error.
-  const isFileMissing = error instanceof Error && error.message.includes('No such file or directory')
+  const isFileMissing = isError(error) && error.message.includes('No such file or directory')
   return code === 'LEVEL_CORRUPTION' || isFileMissing ? 'CORRUPT_LOG' : 'DATA_DIR_INVALID'
 }
 
 /** LevelDB has no error code for a full disk, so match the message. */
 function isFull(error: unknown): boolean {
-  if (!(error instanceof Error)) return false
+  if (!isError(error)) return false
   return /No space left on device|Disk quota exceeded|ENOSPC|EDQUOT/.test(error.message) || isFull(error.cause)
 }
 

@@ -1,6 +1,7 @@
 /** A node's view of the cluster metadata: its current image, the change listeners, and the requests waiting for a newer version. */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataBatch, MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
+import { thrownMessage } from '../runtime/identity.ts'
 import type { Timers } from '../runtime/runtime.ts'
 import { type Applied, applyBatch } from './metadata/apply.ts'
 import { checkFeatureLevel } from './metadata/feature-levels.ts'
@@ -84,7 +85,7 @@ function applyOrFail(next: () => Applied): Applied {
     return applied
   } catch (error) {
     if (TidemarkError.is(error) && error.code === 'DATA_DIR_INVALID') throw error
-    const message = error instanceof Error ? error.message : String(error)
+    const message = thrownMessage(error)
     throw new TidemarkError('DATA_DIR_INVALID', `the metadata log cannot be applied: ${message}. Nothing was added to it`, { cause: error })
   }
 }

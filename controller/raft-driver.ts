@@ -13,6 +13,7 @@
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import { MetadataBatch } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { QuorumSnapshot } from '../protocol/gen/tidemark/v1/quorum.ts'
+import { thrownMessage } from '../runtime/identity.ts'
 import { invariant } from '../runtime/invariant.ts'
 import { isOutOfFiles, type Runtime, type Timer } from '../runtime/runtime.ts'
 import { Bootstrap } from './bootstrap.ts'
@@ -488,7 +489,7 @@ export class RaftDriver implements QuorumReceiver {
   }
 
   #fail(cause: unknown): void {
-    const message = `the metadata log failed: ${cause instanceof Error ? cause.message : String(cause)}`
+    const message = `the metadata log failed: ${thrownMessage(cause)}`
     const isNonStorageError = TidemarkError.is(cause) && NON_STORAGE_ERRORS.has(cause.code)
     this.#end ??= isNonStorageError ? cause : new TidemarkError('STORAGE_FAILED', message, { cause, outcome: 'failed' })
     this.#ticks?.cancel()

@@ -8,6 +8,7 @@ import {
   readLastOffsetDelta,
 } from '../protocol/batch-header.ts'
 import { TOPIC_SETTINGS } from '../protocol/topic-config.ts'
+import { thrownMessage } from '../runtime/identity.ts'
 import type { FileHandle } from '../runtime/runtime.ts'
 import { isUnreadable } from './directory-health.ts'
 
@@ -63,7 +64,7 @@ export function stepAt(chunk: Buffer, at: number, fileBytesLeft: number, nextOff
       return { kind: 'damaged', what: `the checksum of the batch at offset ${baseOffset} is wrong` }
     return { kind: 'batch', sizeBytes }
   } catch (error) {
-    return { kind: 'damaged', what: error instanceof Error ? error.message : String(error) }
+    return { kind: 'damaged', what: thrownMessage(error) }
   }
 }
 

@@ -2,6 +2,7 @@
 import { crc32c } from '../protocol/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { readSmallFile } from '../runtime/atomic-file.ts'
+import { thrownMessage } from '../runtime/identity.ts'
 import { type DirectoryHealth, isDiskBroken, isUnreadable, outOfFiles } from './directory-health.ts'
 import { type Files, isOutOfFiles, systemCodeOf } from '../runtime/runtime.ts'
 
@@ -97,7 +98,7 @@ export async function withStorageErrors<T>(path: string, work: () => Promise<T>,
     if (isDiskBroken(error)) health?.fail(path, error)
     if (isOutOfFiles(error)) throw outOfFiles(error, path)
     const code = systemCodeOf(error)
-    const message = error instanceof Error ? error.message : String(error)
+    const message = thrownMessage(error)
     if (code === 'ELOCKED') throw new TidemarkError('DATA_DIR_LOCKED', `${path} is in use: ${message}`, { cause: error })
     if (code === 'ENOSPC' || code === 'EDQUOT') {
       health?.markFull(error)

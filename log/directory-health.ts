@@ -12,6 +12,7 @@
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import { formatSize } from '../protocol/units.ts'
+import { isError, thrownMessage } from '../runtime/identity.ts'
 import { type Files, isOutOfFiles, type Runtime } from '../runtime/runtime.ts'
 
 /** Interval between free space checks while the directory is full or being written. */
@@ -108,7 +109,7 @@ export class DirectoryHealth {
 
   fail(what: string, cause: unknown): void {
     if (this.#failure !== undefined) return
-    const message = cause instanceof Error ? cause.message : String(cause)
+    const message = thrownMessage(cause)
     this.#failure = new TidemarkError('STORAGE_FAILED', `${what}: ${message}`, { cause, outcome: 'indeterminate' })
     this.#runtime.log.error('storage.failed', { path: this.#path, error: this.#failure.message })
     this.#onFailure(this.#failure)
@@ -188,17 +189,17 @@ export class DirectoryHealth {
 
 /** Whether a write failed because the disk or the disk quota is full. */
 export function isDiskFull(error: unknown): boolean {
-  return error instanceof Error && 'code' in error && (error.code === 'ENOSPC' || error.code === 'EDQUOT') && !isSyncFailed(error)
+  return isError(error) && 'code' in error && (error.code === 'ENOSPC' || error.code === 'EDQUOT') && !isSyncFailed(error)
 }
 
 export function outOfFiles(cause: unknown, directory: string): TidemarkError {
-  const message = `${directory}: no file descriptor is free: ${cause instanceof Error ? cause.message : String(cause)}`
+  const message = `${directory}: no file descriptor is free: ${thrownMessage(cause)}`
   return new TidemarkError('BUSY', message, { cause, retryAfterMs: CHECK_EVERY_MS, outcome: 'failed' })
 }
 
 /** Whether the error indicates a device failure rather than a bad request. */
 export function isDiskBroken(error: unknown): boolean {
-  if (!(error instanceof Error && 'code' in error)) return false
+  if (!(isError(error) && 'code' in error)) return false
   return error.code === 'EIO' || error.code === 'EROFS' || error.code === 'ENXIO' || isSyncFailed(error)
 }
 
@@ -207,7 +208,7 @@ export function isDiskBroken(error: unknown): boolean {
  * writes.
  */
 export function isUnreadable(error: unknown): error is Error {
-  return error instanceof Error && 'code' in error && error.code === 'EIO'
+  return isError(error) && 'code' in error && error.code === 'EIO'
 }
 
 /**
@@ -219,7 +220,7 @@ function isSyncFailed(error: Error): boolean {
 
 /** Converts a system error to a `TidemarkError`. Returns other errors unchanged. */
 export function asStorageError(error: unknown, directory: string): unknown {
-  if (TidemarkError.is(error) || !(error instanceof Error && 'code' in error)) return error
+  if (TidemarkError.is(error) || !(isError(error) && 'code' in error)) return error
   if (isOutOfFiles(error)) return outOfFiles(error, directory)
   return new TidemarkError('STORAGE_FAILED', `${directory}: ${error.message}`, { cause: error })
 }

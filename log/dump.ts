@@ -4,6 +4,7 @@
  */
 import { type BatchHeader, isChecksumValid, isTransactional, readAttributes, readBatchHeader } from '../protocol/batch-header.ts'
 import { readMarker } from '../protocol/control-batch.ts'
+import { thrownMessage } from '../runtime/identity.ts'
 import type { FileHandle, Files } from '../runtime/runtime.ts'
 import { batchChunks, type Damage } from './batch-walk.ts'
 
@@ -81,6 +82,6 @@ function readItem(batch: Buffer, position: number): DumpedItem {
   try {
     return { kind: 'batch', position, header: readBatchHeader(batch), isChecksumRight: isChecksumValid(batch), batch }
   } catch (error) {
-    return { kind: 'damage', position, what: error instanceof Error ? error.message : String(error) }
+    return { kind: 'damage', position, what: thrownMessage(error) }
   }
 }

@@ -5,6 +5,7 @@
  * immediately frees a buffer from `memoryForRead` and ignores all others, such as tail cache batches. A freed buffer is detached, so a
  * stale reference sees an empty buffer and never other data.
  */
+import { isArrayBuffer } from 'node:util/types'
 
 const readBuffers = new WeakSet<ArrayBufferLike>()
 
@@ -17,5 +18,5 @@ export function memoryForRead(bytes: number): Buffer {
 /** Frees the whole buffer that `part` is a view of. Call it only when nothing uses the buffer any more, including pending I/O. */
 export function freeRead(part: Buffer): void {
   const { buffer } = part
-  if (readBuffers.delete(buffer) && buffer instanceof ArrayBuffer) buffer.transfer(0)
+  if (readBuffers.delete(buffer) && isArrayBuffer(buffer)) buffer.transfer(0)
 }

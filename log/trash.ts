@@ -1,6 +1,7 @@
 /**
  * Delays the removal of deleted files that may still have readers. Files are renamed immediately and removed later, or at the next start.
  */
+import { isError } from '../runtime/identity.ts'
 import type { Files, Log, Timer, Timers } from '../runtime/runtime.ts'
 
 export class Trash {
@@ -21,7 +22,7 @@ export class Trash {
     try {
       await this.#files.rename(path, trashPath)
     } catch (error) {
-      if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return
+      if (isError(error) && 'code' in error && error.code === 'ENOENT') return
       throw error
     }
     const timer = this.#timers.after(delayMs, () => {

@@ -5,6 +5,7 @@
  * Decompression stops at the caller's size limit.
  */
 import type { Transform } from 'node:stream'
+import { isError, thrownMessage } from '../runtime/identity.ts'
 import { type Codec, type CompressionName, corruptStream, tooLarge } from './compression-codec.ts'
 import { TidemarkError } from './errors.ts'
 
@@ -163,6 +164,6 @@ function withErrorMapping(name: CompressionName, codec: Codec): Codec {
 
 export function asCodecError(name: CompressionName, error: unknown, maxBytes: number): TidemarkError {
   if (TidemarkError.is(error)) return error
-  if (error instanceof Error && 'code' in error && error.code === 'ERR_BUFFER_TOO_LARGE') return tooLarge(name, maxBytes)
-  return corruptStream(name, error instanceof Error ? error.message : String(error), error)
+  if (isError(error) && 'code' in error && error.code === 'ERR_BUFFER_TOO_LARGE') return tooLarge(name, maxBytes)
+  return corruptStream(name, thrownMessage(error), error)
 }

@@ -1,4 +1,5 @@
 /** Converts errors to and from their wire format, which is used in per-partition results and in the trailer of a failed call. */
+import { isError } from '../runtime/identity.ts'
 import { type ErrorCode, ERRORS, isErrorCode, type Outcome, TidemarkError } from './errors.ts'
 import { ErrorDetail } from './gen/tidemark/v1/errors.ts'
 
@@ -86,5 +87,5 @@ export function isRefused(error: TidemarkError): boolean {
 }
 
 function statusDetailsOf({ cause }: TidemarkError): string {
-  return cause instanceof Error && 'details' in cause ? String(cause.details) : ''
+  return isError(cause) && 'details' in cause ? String(cause.details) : ''
 }

@@ -1,4 +1,5 @@
 /** The table of all error codes, and the `TidemarkError` class. `docs/errors.md` is generated from the table. */
+import { brand, isError, thrownMessage } from '../runtime/identity.ts'
 
 /** gRPC status codes, duplicated here so that this module does not depend on the gRPC library. */
 const GRPC = {
@@ -990,19 +991,20 @@ export class TidemarkError extends Error {
     return ERRORS[this.code].help
   }
 
-  /** Type guard that, unlike `instanceof`, also recognizes errors from another copy of this package. */
+  /** Type guard that, unlike `instanceof`, also recognizes errors from a copy of version 0.2.0 or older. */
   static is(error: unknown): error is TidemarkError {
-    return error instanceof Error && error.name === 'TidemarkError' && 'code' in error && isErrorCode(error.code)
+    return isError(error) && error.name === 'TidemarkError' && 'code' in error && isErrorCode(error.code)
   }
 
   /** Converts a caught value to a `TidemarkError`. Other values become the cause of a new error with the code `fallback`. */
   static from(error: unknown, fallback: ErrorCode = 'INTERNAL'): TidemarkError {
     if (TidemarkError.is(error)) return error
-    if (error instanceof Error && error.name === 'AbortError') return new TidemarkError('CANCELLED', undefined, { cause: error })
-    const message = error instanceof Error ? error.message : String(error)
+    if (isError(error) && error.name === 'AbortError') return new TidemarkError('CANCELLED', undefined, { cause: error })
+    const message = thrownMessage(error)
     return new TidemarkError(fallback, message, { cause: error })
   }
 }
+brand(TidemarkError, 'TidemarkError')
 
 /** Returns a copy of `error` with the given outcome. */
 export function withOutcome(error: TidemarkError, outcome: Outcome): TidemarkError {

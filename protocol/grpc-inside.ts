@@ -5,6 +5,7 @@
  * slower or detects fewer failures. test/integration/grpc-inside.test.ts tests that fallback.
  */
 import type { Writable } from 'node:stream'
+import { isMap } from 'node:util/types'
 import type * as grpc from '@grpc/grpc-js'
 import type { WatchedSocket } from './connection-watch.ts'
 
@@ -110,7 +111,7 @@ export function http2OptionsOf<Options extends object>(server: grpc.Server): Opt
 /** The HTTP/2 servers that a gRPC server has created. */
 export function http2ServersOf<Http2Server extends { on: unknown }>(server: grpc.Server): Http2Server[] {
   const { http2Servers } = server as unknown as ServerInternals<Http2Server, unknown>
-  return http2Servers instanceof Map ? [...http2Servers.keys()].filter((http2Server) => typeof http2Server.on === 'function') : []
+  return isMap(http2Servers) ? [...http2Servers.keys()].filter((http2Server) => typeof http2Server.on === 'function') : []
 }
 
 /** Finds the HTTP/2 stream of a handler's call object by unwrapping all interceptors. */

@@ -1,5 +1,6 @@
 /** Converts gRPC API messages between protobuf JSON and the binary encoding, which the types in `gen/` read and write. */
 import { type DescMessage, type DescMethod, fromBinary, fromJson, type JsonValue, toBinary, toJson } from '@bufbuild/protobuf'
+import { thrownMessage } from '../runtime/identity.ts'
 import type { ApiDescriptors } from './api-descriptors.ts'
 import { TidemarkError } from './errors.ts'
 
@@ -40,7 +41,7 @@ export function messagesOf({ registry }: ApiDescriptors, path: string): CallMess
 
 /** Shortens an error from the protobuf library, which names the message type and usually the field. */
 function reasonOf(error: unknown, { name }: DescMessage): string {
-  const message = error instanceof Error ? error.message : String(error)
+  const message = thrownMessage(error)
   const [, what, where, reason] = /^cannot decode (message|field) tidemark\.v1\.(\S+) from JSON: (.*)$/s.exec(message) ?? []
   if (reason === undefined) return `the JSON is not a valid ${name}: ${message}`
   return what === 'field' ? `${where}: ${reason}` : `the JSON is not a valid ${where}: ${reason}`

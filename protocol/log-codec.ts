@@ -7,6 +7,7 @@
  */
 import { BinaryReader, BinaryWriter } from '@bufbuild/protobuf/wire'
 import type * as grpc from '@grpc/grpc-js'
+import { thrownMessage } from '../runtime/identity.ts'
 import { TidemarkError } from './errors.ts'
 import { ErrorDetail } from './gen/tidemark/v1/errors.ts'
 import {
@@ -207,13 +208,9 @@ function decoding<T>(messageType: string, decode: () => T): T {
   try {
     return decode()
   } catch (error) {
-    throw new TidemarkError(
-      'INVALID_REQUEST',
-      `a ${messageType} cannot be decoded: ${error instanceof Error ? error.message : String(error)}`,
-      {
-        cause: error,
-      },
-    )
+    throw new TidemarkError('INVALID_REQUEST', `a ${messageType} cannot be decoded: ${thrownMessage(error)}`, {
+      cause: error,
+    })
   }
 }
 

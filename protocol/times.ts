@@ -10,6 +10,7 @@
  * ```
  * Ambiguous input is rejected, and the error suggests an unambiguous form.
  */
+import { isDate } from 'node:util/types'
 import { TidemarkError } from './errors.ts'
 import { parseDuration } from './units.ts'
 
@@ -46,7 +47,7 @@ const NANOSECONDS_MIN = 1e17
  * first record at or after the time. Throws `INVALID_TIMESTAMP` for invalid or ambiguous input.
  */
 export function parseTime(time: Time, nowMs: number): number {
-  const timeMs = typeof time === 'string' ? timeOfText(time.trim(), nowMs) : time instanceof Date ? time.getTime() : timeOfNumber(time)
+  const timeMs = typeof time === 'string' ? timeOfText(time.trim(), nowMs) : isDate(time) ? time.getTime() : timeOfNumber(time)
   if (!Number.isFinite(timeMs)) throw invalidTime(time, `is not a time: ${FORMAT_HINT}`)
   return Math.max(0, Math.ceil(timeMs))
 }

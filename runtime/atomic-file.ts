@@ -1,4 +1,5 @@
 /** Atomic replacement of small files: after a crash, the file has either its old or its new content. */
+import { isError } from './identity.ts'
 import type { FileHandle, Files } from './runtime.ts'
 
 const TEMPORARY_SUFFIX = '.tmp'
@@ -43,7 +44,7 @@ export async function readSmallFile(files: Files, path: string): Promise<Buffer 
   try {
     handle = await files.open(path, 'read')
   } catch (error) {
-    if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return undefined
+    if (isError(error) && 'code' in error && error.code === 'ENOENT') return undefined
     throw error
   }
   try {

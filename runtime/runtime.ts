@@ -5,6 +5,7 @@
  * has in-memory files, and the simulation has virtual ones. The comments below specify the behaviour of every implementation, and
  * `test/conformance/` runs the same suite against each.
  */
+import { isError } from './identity.ts'
 
 /** A wall clock and a monotonic clock. The wall clock may jump, so deadlines use the monotonic one. */
 export interface Clock {
@@ -120,7 +121,7 @@ export interface Files {
 
 /** The `code` of a Node.js error, such as `ENOENT`. Undefined if it has none. */
 export function systemCodeOf(error: unknown): unknown {
-  return error instanceof Error && 'code' in error ? error.code : undefined
+  return isError(error) && 'code' in error ? error.code : undefined
 }
 
 /**
@@ -128,7 +129,7 @@ export function systemCodeOf(error: unknown): unknown {
  * that file has not been changed.
  */
 export function isOutOfFiles(error: unknown): boolean {
-  return error instanceof Error && 'code' in error && (error.code === 'EMFILE' || error.code === 'ENFILE')
+  return isError(error) && 'code' in error && (error.code === 'EMFILE' || error.code === 'ENFILE')
 }
 
 /** Structured logging. `event` is a stable name of the form `noun.verb-past`, such as `segment.rolled`. */

@@ -53,7 +53,7 @@ function read<Element>(bytes: Buffer, topicsOf: (reader: Reader) => Element[]): 
     const reader = new Reader(bytes)
     return topicsOf(reader)
   } catch (error) {
-    if (error instanceof RangeError) return []
+    if ((error as Error).name === 'RangeError') return []
     throw error
   }
 }

@@ -5,6 +5,7 @@
  * The RE2 engine is loaded on first use.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { thrownMessage } from '../../runtime/identity.ts'
 import { invariant } from '../../runtime/invariant.ts'
 
 /** The maximum length of a topic pattern, in characters. */
@@ -71,7 +72,7 @@ export class TopicPatterns {
       return { isMatch: (name) => compiled.matches(name), results: new Map() }
     } catch (error) {
       if (TidemarkError.is(error)) throw error
-      throw invalid(pattern, error instanceof Error ? error.message : String(error))
+      throw invalid(pattern, thrownMessage(error))
     }
   }
 }

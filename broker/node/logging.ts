@@ -2,6 +2,7 @@
 import { createRequire } from 'node:module'
 import type { DestinationStream, Logger } from 'pino'
 import { printable } from '../../protocol/printable.ts'
+import { isError } from '../../runtime/identity.ts'
 import type { Log } from '../../runtime/runtime.ts'
 import type { LogLevel, NodeConfig } from '../config/node-config.ts'
 
@@ -36,7 +37,7 @@ function createLogger({ logLevel, logFormat }: Pick<NodeConfig, 'logLevel' | 'lo
 /** Replaces errors with their code and message. A stack trace would make the line unreadable. */
 function plain(fields: Readonly<Record<string, unknown>> | undefined): object {
   if (fields === undefined) return {}
-  return Object.fromEntries(Object.entries(fields).map(([key, value]) => [key, value instanceof Error ? errorText(value) : value]))
+  return Object.fromEntries(Object.entries(fields).map(([key, value]) => [key, isError(value) ? errorText(value) : value]))
 }
 
 function errorText(error: Error): string {

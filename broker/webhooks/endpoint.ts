@@ -4,6 +4,7 @@ import * as http from 'node:http'
 import * as https from 'node:https'
 import type { LookupFunction } from 'node:net'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { isError } from '../../runtime/identity.ts'
 import type { Clock, Timers } from '../../runtime/runtime.ts'
 import { type Destinations, notAllowedMessage } from './destinations.ts'
 import type { Message } from './message.ts'
@@ -65,8 +66,7 @@ export class Endpoint {
     const startMs = clock.monotonic()
     const response = await this.#postWithRetry(message, signal).catch((error: NodeJS.ErrnoException) => error)
     const tookMs = Math.round(clock.monotonic() - startMs)
-    if (response instanceof Error)
-      return { status: 0, problem: response.message || response.code || 'no response', retryAfter: undefined, tookMs }
+    if (isError(response)) return { status: 0, problem: response.message || response.code || 'no response', retryAfter: undefined, tookMs }
     return { status: response.status, problem: problemOf(response), retryAfter: response.retryAfter, tookMs }
   }
 

@@ -2,6 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Timers } from '../../runtime/runtime.ts'
 import { type RetryRuntime, untilAborted } from '../../protocol/retry.ts'
+import { thrownMessage } from '../../runtime/identity.ts'
 import type { TokenCallback } from '../types.ts'
 
 /**
@@ -36,7 +37,7 @@ export async function fetchToken(callback: TokenCallback, { clock, timers }: Ret
     try {
       return await callback()
     } catch (cause) {
-      const reason = cause instanceof Error ? cause.message : String(cause)
+      const reason = thrownMessage(cause)
       throw new TidemarkError('UNAVAILABLE', `${CALLBACK} failed: ${reason}`, { cause, outcome: 'failed' })
     }
   }

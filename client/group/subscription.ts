@@ -1,4 +1,5 @@
 /** A member's subscription: topics by name, or all topics whose name matches a regular expression. */
+import { isRegExp } from 'node:util/types'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { refsOf } from '../consumer/consumer.ts'
 import { type ReadTopic, refOf, type TopicRef } from '../topic.ts'
@@ -11,7 +12,7 @@ export interface Subscription<K, V> {
 }
 
 export function subscriptionTo<K, V>(topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[] | RegExp): Subscription<K, V> {
-  if (topics instanceof RegExp) return { topics: [], pattern: patternOf(topics), refOf }
+  if (isRegExp(topics)) return { topics: [], pattern: patternOf(topics), refOf }
   const refs = refsOf(topics)
   if (refs.size === 0) throw new TidemarkError('USAGE', 'a consumer requires at least one topic')
   return { topics: [...refs.keys()], pattern: '', refOf: (topic) => refs.get(topic) as TopicRef<K, V, never, never> }

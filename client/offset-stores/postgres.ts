@@ -1,6 +1,7 @@
 /** Stores a group's offsets in the application's PostgreSQL database. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type Duration, parseDuration } from '../../protocol/units.ts'
+import { isError } from '../../runtime/identity.ts'
 import type { GroupBatch, GroupMessage } from '../group/types.ts'
 import { checkKnown } from '../known-options.ts'
 import { transact } from './claim.ts'
@@ -197,7 +198,7 @@ async function commit(client: PostgresClient): Promise<void> {
 
 /** The SQLSTATE of an error that the server reported. */
 function stateOf(error: unknown): string | undefined {
-  return error instanceof Error && 'severity' in error && 'code' in error ? String(error.code) : undefined
+  return isError(error) && 'severity' in error && 'code' in error ? String(error.code) : undefined
 }
 
 function isTransient(error: unknown): boolean {

@@ -1,4 +1,5 @@
 /** Stores a group's offsets in the application's SQLite database. */
+import { isPromise } from 'node:util/types'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { GroupBatch, GroupMessage } from '../group/types.ts'
 import { checkKnown } from '../known-options.ts'
@@ -136,7 +137,7 @@ class SqliteTable implements OffsetTable {
 function rejectPromise(result: unknown): void {
   if (typeof (result as Partial<PromiseLike<unknown>> | null | undefined)?.then !== 'function') return
   // The usage error is reported instead. A later rejection must not crash the process.
-  if (result instanceof Promise) result.catch(() => {})
+  if (isPromise(result)) result.catch(() => {})
   throw asynchronousError()
 }
 

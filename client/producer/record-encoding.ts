@@ -1,4 +1,5 @@
 /** Encodes the key, value and headers of a record to bytes. */
+import { isUint8Array } from 'node:util/types'
 import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
 import { BATCH_HEADER_BYTES } from '../../protocol/batch-header.ts'
 import { utf8Bytes } from '../../protocol/buffers.ts'
@@ -134,16 +135,16 @@ function copyHeaders(headers: readonly HeaderEntry[]): readonly HeaderEntry[] {
 }
 
 function copyIfShared<T extends Buffer | null | Promise<Buffer>>(bytes: T, given: unknown): T | Buffer {
-  return Buffer.isBuffer(bytes) && given instanceof Uint8Array && given.buffer === bytes.buffer ? Buffer.from(bytes) : bytes
+  return Buffer.isBuffer(bytes) && isUint8Array(given) && given.buffer === bytes.buffer ? Buffer.from(bytes) : bytes
 }
 
 function headerEntries(headers: OutgoingHeaders): readonly HeaderEntry[] {
-  const isList = headers instanceof Map || Array.isArray(headers)
+  const isList = typeof headers === 'object' && Symbol.iterator in headers
   const entries: Iterable<readonly [string, HeaderValue | Uint8Array]> = isList ? headers : Object.entries(headers)
   return Array.from(entries, ([name, value]): HeaderEntry => {
     if (typeof value === 'string') return [name, utf8Bytes(value)]
     if (value === null || Buffer.isBuffer(value)) return [name, value]
-    if (value instanceof Uint8Array) return [name, Buffer.from(value.buffer, value.byteOffset, value.byteLength)]
+    if (isUint8Array(value)) return [name, Buffer.from(value.buffer, value.byteOffset, value.byteLength)]
     throw new TidemarkError('SERIALIZATION_FAILED', `header ${name} is ${typeof value}, expected a string, bytes or null`, {
       outcome: 'failed',
     })

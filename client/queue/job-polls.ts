@@ -10,6 +10,7 @@ import { DESCRIBED_JOBS_MAX } from '../../protocol/job-results.ts'
 import { isFinalState, JOB_STATE_NAMES } from '../../protocol/job-states.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { formatDuration } from '../../protocol/units.ts'
+import { isError } from '../../runtime/identity.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { QueueName } from './types.ts'
 
@@ -169,6 +170,6 @@ function deliver(wait: Wait, status: JobStatus | undefined): void {
   try {
     wait.onProgress?.(JSON.parse(status.progress))
   } catch (error) {
-    wait.end({ error: error instanceof Error ? error : TidemarkError.from(error) })
+    wait.end({ error: isError(error) ? error : TidemarkError.from(error) })
   }
 }

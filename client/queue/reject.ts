@@ -1,3 +1,5 @@
+import { brand } from '../../runtime/identity.ts'
+
 /** Thrown by a handler to dead-letter its job without a retry. */
 export class Reject extends Error {
   constructor(reason: string, options?: ErrorOptions) {
@@ -5,3 +7,4 @@ export class Reject extends Error {
     this.name = 'Reject'
   }
 }
+brand(Reject, 'Reject')

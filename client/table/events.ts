@@ -1,4 +1,5 @@
 /** Delivers the events of a table. A failing listener affects neither the table nor the other listeners. */
+import { isPromise } from 'node:util/types'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { checkChoice } from '../known-options.ts'
 import { reasonOf } from '../reason.ts'
@@ -46,7 +47,7 @@ export class TableEmitter<K, V> {
 function call(listener: Listener, event: unknown, onFailure: (error: unknown) => void): void {
   try {
     const result = listener(event as never)
-    if (result instanceof Promise) result.catch(onFailure)
+    if (isPromise(result)) result.catch(onFailure)
   } catch (error) {
     onFailure(error)
   }

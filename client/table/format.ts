@@ -1,7 +1,8 @@
 /** Converts keys and values between the application's types, their encoded bytes, and the form in which a table stores them. */
+import { isUint8Array } from 'node:util/types'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { decodeField, encodeField, isPassThrough } from '../serialization.ts'
-import { isJsonCodec, looseCodec, stringCodec, type TopicRef } from '../topic.ts'
+import { codecKind, looseCodec, type TopicRef } from '../topic.ts'
 import { bufferBytes, latin1Bytes, stringBytes, ValueMeter } from './memory.ts'
 
 /** Binary values up to this size are stored as latin1 strings, which have a far smaller overhead than buffers. */
@@ -21,9 +22,9 @@ export class TableFormat<K, V, KeyWritten, ValueWritten> {
     const [key, value]: unknown[] = [ref.key, ref.value]
     this.topic = ref.name
     this.#ref = ref
-    this.#hasStringKeys = key === stringCodec
-    this.#acceptsStringKeys = key === stringCodec || key === looseCodec
-    this.#valueKind = isPassThrough(value) ? 'bytes' : value === stringCodec ? 'string' : isJsonCodec(ref.value) ? 'json' : 'custom'
+    this.#hasStringKeys = codecKind(key) === 'string'
+    this.#acceptsStringKeys = this.#hasStringKeys || key === looseCodec
+    this.#valueKind = isPassThrough(value) ? 'bytes' : codecKind(value)
   }
 
   /** The id of a key: its encoded bytes as a latin1 string. */
@@ -53,7 +54,7 @@ export class TableFormat<K, V, KeyWritten, ValueWritten> {
       throw new TidemarkError('USAGE', `a value of table ${this.topic} cannot be ${String(value)}; use delete to remove a key`, {
         outcome: 'failed',
       })
-    return bytes instanceof Promise || !(value instanceof Uint8Array) ? bytes : Buffer.from(bytes)
+    return bytes instanceof Promise || !isUint8Array(value) ? bytes : Buffer.from(bytes)
   }
 
   /**

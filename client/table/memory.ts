@@ -1,4 +1,5 @@
 /** Estimates the memory that JavaScript values occupy in V8 on a 64-bit platform. */
+import { isArrayBuffer, isMap, isSet } from 'node:util/types'
 
 const WORD_BYTES = 8
 const STRING_HEADER_BYTES = 16
@@ -65,9 +66,9 @@ export class ValueMeter {
   #objectBytes(object: object, pending: object[]): number {
     if (Array.isArray(object)) return ARRAY_HEADER_BYTES + visitAll(object, WORD_BYTES, pending)
     if (object.constructor !== Object) {
-      if (ArrayBuffer.isView(object) || object instanceof ArrayBuffer) return bufferBytes(object.byteLength)
-      if (object instanceof Set) return COLLECTION_HEADER_BYTES + visitAll(object, COLLECTION_ENTRY_BYTES, pending)
-      if (object instanceof Map)
+      if (ArrayBuffer.isView(object) || isArrayBuffer(object)) return bufferBytes(object.byteLength)
+      if (isSet(object)) return COLLECTION_HEADER_BYTES + visitAll(object, COLLECTION_ENTRY_BYTES, pending)
+      if (isMap(object))
         return COLLECTION_HEADER_BYTES + visitAll(object.keys(), COLLECTION_ENTRY_BYTES, pending) + visitAll(object.values(), 0, pending)
     }
     let [bytes, count] = [OBJECT_HEADER_BYTES, 0]

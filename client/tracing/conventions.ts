@@ -1,5 +1,6 @@
 /** Span names and attributes. They follow the OpenTelemetry semantic conventions for messaging, which are not stable yet. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { isError } from '../../runtime/identity.ts'
 import type { Receipt } from '../types.ts'
 import type { ProcessEvent, SendEvent } from './events.ts'
 import { type Attributes, SPAN_KIND, type SpanOptions } from './opentelemetry.ts'
@@ -37,7 +38,7 @@ export function receiptAttributes({ partition, offset }: Receipt): Attributes {
 }
 
 export function errorAttributes(error: unknown): Attributes {
-  return { 'error.type': TidemarkError.is(error) ? error.code : error instanceof Error ? error.name : '_OTHER' }
+  return { 'error.type': TidemarkError.is(error) ? error.code : isError(error) ? error.name : '_OTHER' }
 }
 
 function operationAttributes(operation: 'send' | 'process', topic: string, clientId: string): Attributes {

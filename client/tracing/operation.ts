@@ -1,6 +1,7 @@
 /** One traced send, handler call or transaction. It ends the span, and publishes the events of the diagnostics channel. */
 import type { TracingChannel } from 'node:diagnostics_channel'
 import type { HeaderEntry } from '../../protocol/batch-builder.ts'
+import { isError } from '../../runtime/identity.ts'
 import { reasonOf } from '../reason.ts'
 import type { Receipt } from '../types.ts'
 import { errorAttributes, receiptAttributes } from './conventions.ts'
@@ -101,7 +102,7 @@ export class Operation {
       const message = reasonOf(error)
       span.setAttributes(errorAttributes(error))
       span.setStatus({ code: STATUS_ERROR, message })
-      span.recordException(error instanceof Error ? error : message)
+      span.recordException(isError(error) ? error : message)
     })
   }
 

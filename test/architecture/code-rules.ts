@@ -90,6 +90,15 @@ const BANS: readonly Ban[] = [
     },
   },
   {
+    where: /^(?!runtime\/identity\.ts)(runtime|protocol|log|controller|broker|client|testing)\//,
+    objection(node) {
+      const name = node.operator === 'instanceof' && isNode(node.right) ? nameOf(node.right) : undefined
+      return /^(Error|Uint8Array|ArrayBuffer|Date|Map|Set|RegExp)$/.test(name ?? '')
+        ? `instanceof ${name} fails across realms, as under Jest: use is${name} of ${name === 'Error' ? 'runtime/identity.ts' : 'node:util/types'}`
+        : undefined
+    },
+  },
+  {
     where: HOT,
     objection(node) {
       const name = node.type === 'CallExpression' && isNode(node.callee) ? nameOf(node.callee) : undefined

@@ -1,5 +1,6 @@
 /** Translates S3 error responses and network failures into errors that name the cause and the remedy. Transient ones are retriable. */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { isError } from '../../../runtime/identity.ts'
 import type { HttpResponse } from './http-pool.ts'
 import type { ErrorDocument } from './s3-xml.ts'
 
@@ -85,7 +86,7 @@ export function notS3(origin: string, details: string): TidemarkError {
 
 export function networkError(error: unknown, origin: string): TidemarkError {
   if (TidemarkError.is(error)) return error
-  const code = error instanceof Error && 'code' in error ? String(error.code) : ''
+  const code = isError(error) && 'code' in error ? String(error.code) : ''
   const { message } = TidemarkError.from(error)
   if (/CERT|^UNABLE_TO_VERIFY|^INVALID_(CA|PURPOSE)$/.test(code))
     return new TidemarkError(
@@ -106,7 +107,7 @@ export function networkError(error: unknown, origin: string): TidemarkError {
  */
 export function isAmbiguous({ cause, message }: TidemarkError): boolean {
   if (message.includes(ACCESS_DENIED)) return true
-  return cause instanceof Error && 'code' in cause && (cause.code === 'ECONNRESET' || cause.code === 'EPIPE')
+  return isError(cause) && 'code' in cause && (cause.code === 'ECONNRESET' || cause.code === 'EPIPE')
 }
 
 function sanitize(text: string, secrets: readonly (string | undefined)[]): string {

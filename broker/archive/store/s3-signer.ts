@@ -5,6 +5,7 @@ import { loadConfig } from '@smithy/core/config'
 import { SignatureV4 } from '@smithy/signature-v4'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { untilAborted } from '../../../protocol/retry.ts'
+import { isError } from '../../../runtime/identity.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import { parseArchiveRegion } from '../../config/archive-url.ts'
 
@@ -110,7 +111,7 @@ function credentialsError(error: unknown): TidemarkError {
       'no credentials were found; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or AWS_PROFILE, or check that the node has a role and can reach its credential endpoint',
     )
   const isTransient =
-    error instanceof Error && ('syscall' in error || error.name === 'TimeoutError' || ('$fault' in error && error.$fault === 'server'))
+    isError(error) && ('syscall' in error || error.name === 'TimeoutError' || ('$fault' in error && error.$fault === 'server'))
   return new TidemarkError(
     isTransient ? 'ARCHIVE_UNAVAILABLE' : 'ARCHIVE_MISCONFIGURED',
     `cannot load credentials: ${safeMessage(message)}`,

@@ -6,6 +6,7 @@
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { checkRequestBounds, PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/request-bounds.ts'
+import { thrownMessage } from '../../../runtime/identity.ts'
 import { grpcJs } from './grpc-js.ts'
 import { statusOf } from './status.ts'
 
@@ -74,7 +75,7 @@ export function decodeRequest<Request>(
 
 function refusalOf(error: unknown, path: string): TidemarkError {
   if (TidemarkError.is(error)) return error
-  const reason = error instanceof Error ? error.message : String(error)
+  const reason = thrownMessage(error)
   return new TidemarkError('INVALID_REQUEST', `a request of ${path} cannot be decoded: ${reason}`, { cause: error })
 }
 

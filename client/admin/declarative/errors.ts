@@ -1,5 +1,6 @@
 /** The errors of declarative configuration. */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { brand } from '../../../runtime/identity.ts'
 import type { AppliedChange, ConfigurationProblem } from './types.ts'
 
 const PROBLEMS_IN_MESSAGE_MAX = 10
@@ -16,6 +17,7 @@ export class ConfigurationError extends TidemarkError {
     this.problems = problems
   }
 }
+brand(ConfigurationError, 'ConfigurationError')
 
 /** `Admin.apply` stopped at a change that failed. The code is that of the first failure. Applying again makes the remaining changes. */
 export class ApplyError extends TidemarkError {
@@ -28,6 +30,7 @@ export class ApplyError extends TidemarkError {
     this.changes = changes
   }
 }
+brand(ApplyError, 'ApplyError')
 
 /** Formats a problem as `topics.orders.partitions: message`. */
 export function formatProblem({ path, message }: ConfigurationProblem): string {

@@ -1,6 +1,8 @@
 /** Reads the `schedules` section of a configuration. */
+import { isUint8Array } from 'node:util/types'
 import type { HeaderEntry } from '../../../protocol/batch-builder.ts'
 import { scheduleNameProblem } from '../../../protocol/names.ts'
+import { thrownMessage } from '../../../runtime/identity.ts'
 import { stringifyLossless } from '../../lossless-json.ts'
 import type { Codec } from '../../topic.ts'
 import type { Field } from './field.ts'
@@ -54,9 +56,9 @@ async function contentOf(field: Field, isBase64: boolean, codec: unknown): Promi
   try {
     if (isCodec(codec)) return Buffer.from(await (codec as Codec<unknown>).encode(value))
     if (typeof value === 'string') return bytesOf(field, false)
-    return value instanceof Uint8Array ? Buffer.from(value) : Buffer.from(stringifyLossless(value))
+    return isUint8Array(value) ? Buffer.from(value) : Buffer.from(stringifyLossless(value))
   } catch (error) {
-    return field.fail(`cannot be encoded: ${error instanceof Error ? error.message : String(error)}`)
+    return field.fail(`cannot be encoded: ${thrownMessage(error)}`)
   }
 }
 
