@@ -223,6 +223,8 @@ export class Assignment<K, V> {
     await failed.drained()
     assigned.startingSinceMs = sinceMs
     assigned.startError = error
+    // The watchdog sees only partitions that are starting, so it could miss the short backoffs between slow attempts.
+    if (error.code === 'UNAVAILABLE' && clock.monotonic() - sinceMs > this.#parts.settings.stallTimeoutMs) return
     await sleep(backoffMs(count + 1, random), timers, leaving).catch(() => {})
     await this.#start([assigned])
   }
@@ -254,7 +256,7 @@ export class Assignment<K, V> {
           return
         }
         // The partitions were never assigned, so there is no `lost` event that could report the failure.
-        if (error instanceof StoreError && ![...this.all].some(({ state, startError }) => state === 'starting' && startError !== undefined))
+        if (error instanceof StoreError)
           client.warnings.warn(
             'TIDEMARK_GROUP_CANNOT_START',
             `group ${calls.group}`,

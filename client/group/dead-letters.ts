@@ -14,6 +14,7 @@ import {
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
+import { claimedWorkOf } from '../offset-stores/claim.ts'
 import { Producer } from '../producer/producer.ts'
 import { reasonOf } from '../reason.ts'
 import { createTopic } from '../admin/topic-changes.ts'
@@ -46,7 +47,9 @@ export class DeadLetters {
         await handler(message, context)
       } catch (error) {
         if (context.signal.aborted) throw error
-        await this.write(error, message)
+        const write = (): Promise<void> => this.write(error, message)
+        const claimed = claimedWorkOf(message)
+        await (claimed === undefined ? write() : claimed.claim.deadLetter(claimed, error, write))
       }
     }
   }

@@ -7,6 +7,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { OFFSET_MAX } from '../../protocol/ids.ts'
+import { Reject } from '../queue/reject.ts'
 import { type OffsetChange, type OffsetRow, type OffsetTable, StoreError } from './table.ts'
 
 /** The key under which a delivered message or batch holds its `ClaimedWork`. */
@@ -35,9 +36,14 @@ export type Delivered = { readonly offset: bigint } | { readonly messages: reado
 /** Applies the change and runs the application's statements, in one transaction. */
 type Write = (change: OffsetChange) => void | Promise<void>
 
+/** Undefined unless the item comes from a consumer with a built-in offset store. */
+export function claimedWorkOf(item: Delivered): ClaimedWork | undefined {
+  return (item as { readonly [CLAIMED]?: ClaimedWork } | undefined)?.[CLAIMED]
+}
+
 /** Implements `transaction` of the stores. The result is a promise only if the table is asynchronous. */
 export function transact(table: OffsetTable, item: Delivered, write: Write): boolean | Promise<boolean> {
-  const claimed = (item as { readonly [CLAIMED]?: ClaimedWork } | undefined)?.[CLAIMED]
+  const claimed = claimedWorkOf(item)
   if (claimed === undefined)
     throw new TidemarkError(
       'USAGE',
@@ -94,9 +100,33 @@ export class Claim {
   async checkpoint(finishedOffset: number): Promise<void> {
     await this.#checkpoint
     const to = BigInt(finishedOffset)
-    if (this.#isEnded || this.#isInTransaction || this.#checkpoint !== undefined || to <= (this.#offset ?? 0n)) return
+    if (to > (this.#offset ?? 0n)) await this.#advance(to, to)
+  }
+
+  /**
+   * Calls `write` to dead-letter a record whose handler has thrown `error`. If the database is to blame, restarts the partition and rethrows
+   * the error instead. This covers the statements that a handler runs outside its transaction.
+   */
+  async deadLetter({ work, isOrderedByKey }: ClaimedWork, error: unknown, write: () => Promise<void>): Promise<void> {
+    await this.#checkpoint
+    const [stored, to] = [this.#offset ?? 0n, BigInt(work.nextOffset)]
+    if (to > stored && !(error instanceof Reject)) {
+      const transient = this.#table.transientErrorOf(error)
+      // An error such as ECONNREFUSED does not name its service, so probe the database with a write that changes nothing.
+      if (transient === undefined) await this.#advance(stored, to)
+      else this.#restart(transient, to)
+    }
+    if (this.#holder.signal.aborted) throw error
+    await write()
+    // Otherwise each retry of a later record would dead-letter this one again.
+    if (!isOrderedByKey) await this.checkpoint(work.nextOffset)
+  }
+
+  /** Stores an offset in a transaction of its own, unless another write is running. A failure restarts the partition. */
+  async #advance(to: bigint, blockedOffset: bigint): Promise<void> {
+    if (this.#isEnded || this.#isInTransaction || this.#checkpoint !== undefined) return
     // The new claim after a restart reports the error if it is permanent.
-    const failed = (error: unknown): boolean => this.#restart(TidemarkError.from(error), to)
+    const failed = (error: unknown): boolean => this.#restart(TidemarkError.from(error), blockedOffset)
     const result = this.#write(to, (change) => this.#table.advance(change), failed)
     if (typeof result === 'boolean') return
     this.#checkpoint = result.finally(() => (this.#checkpoint = undefined))

@@ -1,10 +1,12 @@
 /** Stores a group's offsets in the application's PostgreSQL database. */
+import type { EventEmitter } from 'node:events'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type Duration, parseDuration } from '../../protocol/units.ts'
-import { isError } from '../../runtime/identity.ts'
 import type { GroupBatch, GroupMessage } from '../group/types.ts'
 import { checkKnown } from '../known-options.ts'
+import { Reject } from '../queue/reject.ts'
 import { transact } from './claim.ts'
+import { isContention, stateOf, transientCauseOf } from './postgres-errors.ts'
 import {
   type DatabaseOffsetStore,
   databaseError,
@@ -52,7 +54,8 @@ export interface PostgresOffsetsOptions {
 export interface PostgresOffsetStore<Client extends PostgresClient = PostgresClient> extends DatabaseOffsetStore {
   /**
    * Calls `work` and stores the offset after the message or batch, in one database transaction. `work` must run its statements on `client`,
-   * not on the pool. If it throws, the transaction is rolled back and the error is rethrown.
+   * not on the pool. If it throws, the transaction is rolled back and the error is rethrown, unless a transient
+   * database failure caused it.
    *
    * Resolves with true if this call is known to have committed, and with false if the records were already applied or will be redelivered.
    */
@@ -68,12 +71,6 @@ const CLAIM_LOCK_TIMEOUT_MS = 1000
 
 /** The advisory lock that serializes table creation: "tidemark" in ASCII. Concurrent `CREATE TABLE IF NOT EXISTS` statements can fail. */
 const CREATION_LOCK = 0x746964656d61726bn
-
-/**
- * The SQLSTATE codes after which a retry can succeed: connection errors, deadlocks and serialization failures, insufficient resources, a
- * server that is stopping or starting, a lock timeout, the idle timeout, and a read-only server during a failover.
- */
-const TRANSIENT_STATES = /^(08(?!P01)...|40...|53...|57P0[1235]|55P03|25P03|25006)$/
 
 /** Creates an offset store on a connection pool. The application still owns the pool and ends it. */
 export function postgresOffsets<Client extends PostgresClient = PostgresClient>(
@@ -144,30 +141,36 @@ class PostgresTable<Client extends PostgresClient> implements OffsetTable {
     })
   }
 
+  transientErrorOf(error: unknown): StoreError | undefined {
+    const cause = transientCauseOf(error)
+    return cause && databaseError('PostgreSQL', cause, true)
+  }
+
   /** Runs the store's own statements and then the application's in one transaction. */
   async #inTransaction<Result>(own: (client: Client) => Promise<Result>, work?: (client: Client) => unknown): Promise<Result> {
     const client = await this.#connect()
-    // A checked-out client emits `error` when its connection ends, which would crash the process without a listener.
-    let connectionError: unknown
-    const onError = (error: unknown): void => void (connectionError ??= error)
-    client.on('error', onError)
+    const errors = new ClientErrors(client)
     let isOwnStatement = true
     try {
       await client.query(this.#begin)
       const result = await own(client)
       isOwnStatement = work === undefined
       await work?.(client)
-      await commit(client)
+      await commit(client, errors)
       return result
     } catch (error) {
-      const earlier = connectionError
-      await client.query('ROLLBACK').catch(onError)
-      if (error instanceof StoreError) throw error
-      if (connectionError !== undefined || isTransient(error)) throw databaseError('PostgreSQL', earlier ?? error, true)
-      throw isOwnStatement ? databaseError('PostgreSQL', error, false) : error
+      const transient = transientCauseOf(error) ?? transientCauseOf(errors.ofStatement)
+      // Closing the connection also rolls back. ROLLBACK would wait behind a statement that has timed out only in the driver, and a
+      // connection to a former primary must not return to the pool.
+      if (!isContention(transient)) errors.ofConnection ??= transient
+      if (errors.ofConnection === undefined) await client.query('ROLLBACK').catch((failure: unknown) => (errors.ofConnection ??= failure))
+      if (error instanceof Reject) throw error
+      const cause = transient ?? errors.ofConnection
+      if (cause !== undefined) throw databaseError('PostgreSQL', cause, true)
+      throw isOwnStatement && !(error instanceof StoreError) ? databaseError('PostgreSQL', error, false) : error
     } finally {
-      client.release(connectionError !== undefined)
-      client.off('error', onError)
+      client.release(errors.ofConnection !== undefined)
+      errors.stop()
     }
   }
 
@@ -176,31 +179,49 @@ class PostgresTable<Client extends PostgresClient> implements OffsetTable {
       return await this.#pool.connect()
     } catch (error) {
       // An error without a SQLSTATE comes from the network. One with a SQLSTATE, such as a wrong password, comes from the server.
-      throw databaseError('PostgreSQL', error, this.#pool.ending !== true && (stateOf(error) === undefined || isTransient(error)))
+      const isTransient = stateOf(error) === undefined || transientCauseOf(error) !== undefined
+      throw databaseError('PostgreSQL', error, isTransient && this.#pool.ending !== true)
+    }
+  }
+}
+
+/** Observes the errors of a checked-out client, including those that the application catches or replaces with its own. */
+class ClientErrors {
+  /** Why the connection cannot be used again. */
+  ofConnection: unknown
+  /** The last error from the server, other than "current transaction is aborted". */
+  ofStatement: unknown
+  readonly stop: () => void
+
+  constructor(client: PostgresClient & { readonly connection?: Partial<EventEmitter> }) {
+    const onError = (error: unknown): void => void (this.ofConnection ??= error)
+    const onErrorMessage = (error: unknown): void => {
+      if (stateOf(error) !== '25P02') this.ofStatement = error
+    }
+    // A checked-out client emits `error` when its connection ends, which would crash the process without a listener.
+    client.on('error', onError)
+    client.connection?.on?.('errorMessage', onErrorMessage)
+    this.stop = () => {
+      client.off('error', onError)
+      client.connection?.off?.('errorMessage', onErrorMessage)
     }
   }
 }
 
 /** A plain COMMIT reports success even if the transaction has failed or already ended. SAVEPOINT fails in both cases. */
-async function commit(client: PostgresClient): Promise<void> {
+async function commit(client: PostgresClient, errors: ClientErrors): Promise<void> {
   try {
     await client.query('SAVEPOINT tidemark_commit; COMMIT')
   } catch (error) {
-    if (stateOf(error) === '25P01') throw endedTransactionError()
-    if (stateOf(error) !== '25P02') throw error
+    const state = stateOf(error)
+    // Without a response, the outcome is unknown. The next claim waits for the row lock, and then reads the outcome.
+    if (state === undefined) errors.ofConnection ??= error
+    if (state === '25P01') throw endedTransactionError()
+    if (state !== '25P02') throw error
     const advice = 'let the error propagate, or roll back to a savepoint'
     throw new StoreError(
       'USAGE',
       `the callback of \`offsets.transaction\` ignored a failed statement, which aborted the transaction; ${advice}`,
     )
   }
-}
-
-/** The SQLSTATE of an error that the server reported. */
-function stateOf(error: unknown): string | undefined {
-  return isError(error) && 'severity' in error && 'code' in error ? String(error.code) : undefined
-}
-
-function isTransient(error: unknown): boolean {
-  return TRANSIENT_STATES.test(stateOf(error) ?? '')
 }

@@ -3,9 +3,11 @@ import { isPromise } from 'node:util/types'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { GroupBatch, GroupMessage } from '../group/types.ts'
 import { checkKnown } from '../known-options.ts'
+import { Reject } from '../queue/reject.ts'
 import { reasonOf } from '../reason.ts'
 import { transact } from './claim.ts'
 import {
+  causesOf,
   type DatabaseOffsetStore,
   databaseError,
   endedTransactionError,
@@ -41,7 +43,7 @@ type Synchronous = void | null | boolean | number | bigint | string | (object & 
 export interface SqliteOffsetStore extends DatabaseOffsetStore {
   /**
    * Calls `work`, which must be synchronous, and stores the offset after the message or batch, in one database transaction. If `work`
-   * throws, the transaction is rolled back and the error is rethrown.
+   * throws, the transaction is rolled back and the error is rethrown, unless a failure of the database caused it.
    *
    * Returns true if this call committed. Returns false if the records were already applied or will be redelivered.
    */
@@ -94,6 +96,11 @@ class SqliteTable implements OffsetTable {
     }, work)
   }
 
+  transientErrorOf(error: unknown): StoreError | undefined {
+    const failure = failureOf(error)
+    return failure?.retriable === true ? failure : undefined
+  }
+
   /** Runs the store's own statements and then the application's in one transaction. */
   #inTransaction<Result>(own: () => Result, work?: () => unknown): Result {
     this.#begin(work !== undefined)
@@ -106,10 +113,9 @@ class SqliteTable implements OffsetTable {
       return result
     } catch (error) {
       this.#rollBack()
-      if (error instanceof StoreError) throw error
+      if (error instanceof StoreError || error instanceof Reject) throw error
       if (reasonOf(error).includes('no transaction is active')) throw endedTransactionError()
-      const kind = kindOf(error)
-      throw isOwnStatement || kind !== 'other' ? databaseError('SQLite', error, kind === 'locked') : error
+      throw failureOf(error) ?? (isOwnStatement ? databaseError('SQLite', error, false) : error)
     }
   }
 
@@ -121,7 +127,7 @@ class SqliteTable implements OffsetTable {
       if (isNested && isFromHandler)
         throw new StoreError('USAGE', '`offsets.transaction` was called while the SQLite handle had an open transaction')
       // A claim or checkpoint can run at any time, so it must wait for the application's own transaction to end.
-      throw databaseError('SQLite', error, isNested || kindOf(error) === 'locked')
+      throw failureOf(error) ?? databaseError('SQLite', error, isNested)
     }
   }
 
@@ -146,12 +152,28 @@ function asynchronousError(): StoreError {
   return new StoreError('USAGE', `the callback of \`offsets.transaction\` must be synchronous with SQLite; ${advice}`)
 }
 
-/** Classifies an error by SQLite's result code, which `node:sqlite` reports as a number and better-sqlite3 as a name. */
-function kindOf(error: unknown): 'locked' | 'storage' | 'other' {
-  const { code, errcode } = (error ?? {}) as { readonly code?: unknown; readonly errcode?: unknown }
-  const name = typeof errcode === 'number' ? RESULT_CODES[errcode & 0xff] : /^SQLITE_([A-Z]+)/.exec(String(code))?.[1]
-  if (name === 'BUSY' || name === 'LOCKED') return 'locked'
-  return name === 'IOERR' || name === 'CORRUPT' || name === 'FULL' ? 'storage' : 'other'
-}
+/** SQLite's result codes for failures of the database, as opposed to those of a statement. */
+const FAILURES = [
+  { number: 5, name: 'BUSY', isTransient: true },
+  { number: 6, name: 'LOCKED', isTransient: true },
+  { number: 7, name: 'NOMEM', isTransient: true },
+  { number: 8, name: 'READONLY', isTransient: false },
+  { number: 10, name: 'IOERR', isTransient: false },
+  { number: 11, name: 'CORRUPT', isTransient: false },
+  { number: 13, name: 'FULL', isTransient: true },
+  { number: 14, name: 'CANTOPEN', isTransient: true },
+  { number: 15, name: 'PROTOCOL', isTransient: true },
+]
 
-const RESULT_CODES: Readonly<Record<number, string>> = { 5: 'BUSY', 6: 'LOCKED', 10: 'IOERR', 11: 'CORRUPT', 13: 'FULL' }
+/** Finds a failure of the database in an error or its causes. `node:sqlite` reports result codes as numbers, and better-sqlite3 as names. */
+function failureOf(error: unknown): StoreError | undefined {
+  for (const cause of causesOf(error)) {
+    const { code, errcode } = cause
+    const failure =
+      code === 'ERR_SQLITE_ERROR'
+        ? FAILURES.find(({ number }) => number === (Number(errcode) & 0xff))
+        : FAILURES.find(({ name }) => typeof code === 'string' && code.startsWith(`SQLITE_${name}`))
+    if (failure !== undefined) return databaseError('SQLite', cause, failure.isTransient)
+  }
+  return undefined
+}

@@ -28,12 +28,14 @@ export interface OffsetChange extends OffsetRow {
   readonly to: bigint
 }
 
-/** Both methods throw a `StoreError` if the database fails. */
+/** `claim` and `advance` throw a `StoreError` if the database fails. */
 export interface OffsetTable {
   /** Makes `row.owner` the owner of the row, and returns its offset. Creates the table and the row if necessary. */
   claim(row: OffsetRow): bigint | null | Promise<bigint | null>
   /** Applies the change in a transaction of its own. Throws `fencedError` if the row has another owner or offset. */
   advance(change: OffsetChange): void | Promise<void>
+  /** Returns a retriable error if a transient failure of this kind of database caused the application's error. */
+  transientErrorOf(error: unknown): StoreError | undefined
 }
 
 /** A failure of the store, as opposed to one of the handler. It never counts against the record. */
@@ -47,6 +49,23 @@ export function fencedError({ topic, partition }: OffsetRow): StoreError {
 /** Wraps an error of the database driver. A transient error is retried, and any other fails the consumer. */
 export function databaseError(database: string, cause: unknown, isTransient: boolean): StoreError {
   return new StoreError(isTransient ? 'UNAVAILABLE' : 'USAGE', `the ${database} offset store failed: ${reasonOf(cause)}`, { cause })
+}
+
+export type DriverError = Readonly<Record<string, unknown>>
+
+const CAUSES_MAX = 100
+
+/** Lists an error and those that it wraps, outermost first. Query builders and applications wrap the errors of the driver. */
+export function causesOf(error: unknown): DriverError[] {
+  const causes: DriverError[] = []
+  const candidates = new Set([error])
+  for (const candidate of candidates) {
+    if (typeof candidate !== 'object' || candidate === null) continue
+    if (causes.push(candidate as DriverError) === CAUSES_MAX) break
+    const { cause, errors } = candidate as DriverError
+    for (const wrapped of [cause, errors].flat()) candidates.add(wrapped)
+  }
+  return causes
 }
 
 export function endedTransactionError(): StoreError {

@@ -41,8 +41,8 @@ export function loadPg(): { Pool: new (options: object) => Pool; Client: new () 
   return createRequire(import.meta.url)('pg')
 }
 
-export function openPool(url: string): Pool {
-  const pool = new (loadPg().Pool)({ connectionString: url })
+export function openPool(url: string, options: object = {}): Pool {
+  const pool = new (loadPg().Pool)({ connectionString: url, ...options })
   pool.on('error', () => {})
   return pool
 }

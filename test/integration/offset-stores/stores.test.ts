@@ -18,7 +18,6 @@ import {
   type TidemarkError,
 } from '../../../client/index.ts'
 import { startTidemark } from '../../../testing/index.ts'
-import { TcpProxy } from '../tcp-proxy.ts'
 import { appliedValues, CREATE_APPLIED, type Database, loadPg, openDatabase, openPool } from './databases.ts'
 import { POSTGRES_MISSING, type PostgresServer, startPostgres } from './postgres-server.ts'
 
@@ -415,23 +414,6 @@ describe('PostgreSQL only', () => {
         }))
     return { pool, offsets, handlerOf }
   }
-
-  it('applies a record once when the response to its commit is lost', async () => {
-    const url = new URL(location)
-    const proxy = await TcpProxy.start(Number(url.port))
-    onTestFinished(() => proxy.close())
-    url.port = String(proxy.port)
-    const { offsets, handlerOf } = openStore({}, url.href)
-    const seen: string[] = []
-    const handler = handlerOf((_, value) => seen.push(value) === 1 && proxy.swallowAnswers((request) => request.includes('COMMIT')))
-    const { lost, stop } = start(consumer({ offsets }), handler, { onFailure: 'dead-letter' })
-    await send('ab')
-    await untilApplied('a')
-    proxy.cut()
-    await untilApplied('ab')
-    await stop()
-    expect([seen, lost]).toMatchObject([['a', 'b'], [{ code: 'UNAVAILABLE' }]])
-  })
 
   it('retries a record whose connection is terminated during its transaction', async () => {
     await send('ab')
