@@ -10,6 +10,7 @@ import { type TopicInfo, TopicMetadata, metadataRequest } from './topic-metadata
 import { Tracing } from './tracing/tracing.ts'
 import type { Connection, Transport, UnaryCalls } from './transport/transport.ts'
 import { linkAbort } from '../runtime/abort.ts'
+import { TimeSlice } from './time-slice.ts'
 import { Warnings } from './warnings.ts'
 
 export type { PartitionLeader, TopicInfo } from './topic-metadata.ts'
@@ -58,6 +59,7 @@ export class ClusterClient {
   readonly clientId: string
   readonly tracing: Tracing
   readonly warnings: Warnings
+  readonly slice: TimeSlice
   readonly #nodes: KnownNodes
   readonly #metadata: TopicMetadata
   #metadataVersion = 0
@@ -80,6 +82,7 @@ export class ClusterClient {
     this.clientId = parts.clientId ?? ''
     this.tracing = parts.tracing ?? new Tracing(false, this.clientId)
     this.warnings = new Warnings(parts.runtime.clock, parts.emitWarning)
+    this.slice = new TimeSlice(parts.runtime)
     this.#nodes = new KnownNodes(parts.bootstrap)
     this.#metadata = new TopicMetadata(
       this.runtime.clock,

@@ -51,11 +51,14 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
 
   /** Yields messages until the end position or `close`. Throws non-retriable errors. Exiting the loop closes the consumer. */
   async *[Symbol.asyncIterator](): AsyncGenerator<Message<K, V>, void, undefined> {
+    const { slice } = this.#client
+    const isSpent = slice.sampler()
     for await (const taken of this.#batches()) {
       for (const { message } of this.#reader.messagesOf(taken)) {
         const handleUndecodable = taken.undecodable.get(message)
         if (handleUndecodable === undefined) yield message
         else await handleUndecodable()
+        if (isSpent()) await slice.next()
       }
     }
   }
@@ -67,6 +70,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
         if (!this.#reader.isCurrent(taken)) break
         if (handleUndecodable !== undefined) await handleUndecodable()
         else if (batch.messages.length > 0) yield batch
+        if (this.#client.slice.isSpent()) await this.#client.slice.next()
       }
     }
   }

@@ -6,6 +6,7 @@ import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
 import { recordJson } from '../../protocol/record-json.ts'
 import { RecordScanner } from '../../protocol/record-scanner.ts'
 import { decodeField, isPassThrough, placeOf } from '../serialization.ts'
+import type { TimeSlice } from '../time-slice.ts'
 import type { TopicRef } from '../topic.ts'
 import type { Message, MessageJson, OnDecodeError } from '../types.ts'
 
@@ -40,6 +41,7 @@ export interface DecodingOptions {
   readonly end: number
   readonly onDecodeError: OnDecodeError
   readonly filter: Filter | undefined
+  readonly slice: TimeSlice
 }
 
 /** Creates a scanner over the records of a batch. Throws `CORRUPT_BATCH` if the batch is invalid. */
@@ -96,11 +98,13 @@ export async function decodeBatch<K, V>(
     const { records, restOffset } = await readPart(scanner, options, toMessage)
     return { messages: records, undecodable: new Map(), restOffset }
   }
-  const { onDecodeError } = options
+  const { onDecodeError, slice } = options
   const messages: Message<K, V>[] = []
   const undecodable = new Map<Message<K, V>, UndecodableHandler>()
   const { records, restOffset } = await readPart(scanner, options, (record) => record)
+  const isSpent = slice.sampler()
   for (const record of records) {
+    if (isSpent()) await slice.next()
     try {
       const message = decodeRecord(ref, partition, record)
       messages.push(message instanceof Promise ? await message : message)

@@ -161,9 +161,9 @@ export class Reader<K, V> {
     }
   }
 
-  /** Whether the batch is still valid. A close, seek or lost partition invalidates it immediately, even in the middle of the batch. */
-  isCurrent({ partition, generation }: TakenBatch<K, V>): boolean {
-    return !this.#isClosed && partition.generation === generation
+  /** Whether the batch is still valid. A close, abort, seek or lost partition invalidates it, even in the middle of the batch. */
+  isCurrent({ partition, generation }: Pick<TakenBatch<K, V>, 'partition' | 'generation'>): boolean {
+    return !this.#isClosed && this.#failure?.code !== 'CANCELLED' && partition.generation === generation
   }
 
   /** Wakes a pending call to `next`. */
@@ -265,8 +265,8 @@ export class Reader<K, V> {
   }
 
   /**
-   * Removes the partition's next batch from the buffer and decodes it. Returns undefined if a seek invalidated the batch during decoding,
-   * or if the batch is corrupt and is being refetched.
+   * Removes the partition's next batch from the buffer and decodes it. Returns undefined if the batch was invalidated or its partition was
+   * paused in the meantime, or if the batch is corrupt and is being refetched.
    */
   async #take(partition: PartitionFetch): Promise<TakenBatch<K, V> | undefined> {
     const { topic, generation } = partition
@@ -276,7 +276,12 @@ export class Reader<K, V> {
     const decoded = await this.#decode(partition, raw).catch((error: unknown) => {
       if (generation === partition.generation) this.#fetcher.refetchCorrupt(partition, raw.from, error)
     })
-    if (decoded === undefined || generation !== partition.generation) return undefined
+    if (this.#client.slice.isSpent()) await this.#client.slice.next()
+    if (decoded === undefined || !this.isCurrent({ partition, generation })) return undefined
+    if (partition.isPaused || this.#isHeld) {
+      this.#fetcher.putBack(raw, partition, raw.from)
+      return undefined
+    }
     const { messages, undecodable, restOffset } = decoded
     if (restOffset !== undefined) {
       this.#fetcher.putBack(raw, partition, restOffset)
@@ -299,7 +304,7 @@ export class Reader<K, V> {
     this.#scanners.delete(raw.buffer)
     try {
       if (scanner?.isBefore(raw.from) !== true) scanner = scannerOf(raw.buffer, checkCrc)
-      const options = { from: raw.from, end: partition.endOffset, onDecodeError, filter }
+      const options = { from: raw.from, end: partition.endOffset, onDecodeError, filter, slice: this.#client.slice }
       const decoded = await decodeBatch(ref, partition.partition, scanner, options)
       if (decoded.restOffset !== undefined) this.#scanners.set(raw.buffer, scanner)
       return decoded

@@ -198,6 +198,7 @@ export class Assignment<K, V> {
   #holderOf(assigned: PartitionState): ClaimHolder {
     return {
       signal: assigned.signal,
+      slice: this.#parts.client.slice,
       restart: (error, offset) => void this.#restart(assigned, error, offset),
       fail: (error) => {
         assigned.abort(error)

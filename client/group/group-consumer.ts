@@ -102,6 +102,7 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
         if (handleUndecodable === undefined) yield this.#session.messageOf(work, message)
         else await this.#session.skipUndecodable(work, handleUndecodable)
         this.#session.finish(work)
+        if (this.#client.slice.isSpent()) await this.#client.slice.next()
       }
     }
   }
@@ -115,6 +116,7 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
         if (handleUndecodable === undefined) yield this.#session.batchOf(work, batch)
         else await this.#session.skipUndecodable(work, handleUndecodable)
         this.#session.finish(work)
+        if (this.#client.slice.isSpent()) await this.#client.slice.next()
       }
     }
   }

@@ -4,6 +4,7 @@
  * The pool does not limit the number of waiting tasks. Callers apply backpressure by checking `waitingCount` or `keyCount`.
  */
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
+import type { TimeSlice } from '../time-slice.ts'
 
 /** A unit of work for the pool. Its promise must never reject. */
 export interface Task {
@@ -19,12 +20,16 @@ export class HandlerPool {
   /** Keys that have waiting tasks and no running task. */
   readonly #ready: string[] = []
   readonly #onTaskDone: () => void
+  readonly #slice: TimeSlice | undefined
+  #isYielding = false
   #waitingCount = 0
   #activeCount = 0
   #idle: Deferred<void> | undefined
   #isPaused = false
 
-  constructor(concurrency: number, onTaskDone: () => void) {
+  /** With `slice`, tasks keep waiting while the time slice is spent. */
+  constructor(concurrency: number, onTaskDone: () => void, slice?: TimeSlice) {
+    this.#slice = slice
     this.#concurrency = concurrency
     this.#onTaskDone = onTaskDone
   }
@@ -63,6 +68,7 @@ export class HandlerPool {
     for (const waiting of this.#tasksByKey.values()) waiting.length = 0
     for (const key of this.#ready.splice(0)) this.#tasksByKey.delete(key)
     this.#waitingCount = 0
+    this.#checkIdle()
   }
 
   /** Resolves when no task is running or waiting. */
@@ -78,15 +84,30 @@ export class HandlerPool {
 
   /** Starts waiting tasks in the free slots. */
   dispatch(): void {
-    while (!this.#isPaused && this.#activeCount < this.#concurrency) {
-      const key = this.#takeReady()
-      if (key === undefined) return
-      const task = this.#tasksByKey.get(key)?.shift()
-      if (task === undefined) continue
-      this.#waitingCount--
-      this.#activeCount++
-      void task().finally(() => this.#done(key))
+    while (!this.#isPaused && !this.#isYielding && this.#activeCount < this.#concurrency && this.#ready.length > 0) {
+      if (this.#slice?.isSpent() === true) void this.#yield(this.#slice)
+      else if (!this.#startNext()) return
     }
+  }
+
+  async #yield(slice: TimeSlice): Promise<void> {
+    this.#isYielding = true
+    await slice.next()
+    this.#isYielding = false
+    if (!this.#isPaused) this.#startNext()
+    this.dispatch()
+  }
+
+  /** Returns false if no key is ready. */
+  #startNext(): boolean {
+    const key = this.#takeReady()
+    if (key === undefined) return false
+    const task = this.#tasksByKey.get(key)?.shift()
+    if (task === undefined) return true
+    this.#waitingCount--
+    this.#activeCount++
+    void task().finally(() => this.#done(key))
+    return true
   }
 
   #takeReady(): string | undefined {
@@ -103,10 +124,13 @@ export class HandlerPool {
     if (waiting !== undefined && waiting.length > 0) this.#ready.push(key)
     else this.#tasksByKey.delete(key)
     this.dispatch()
-    if (this.#isIdle) {
-      this.#idle?.resolve()
-      this.#idle = undefined
-    }
+    this.#checkIdle()
     this.#onTaskDone()
+  }
+
+  #checkIdle(): void {
+    if (!this.#isIdle) return
+    this.#idle?.resolve()
+    this.#idle = undefined
   }
 }

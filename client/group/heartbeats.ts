@@ -9,6 +9,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { HeartbeatIntent, type HeartbeatRequest, type HeartbeatResponse } from '../../protocol/gen/tidemark/v1/groups.ts'
 import type { Timer } from '../../runtime/runtime.ts'
+import { BlockDetector } from '../block-detector.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import { backoffMs, sleep, type RetryRuntime } from '../../protocol/retry.ts'
 import type { MemberPartition, PartitionKey } from './partition-state.ts'
@@ -27,6 +28,7 @@ const MIN_DELAY_MS = 100
 const INTERVAL_MIN_MS = 10
 /** The timeout for leaving the group. If leaving fails, the coordinator removes the member when its session expires. */
 const LEAVE_TIMEOUT_MS = 2000
+const BLOCK_CHECK_INTERVAL_MS = 1000
 
 export interface HeartbeatEvents {
   /** These partitions were assigned. The member owns each one until it is lost, or until it is revoked and the member releases it. */
@@ -61,6 +63,11 @@ export class Heartbeats {
   readonly #subscription: SubscriptionFields
   readonly #events: HeartbeatEvents
   readonly #owned = new Map<PartitionKey, OwnedPartition>()
+  readonly #blocks: BlockDetector
+  #blockTimer: Timer | undefined
+  /** The error of the last heartbeat, if it failed. */
+  #lastError: TidemarkError | undefined
+  #sessionTimeoutMs = 0
   #epoch = 0
   #intervalMs = 0
   #graceMs = RESPONSE_GRACE_MS
@@ -97,6 +104,7 @@ export class Heartbeats {
     this.#settings = settings
     this.#subscription = subscription
     this.#events = events
+    this.#blocks = new BlockDetector(runtime.clock, BLOCK_CHECK_INTERVAL_MS)
     this.#lastResponseMs = runtime.clock.monotonic()
     this.memberId = runtime.random.bytes(16).toString('base64url')
   }
@@ -108,14 +116,15 @@ export class Heartbeats {
 
   start(): void {
     this.#lastResponseMs = this.#runtime.clock.monotonic()
+    this.#blocks.tick(this.#sessionTimeoutMs)
+    this.#blockTimer = this.#runtime.timers.every(BLOCK_CHECK_INTERVAL_MS, () => this.#blocks.tick(this.#sessionTimeoutMs))
     void this.#loop()
   }
 
   /** Drops all partitions if the coordinator may have removed the member. Called before any work starts. */
   checkSession(): void {
     const nowMs = this.#runtime.clock.monotonic()
-    if (nowMs >= this.#sessionExpiryMs)
-      this.#dropAll(new TidemarkError('UNKNOWN_MEMBER_ID', 'the session expired: no heartbeat response within the session timeout'))
+    if (nowMs >= this.#sessionExpiryMs) this.#dropAll(this.#expiryError())
     else if (nowMs >= this.#releaseByMs)
       this.#dropAll(new TidemarkError('UNKNOWN_MEMBER_ID', 'a revoked partition was not released within the rebalance timeout'))
   }
@@ -151,6 +160,7 @@ export class Heartbeats {
   /** Stops sending heartbeats without leaving the group. */
   stop(): void {
     this.#isStopped = true
+    this.#blockTimer?.cancel()
     this.#sessionTimer?.cancel()
     this.#currentWait?.abort()
   }
@@ -173,6 +183,7 @@ export class Heartbeats {
         const error = TidemarkError.from(caught)
         // `sendNow` or session expiry aborted the heartbeat. Send the new state without backoff.
         if (this.#wasAborted || this.#epoch !== epoch) continue
+        this.#lastError = error
         if (error.code === 'UNKNOWN_MEMBER_ID' || error.code === 'FENCED_MEMBER_EPOCH') this.#dropAll(error)
         else if (error.code === 'UNRELEASED_INSTANCE_ID') this.#onJoinRejected(error)
         else if (!error.retriable) {
@@ -203,7 +214,8 @@ export class Heartbeats {
     if (response.memberEpoch < beforeEpoch) return true
     this.#lastResponseMs = clock.monotonic()
     if (beforeEpoch === 0) this.#joinedMs = this.#lastResponseMs
-    this.#joinError = undefined
+    this.#joinError = this.#lastError = undefined
+    this.#sessionTimeoutMs = response.sessionTimeoutMs
     this.#intervalMs = Math.max(INTERVAL_MIN_MS, response.heartbeatIntervalMs)
     this.#graceMs = Math.min(RESPONSE_GRACE_MS, response.sessionTimeoutMs * RESPONSE_GRACE_FRACTION)
     this.#sessionExpiryMs = sentMs + response.sessionTimeoutMs
@@ -268,6 +280,12 @@ export class Heartbeats {
   #onJoinRejected(error: TidemarkError): void {
     if (this.#joinError === undefined) this.#events.waiting(error)
     this.#joinError = error
+  }
+
+  #expiryError(): TidemarkError {
+    const lastError = this.#lastError === undefined ? '' : `; last error: ${this.#lastError.message}`
+    const why = this.#blocks.explain(this.#sessionTimeoutMs, 'sessionTimeout') || lastError
+    return new TidemarkError('UNKNOWN_MEMBER_ID', `the session expired: no heartbeat response within the session timeout${why}`)
   }
 
   #dropAll(error: TidemarkError): void {

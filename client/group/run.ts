@@ -63,7 +63,7 @@ export async function runHandler<K, V>(
 ): Promise<void> {
   const { concurrency, ordering } = checkedOptions(options, delivery)
   session.isOrderedByKey = ordering === 'key'
-  const pool = new HandlerPool(concurrency, () => session.reader.wake())
+  const pool = new HandlerPool(concurrency, () => session.reader.wake(), session.slice)
   if (backpressure !== undefined)
     backpressure.onCapacity = () => {
       pool.dispatch()
@@ -131,7 +131,12 @@ async function handle<K, V>(
   }
   session.begin(work)
   try {
-    if (delivery === 'at-most-once' && !(await session.commitAhead(work))) return
+    if (delivery === 'at-most-once') {
+      if (!(await session.commitAhead(work))) return
+      // One commit response can resume the handlers of all partitions.
+      if (session.slice.isSpent()) await session.slice.next()
+      if (!session.mayProcess(work)) return
+    }
     await process(work, message, taken.undecodable.get(message))
     session.finish(work)
   } catch (error) {

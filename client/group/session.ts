@@ -14,6 +14,7 @@ import { toOffset } from '../consumer/positions.ts'
 import { Reader, type TakenBatch } from '../consumer/reader.ts'
 import { GroupCalls } from '../group-calls.ts'
 import { CLAIMED, type ClaimedWork } from '../offset-stores/claim.ts'
+import type { TimeSlice } from '../time-slice.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 import { waitAtMost, untilAborted } from '../../protocol/retry.ts'
 import { ENLIST, type Enlistable, type Enlistments } from '../transactions/enlistment.ts'
@@ -41,6 +42,7 @@ export class GroupSession<K, V> {
   readonly reader: Reader<K, V>
   readonly calls: GroupCalls
   readonly memberId: string
+  readonly slice: TimeSlice
   /** True if `run` may handle a partition's messages out of order. */
   isOrderedByKey = false
   readonly #client: ClusterClient
@@ -73,10 +75,11 @@ export class GroupSession<K, V> {
 
   constructor(client: ClusterClient, subscription: Subscription<K, V>, settings: GroupSettings, emitter: GroupEmitter) {
     this.#client = client
+    this.slice = client.slice
     this.#subscription = subscription
     this.#settings = settings
     this.#emitter = emitter
-    this.#storeProgress = StoreProgress.of(settings, (error) => this.#closing === undefined && this.fail(error))
+    this.#storeProgress = StoreProgress.of(settings, client.slice, (error) => this.#closing === undefined && this.fail(error))
     this.calls = new GroupCalls(client, settings.group)
     this.reader = new Reader(client, {
       refOf: subscription.refOf,
@@ -250,8 +253,13 @@ export class GroupSession<K, V> {
       metadata: '',
       mayGoBack: false,
     })
+    return this.mayProcess(work) && isCommitted
+  }
+
+  /** Whether work that was committed ahead may still be processed. */
+  mayProcess(work: Work): boolean {
     this.#heartbeats.checkSession()
-    return isCommitted && !assigned.signal.aborted && !assigned.hasSeekedSince(work)
+    return !work.assigned.signal.aborted && !work.assigned.hasSeekedSince(work)
   }
 
   /** Commits an explicit offset, which may be lower than the committed one. Throws `UNKNOWN_PARTITION`. */

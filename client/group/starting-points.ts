@@ -5,6 +5,7 @@
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { encodeUuid } from '../../protocol/ids.ts'
+import { cancelled } from '../../protocol/retry.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { startOffsets, toOffset } from '../consumer/positions.ts'
 import type { GroupCalls } from '../group-calls.ts'
@@ -37,7 +38,7 @@ export interface StartingPointParts {
 /** Resolves the offset at which to start reading each partition. The results are in the same order as `partitions`. */
 export async function startingPoints(partitions: readonly PartitionState[], parts: StartingPointParts): Promise<StartingPoint[]> {
   if (parts.settings.offsetTable !== undefined) return claimedPoints(partitions, parts.settings.offsetTable, parts)
-  const stored = await Promise.all(partitions.map(async ({ publicView }) => parts.settings.offsets?.load(publicView)))
+  const stored = await callStore(partitions, parts, async ({ publicView }) => parts.settings.offsets?.load(publicView))
   const committed = await committedOffsets(partitions, parts)
   // If the application has an offset store but it has no offset for a partition, ignore the group's committed offset: the store has no
   // results for the records before it. The exception is a committed offset of 0, which has no records before it.
@@ -63,25 +64,39 @@ async function claimedPoints(
   const { settings, memberId, signal, holderOf } = parts
   // This request comes first because it confirms the assignment. A member that has lost a partition must not fence the new owner.
   const committed = await committedOffsets(partitions, parts)
-  const points = await Promise.all(
-    partitions.map(async (assigned, index) => {
-      const { topic, topicId, partition, epoch } = assigned
-      const row = { group: settings.group, topic, topicId: encodeUuid(topicId), partition, owner: `${memberId}/${epoch}` }
-      const claim = await Claim.take(table, row, holderOf(assigned))
-      const adopted = settings.start === 'committed' || committed[index] === 0 ? committed[index] : undefined
-      return { assigned, claim, known: claim.offset === undefined ? adopted : Number(claim.offset) }
-    }),
-  )
+  const points = await callStore(partitions, parts, async (assigned, index) => {
+    const { topic, topicId, partition, epoch } = assigned
+    const row = { group: settings.group, topic, topicId: encodeUuid(topicId), partition, owner: `${memberId}/${epoch}` }
+    const claim = await Claim.take(table, row, holderOf(assigned))
+    const adopted = settings.start === 'committed' || committed[index] === 0 ? committed[index] : undefined
+    return { assigned, claim, known: claim.offset === undefined ? adopted : Number(claim.offset) }
+  })
   const missing = points.flatMap(({ assigned, known }) => (known === undefined ? [assigned] : []))
   const starts = await newOffsets(missing, parts)
   signal.throwIfAborted()
-  return Promise.all(
-    points.map(async ({ assigned, claim, known }, index) => {
-      const offset = known ?? (starts.get(assigned) as number)
-      await claim.initialize(offset)
-      return { offset, committed: committed[index], claim }
-    }),
-  )
+  return callStore(points, parts, async ({ assigned, claim, known }, index) => {
+    const offset = known ?? (starts.get(assigned) as number)
+    await claim.initialize(offset)
+    return { offset, committed: committed[index], claim }
+  })
+}
+
+/** Calls the offset store for all items concurrently. A synchronous store yields to the event loop between the calls. */
+function callStore<Item, Result>(
+  items: readonly Item[],
+  { client: { slice }, signal }: StartingPointParts,
+  call: (item: Item, index: number) => Promise<Result>,
+): Promise<Result[]> {
+  let hasFailed = false
+  const calls = items.map(async (item, index) => {
+    if (slice.isSpent()) await slice.next()
+    // An abandoned attempt must not claim a row, because a later attempt or another member may own it by now.
+    if (signal.aborted || hasFailed) throw cancelled(signal)
+    return call(item, index)
+  })
+  const results = Promise.all(calls)
+  results.catch(() => (hasFailed = true))
+  return results
 }
 
 /**

@@ -8,6 +8,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { OFFSET_MAX } from '../../protocol/ids.ts'
 import { Reject } from '../queue/reject.ts'
+import type { TimeSlice } from '../time-slice.ts'
 import { type OffsetChange, type OffsetRow, type OffsetTable, StoreError } from './table.ts'
 
 /** The key under which a delivered message or batch holds its `ClaimedWork`. */
@@ -17,6 +18,7 @@ export const CLAIMED: unique symbol = Symbol.for('tidemark.offsets.claimed')
 export interface ClaimHolder {
   /** Aborts when in-flight work of the partition can no longer be committed. */
   readonly signal: AbortSignal
+  readonly slice: TimeSlice
   /** Aborts the partition's in-flight work and resumes at the stored offset. `offset` identifies the write that failed. */
   restart(error: TidemarkError, offset: bigint): void
   /** Aborts the partition's in-flight work and fails the consumer. */
@@ -99,6 +101,7 @@ export class Claim {
    */
   async checkpoint(finishedOffset: number): Promise<void> {
     await this.#checkpoint
+    if (this.#holder.slice.isSpent()) await this.#holder.slice.next()
     const to = BigInt(finishedOffset)
     if (to > (this.#offset ?? 0n)) await this.#advance(to, to)
   }

@@ -39,6 +39,8 @@ export class Lease {
   endError: (() => TidemarkError) | undefined
   /** The traced attempt. It ends when the job's outcome is known. Undefined without tracing. */
   operation: Operation | undefined
+  /** Equals `signal.aborted`, without the cost of creating the signal. */
+  isAborted = false
   readonly #abortController = new AbortController()
 
   constructor(parts: Pick<Lease, 'partition' | 'attempt' | 'record' | 'isSuspect' | 'arrivedMs' | 'untilMs'>) {
@@ -56,6 +58,7 @@ export class Lease {
   }
 
   abort(reason: TidemarkError): void {
+    this.isAborted = true
     this.#abortController.abort(reason)
   }
 }

@@ -73,6 +73,7 @@ export class ReceiveSession<K, V> {
   /** Returns the next job, or undefined after `close`. Throws non-retriable errors. */
   async next(): Promise<ReceivedJob<K, V, unknown> | undefined> {
     for (;;) {
+      if (this.#client.slice.isSpent()) await this.#client.slice.next()
       if (this.#failure !== undefined) throw this.#failure.error
       if (this.#closing !== undefined) return undefined
       const lease = this.#waiting.shift()

@@ -170,6 +170,9 @@ export class WorkSession<K, V> {
   async #handle(lease: Lease): Promise<void> {
     if (!this.#worker.begin(lease)) return
     const { partition, attempt, record } = lease
+    // The job counts as started while it waits for a time slice. If it were released instead, other loops could starve this worker.
+    const { slice } = this.#client
+    if (slice.isSpent()) await slice.next()
     try {
       let job: RunningJob<K, V>
       try {
@@ -181,6 +184,8 @@ export class WorkSession<K, V> {
         this.#settle(lease, Object.assign(stored, { attempt }), JobOutcome.REJECT, error)
         return
       }
+      if (slice.isSpent()) await slice.next()
+      if (this.#closing !== undefined || !this.#worker.holds(lease)) return this.#worker.release(lease)
       await this.#run(lease, job)
       this.#countDone()
     } catch (error) {

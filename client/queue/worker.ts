@@ -19,6 +19,7 @@ import { encodeOrdering, explainRefusedPolicy } from '../../protocol/queue-polic
 import { fromRecordMessage } from '../../protocol/record-message.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import type { Timer } from '../../runtime/runtime.ts'
+import { BlockDetector } from '../block-detector.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { WATCH_EVERY_MS } from '../consumer/consumer.ts'
 import { partitionError } from '../leader-calls.ts'
@@ -87,6 +88,8 @@ export class Worker {
   #partitions: QueuePartition[] = []
   readonly #leases = new Set<Lease>()
   readonly #timers = new Set<Timer>()
+  readonly #blocks: BlockDetector
+  readonly #checkIntervalMs: number
   #hasWarned = false
   /** The number of jobs that in-flight requests have requested, not counting long polls. */
   #expectedCount = 0
@@ -98,6 +101,8 @@ export class Worker {
     this.#client = client
     this.#settings = settings
     this.#events = events
+    this.#checkIntervalMs = Math.min(CHECK_INTERVAL_MS, settings.leaseMs / 10)
+    this.#blocks = new BlockDetector(client.runtime.clock, this.#checkIntervalMs)
     this.#ordering = encodeOrdering(settings.ordering !== 'none', policyOf(settings.filter, settings.ordering, settings.limits))
     this.#id = client.runtime.random.bytes(16).toString('base64url')
     this.#streams = new WorkStreams(client, {
@@ -114,7 +119,8 @@ export class Worker {
     this.#state = 'running'
     this.#addPartitions(partitions.length)
     const { timers } = this.#client.runtime
-    this.#timers.add(timers.every(Math.min(CHECK_INTERVAL_MS, this.#settings.leaseMs / 10), () => this.#checkDeadlines()))
+    this.#blocks.tick(this.#settings.leaseMs)
+    this.#timers.add(timers.every(this.#checkIntervalMs, () => this.#checkDeadlines()))
     this.#timers.add(timers.every(WATCH_EVERY_MS, () => void this.#refresh()))
   }
 
@@ -130,13 +136,15 @@ export class Worker {
 
   /** Marks a job as started. Returns false if it must not start, because it was released or its lease may have expired. */
   begin(lease: Lease): boolean {
-    if (lease.state !== 'waiting') return false
-    if (lease.untilMs <= this.#client.runtime.clock.monotonic()) {
-      this.#lose(lease, 'expired before the job started')
-      return false
-    }
+    if (lease.state !== 'waiting' || !this.holds(lease)) return false
     lease.state = 'running'
     return true
+  }
+
+  /** Whether a job may still be passed to the application: its lease is valid, and it was not cancelled. */
+  holds(lease: Lease): boolean {
+    if (lease.untilMs <= this.#client.runtime.clock.monotonic()) this.#lose(lease, 'expired before the job started')
+    return !lease.isAborted
   }
 
   /**
@@ -412,7 +420,7 @@ export class Worker {
       return
     }
     this.#lose(lease, 'expired on the node')
-    settlement.reject(this.#leaseError(lease, 'is no longer leased to this worker'))
+    settlement.reject(this.#lostError(lease, ''))
   }
 
   /**
@@ -506,6 +514,7 @@ export class Worker {
   }
 
   #checkDeadlines(): void {
+    this.#blocks.tick(this.#settings.leaseMs)
     const nowMs = this.#client.runtime.clock.monotonic()
     for (const lease of [...this.#leases]) this.#checkLease(lease, nowMs)
     for (const partition of this.#partitions) {
@@ -541,9 +550,13 @@ export class Worker {
 
   #lose(lease: Lease, how: string): void {
     if (lease.state === 'ended') return
-    const error = this.#leaseError(lease, `is no longer leased to this worker: its lease ${how}`)
+    const error = this.#lostError(lease, `: its lease ${how}`)
     if (!lease.isInTransaction) lease.abort(error)
     this.#endLease(lease, () => error)
+  }
+
+  #lostError(lease: Lease, detail: string): TidemarkError {
+    return this.#leaseError(lease, `is no longer leased to this worker${detail}${this.#blocks.explain(this.#settings.leaseMs, 'lease')}`)
   }
 
   #leaseError(lease: Lease, what: string): TidemarkError {

@@ -22,7 +22,7 @@ const FINAL_ERRORS: ReadonlySet<ErrorCode> = new Set(['TABLE_TOO_LARGE', 'USAGE'
 export interface RecordSink {
   startLoad(partitionCount: number): void
   abandonLoad(): void
-  finishLoad(): void
+  finishLoad(): Iterable<void>
   apply(partition: number, record: RecordView): Promise<void> | undefined
   undecodableError(): TidemarkError | undefined
 }
@@ -131,7 +131,7 @@ export class Follower {
       try {
         reader = await this.#newReader()
         if (await reader.load()) {
-          this.#onLoaded(reader)
+          await this.#onLoaded(reader)
           opened.resolve()
           attempt = 0
           await reader.follow()
@@ -169,13 +169,16 @@ export class Follower {
     return reader
   }
 
-  #onLoaded(reader: LogReader): void {
+  async #onLoaded(reader: LogReader): Promise<void> {
     const { client, topic, sink, report } = this.#parts
     this.#reader = reader
     this.#failure = undefined
     this.#abandonedCount = 0
     reader.checkMetadata(client.lastKnownTopic(topic) ?? reader.info)
-    sink.finishLoad()
+    for (const _ of sink.finishLoad()) {
+      if (client.slice.isSpent()) await client.slice.next()
+      if (this.#stop.signal.aborted) return
+    }
     this.#notifyLoadEnded()
     for (const [partition, waiters] of this.#waiters) {
       for (const waiter of waiters)

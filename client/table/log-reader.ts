@@ -204,11 +204,17 @@ export class LogReader {
   async #applyRecords(scanner: RecordScanner, partition: number, from: number): Promise<void> {
     const { signal } = this.#stop
     const { apply } = this.#options
+    const { slice } = this.#client
+    const isSpent = slice.sampler()
     let applying: Promise<void> | undefined
+    const applyLater = async (record: RecordView): Promise<void> => {
+      await slice.next()
+      if (!signal.aborted) await apply(partition, record)
+    }
     const selector = {
       select: (offset: number) => (applying !== undefined || signal.aborted ? 'stop' : offset < from ? 'skip' : 'take'),
       accept: (record: RecordView) => {
-        applying = apply(partition, record)
+        applying = isSpent() ? applyLater(record) : apply(partition, record)
         // The scanner may wait for the decompressor before this promise is awaited. Avoid an unhandled rejection.
         applying?.catch(() => {})
       },

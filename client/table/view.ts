@@ -59,16 +59,20 @@ export class TableView<K, V, KeyWritten> {
     this.#target = this.#contents
   }
 
-  /** Makes the loaded contents visible, and emits their differences from the previous contents. */
-  finishLoad(): void {
+  /** Makes the loaded contents visible, and emits their differences from the previous contents. Yields after each key. */
+  *finishLoad(): Generator<void, void, undefined> {
     const [before, after] = [this.#contents, this.#target]
     this.#contents = after
     if (!this.#events.hasChangeListeners) return
-    for (const id of before.ids()) if (after.get(id) instanceof Hidden) this.#emitChange(id, ABSENT, before.get(id))
+    for (const id of before.ids()) {
+      if (after.get(id) instanceof Hidden) this.#emitChange(id, ABSENT, before.get(id))
+      yield
+    }
     for (const id of after.ids()) {
       const [value, previous] = [after.get(id), before.get(id)]
       if (!(value instanceof Hidden) && !isSameRecord(before.versionsOf(id)[0], after.versionsOf(id)[0]))
         this.#emitChange(id, value, previous)
+      yield
     }
   }
 
