@@ -2,7 +2,20 @@
 import type { Clock } from '../runtime/runtime.ts'
 
 /** The `code` of a process warning. The codes are public, and `docs/troubleshooting.md` lists them. */
-export type WarningCode = 'TIDEMARK_GROUP_CANNOT_START' | 'TIDEMARK_QUEUE_SETTINGS' | 'TIDEMARK_TABLE_ERROR'
+export type WarningCode =
+  | 'TIDEMARK_CLOSE_ERROR'
+  | 'TIDEMARK_COMMIT_FAILED'
+  | 'TIDEMARK_DEAD_LETTER'
+  | 'TIDEMARK_DELIVERY_FAILED'
+  | 'TIDEMARK_GROUP_CANNOT_START'
+  | 'TIDEMARK_HANDLER_HUNG'
+  | 'TIDEMARK_JOB_FAILED'
+  | 'TIDEMARK_LEASE_LOST'
+  | 'TIDEMARK_PARTITIONS_LOST'
+  | 'TIDEMARK_QUEUE_SETTINGS'
+  | 'TIDEMARK_RETRYING'
+  | 'TIDEMARK_TABLE_ERROR'
+  | 'TIDEMARK_WORK_INTERRUPTED'
 
 const WINDOW_MS = 60_000
 /** The maximum number of warnings per window with the same code and subject. */

@@ -20,6 +20,7 @@ import type { GroupEmitter } from './events.ts'
 import { type MemberPartition, type PartitionKey, PartitionState } from './partition-state.ts'
 import type { GroupSettings } from './settings.ts'
 import { type StartingPoint, startingPoints } from './starting-points.ts'
+import type { GroupWarnings } from './warnings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 
 /**
@@ -46,6 +47,7 @@ export interface AssignmentParts<K, V> {
   readonly calls: GroupCalls
   readonly settings: GroupSettings
   readonly emitter: GroupEmitter
+  readonly warnings: GroupWarnings
   readonly reader: Reader<K, V>
   readonly commits: Commits
   readonly memberId: string
@@ -67,6 +69,8 @@ export interface AssignmentParts<K, V> {
   readonly beforeJump: (assigned: PartitionState, offset: number) => Promise<boolean>
   /** Called when a partition has been released or lost. */
   readonly removed: (assigned: PartitionState) => void
+  /** Called when the handlers of a revoked partition are aborted because of the rebalance timeout. */
+  readonly overdue: (assigned: PartitionState) => void
   readonly released: (assigned: PartitionState) => void
   readonly failed: (error: unknown) => void
 }
@@ -139,7 +143,9 @@ export class Assignment<K, V> {
       this.#remove(assigned)
     }
     const partitions = lost.map(({ publicView }) => publicView)
-    if (lost.length > 0) this.#parts.emitter.emit('lost', { partitions, error }).catch((caught: unknown) => this.#parts.failed(caught))
+    if (lost.length === 0) return
+    if (!this.#parts.emitter.hasListener('lost')) this.#parts.warnings.lost(lost, error)
+    this.#parts.emitter.emit('lost', { partitions, error }).catch((caught: unknown) => this.#parts.failed(caught))
   }
 
   onFetchError(fetch: PartitionFetch, error: TidemarkError): void {
@@ -326,7 +332,10 @@ export class Assignment<K, V> {
       'STALE_MEMBER_EPOCH',
       `${assigned.topic}-${assigned.partition} was revoked and is being assigned to another member`,
     )
-    const aborts = timers.after(settings.rebalanceTimeoutMs * ABORT_FRACTION, () => assigned.abort(late))
+    const aborts = timers.after(settings.rebalanceTimeoutMs * ABORT_FRACTION, () => {
+      this.#parts.overdue(assigned)
+      assigned.abort(late)
+    })
     await waitAtMost(timers, settings.rebalanceTimeoutMs * RELEASE_FRACTION, work())
     aborts.cancel()
     assigned.abort(late)

@@ -16,11 +16,14 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import { claimedWorkOf } from '../offset-stores/claim.ts'
 import { Producer } from '../producer/producer.ts'
-import { reasonOf } from '../reason.ts'
+import { reasonWithCauses } from '../reason.ts'
 import { createTopic } from '../admin/topic-changes.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 import type { Message, OutgoingRecord } from '../types.ts'
+import type { GroupSession } from './session.ts'
 import type { GroupHandler } from './types.ts'
+
+type Session = Pick<GroupSession<unknown, unknown>, 'warnings' | 'isInterrupted'>
 
 interface Destination {
   readonly name: string
@@ -30,11 +33,13 @@ interface Destination {
 export class DeadLetters {
   readonly #client: ClusterClient
   readonly #group: string
+  readonly #session: Session
   readonly #producer: Producer
   /** The dead-letter topic of each source topic. */
   readonly #destinations = new Map<string, Promise<Destination>>()
 
-  constructor(client: ClusterClient, group: string) {
+  constructor(client: ClusterClient, group: string, session: Session) {
+    this.#session = session
     this.#client = client
     this.#group = group
     this.#producer = new Producer(client)
@@ -46,7 +51,7 @@ export class DeadLetters {
       try {
         await handler(message, context)
       } catch (error) {
-        if (context.signal.aborted) throw error
+        if (this.#session.isInterrupted(error, context.signal)) throw error
         const write = (): Promise<void> => this.write(error, message)
         const claimed = claimedWorkOf(message)
         await (claimed === undefined ? write() : claimed.claim.deadLetter(claimed, error, write))
@@ -64,13 +69,14 @@ export class DeadLetters {
   /** Returns the message's dead-letter topic, which is created if necessary, and a copy with headers that describe the failure. */
   async copyOf(error: unknown, message: Message<unknown, unknown>): Promise<{ topic: string; record: OutgoingRecord<Buffer, Buffer> }> {
     const { topic, partition, offset, timestamp, rawKey, raw } = message
+    this.#session.warnings.deadLettered(message, error)
     const death = {
       topic,
       partition,
       offset: Number(offset),
       group: this.#group,
       attempts: 1,
-      reason: reasonOf(error),
+      reason: reasonWithCauses(error),
       timestampMs: timestamp,
     }
     const originalHeaders = StoredMessage.headersOf(message)

@@ -44,6 +44,10 @@ export class GroupEmitter {
     return () => void listeners.delete(listener as GroupListener<never>)
   }
 
+  hasListener(name: keyof GroupEvents): boolean {
+    return (this.#listeners.get(name)?.size ?? 0) > 0
+  }
+
   /** Calls all listeners of the event. Resolves when all of them are done, and rejects if one fails. */
   async emit<Name extends keyof GroupEvents>(name: Name, event: GroupEvents[Name]): Promise<void> {
     const listeners = [...(this.#listeners.get(name) ?? [])] as GroupListener<Name>[]

@@ -63,7 +63,10 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     this.#settings = groupSettings(options)
     this.#session = new GroupSession(client, subscriptionTo(topics), this.#settings, this.#emitter)
     const { signal } = options
-    const abort = (): void => this.#session.fail(cancelled(signal))
+    const abort = (): void => {
+      this.#session.stopReason ??= signal?.reason
+      this.#session.fail(cancelled(signal))
+    }
     if (signal?.aborted) abort()
     signal?.addEventListener('abort', abort, { once: true })
     void this.ended.then(() => signal?.removeEventListener('abort', abort))
@@ -132,10 +135,13 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
    */
   async run(handler: GroupHandler<K, V>, options: RunOptions = {}): Promise<void> {
     const { signal } = options
-    const stop = (): void => void this.close()
+    const stop = (): void => {
+      this.#session.stopReason ??= signal?.reason
+      void this.close()
+    }
     if (signal?.aborted) stop()
     signal?.addEventListener('abort', stop, { once: true })
-    const deadLetters = options.onFailure === 'dead-letter' ? new DeadLetters(this.#client, this.group) : undefined
+    const deadLetters = options.onFailure === 'dead-letter' ? new DeadLetters(this.#client, this.group, this.#session) : undefined
     try {
       await this.#client.tracing.detached(() =>
         this.#settings.isTransactional

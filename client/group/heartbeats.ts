@@ -28,6 +28,7 @@ const MIN_DELAY_MS = 100
 const INTERVAL_MIN_MS = 10
 /** The timeout for leaving the group. If leaving fails, the coordinator removes the member when its session expires. */
 const LEAVE_TIMEOUT_MS = 2000
+const UNREACHABLE_MS = 30_000
 const BLOCK_CHECK_INTERVAL_MS = 1000
 
 export interface HeartbeatEvents {
@@ -42,6 +43,8 @@ export interface HeartbeatEvents {
   paused(isPaused: boolean): void
   /** Another member has this `instanceId`, and the join is being retried. Called once per wait, not per retry. */
   waiting(error: TidemarkError): void
+  /** Joining has been failing with a retriable error for a long time. */
+  unreachable(error: TidemarkError): void
   failed(error: TidemarkError): void
 }
 
@@ -190,7 +193,7 @@ export class Heartbeats {
           this.stop()
           this.#events.failed(error)
           return
-        }
+        } else if (epoch === 0 && this.#runtime.clock.monotonic() - this.#lastResponseMs >= UNREACHABLE_MS) this.#events.unreachable(error)
         await this.#delay(backoffMs(++failureCount, this.#runtime.random, error.retryAfterMs))
       }
     }

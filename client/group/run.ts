@@ -72,6 +72,7 @@ export async function runHandler<K, V>(
   const unsubscribe = session.onPauseChange((isPaused) => pool.setPaused(isPaused))
   let failure: { readonly error: unknown } | undefined
   const fail = (error: unknown): void => {
+    if (failure !== undefined) session.warnings.failedWhileClosing(error)
     failure ??= { error }
     pool.clear()
     session.reader.close()
@@ -140,8 +141,7 @@ async function handle<K, V>(
     await process(work, message, taken.undecodable.get(message))
     session.finish(work)
   } catch (error) {
-    // A handler may throw because its signal aborted. That is not a failure.
-    if (!work.assigned.signal.aborted) throw error
+    if (!session.isInterrupted(error, work.assigned.signal)) throw error
   } finally {
     session.abandon(work)
   }

@@ -14,6 +14,7 @@ import { toOffset } from '../consumer/positions.ts'
 import { Reader, type TakenBatch } from '../consumer/reader.ts'
 import { GroupCalls } from '../group-calls.ts'
 import { CLAIMED, type ClaimedWork } from '../offset-stores/claim.ts'
+import { isInterruption } from '../reason.ts'
 import type { TimeSlice } from '../time-slice.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 import { waitAtMost, untilAborted } from '../../protocol/retry.ts'
@@ -30,6 +31,7 @@ import { type CommitSetting, type GroupSettings, transactionalUsageError } from 
 import { isAclChange, type Subscription } from './subscription.ts'
 import type { TransactionalCommits, TransactionalCommitsParts } from './transactional-commits.ts'
 import type { GroupBatch, GroupMessage } from './types.ts'
+import { GroupWarnings } from './warnings.ts'
 import { findStuck, findUncommitted } from './watchdog.ts'
 
 /** The minimum time that `close` allows for the final commits. */
@@ -43,6 +45,9 @@ export class GroupSession<K, V> {
   readonly calls: GroupCalls
   readonly memberId: string
   readonly slice: TimeSlice
+  readonly warnings: GroupWarnings
+  /** The reason of the abort signal that stopped the consumer. */
+  stopReason: unknown
   /** True if `run` may handle a partition's messages out of order. */
   isOrderedByKey = false
   readonly #client: ClusterClient
@@ -76,10 +81,13 @@ export class GroupSession<K, V> {
   constructor(client: ClusterClient, subscription: Subscription<K, V>, settings: GroupSettings, emitter: GroupEmitter) {
     this.#client = client
     this.slice = client.slice
+    this.warnings = new GroupWarnings(client.warnings, settings.group)
     this.#subscription = subscription
     this.#settings = settings
     this.#emitter = emitter
-    this.#storeProgress = StoreProgress.of(settings, client.slice, (error) => this.#closing === undefined && this.fail(error))
+    this.#storeProgress = StoreProgress.of(settings, client.slice, (error) =>
+      this.#closing === undefined ? this.fail(error) : this.warnings.failedWhileClosing(error),
+    )
     this.calls = new GroupCalls(client, settings.group)
     this.reader = new Reader(client, {
       refOf: subscription.refOf,
@@ -99,7 +107,8 @@ export class GroupSession<K, V> {
         this.reader.hold(isPaused)
         void emitter.emit('paused', { isPaused }).catch((error: unknown) => this.fail(error))
       },
-      waiting: (error) => void emitter.emit('waiting', { error }).catch((failure: unknown) => this.fail(failure)),
+      waiting: (error) => this.#onWaiting(error),
+      unreachable: (error) => this.warnings.cannotJoin(error),
       failed: (error) => this.fail(error),
     })
     this.memberId = this.#heartbeats.memberId
@@ -116,6 +125,7 @@ export class GroupSession<K, V> {
       calls: this.calls,
       settings,
       emitter,
+      warnings: this.warnings,
       reader: this.reader,
       commits: this.#commits,
       memberId: this.memberId,
@@ -128,6 +138,7 @@ export class GroupSession<K, V> {
       // The output for the earlier records must be committed first, because an offset above it means that it was.
       beforeJump: async (assigned, offset) => this.#transactional?.whenCommitted(assigned, offset) ?? true,
       removed: (assigned) => this.#transactional?.drop(assigned),
+      overdue: (assigned) => this.#onRebalanceTimeout(assigned),
       released: (assigned) => this.#heartbeats.release(assigned),
       failed: (error) => this.fail(error),
     })
@@ -152,7 +163,7 @@ export class GroupSession<K, V> {
   commitInTransactions(create: (parts: Omit<TransactionalCommitsParts, 'runner'>) => TransactionalCommits): TransactionalCommits {
     if (this.#transactional !== undefined) throw new TidemarkError('USAGE', '`run` was already called on this consumer')
     const parts = { group: this.calls.group, runtime: this.#client.runtime, commits: this.#commits, leaving: this.#leaving.signal }
-    this.#transactional = create({ ...parts, failed: (error) => this.fail(error) })
+    this.#transactional = create({ ...parts, warnings: this.warnings, failed: (error) => this.fail(error) })
     return this.#transactional
   }
 
@@ -199,6 +210,7 @@ export class GroupSession<K, V> {
   begin(work: Work): void {
     work.startedMs = this.#client.runtime.clock.monotonic()
     work.state = 'inFlight'
+    this.warnings.lastStarted = work
     this.#inFlight.add(work)
     work.assigned.onWorkStart()
   }
@@ -308,7 +320,15 @@ export class GroupSession<K, V> {
     return this.#emitter.on('paused', ({ isPaused }) => listener(isPaused))
   }
 
+  /** Whether a handler's error is an effect of its aborted signal or of a shutdown. Its record is then redelivered, and has not failed. */
+  isInterrupted(error: unknown, signal: AbortSignal): boolean {
+    return signal.aborted || (this.#closing !== undefined && isInterruption(error, this.stopReason))
+  }
+
   fail(error: unknown): void {
+    // The application has stopped reading, so it may never receive this error.
+    if (this.#closing !== undefined && this.reader.failure === undefined && !isInterruption(error, this.stopReason))
+      this.warnings.failedWhileClosing(error)
     this.reader.fail(TidemarkError.from(error))
     void this.close()
   }
@@ -317,6 +337,15 @@ export class GroupSession<K, V> {
   close(): Promise<void> {
     this.#closing ??= this.#end()
     return this.#closing
+  }
+
+  #onWaiting(error: TidemarkError): void {
+    if (!this.#emitter.hasListener('waiting')) this.warnings.cannotJoin(error)
+    this.#emitter.emit('waiting', { error }).catch((failure: unknown) => this.fail(failure))
+  }
+
+  #onRebalanceTimeout(assigned: PartitionState): void {
+    for (const work of this.#inFlight) if (work.assigned === assigned) this.warnings.interrupted(work, 'rebalanceTimeout')
   }
 
   #deliverable<Item extends object>(item: Item, work: Work): Item & Deliverable {
@@ -385,7 +414,9 @@ export class GroupSession<K, V> {
       await this.#commits.request(assigned, { offset, leaderEpoch: assigned.watermark.leaderEpoch, metadata: '', mayGoBack: false })
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      if (!error.retriable && !isFencing(error) && this.#closing === undefined) this.fail(error)
+      if (isFencing(error) || this.#leaving.signal.aborted) return
+      if (!error.retriable && this.#closing === undefined) this.fail(error)
+      else this.warnings.commitFailed([assigned], error)
     }
   }
 
@@ -408,7 +439,7 @@ export class GroupSession<K, V> {
     const health = { nowMs, ...this.#heartbeats.health, commitsFailSinceMs: this.#commits.failingSinceMs, inFlight: this.#inFlight }
     const stalled = findStuck(health, this.#settings) ?? this.#uncommitted(nowMs) ?? this.#assignment.stalled() ?? this.reader.stalled()
     if (stalled !== undefined) {
-      this.#emitter.emit('stalled', { error: stalled }).catch(() => {})
+      this.#emitter.emit('stalled', { error: stalled }).catch((error: unknown) => this.warnings.failedWhileClosing(error))
       return this.fail(stalled)
     }
     // Retry failed commits.
@@ -444,11 +475,14 @@ export class GroupSession<K, V> {
     for (const timer of this.#timers) timer.cancel()
     this.reader.close()
     await waitAtMost(timers, this.#settings.closeTimeoutMs, this.#assignment.drained())
+    for (const work of this.#inFlight) this.warnings.interrupted(work, 'closeTimeout')
     this.#assignment.abortAll(new TidemarkError('CLOSED', 'the consumer is closed'))
     // Give handlers one event loop turn to react to the abort.
     await new Promise<void>((resolve) => timers.nextTurn(resolve))
-    const last = Promise.all([...this.assigned].filter(({ state }) => state !== 'starting').map((assigned) => this.#lastCommit(assigned)))
+    const pending = new Set([...this.assigned].filter(({ state }) => state !== 'starting'))
+    const last = Promise.all([...pending].map((assigned) => this.#lastCommit(assigned).then(() => pending.delete(assigned))))
     await waitAtMost(timers, Math.max(LAST_COMMIT_MS, this.#settings.closeTimeoutMs / 2), last)
+    if (pending.size > 0) this.warnings.commitFailed([...pending], 'the consumer closed before the commit was confirmed')
     this.#leaving.abort()
     this.#assignment.clear()
     await this.#heartbeats.leave()

@@ -3,16 +3,21 @@
  *
  * One transaction is in progress at a time. Handlers that finish in the meantime join the next one. A handler's output stays in memory until
  * a committed offset covers its record, so a failed transaction is sent again without calling any handler.
+ *
+ * If the cluster refuses a transaction's records, its outputs are committed in halves, in offset order, until the refused one is found.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, type RetryRuntime, sleep } from '../../protocol/retry.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
+import { placeOf } from '../serialization.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
 import type { TransactionRunner } from '../transactions/runner.ts'
-import { isTransientFailure } from '../transactions/transient-errors.ts'
+import { isTransientFailure, RECORD_CODES, TOPIC_CODES } from '../transactions/transient-errors.ts'
+import type { Message } from '../types.ts'
 import { type Commits, isFencing } from './commits.ts'
 import { OffsetEnlistment } from './offset-enlistment.ts'
 import type { PartitionState, Work } from './partition-state.ts'
+import type { GroupWarnings } from './warnings.ts'
 
 /** The memory for uncommitted output. Each running handler can exceed it by its own output. */
 export const UNCOMMITTED_BYTES_MAX: number = 32 * 1024 * 1024
@@ -20,9 +25,13 @@ export const UNCOMMITTED_BYTES_MAX: number = 32 * 1024 * 1024
 /** The approximate memory use of a handler's output without its records. */
 const OUTPUT_OVERHEAD_BYTES = 512
 
-interface Output {
+export interface Output {
   readonly work: Work
-  readonly buffer: TransactionBuffer
+  /** The offset of the input record. */
+  readonly offset: bigint
+  buffer: TransactionBuffer
+  /** The input record, if it is dead-lettered when the cluster refuses this output. */
+  input?: Message<unknown, unknown> | undefined
 }
 
 export interface TransactionalCommitsParts {
@@ -30,6 +39,9 @@ export interface TransactionalCommitsParts {
   readonly runner: TransactionRunner
   readonly runtime: RetryRuntime
   readonly commits: Commits
+  readonly warnings: GroupWarnings
+  /** Creates the output that dead-letters a record. */
+  readonly deadLetter?: ((error: unknown, input: Message<unknown, unknown>) => Promise<TransactionBuffer>) | undefined
   /** Aborted when the member leaves. */
   readonly leaving: AbortSignal
   /** Called after an error that no further transaction can overcome. */
@@ -48,6 +60,8 @@ export class TransactionalCommits {
   readonly #due = new Set<PartitionState>()
   /** The partitions whose output was dropped. Their offsets must not be committed any more. */
   readonly #dropped = new WeakSet<PartitionState>()
+  /** The outputs among which one was refused, in offset order. They are the oldest uncommitted outputs of their partitions. */
+  #suspects: readonly Output[] = []
   #sizeBytes = 0
   #isSending = false
   /** True from a transaction with an unknown outcome until the next one commits. */
@@ -71,13 +85,13 @@ export class TransactionalCommits {
   }
 
   /** Keeps a handler's output. Call it before the work is marked as finished. */
-  add(work: Work, buffer: TransactionBuffer): void {
-    const { assigned } = work
-    if (buffer.isEmpty || this.#dropped.has(assigned)) return
+  add(output: Output): void {
+    const { assigned } = output.work
+    if (output.buffer.isEmpty || this.#dropped.has(assigned)) return
     const outputs = this.#outputs.get(assigned)
-    if (outputs === undefined) this.#outputs.set(assigned, [{ work, buffer }])
-    else outputs.push({ work, buffer })
-    this.#sizeBytes += sizeOf(buffer)
+    if (outputs === undefined) this.#outputs.set(assigned, [output])
+    else outputs.push(output)
+    this.#sizeBytes += sizeOf(output)
   }
 
   /** Includes the partition's finished work in the next transaction. */
@@ -120,39 +134,86 @@ export class TransactionalCommits {
     this.#notify()
   }
 
-  /** Runs one transaction, and returns its error. */
+  /** Runs one transaction, and returns its error if the next one must back off. */
   async #commitDue(): Promise<TidemarkError | undefined> {
     const { group, runner, commits, leaving } = this.#parts
     const partitions = [...this.#due]
     const enlistment = new OffsetEnlistment(group, commits, this.#isOutcomeUnknown)
-    const covered = partitions.flatMap((assigned) => {
-      const { low, leaderEpoch } = assigned.watermark
-      enlistment.add(assigned, low, leaderEpoch)
-      return this.#outputs.get(assigned)?.filter(({ work }) => work.nextOffset <= low) ?? []
-    })
+    const covered = this.#enlist(enlistment)
     const buffers = covered.map(({ buffer }) => buffer)
     const afterStaging = this.#isOutcomeUnknown ? uncommittedFilter(covered, enlistment) : undefined
     try {
       await runner.commit(buffers, [enlistment], { signal: leaving, afterStaging })
     } catch (caught) {
       const error = TidemarkError.from(caught)
+      if (covered.length > 0 && isRefusal(error, enlistment)) {
+        await this.#onRefused(error, covered, enlistment)
+        return undefined
+      }
       this.#onFailure(error, enlistment)
       return error
     }
+    this.#onCommitted(partitions)
+    return undefined
+  }
+
+  /** Adds the offsets of the next transaction, and returns the outputs that they cover. */
+  #enlist(enlistment: OffsetEnlistment): Output[] {
+    this.#suspects = this.#suspects.filter(({ work }) => work.nextOffset > work.assigned.committed && !this.#dropped.has(work.assigned))
+    const half = this.#suspects.slice(0, Math.ceil(this.#suspects.length / 2))
+    for (const { work } of half) enlistment.add(work.assigned, work.nextOffset, work.leaderEpoch)
+    if (half.length > 0) return half
+    return [...this.#due].flatMap((assigned) => {
+      const { low, leaderEpoch } = assigned.watermark
+      enlistment.add(assigned, low, leaderEpoch)
+      return this.#outputs.get(assigned)?.filter(({ work }) => work.nextOffset <= low) ?? []
+    })
+  }
+
+  #onCommitted(partitions: Iterable<PartitionState>): void {
     this.#isOutcomeUnknown = false
     for (const assigned of partitions) {
       this.#release(assigned, assigned.committed)
       if (assigned.watermark.low <= assigned.committed) this.#due.delete(assigned)
     }
-    return undefined
+  }
+
+  /** Narrows down which output the cluster has refused. Once it is found, dead-letters its input or fails the consumer. */
+  async #onRefused(error: TidemarkError, covered: readonly Output[], { results }: OffsetEnlistment): Promise<void> {
+    if (this.#isOutcomeUnknown) {
+      // Records are written only after staging has revealed what the earlier transaction committed.
+      if (results.length === 0) this.failure = error
+      for (const { assigned, committed } of results) assigned.onTransactionCommit(committed)
+      return this.#onCommitted(results.map(({ assigned }) => assigned))
+    }
+    this.#suspects = covered.toSorted((a, b) => a.work.nextOffset - b.work.nextOffset)
+    const output = covered[0] as Output
+    if (covered.length > 1) return
+    try {
+      const { deadLetter } = this.#parts
+      // An error that concerns a whole topic would dead-letter every record.
+      if (deadLetter === undefined || output.input === undefined || !RECORD_CODES.has(error.code)) throw error
+      const buffer = await deadLetter(refusedError(output, error), output.input)
+      if (this.#dropped.has(output.work.assigned)) return
+      this.#sizeBytes -= sizeOf(output)
+      output.buffer = buffer
+      output.input = undefined
+      this.#sizeBytes += sizeOf(output)
+    } catch (caught) {
+      this.failure = refusedError(output, TidemarkError.from(caught))
+    }
   }
 
   #onFailure(error: TidemarkError, { results }: OffsetEnlistment): void {
+    // Only a transaction with all finished work can resolve an unknown outcome.
+    this.#suspects = []
     const fenced = results.filter((result) => result.error !== undefined && isFencing(result.error))
     // The heartbeats are about to remove a fenced partition. One that is being released waits for this commit instead, so give it up.
     for (const { assigned } of fenced) if (assigned.state === 'releasing') this.drop(assigned)
     if (error.outcome === 'indeterminate') this.#isOutcomeUnknown = true
     else if (fenced.length === 0 && !isTransientFailure(error) && !this.#parts.leaving.aborted) this.failure = error
+    if (this.failure === undefined && fenced.length === 0 && !this.#parts.leaving.aborted)
+      this.#parts.warnings.commitFailed([...this.#due], error)
   }
 
   /** Frees the partition's output below `offset`. */
@@ -160,7 +221,7 @@ export class TransactionalCommits {
     const kept: Output[] = []
     for (const output of this.#outputs.get(assigned) ?? []) {
       if (output.work.nextOffset > offset) kept.push(output)
-      else this.#sizeBytes -= sizeOf(output.buffer)
+      else this.#sizeBytes -= sizeOf(output)
     }
     if (kept.length === 0) this.#outputs.delete(assigned)
     else this.#outputs.set(assigned, kept)
@@ -189,6 +250,18 @@ function uncommittedFilter(outputs: readonly Output[], enlistment: OffsetEnlistm
   }
 }
 
-function sizeOf({ sizeBytes }: TransactionBuffer): number {
-  return sizeBytes + OUTPUT_OVERHEAD_BYTES
+/** Whether a transaction failed because of its records, and not because of its offsets or the state of the cluster. */
+function isRefusal(error: TidemarkError, { results }: OffsetEnlistment): boolean {
+  if (error.outcome === 'indeterminate' || isTransientFailure(error) || results.some((result) => result.error !== undefined)) return false
+  return RECORD_CODES.has(error.code) || TOPIC_CODES.has(error.code)
+}
+
+function refusedError({ work, offset }: Output, cause: TidemarkError): TidemarkError {
+  const { topic, partition } = work.assigned
+  const detail = `the output for the record ${topic}-${partition} at offset ${offset} cannot be written: ${cause.message}`
+  return new TidemarkError(cause.code, detail, { cause, outcome: 'failed', record: placeOf(topic, partition, Number(offset)) })
+}
+
+function sizeOf({ buffer, input }: Output): number {
+  return buffer.sizeBytes + (input?.raw?.length ?? 0) + (input?.rawKey?.length ?? 0) + OUTPUT_OVERHEAD_BYTES
 }

@@ -9,6 +9,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
+import { summaryOf } from '../reason.ts'
 import { cancelled, untilAborted } from '../../protocol/retry.ts'
 import { refOf, type TopicRef, type WrittenTopic } from '../topic.ts'
 import type { Operation } from '../tracing/operation.ts'
@@ -255,6 +256,10 @@ export class Producer implements AsyncDisposable {
   #lost(error: TidemarkError, topic: string, partition: number, recordCount: number): void {
     this.#firstFailure ??= error
     if (this.#onFailure !== undefined) queueMicrotask(() => this.#onFailure?.(error, { topic, partition, recordCount }))
+    else {
+      const records = recordCount === 1 ? 'an enqueued record was' : `${recordCount} enqueued records were`
+      this.#client.warnings.warn('TIDEMARK_DELIVERY_FAILED', `topic ${topic}`, `${records} not acknowledged: ${summaryOf(error)}`)
+    }
   }
 
   #checkOpen(): void {

@@ -10,7 +10,7 @@ import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
 import type { TransactionRunner } from '../transactions/runner.ts'
-import { isTransientFailure } from '../transactions/transient-errors.ts'
+import { isTransientFailure, TOPIC_CODES } from '../transactions/transient-errors.ts'
 import { AckEnlistment } from './ack-enlistment.ts'
 import type { Lease } from './lease.ts'
 import type { QueueName } from './types.ts'
@@ -22,9 +22,6 @@ const WAITING_BYTES_MAX = 16 * 1024 * 1024
 
 /** Errors that every transaction would get. They stop the worker, which would otherwise dead-letter one job after another. */
 const FATAL_CODES: ReadonlySet<ErrorCode> = new Set(['CLOSED', 'UNAUTHENTICATED', 'UNSUPPORTED', 'UPGRADE_REQUIRED'])
-
-/** Errors that every job with output for the same topics would get. */
-const TOPIC_CODES: ReadonlySet<ErrorCode> = new Set(['TOPIC_AUTHORIZATION_FAILED', 'UNKNOWN_TOPIC', 'INVALID_TOPIC_NAME'])
 
 /** A job whose handler has returned. The callbacks must not throw. */
 export interface FinishedJob {

@@ -30,6 +30,8 @@ export class QueuePartition {
   mustLeave = false
   /** Consecutive failures since the last successful response. */
   failureCount = 0
+  /** When the first of those requests failed (monotonic). */
+  failingSinceMs: number | undefined
 
   constructor(partition: number) {
     this.partition = partition

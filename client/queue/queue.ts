@@ -66,7 +66,7 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
     const { signal, onError } = options
     const session = new WorkSession(this.#client, this.#ref, handler, { settings, onError })
     this.#host.opened(session)
-    const stop = (): void => void session.close()
+    const stop = (): void => void session.close(signal?.reason)
     if (signal?.aborted) stop()
     signal?.addEventListener('abort', stop, { once: true })
     try {
@@ -88,8 +88,8 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
       ...this.#common(options),
       startTimeoutMs: receiving.leaseMs,
     })
-    this.#host.opened({ ended: session.ended, close: () => session.close().then(() => session.end()) })
-    const stop = (): void => void session.close()
+    this.#host.opened({ ended: session.ended, close: () => session.closeWithClient() })
+    const stop = (): void => void session.shutDown()
     if (signal?.aborted) stop()
     signal?.addEventListener('abort', stop, { once: true })
     try {
@@ -129,8 +129,7 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
   }
 
   #common({
-    onWarning = (message) =>
-      this.#client.warnings.warn('TIDEMARK_QUEUE_SETTINGS', `queue ${this.#ref.name} of group ${this.group}`, message),
+    onWarning,
   }: Pick<ReceiveOptions, 'onWarning'>): Pick<WorkerSettings, 'group' | 'topic' | 'fromEnd' | 'filter' | 'results' | 'onWarning'> {
     const filter = Filter.from(this.#options.filter).conditions
     return {

@@ -29,6 +29,7 @@ export class ReceiveSession<K, V> {
   /** Set while the application is waiting for a job. */
   #wakeUp: PromiseWithResolvers<void> | undefined
   #failure: { readonly error: unknown } | undefined
+  #isShutDown = false
   #closing: Promise<void> | undefined
 
   constructor(client: ClusterClient, ref: TopicRef<K, V, never, never>, settings: ReceiveSettings & WorkerSettings) {
@@ -47,6 +48,10 @@ export class ReceiveSession<K, V> {
       onJob: (lease) => {
         this.#waiting.push(lease)
         this.#wakeUp?.resolve()
+      },
+      onLeaseLost: (lease, error) => {
+        this.#unsettled.delete(lease)
+        this.#worker.warnings.failed(lease, error)
       },
       onFatalError: (error) => {
         this.#failure ??= { error }
@@ -92,6 +97,7 @@ export class ReceiveSession<K, V> {
         this.#unsettled.add(lease)
         return Object.assign(message, this.#jobMethods(lease))
       } catch (error) {
+        this.#worker.warnings.failed(lease, error)
         await this.#worker.settle(lease, JobOutcome.REJECT, { reason: reasonOf(error) })
       }
     }
@@ -106,8 +112,25 @@ export class ReceiveSession<K, V> {
     return this.#closing
   }
 
-  /** Ends the session immediately. */
-  end(): void {
+  /** Closes the session because the application is stopping. */
+  shutDown(): Promise<void> {
+    this.#isShutDown ||= this.#closing === undefined
+    return this.close()
+  }
+
+  /**
+   * Ends the session, and releases the unsettled jobs if a shutdown ended the loop. If the application left the loop by itself, their
+   * leases expire instead: an iterator cannot distinguish `break` from an exception, and a poison job must use up its attempts.
+   */
+  async closeWithClient(): Promise<void> {
+    await this.shutDown()
+    const interrupted = this.#isShutDown ? [...this.#unsettled].filter((lease) => !this.#worker.blocksKey(lease)) : []
+    for (const lease of interrupted) this.#worker.releaseInterrupted(lease)
+    if (interrupted.length > 0) await waitAtMost(this.#client.runtime.timers, LAST_SETTLEMENTS_MS, this.#worker.drained())
+    this.#end()
+  }
+
+  #end(): void {
     this.#worker.end()
     this.#ended.resolve()
   }
@@ -115,11 +138,13 @@ export class ReceiveSession<K, V> {
   async #stop(): Promise<void> {
     this.#worker.stop()
     this.#wakeUp?.resolve()
-    void this.#worker.drained(true).then(() => this.end())
+    void this.#worker.drained(true).then(() => this.#end())
     await waitAtMost(this.#client.runtime.timers, LAST_SETTLEMENTS_MS, this.#worker.drained())
   }
 
-  #jobMethods(lease: Lease): Pick<ReceivedJob<K, V, unknown>, 'attempt' | 'ack' | 'retry' | 'reject' | 'extend' | 'progress'> & Enlistable {
+  #jobMethods(
+    lease: Lease,
+  ): Pick<ReceivedJob<K, V, unknown>, 'attempt' | 'ack' | 'retry' | 'reject' | 'release' | 'extend' | 'progress'> & Enlistable {
     const settle = (outcome: JobOutcome, details?: { readonly afterMs?: number; readonly reason?: string }): Promise<void> => {
       this.#unsettled.delete(lease)
       return this.#worker.settle(lease, outcome, details)
@@ -134,6 +159,7 @@ export class ReceiveSession<K, V> {
       progress: (progress) => this.#worker.report(lease, progress),
       retry: async ({ after = 0, reason = '' } = {}) => settle(JobOutcome.RETRY, { afterMs: retryDelayMs(after, 'after'), reason }),
       reject: (reason = '') => settle(JobOutcome.REJECT, { reason }),
+      release: () => settle(JobOutcome.RETURN),
       extend: async (duration) => this.#worker.settle(lease, JobOutcome.EXTEND, { afterMs: leaseMs(duration, 'the lease') }),
       [ENLIST]: (enlistments) => this.#enlist(lease, enlistments),
     }

@@ -19,7 +19,7 @@ export interface RunningJob<K, V> extends Job<K, V> {
   progress(progress: unknown): void
 }
 
-/** A job from `receive`. The application must settle it once, with `ack`, `retry` or `reject`, or with `tx.ack` in a transaction. */
+/** A job from `receive`. The application must settle it once, with `ack`, `retry`, `reject` or `release`, or with `tx.ack`. */
 export interface ReceivedJob<K, V, Result = unknown> extends RunningJob<K, V> {
   /**
    * Acknowledges the job, and resolves when that is durable. Rejects with `INVALID_RECORD_STATE` if this worker no longer holds the lease,
@@ -30,6 +30,8 @@ export interface ReceivedJob<K, V, Result = unknown> extends RunningJob<K, V> {
   retry(options?: { readonly after?: Duration; readonly reason?: string }): Promise<void>
   /** Moves the job to the dead-letter topic without a retry. */
   reject(reason?: string): Promise<void>
+  /** Returns the job to the queue without using an attempt, for example during a shutdown. */
+  release(): Promise<void>
   /** Makes the lease expire `duration` from now. */
   extend(duration: Duration): Promise<void>
 }
@@ -107,12 +109,12 @@ export interface WorkOptions<K = unknown, V = unknown> extends TakingOptions {
   readonly retry?: RetryOptions
   /**
    * Maximum run time of a handler. When it is exceeded, the handler's signal aborts and the job is retried, even if the handler hangs.
-   * Default: no limit.
+   * With `ordering` or `limits.perKey`, the retry first waits up to one `lease` for the handler to return. Default: no limit.
    */
   readonly timeout?: Duration
   /** How long running handlers may continue after the worker is stopped, before their signal aborts. Default 10 s. */
   readonly closeTimeout?: Duration
-  /** Called when a handler fails, a record cannot be decoded, or a job cannot be settled, for example to log the error. */
+  /** Called when a handler fails, a record cannot be decoded, a lease is lost, or a job cannot be settled. Default: a process warning. */
   readonly onError?: (error: unknown, job: Job<K | Buffer, V | Buffer>) => void
 }
 

@@ -5,7 +5,7 @@ import { formatDuration } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { decodeRecord, StoredMessage } from '../consumer/messages.ts'
 import { HandlerPool } from '../group/handler-pool.ts'
-import { reasonOf } from '../reason.ts'
+import { isInterruption, reasonWithCauses } from '../reason.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
@@ -28,6 +28,8 @@ const PREFETCH_MAX = 1000
 export const START_TIMEOUT_MS = 1000
 /** Minimum time to wait for the last settlements on close. */
 const LAST_SETTLEMENTS_MS = 2000
+/** Maximum time for handlers to return after `closeTimeout` has aborted them. */
+const ABORT_GRACE_MS = 1000
 
 export class WorkSession<K, V> {
   readonly #client: ClusterClient
@@ -38,6 +40,12 @@ export class WorkSession<K, V> {
   readonly #worker: Worker
   readonly #pool: HandlerPool
   readonly #ended = Promise.withResolvers<void>()
+  /** The jobs whose handlers are running and have not timed out. */
+  readonly #running = new Map<Lease, Job<K, V>>()
+  /** The pending retries of jobs whose handlers have timed out but still block their keys, each with a function that ends its wait. */
+  readonly #overdue = new Map<Promise<void>, () => void>()
+  /** The reason of the abort signal that stopped the worker. */
+  #stopReason: unknown
   /** The recent throughput: `doneCount` jobs have finished since `sinceMs`, and `beforeCount` in the `PREFETCH_WINDOW_MS` before that. */
   #recent = { sinceMs: 0, doneCount: 0, beforeCount: 0 }
   /**
@@ -65,6 +73,7 @@ export class WorkSession<K, V> {
     this.#worker = new Worker(client, settings, {
       capacity: () => (this.#suspects.length > 0 ? 0 : settings.concurrency + this.#prefetchCount() - this.#pool.keyCount),
       onJob: (lease) => this.#onJob(lease),
+      onLeaseLost: (lease, error) => this.#report(lease, this.#running.get(lease), error),
       onFatalError: (error) => this.#fail(error),
     })
     this.#pool = new HandlerPool(settings.concurrency, () => this.#worker.schedule())
@@ -86,7 +95,8 @@ export class WorkSession<K, V> {
   }
 
   /** Releases unstarted jobs and gives running handlers time to finish. */
-  close(): Promise<void> {
+  close(stopReason?: unknown): Promise<void> {
+    this.#stopReason ??= stopReason
     this.#closing ??= this.#end()
     return this.#closing
   }
@@ -105,14 +115,16 @@ export class WorkSession<K, V> {
     const { closeTimeoutMs } = this.#settings
     this.#worker.stop()
     this.#pool.clear()
-    const handled = Promise.all([this.#pool.idle(), this.#isolated])
+    const handled = Promise.all([this.#pool.idle(), this.#isolated]).then(() => Promise.all(this.#overdue.keys()))
     await waitAtMost(timers, closeTimeoutMs, this.#committer === undefined ? handled : handled.then(() => this.#committer?.idle()))
     this.#worker.abortAll(new TidemarkError('CLOSED', 'the worker was stopped before the handler finished'))
-    // Give handlers one event loop turn to react to the abort.
+    await waitAtMost(timers, Math.min(ABORT_GRACE_MS, closeTimeoutMs), handled)
     await new Promise<void>((resolve) => timers.nextTurn(resolve))
+    for (const lease of this.#running.keys()) if (!this.#worker.blocksKey(lease)) this.#worker.releaseInterrupted(lease)
     await waitAtMost(timers, Math.max(LAST_SETTLEMENTS_MS, closeTimeoutMs / 2), this.#settled())
     this.#committer?.close()
     this.#worker.end()
+    for (const endWait of this.#overdue.values()) endWait()
     this.#ended.resolve()
   }
 
@@ -181,7 +193,7 @@ export class WorkSession<K, V> {
         Object.defineProperty(job, 'progress', { value: (progress: unknown) => this.#worker.report(lease, progress) })
       } catch (error) {
         const stored = new StoredMessage(this.#ref.name, partition, record, record.key, record.value)
-        this.#settle(lease, Object.assign(stored, { attempt }), JobOutcome.REJECT, error)
+        this.#settleFailure(lease, Object.assign(stored, { attempt }), JobOutcome.REJECT, error)
         return
       }
       if (slice.isSpent()) await slice.next()
@@ -200,19 +212,59 @@ export class WorkSession<K, V> {
     lease.operation = operation
     const handle = async (): Promise<unknown> =>
       output === undefined ? (this.#handler as JobHandler<K, V>)(job, { signal }) : output.fill((tx) => this.#handler(job, { signal, tx }))
+    this.#running.set(lease, job)
+    const timeout = this.#startTimeout()
+    const handling = operation === undefined ? handle() : operation.run(handle)
     try {
-      const returned = await this.#runWithTimeout(lease, operation === undefined ? handle : () => operation.run(handle))
+      const returned = await (timeout === undefined ? handling : Promise.race([handling, timeout.promise]).finally(timeout.cancel))
       if (this.#settings.results !== undefined && !signal.aborted) await this.#keepResult(lease, returned)
-      if (!signal.aborted && output?.isEmpty === false) return await this.#commit(lease, job, output)
-      if (!signal.aborted) this.#settle(lease, job, JobOutcome.DONE)
+      signal.throwIfAborted()
     } catch (error) {
+      this.#running.delete(lease)
       output?.discard()
       operation?.fail(signal.aborted ? signal.reason : error)
-      if (!signal.aborted) this.#settle(lease, job, error instanceof Reject ? JobOutcome.REJECT : JobOutcome.RETRY, error)
+      if (timeout === undefined || error !== timeout.error) return this.#onFailure(lease, job, error)
+      return this.#onTimeout(lease, job, timeout.error, handling)
     }
-    if (signal.aborted) operation?.fail(signal.reason)
-    // The handler was aborted and has returned. Retry the job now, so that other workers do not wait for the lease to expire.
-    if (signal.aborted && lease.endError === undefined) this.#settle(lease, job, JobOutcome.RETRY)
+    this.#running.delete(lease)
+    if (output?.isEmpty === false) await this.#commit(lease, job, output)
+    else this.#settle(lease, job, JobOutcome.DONE)
+  }
+
+  /** Settles a job whose handler has thrown, or has returned after it was aborted. */
+  #onFailure(lease: Lease, job: Job<K, V>, error: unknown): void {
+    const cause: unknown = lease.isAborted ? lease.signal.reason : error
+    if (cause instanceof Reject) this.#settleFailure(lease, job, JobOutcome.REJECT, error)
+    else if (this.#closing !== undefined && isInterruption(cause, this.#stopReason)) this.#worker.releaseInterrupted(lease)
+    else if (!lease.isAborted) this.#settleFailure(lease, job, JobOutcome.RETRY, error)
+    // End the lease of a cancelled job now, so that its key does not wait for the lease to expire.
+    else if (lease.endError === undefined) this.#settle(lease, job, JobOutcome.RETRY)
+  }
+
+  /**
+   * Aborts a handler that has timed out, and retries its job. A job that blocks its key stays leased until the handler has returned, for
+   * at most one lease period, because the handler could otherwise overwrite the results of later jobs. Other keys can use its slot.
+   */
+  async #onTimeout(lease: Lease, job: Job<K, V>, error: TidemarkError, handling: Promise<unknown>): Promise<void> {
+    if (!lease.isAborted) this.#report(lease, job, error)
+    lease.abort(error)
+    const retry = (): void => {
+      if (lease.endError === undefined) this.#settle(lease, job, JobOutcome.RETRY, this.#backoffMs(lease.attempt), error.message)
+    }
+    if (!this.#worker.blocksKey(lease)) return retry()
+    let isHung = true
+    const returned = Promise.withResolvers<void>()
+    void Promise.allSettled([handling]).then(() => {
+      isHung = false
+      returned.resolve()
+    })
+    const retried = waitAtMost(this.#client.runtime.timers, this.#settings.leaseMs, returned.promise).then(() => {
+      this.#overdue.delete(retried)
+      if (isHung && lease.endError === undefined) this.#worker.warnings.keyUnblocked(lease)
+      retry()
+    })
+    this.#overdue.set(retried, returned.resolve)
+    if (lease.isSuspect) await retried
   }
 
   /** Throws a `Reject` if the result cannot be stored, because another attempt would repeat the work and fail in the same way. */
@@ -227,52 +279,48 @@ export class WorkSession<K, V> {
 
   /** Adds the job to the next transaction. Resolves when the next handler may start. */
   async #commit(lease: Lease, job: Job<K, V>, output: TransactionBuffer): Promise<void> {
-    const guarded =
-      (callback: (error: TidemarkError) => void) =>
-      (error: TidemarkError): void => {
-        try {
-          callback(error)
-        } catch (thrown) {
-          this.#fail(thrown)
-        }
-      }
-    const report = guarded((error) => this.#onError?.(error, job))
-    await this.#committer?.add({ lease, output, report, fail: guarded((error) => this.#settle(lease, job, JobOutcome.RETRY, error)) })
+    await this.#committer?.add({
+      lease,
+      output,
+      report: (error) => this.#report(lease, job, error),
+      fail: (error) => this.#settleFailure(lease, job, JobOutcome.RETRY, error),
+    })
   }
 
-  /** Runs the handler. Throws `STALLED` if it exceeds the timeout. */
-  async #runWithTimeout(lease: Lease, handle: () => Promise<unknown>): Promise<unknown> {
+  /** Returns a promise that rejects with `error` after the handler's timeout, or undefined if there is no timeout. */
+  #startTimeout(): { readonly promise: Promise<never>; readonly error: TidemarkError; readonly cancel: () => void } | undefined {
     const { timeoutMs } = this.#settings
-    if (timeoutMs === undefined) return handle()
-    const timedOut = Promise.withResolvers<never>()
+    if (timeoutMs === undefined) return undefined
+    const { promise, reject } = Promise.withResolvers<never>()
     const error = new TidemarkError('STALLED', `the handler timed out after ${formatDuration(timeoutMs)}`)
-    const { timers } = this.#client.runtime
-    const timer = timers.after(timeoutMs, () => {
-      timedOut.reject(error)
-      // Abort the handler's signal only in the next event loop turn. By then the job's retry has been requested, so the job is redelivered
-      // even if the handler keeps running.
-      timers.nextTurn(() => lease.abort(error))
-    })
+    const timer = this.#client.runtime.timers.after(timeoutMs, () => reject(error))
+    return { promise, error, cancel: () => timer.cancel() }
+  }
+
+  /** Passes an error to `onError`, or else emits a warning. `job` is undefined for the lost lease of a job that is not running. */
+  #report(lease: Lease, job: Job<K | Buffer, V | Buffer> | undefined, error: unknown): void {
     try {
-      return await Promise.race([handle(), timedOut.promise])
-    } finally {
-      timer.cancel()
+      if (this.#onError === undefined) this.#worker.warnings.failed(lease, error)
+      else if (job !== undefined) this.#onError(error, job)
+    } catch (thrown) {
+      this.#fail(thrown)
     }
   }
 
+  #settleFailure(lease: Lease, job: Job<K | Buffer, V | Buffer>, outcome: JobOutcome, error: unknown): void {
+    this.#report(lease, job, error ?? new Error(`the handler threw ${String(error)}`))
+    this.#settle(lease, job, outcome, outcome === JobOutcome.RETRY ? this.#backoffMs(lease.attempt) : 0, reasonWithCauses(error))
+  }
+
   /** Reports the outcome of a job to the node. Does not wait for the response, so the next handler can start immediately. */
-  #settle(lease: Lease, job: Job<K | Buffer, V | Buffer>, outcome: JobOutcome, error?: unknown): void {
-    if (error !== undefined) this.#onError?.(error, job)
-    const afterMs = outcome === JobOutcome.RETRY && !lease.signal.aborted ? this.#backoffMs(lease.attempt) : 0
-    const settled = this.#worker.settle(lease, outcome, { afterMs, reason: reasonOf(error) })
+  #settle(lease: Lease, job: Job<K | Buffer, V | Buffer>, outcome: JobOutcome, afterMs = 0, reason = ''): void {
+    const settled = this.#worker.settle(lease, outcome, { afterMs, reason })
     // The span includes the acknowledgement, which reveals whether the lease was lost.
     if (outcome === JobOutcome.DONE) lease.operation?.follow(settled).catch(() => {})
-    settled
-      .catch((settleError: unknown) => {
-        // A cancellation is not a failure of the worker.
-        if (TidemarkError.from(settleError).code !== 'JOB_CANCELLED') this.#onError?.(settleError, job)
-      })
-      .catch((failure: unknown) => this.#fail(failure))
+    settled.catch((settleError: unknown) => {
+      // A cancellation is not a failure of the worker.
+      if (TidemarkError.from(settleError).code !== 'JOB_CANCELLED') this.#report(lease, job, settleError)
+    })
   }
 
   /** Exponential backoff with jitter, so that jobs that failed together are not retried together. */

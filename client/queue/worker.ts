@@ -29,6 +29,7 @@ import { encodeProgress, requireResultSupport } from './job-output.ts'
 import { Lease, type PendingSettlement } from './lease.ts'
 import { type InFlightRequest, QueuePartition } from './queue-partition.ts'
 import type { LeaseSettings } from './settings.ts'
+import { jobName, QueueWarnings } from './warnings.ts'
 import { WorkStreams } from './work-streams.ts'
 
 /** The maximum number of jobs that a node returns in one response. */
@@ -55,14 +56,16 @@ export interface WorkerSettings extends LeaseSettings {
   readonly results?: Codec<unknown, unknown> | undefined
   /** A job that has not started within this time is released. */
   readonly startTimeoutMs: number
-  /** Reports a warning from a node. Called at most once per worker. */
-  readonly onWarning: (message: string) => void
+  /** Reports a warning from a node. Called at most once per worker. Default: a process warning. */
+  readonly onWarning: ((message: string) => void) | undefined
 }
 
 export interface WorkerEvents {
   /** Returns how many more jobs the session can accept. Jobs that have been requested but have not arrived are not subtracted. */
   capacity(): number
   onJob(lease: Lease): void
+  /** Reports that the lease of an unsettled job has expired. */
+  onLeaseLost(lease: Lease, error: TidemarkError): void
   /** Reports a non-retriable error. */
   onFatalError(error: TidemarkError): void
 }
@@ -78,6 +81,7 @@ export interface SettleOptions {
 }
 
 export class Worker {
+  readonly warnings: QueueWarnings
   readonly #id: string
   readonly #client: ClusterClient
   readonly #settings: WorkerSettings
@@ -101,6 +105,7 @@ export class Worker {
     this.#client = client
     this.#settings = settings
     this.#events = events
+    this.warnings = new QueueWarnings(client.warnings, settings)
     this.#checkIntervalMs = Math.min(CHECK_INTERVAL_MS, settings.leaseMs / 10)
     this.#blocks = new BlockDetector(client.runtime.clock, this.#checkIntervalMs)
     this.#ordering = encodeOrdering(settings.ordering !== 'none', policyOf(settings.filter, settings.ordering, settings.limits))
@@ -171,7 +176,8 @@ export class Worker {
    */
   settle(lease: Lease, outcome: JobOutcome, options: SettleOptions = {}): Promise<void> {
     const { afterMs = 0, reason = '', isStart = false, transaction, signal } = options
-    if (this.#state === 'ended') lease.endError ??= () => new TidemarkError('CLOSED', `${this.#nameOf(lease)}: the worker is closed`)
+    if (this.#state === 'ended')
+      lease.endError ??= () => new TidemarkError('CLOSED', `${jobName(this.#settings, lease)}: the worker is closed`)
     if (lease.endError !== undefined) return Promise.reject(lease.endError())
     if (endsLease(outcome)) this.#endLease(lease, () => this.#leaseError(lease, 'was already settled'))
     const { promise, resolve, reject } = createDeferred<void>()
@@ -243,6 +249,7 @@ export class Worker {
     for (const partition of this.#partitions)
       for (const settlement of [...(partition.immediate?.settlements ?? []), ...partition.unsent]) settlement.reject(closed)
     for (const lease of [...this.#leases]) {
+      if (!lease.isInTransaction) this.warnings.unfinished(lease, false)
       lease.abort(closed)
       this.#endLease(lease, () => closed)
     }
@@ -356,6 +363,7 @@ export class Worker {
       this.#onRequestError(request, explainRefusedPolicy(partitionError(response.error)))
       return
     }
+    partition.failingSinceMs = undefined
     if (response.warning !== '' && !this.#hasWarned) this.#warn(response.warning)
     const isTooSoon =
       request.isParked && response.jobs.length === 0 && this.#client.runtime.clock.monotonic() - request.sentMs < MIN_POLL_MS
@@ -373,7 +381,8 @@ export class Worker {
   #warn(message: string): void {
     this.#hasWarned = true
     try {
-      this.#settings.onWarning(message)
+      if (this.#settings.onWarning === undefined) this.warnings.conflictingSettings(message)
+      else this.#settings.onWarning(message)
     } catch (error) {
       this.#events.onFatalError(TidemarkError.from(error))
     }
@@ -399,7 +408,7 @@ export class Worker {
 
   /** Aborts a cancelled job. While its handler runs, the worker keeps extending the lease, which blocks the job's key. */
   #onCancelled({ lease, outcome, afterMs, reject }: PendingSettlement, sentMs: number): void {
-    const error = new TidemarkError('JOB_CANCELLED', `${this.#nameOf(lease)} was cancelled`, { outcome: 'failed' })
+    const error = new TidemarkError('JOB_CANCELLED', `${jobName(this.#settings, lease)} was cancelled`, { outcome: 'failed' })
     if (outcome === JobOutcome.EXTEND) lease.untilMs = sentMs + afterMs
     lease.abort(error)
     if (outcome === JobOutcome.DONE_IN_TRANSACTION) this.#endLease(lease, () => error)
@@ -471,6 +480,9 @@ export class Worker {
   }
 
   #retryLater(partition: QueuePartition, error: TidemarkError): void {
+    const nowMs = this.#client.runtime.clock.monotonic()
+    partition.failingSinceMs ??= nowMs
+    if (nowMs - partition.failingSinceMs >= this.#client.requestTimeoutMs) this.warnings.unreachable(partition.partition, error)
     if (error.code !== 'BUSY') this.#client.updateLeader(this.#settings.topic, partition.partition, error)
     this.#backOff(partition, error.retryAfterMs)
   }
@@ -524,7 +536,12 @@ export class Worker {
       for (const { lease, reject, lastError, mayBeApplied } of late) {
         const why = lastError === undefined ? 'no node accepted the settlement in time' : lastError.message
         const outcome = mayBeApplied ? 'indeterminate' : 'failed'
-        reject(new TidemarkError('REQUEST_TIMED_OUT', `${this.#nameOf(lease)} could not be settled: ${why}`, { cause: lastError, outcome }))
+        reject(
+          new TidemarkError('REQUEST_TIMED_OUT', `${jobName(this.#settings, lease)} could not be settled: ${why}`, {
+            cause: lastError,
+            outcome,
+          }),
+        )
       }
     }
     this.#checkDrained()
@@ -548,11 +565,25 @@ export class Worker {
     this.settle(lease, JobOutcome.RETURN).catch(() => {})
   }
 
+  /** Releases a job that a shutdown has interrupted, so that it uses no attempt. */
+  releaseInterrupted(lease: Lease): void {
+    if (lease.state === 'ended') return
+    this.warnings.unfinished(lease, true)
+    this.release(lease)
+    lease.endError = () => new TidemarkError('CLOSED', `${jobName(this.#settings, lease)}: the worker is closed`)
+  }
+
+  /** Whether other jobs of the same key wait for this lease. It must then be kept while the job may still be running. */
+  blocksKey({ record }: Lease): boolean {
+    return record.key !== null && (this.#settings.ordering !== 'none' || this.#settings.limits.perKey > 0)
+  }
+
   #lose(lease: Lease, how: string): void {
     if (lease.state === 'ended') return
     const error = this.#lostError(lease, `: its lease ${how}`)
     if (!lease.isInTransaction) lease.abort(error)
     this.#endLease(lease, () => error)
+    if (!lease.isInTransaction) this.#events.onLeaseLost(lease, error)
   }
 
   #lostError(lease: Lease, detail: string): TidemarkError {
@@ -560,11 +591,7 @@ export class Worker {
   }
 
   #leaseError(lease: Lease, what: string): TidemarkError {
-    return new TidemarkError('INVALID_RECORD_STATE', `${this.#nameOf(lease)} ${what}`, { outcome: 'failed' })
-  }
-
-  #nameOf({ partition, record }: Lease): string {
-    return `the job ${this.#settings.topic}-${partition} at offset ${record.offset}`
+    return new TidemarkError('INVALID_RECORD_STATE', `${jobName(this.#settings, lease)} ${what}`, { outcome: 'failed' })
   }
 
   #checkDrained(): void {

@@ -2,7 +2,7 @@
 import { isPromise } from 'node:util/types'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { checkChoice } from '../known-options.ts'
-import { reasonOf } from '../reason.ts'
+import { reasonOf, summaryOf } from '../reason.ts'
 import type { TableChange, TableEvents, TableListener } from './types.ts'
 
 type Listener = (event: never) => unknown
@@ -33,15 +33,18 @@ export class TableEmitter<K, V> {
     for (const listener of this.#listeners.change) call(listener, change, this.#changeListenerFailed)
   }
 
-  emitError(error: TidemarkError): void {
-    if (this.#listeners.error.length === 0) this.#warn(`${error.message} (${error.code})`)
+  emitError(error: TidemarkError, summary: string = summaryOf(error)): void {
+    if (this.#listeners.error.length === 0) this.#warn(summary)
     for (const listener of this.#listeners.error) call(listener, error, this.#errorListenerFailed)
   }
 
   readonly #changeListenerFailed = (cause: unknown): void =>
-    this.emitError(new TidemarkError('USAGE', `a change listener threw: ${reasonOf(cause)}`, { cause }))
+    this.emitError(
+      new TidemarkError('USAGE', `a change listener threw: ${reasonOf(cause)}`, { cause }),
+      `a change listener threw: ${summaryOf(cause)}`,
+    )
 
-  readonly #errorListenerFailed = (cause: unknown): void => this.#warn(`an error listener threw: ${reasonOf(cause)}`)
+  readonly #errorListenerFailed = (cause: unknown): void => this.#warn(`an error listener threw: ${summaryOf(cause)}`)
 }
 
 function call(listener: Listener, event: unknown, onFailure: (error: unknown) => void): void {

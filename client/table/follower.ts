@@ -6,6 +6,7 @@ import { observeAbort, unobserveAbort } from '../../runtime/abort.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Admin } from '../admin/admin.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
+import { summaryOf } from '../reason.ts'
 import type { Receipt } from '../types.ts'
 import { checkCompacted } from './compacted-topic.ts'
 import { GapCheck } from './gaps.ts'
@@ -161,6 +162,7 @@ export class Follower {
     const reader: LogReader = new LogReader(client, probe, {
       signal,
       gaps,
+      retrying: (error) => this.#warnStale(error),
       apply: (partition, record) => sink.apply(partition, record),
       advanced: (partition) => {
         if (reader === this.#reader) this.#settleWaiters(reader, partition)
@@ -196,9 +198,14 @@ export class Follower {
     const isOpen = this.#reader !== undefined
     const isRepeated = this.#failure?.code === error.code
     if (!isOpen || FINAL_ERRORS.has(error.code)) this.stop(error)
-    else if (error.retriable) return
+    else if (error.retriable) return this.#warnStale(error)
     else this.#fail(error)
     if (isOpen && !isRepeated) this.#parts.report(error)
+  }
+
+  #warnStale(error: TidemarkError): void {
+    const { client, topic } = this.#parts
+    client.warnings.warn('TIDEMARK_RETRYING', `table ${topic}`, `cannot read its topic, and keeps trying: ${summaryOf(error)}`)
   }
 
   #fail(error: TidemarkError): void {

@@ -49,6 +49,8 @@ export interface LogReaderOptions {
   apply(partition: number, record: RecordView): Promise<void> | undefined
   /** Called after the position of a partition has advanced. */
   advanced(partition: number): void
+  /** Called when the topic's offsets could not be fetched within the request timeout. Reading continues. */
+  retrying(error: TidemarkError): void
 }
 
 export async function probeTopic(client: ClusterClient, topic: string, signal: AbortSignal): Promise<Probe> {
@@ -257,6 +259,7 @@ export class LogReader {
     } catch (caught) {
       const error = TidemarkError.from(caught)
       if (!error.retriable || !this.#isLoaded) this.#failure ??= error
+      else if (!this.#isEnding) this.#options.retrying(error)
     }
     if (!this.#isEnding) this.#scheduleProbe(isAnswered ? PROBE_INTERVAL_MS : PROBE_AFTER_ERROR_MS)
     this.#wake()

@@ -13,6 +13,17 @@ const TRANSIENT_CODES: ReadonlySet<ErrorCode> = new Set([
   'INVALID_PRODUCER_ID_MAPPING',
 ])
 
+/** Errors that one record of the output causes. */
+export const RECORD_CODES: ReadonlySet<ErrorCode> = new Set([
+  'RECORD_TOO_LARGE',
+  'INVALID_RECORD',
+  'INVALID_TIMESTAMP',
+  'UNKNOWN_PARTITION',
+])
+
+/** Errors that all output for the same topic would get. */
+export const TOPIC_CODES: ReadonlySet<ErrorCode> = new Set(['TOPIC_AUTHORIZATION_FAILED', 'UNKNOWN_TOPIC', 'INVALID_TOPIC_NAME'])
+
 export function isTransientFailure(error: TidemarkError): boolean {
   return error.retriable || TRANSIENT_CODES.has(error.code)
 }

@@ -93,3 +93,21 @@ it('commits the results of earlier records before it skips records that were del
   await w.cluster.advance(TRANSACTION_SILENCE_MS + 4000)
   expect([await invoices(w), await committedOf(w)]).toEqual([numbers(6), 9])
 })
+
+it.each([true, false])('writes each result once if output is refused after an unknown outcome (committed: %s)', async (isAnswer) => {
+  const w = await prepared()
+  const ends = hold(w, 'EndTransaction', isAnswer)
+  const member = w.cluster.openClient('member').tm.consumer('orders', { group: 'billing', start: 'earliest', delivery: 'effectively-once' })
+  const run = outcomeOf(
+    member.run(({ value, offset }, { tx }) => tx.send('invoices', { value, partition: offset === 7n ? 9 : 0 }), {
+      onFailure: 'dead-letter',
+    }),
+  )
+  await send(w, 6)
+  await w.cluster.until(() => ends.count > 0, 5000)
+  await send(w, 2, 0, 6)
+  await w.cluster.advance(35_000)
+  ends.release()
+  await w.cluster.advance(TRANSACTION_SILENCE_MS + 10_000)
+  expect([await invoices(w), await committedOf(w), run.isOver]).toEqual([numbers(7), 8, false])
+})

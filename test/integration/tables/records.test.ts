@@ -158,7 +158,9 @@ describe('listeners and lifetime', () => {
     }
     const remove = table.on('change', fail)
     await table.set('a', '1')
-    expect(warn.mock.calls).toEqual([['table listeners: a change listener threw: oops (USAGE)', 'TidemarkWarning', 'TIDEMARK_TABLE_ERROR']])
+    expect(warn.mock.calls).toEqual([
+      [expect.stringMatching(/^table listeners: a change listener threw: Error: oops, at /), 'TidemarkWarning', 'TIDEMARK_TABLE_ERROR'],
+    ])
     table.on('change', async () => fail())
     table.on('error', fail)
     const { changes, errors } = eventsOf(table)
@@ -167,7 +169,11 @@ describe('listeners and lifetime', () => {
     await table.set('a', '3')
     expect([changes, table.isCurrent]).toEqual([['a: 1 -> 2', 'a: 2 -> 3'], true])
     expect(errors.map(({ cause }) => (cause as Error).message)).toEqual(['oops', 'oops', 'oops'])
-    expect(warn).toHaveBeenLastCalledWith('table listeners: an error listener threw: oops', 'TidemarkWarning', 'TIDEMARK_TABLE_ERROR')
+    expect(warn).toHaveBeenLastCalledWith(
+      expect.stringMatching(/^table listeners: an error listener threw: Error: oops, at /),
+      'TidemarkWarning',
+      'TIDEMARK_TABLE_ERROR',
+    )
   })
 
   it('closing the client finishes pending writes and closes its tables, which stay readable', async () => {
