@@ -1,6 +1,6 @@
 /** Builds the `tidemark` invocation used in commands that the CLI suggests to the user. */
 import { existsSync } from 'node:fs'
-import { dirname, join, relative } from 'node:path'
+import { dirname, isAbsolute, join, relative, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { BOOTSTRAP_DEFAULT } from './connection/connect.ts'
 import { currentAddresses } from './connection/contexts.ts'
@@ -25,7 +25,7 @@ export function commandName(): string {
   const root = dirname(dirname(fileURLToPath(import.meta.url)))
   if (existsSync(join(root, 'scripts/run.mjs'))) {
     const launcher = relative(process.cwd(), join(root, 'tidemark'))
-    return launcher.startsWith('.') ? launcher : `./${launcher}`
+    return launcher.startsWith('.') || isAbsolute(launcher) ? launcher : `.${sep}${launcher}`
   }
   return process.env.npm_command === 'exec' ? 'npx tidemark' : 'tidemark'
 }
