@@ -3,6 +3,7 @@
  */
 import fs from 'node:fs'
 import { mkdir, open as openAsync, readdir, rename, rm, stat, statfs } from 'node:fs/promises'
+import { retryWhileBusy } from './busy-files.ts'
 import { takeLock } from './node-lock.ts'
 import { dirname } from 'node:path'
 import { type FileHandle, type Files, type FileStat, type OpenMode, systemCodeOf } from './runtime.ts'
@@ -101,6 +102,12 @@ class NodeFileHandle implements FileHandle {
   }
 }
 
+function open(path: string, mode: OpenMode): Promise<FileHandle> {
+  return new Promise((resolve, reject) => {
+    fs.open(path, FLAGS[mode], 0o644, (error, fd) => (error === null ? resolve(new NodeFileHandle(path, fd)) : reject(error)))
+  })
+}
+
 function dropBytes(buffers: readonly Buffer[], count: number): readonly Buffer[] {
   let remaining = count
   let index = 0
@@ -155,27 +162,24 @@ const flushDrive = flushOf(process.platform)
 
 export const nodeFiles: Files = {
   ...(flushDrive !== undefined && { flushDrive }),
-  open(path, mode) {
-    return new Promise((resolve, reject) => {
-      fs.open(path, FLAGS[mode], 0o644, (error, fd) => (error === null ? resolve(new NodeFileHandle(path, fd)) : reject(error)))
-    })
-  },
+  open: (path, mode) => retryWhileBusy(() => open(path, mode)),
   list: (path) => readdir(path),
   async stat(path) {
     try {
-      return statOf(await stat(path))
+      return statOf(await retryWhileBusy(() => stat(path)))
     } catch (error) {
       if (systemCodeOf(error) === 'ENOENT') return undefined
       throw error
     }
   },
-  makeDirectory: (path) => makeDirectory(path),
-  rename: (from, to) => rename(from, to),
+  makeDirectory: (path) => retryWhileBusy(() => makeDirectory(path)),
+  rename: (from, to) => retryWhileBusy(() => rename(from, to)),
   async remove(path) {
-    await rm(path, { force: true })
+    await retryWhileBusy(() => rm(path, { force: true }))
   },
   async removeTree(path) {
-    await rm(path, { recursive: true, force: true })
+    // On Windows, a directory is not empty until other programs have closed its removed files. `maxRetries` covers that error.
+    await retryWhileBusy(() => rm(path, { recursive: true, force: true, maxRetries: process.platform === 'win32' ? 3 : 0 }))
   },
   async syncDirectory(path) {
     // Windows cannot open a directory, and makes directory entries durable without a sync.

@@ -8,10 +8,13 @@
  * A process claims a number by hard-linking a fully written file to that name, which succeeds for only one process. To take over a stale
  * lock, it claims the next number. The file with the largest number is never removed or reassigned, so a lock that one process has found
  * stale cannot meanwhile become the live lock of another. The start time distinguishes the holder from a later process with the same pid.
+ * On macOS and Windows the file has only the pid, and a process that started after the file's modification time is not the holder.
  * The lock does not work across pid namespaces, such as containers that share a volume.
  */
-import { link, readdir, readFile, realpath, rm, truncate, writeFile } from 'node:fs/promises'
+import { link, readdir, readFile, realpath, rm, stat, truncate, utimes, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
+import { retryWhileBusy } from './busy-files.ts'
+import { hasFixedStartTimes, processStartMs } from './process-start.ts'
 import { randomBytes } from './random-bytes.ts'
 import { type DirectoryLock, systemCodeOf } from './runtime.ts'
 
@@ -20,6 +23,9 @@ const held = new Set<string>()
 
 /** The maximum number of attempts to acquire a lock that other processes keep acquiring and releasing. */
 const ATTEMPTS_MAX = 16
+
+/** Allows for file systems that round modification times. */
+const MODIFIED_TOLERANCE_MS = 2000
 
 /** Acquires the lock at the given path. Rejects with `ELOCKED`, naming the holder, if this or another process holds it. */
 export async function takeLock(givenPath: string): Promise<DirectoryLock> {
@@ -37,7 +43,7 @@ export async function takeLock(givenPath: string): Promise<DirectoryLock> {
 
 async function release(path: string, name: string): Promise<void> {
   if (!held.delete(path)) return
-  await truncate(name, 0).catch((error: unknown) => {
+  await retryWhileBusy(() => truncate(name, 0)).catch((error: unknown) => {
     if (systemCodeOf(error) !== 'ENOENT') throw error
   })
 }
@@ -46,6 +52,7 @@ async function takeNumber(path: string): Promise<string> {
   const prepared = `${path}-${randomBytes(16).toString('hex')}`
   await writeFile(prepared, `${await processIdentity(process.pid)}\n`)
   try {
+    if (hasFixedStartTimes()) await stamp(prepared)
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       const newest = Math.max(0, ...(await numbersOf(path)))
       if (newest > 0) await checkFree(`${path}.${newest}`)
@@ -56,13 +63,23 @@ async function takeNumber(path: string): Promise<string> {
       const numbers = await numbersOf(path)
       const isNewest = Math.max(...numbers) === own
       const obsolete = isNewest ? numbers.filter((number) => number < own) : [own]
-      await Promise.all(obsolete.map((number) => rm(`${path}.${number}`, { force: true })))
+      await Promise.all(obsolete.map((number) => remove(`${path}.${number}`)))
       if (isNewest) return `${path}.${own}`
     }
     throw Object.assign(new Error(`cannot acquire the lock ${path}: other processes keep acquiring it`), { code: 'ELOCKED' })
   } finally {
-    await rm(prepared, { force: true })
+    await remove(prepared)
   }
+}
+
+/** Sets a modification time that is not before this process's start, even if the clock was set back or a file server's clock is behind. */
+function stamp(name: string): Promise<void> {
+  const seconds = Math.max(Date.now(), performance.timeOrigin) / 1000
+  return retryWhileBusy(() => utimes(name, seconds, seconds))
+}
+
+function remove(name: string): Promise<void> {
+  return retryWhileBusy(() => rm(name, { force: true }))
 }
 
 async function numbersOf(path: string): Promise<number[]> {
@@ -75,7 +92,7 @@ async function numbersOf(path: string): Promise<number[]> {
 
 async function linkIfAbsent(from: string, to: string): Promise<boolean> {
   try {
-    await link(from, to)
+    await retryWhileBusy(() => link(from, to))
     return true
   } catch (error) {
     if (systemCodeOf(error) === 'EEXIST') return false
@@ -88,14 +105,21 @@ async function linkIfAbsent(from: string, to: string): Promise<boolean> {
  * the caller will find that one.
  */
 async function checkFree(name: string): Promise<void> {
-  const text = await readFile(name, 'utf8').catch((error: unknown) => {
+  const text = await retryWhileBusy(() => readFile(name, 'utf8')).catch((error: unknown) => {
     if (systemCodeOf(error) === 'ENOENT') return ''
     throw error
   })
   const identity = text.trim()
   const pid = Number(identity.split(' ')[0])
   if (!Number.isInteger(pid) || pid <= 0 || !isAlive(pid) || (await isZombie(pid))) return
-  if ((await processIdentity(pid)) === identity) throw lockedError(name, pid)
+  if ((await processIdentity(pid)) === identity && !(await startedAfter(pid, name))) throw lockedError(name, pid)
+}
+
+/** Whether the process is known to be newer than the lock file. If a lookup fails, the process counts as the holder. */
+async function startedAfter(pid: number, name: string): Promise<boolean> {
+  if (!hasFixedStartTimes()) return false
+  const [startMs, file] = await Promise.all([processStartMs(pid), stat(name).catch(() => undefined)])
+  return startMs !== undefined && file !== undefined && startMs > file.mtimeMs + MODIFIED_TOLERANCE_MS
 }
 
 function isAlive(pid: number): boolean {

@@ -3,7 +3,7 @@
  *
  * It is the same node as in production and uses real sockets. Its data is kept in memory, unless you configure a directory.
  */
-import { mkdtemp, rm } from 'node:fs/promises'
+import { mkdtemp } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type ConfigOverrides, defaultNodeConfig } from '../broker/config/config.ts'
@@ -14,6 +14,7 @@ import { connect, type Tidemark } from '../client/connect.ts'
 import type { ConnectOptions } from '../client/types.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { nodeRuntime, silentLog } from '../runtime/node.ts'
+import { nodeFiles } from '../runtime/node-files.ts'
 import type { Log, Runtime } from '../runtime/runtime.ts'
 import { MemoryFiles } from './memory-files.ts'
 
@@ -73,7 +74,7 @@ async function openStorage(storage: NonNullable<StartTidemarkOptions['storage']>
   if (storage === 'memory') return { dataDir: '/tidemark', files: new MemoryFiles(), quorumStore: memoryQuorum(), remove: async () => {} }
   if (storage !== 'disk') return { dataDir: storage.path, files: undefined, quorumStore: undefined, remove: async () => {} }
   const dataDir = await mkdtemp(join(tmpdir(), 'tidemark-test-'))
-  return { dataDir, files: undefined, quorumStore: undefined, remove: () => rm(dataDir, { recursive: true, force: true }) }
+  return { dataDir, files: undefined, quorumStore: undefined, remove: () => nodeFiles.removeTree(dataDir) }
 }
 
 class EmbeddedNode implements TestTidemark {

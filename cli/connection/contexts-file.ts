@@ -6,6 +6,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { decodeText } from '../../protocol/text-files.ts'
 import type { TlsFiles } from './tls-options.ts'
 import type { AuthFlags } from './auth-options.ts'
+import { retryWhileBusySync } from '../../runtime/busy-files.ts'
 
 export interface KnownCluster {
   readonly addresses: string
@@ -72,7 +73,7 @@ export function writeContexts({ current, clusters }: Contexts): void {
     ...(logins.length > 0 && { logins: Object.fromEntries(logins) }),
   }
   writeFileSync(temporaryPath, `${JSON.stringify(content, undefined, 2)}\n`, { mode: 0o600 })
-  renameSync(temporaryPath, path)
+  retryWhileBusySync(() => renameSync(temporaryPath, path))
 }
 
 function contextsFile(): string {

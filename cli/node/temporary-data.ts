@@ -1,6 +1,6 @@
 /** Deletes the data of `dev --temporary`, except for directories still in use by a node that was restarted manually. */
 import { existsSync } from 'node:fs'
-import { readdir, rm } from 'node:fs/promises'
+import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { nodeFiles } from '../../runtime/node-files.ts'
 
@@ -13,7 +13,7 @@ export async function removeUnused(directory: string): Promise<void> {
   const names = await readdir(directory)
   const used = await Promise.all(names.filter((name) => name.startsWith('node-')).map((name) => removeUnlessLocked(join(directory, name))))
   const inUse = used.filter((path) => path !== undefined)
-  if (inUse.length === 0) return rm(directory, { recursive: true, force: true })
+  if (inUse.length === 0) return nodeFiles.removeTree(directory)
   for (const path of inUse)
     process.stderr.write(`Keeping ${path} because a node is still using it. Delete it after the node has stopped.\n`)
 }
@@ -23,7 +23,7 @@ async function removeUnlessLocked(path: string): Promise<string | undefined> {
   const { lockDataDir } = await import('../../log/data-dir.ts')
   try {
     const lock = await lockDataDir(nodeFiles, path)
-    await rm(path, { recursive: true, force: true })
+    await nodeFiles.removeTree(path)
     await lock.release()
     return undefined
   } catch (error) {

@@ -8,6 +8,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { quoted, wholeNumber } from '../terminal/arguments.ts'
 import type { Issued, CertificateOptions } from './certificate-maker.ts'
 import { note } from '../terminal/output.ts'
+import { retryWhileBusySync } from '../../runtime/busy-files.ts'
 
 interface CertFlags {
   readonly out: string
@@ -87,6 +88,6 @@ function writeIssued(directory: string, name: string, { cert, key }: Issued): vo
     [join(directory, `${name}.pem`), cert, 0o644],
   ] as const) {
     writeFileSync(`${path}.new`, text, { mode })
-    renameSync(`${path}.new`, path)
+    retryWhileBusySync(() => renameSync(`${path}.new`, path))
   }
 }
