@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { PROGRAM } from '../command-line.ts'
 import { quoted } from '../terminal/arguments.ts'
-import { onInterrupt } from '../terminal/interrupts.ts'
+import { onInterrupt, STOP_WITH_PARENT } from '../terminal/interrupts.ts'
 
 const READY_TIMEOUT_MS = 30_000
 const POLL_INTERVAL_MS = 25
@@ -47,9 +47,9 @@ export async function startDevCluster(
   let isReady = false
   const stop = (): void => {
     isInterrupted = true
-    for (const node of nodes) node.kill('SIGTERM')
+    for (const node of nodes) if (node.connected) node.disconnect()
   }
-  onInterrupt(stop)
+  onInterrupt(stop, { orHangup: true })
   const ended = Promise.all(
     nodes.map((node, at) =>
       waitForExit(node, (exitReason) => {
@@ -74,10 +74,18 @@ export async function startDevCluster(
 }
 
 function startNode(line: readonly string[], pushAllow: string): ChildProcess {
-  // A separate process group keeps Ctrl-C from reaching the node directly. This process stops the nodes gracefully instead.
+  // A separate process group keeps Ctrl-C from reaching the node directly. The node stops gracefully when its IPC channel
+  // closes, which also works if this process is killed, and on Windows, where SIGTERM cannot be handled.
   return spawn(process.execPath, [PROGRAM, ...line], {
-    stdio: ['ignore', 'ignore', 'inherit'],
-    env: { TIDEMARK_LOG_LEVEL: 'warn', TIDEMARK_AUTO_CREATE_TOPICS: 'true', TIDEMARK_PUSH_ALLOW: pushAllow, ...process.env },
+    stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
+    env: {
+      TIDEMARK_LOG_LEVEL: 'warn',
+      TIDEMARK_AUTO_CREATE_TOPICS: 'true',
+      TIDEMARK_PUSH_ALLOW: pushAllow,
+      ...process.env,
+      [STOP_WITH_PARENT]: 'true',
+    },
+    windowsHide: true,
     detached: true,
   })
 }

@@ -14,8 +14,8 @@ import { releaseMemoryWhenIdle } from './release-memory.ts'
 const TUNED_AFTER_MS = 100
 
 /**
- * Starts the node, calls `started`, and resolves when the node has stopped. The first SIGTERM or SIGINT triggers a graceful shutdown, even
- * during startup; the second exits immediately. A fatal error also stops the node.
+ * Starts the node, calls `started`, and resolves when the node has stopped. The first SIGTERM, SIGINT or SIGHUP triggers a graceful
+ * shutdown, even during startup; a further SIGTERM or SIGINT exits immediately. A fatal error also stops the node.
  */
 export async function runNode({ config, entries }: LoadedConfig, started: (node: RunningNode) => void | Promise<void>): Promise<void> {
   const [{ startNode }, { createLog }, { nodeRuntime }] = await Promise.all([
@@ -26,11 +26,12 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   const log = createLog(config, process.stderr.isTTY ?? false)
   const stop = new AbortController()
   const stopping = Promise.withResolvers<'signal'>()
-  onInterrupt(() => {
+  const shutDown = (): void => {
     forceExitAfter(config.shutdownTimeoutMs, log)
     stop.abort()
     stopping.resolve('signal')
-  })
+  }
+  onInterrupt(shutDown, { orHangup: true })
   const runtime = nodeRuntime(log)
   const node = await startUnlessStopped(
     () => startNode(config, runtime, { configEntries: entries, signal: stop.signal, openConsole }),

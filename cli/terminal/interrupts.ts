@@ -7,15 +7,28 @@ import { EXIT } from './exit-codes.ts'
  */
 const DUPLICATE_SIGNAL_WINDOW_MS = 200
 
-/** Calls `stop` on the first SIGINT or SIGTERM. A later signal exits immediately. */
-export function onInterrupt(stop: () => void): void {
+/** The environment variable that marks a node of `dev --nodes`, which stops when the IPC channel to its parent closes. */
+export const STOP_WITH_PARENT = '_TIDEMARK_STOP_WITH_PARENT'
+
+/**
+ * Calls `stop` on the first SIGINT or SIGTERM. A later signal exits immediately. With `orHangup`, the closing of the terminal (SIGHUP) also
+ * calls `stop`.
+ */
+export function onInterrupt(stop: () => void, { orHangup = false } = {}): void {
   let sinceMs: number | undefined
+  const stopOnce = (): void => {
+    if (sinceMs !== undefined) return
+    sinceMs = performance.now()
+    stop()
+  }
   const interrupt = (): void => {
-    if (sinceMs === undefined) {
-      sinceMs = performance.now()
-      stop()
-    } else if (performance.now() - sinceMs > DUPLICATE_SIGNAL_WINDOW_MS) process.exit(EXIT.interrupted)
+    if (sinceMs !== undefined && performance.now() - sinceMs > DUPLICATE_SIGNAL_WINDOW_MS) process.exit(EXIT.interrupted)
+    stopOnce()
   }
   process.on('SIGINT', interrupt)
   process.on('SIGTERM', interrupt)
+  if (orHangup) process.on('SIGHUP', stopOnce)
+  if (process.env[STOP_WITH_PARENT] === undefined) return
+  process.once('disconnect', stopOnce).channel?.unref()
+  if (!process.connected) stopOnce()
 }

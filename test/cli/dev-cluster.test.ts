@@ -38,6 +38,22 @@ it('dev --nodes 3 runs a cluster, prints its addresses and stops every node on C
   }
 })
 
+it.for([
+  { signal: 'SIGHUP', flags: [] },
+  { signal: 'SIGHUP', flags: ['--nodes', '1'] },
+  { signal: 'SIGKILL', flags: ['--nodes', '1'] },
+] as const)('dev $flags shuts its nodes down gracefully after $signal', async ({ signal, flags }, { onTestFinished }) => {
+  const child = startCli(['dev', ...flags, '--port', '0', '--temporary'])
+  const [, directory = ''] = /data is in (\S+)/.exec(await untilPrinted(child, /Health:/)) ?? []
+  onTestFinished(() => rm(directory, { recursive: true, force: true }))
+  // The nodes inherit standard error, so it ends when all of them have exited.
+  const ended = finished(child)
+  child.kill(signal)
+  await ended
+  if (signal === 'SIGHUP') expect(existsSync(directory)).toBe(false)
+  else expect(existsSync(join(directory, 'node-1/clean-shutdown'))).toBe(true)
+})
+
 it('dev --nodes rejects an out-of-range count', async () => {
   const child = spawn(process.execPath, [PROGRAM, 'dev', '--nodes', '99'], { stdio: ['ignore', 'ignore', 'pipe'] })
   let text = ''
