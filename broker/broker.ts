@@ -23,6 +23,7 @@ import type { GroupCoordinator } from './groups/coordinator.ts'
 import type { RemoteGroups } from './groups/operations/groups.ts'
 import { ByteBudget } from './limits/backpressure.ts'
 import { Counters } from './limits/counters.ts'
+import { Disconnects } from './limits/disconnects.ts'
 import { ReadMemory } from './limits/read-memory.ts'
 import { ResponseMemory } from './limits/response-memory.ts'
 import type { ClusterTime } from './membership/cluster-time.ts'
@@ -154,6 +155,8 @@ export class Broker implements PartitionServices {
   readonly responseMemory: ResponseMemory
   readonly readMemory: ReadMemory
   readonly offsetLookups: OffsetLookups
+  /** Undefined unless `disconnect_timeout` is set. */
+  readonly disconnects: Disconnects | undefined
   readonly counters: Counters = new Counters()
   readonly #connections = new Map<string, ByteBudget>()
   readonly #ackTimeouts: AckTimeouts
@@ -211,6 +214,7 @@ export class Broker implements PartitionServices {
     })
     this.responseMemory = new ResponseMemory(RESPONSE_MEMORY_FACTOR * config.limits.fetchBytesMax)
     this.readMemory = new ReadMemory(config.limits.readMemoryBytes, runtime)
+    this.disconnects = config.disconnectTimeoutMs > 0 ? new Disconnects(runtime.timers, config.disconnectTimeoutMs) : undefined
     this.offsetLookups = new OffsetLookups(this.readMemory)
   }
 
@@ -280,6 +284,7 @@ export class Broker implements PartitionServices {
   /** Rejects new requests and completes the parked ones. */
   stopServing(): void {
     this.#state = 'stopping'
+    this.disconnects?.close()
     this.router.stopRetrying()
     this.purgatory.wakeAll()
     const reason = new TidemarkError('SHUTTING_DOWN', undefined, { retryAfterMs: 500 })
@@ -328,6 +333,7 @@ export class Broker implements PartitionServices {
    * partitions.
    */
   connectionClosed(peer: string): void {
+    if (!this.isStopping) this.disconnects?.connectionClosed(peer)
     this.#connections.delete(peer)
   }
 

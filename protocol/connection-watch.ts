@@ -27,6 +27,8 @@ export interface WatchRules {
   isAwaited(): boolean
   /** Sends a ping, for protocols without their own keepalive. Called when a response is outstanding and half of `quietMs` has elapsed. */
   ping?(): void
+  /** Called before an inactive socket is destroyed. */
+  onTimeout?(): void
 }
 
 /** Effectively no timeout: 24 days, the maximum delay of a Node timer. */
@@ -40,7 +42,7 @@ const CHECK_INTERVAL_MAX_MS = 2000
  * Destroys the socket if it stays inactive for longer than the rules allow. The checks run on the socket's `timeout` event, which HTTP/2
  * does not use itself.
  */
-export function watchConnection(socket: WatchedSocket, { quietMs, sendingMs, firstByteMs, isAwaited, ping }: WatchRules): void {
+export function watchConnection(socket: WatchedSocket, { quietMs, sendingMs, firstByteMs, isAwaited, ping, onTimeout }: WatchRules): void {
   const intervalMs = Math.min(CHECK_INTERVAL_MAX_MS, Math.ceil(Math.min(quietMs, firstByteMs) / CHECKS_MIN))
   const bytesBefore = socket.bytesRead
   let readBytes = bytesBefore
@@ -61,6 +63,7 @@ export function watchConnection(socket: WatchedSocket, { quietMs, sendingMs, fir
     const limitMs = !hasReceived ? firstByteMs : unsentBytes > 0 ? sendingMs : quietMs
     // The last activity may have happened up to one interval before it was observed.
     if ((idleChecks + 1) * intervalMs >= limitMs) {
+      onTimeout?.()
       socket.destroy()
       return
     }

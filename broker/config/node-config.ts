@@ -159,6 +159,7 @@ export interface NodeConfig {
   /** The period in which scrubbing verifies the checksums of all data on the node. 0 disables scrubbing. */
   readonly scrubPeriodMs: number
   readonly shutdownTimeoutMs: number
+  readonly disconnectTimeoutMs: number
   readonly advertiseWaitMs: number
   /** The initial quorum. If this and `join` are empty, the node is the only voter. */
   readonly voters: readonly VoterAddress[]

@@ -277,6 +277,12 @@ const ROWS = {
     defaultText: '1s',
     text: 'Interval between heartbeats to the active controller. At most half of `session_timeout`.',
   },
+  disconnect_timeout: {
+    field: 'disconnectTimeoutMs',
+    type: duration(0, 600_000),
+    defaultText: '0ms',
+    text: "Time after which the group sessions and job leases of a library client expire if it has closed its connection and sent no further request. 0 disables this; `tidemark dev` uses 1s. Not for production: if a proxy drops a running client's connection, two clients can process the same records at once.",
+  },
   election_timeout: {
     field: 'electionTimeoutMs',
     type: duration(50, 600_000),

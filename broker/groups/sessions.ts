@@ -27,7 +27,7 @@ interface Session {
   rebalanceStartMs: number
   /** When another process last tried to join with this member's instance id. */
   takeoverAttemptMs: number
-  /** The timeout that replaces the session timeout while the assignment is reserved for a process that is taking over the instance id. */
+  /** Replaces the session timeout after the member has exited, or while another process is taking over its instance id. */
   graceMs: number | undefined
   /** The partitions that a Kafka consumer last reported, plus those sent to it since. Undefined until its first report. */
   possiblyOwned?: ReadonlySet<PartitionKey>
@@ -115,6 +115,12 @@ export class Sessions {
     if (session === undefined) return
     session.lastHeartbeatMs = nowMs
     session.graceMs = TAKEOVER_WINDOW_MS
+  }
+
+  /** Makes the session expire at the next check, unless a heartbeat arrives first. */
+  expire(memberId: string): void {
+    const session = this.#sessions.get(memberId)
+    if (session !== undefined) session.graceMs = 0
   }
 
   expired(members: ReadonlyMap<string, Member>, nowMs: number): ExpiredMember[] {

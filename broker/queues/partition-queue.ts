@@ -163,6 +163,14 @@ export class PartitionQueue {
     this.#settle(worker, settlements)
   }
 
+  /** Shortens leases so that they expire. Unlike a release, an expiry counts against a job that keeps crashing its workers. */
+  expireLeases(worker: string, jobs: readonly { readonly offset: number; readonly attempts: number }[]): void {
+    const settlements = jobs.map(
+      ({ offset, attempts }): Settlement => ({ offset, attempt: attempts, outcome: { kind: 'extend', leaseMs: 1 } }),
+    )
+    this.#settle(worker, settlements)
+  }
+
   /** Pauses or resumes delivery. When the group resumes, the waiting requests are served immediately. */
   setPaused(isPaused: boolean): void {
     if (isPaused === this.#isPaused) return

@@ -52,6 +52,7 @@ export class Queues {
   readonly #unsubscribe: () => void
   /** The timer that drops idle queues. It runs only while there are queues. */
   #idleTimer: Timer | undefined
+  #isClosed = false
 
   constructor(broker: QueuesDeps, { isUpToDate, graceMs }: { readonly isUpToDate: () => boolean; readonly graceMs: () => number }) {
     const { config, view, controller, runtime, time, catchUp, partitions } = broker
@@ -126,6 +127,14 @@ export class Queues {
     return queue?.waitingCount ?? 0
   }
 
+  /** Expires the leases of a worker that has exited, on a partition that this node leads. */
+  async expireLeases(group: string, { topic, partition }: TopicPartition, worker: string): Promise<void> {
+    const led = this.#broker.partitions.find(topic, partition, undefined)
+    const { jobs } = await this.#peek({ group, topicId: led.topicId, partition }, this.#broker.config.queues.unfinished)
+    const leased = jobs.filter((job) => job.state === 'leased' && job.worker === worker)
+    if (leased.length > 0 && !this.#isClosed) this.at(group, led).expireLeases(worker, leased)
+  }
+
   /** Cancels a job of a queue that this node coordinates. */
   async cancelJob(query: JobQuery & { readonly offsets: readonly [number] }): Promise<JobStatus> {
     const status = await this.jobs.cancel(query)
@@ -145,6 +154,7 @@ export class Queues {
   }
 
   close(reason: TidemarkError): void {
+    this.#isClosed = true
     this.#unsubscribe()
     this.#idleTimer?.cancel()
     this.#idleTimer = undefined
@@ -201,14 +211,14 @@ export class Queues {
     return nextOffset !== undefined && allNodesSupport(this.#broker.view.image, 'queue-origin')
   }
 
-  async #peek(queueId: QueueId): Promise<PeekResult> {
+  async #peek(queueId: QueueId, max = 0): Promise<PeekResult> {
     const { router } = this.#broker
     return router.toLeader(THIS_NODE, await this.coordinatorOf(queueId), {
       kind: 'read',
       timeoutMs: DECIDE_TIMEOUT_MS,
       retryMs: router.failoverMs,
-      local: () => this.coordinator.peek(queueId, 0),
-      remote: (node) => node.peekQueue(queueId, 0),
+      local: () => this.coordinator.peek(queueId, max),
+      remote: (node) => node.peekQueue(queueId, max),
     })
   }
 

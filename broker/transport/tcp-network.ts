@@ -10,7 +10,7 @@ import { quietLog } from '../limits/quiet-log.ts'
 import { DirectServer } from './direct/direct-server.ts'
 import type { HttpNode } from './http/http-node.ts'
 import type { NodeNetwork, ServedNode } from './node-network.ts'
-import { Ports } from './port.ts'
+import { Ports, peerOf } from './port.ts'
 import type { BudgetRuntime } from './receive-budget.ts'
 
 /**
@@ -91,7 +91,10 @@ async function openGrpc(node: ServedNode, { limits, listen }: NodeConfig, runtim
   const grpc = openGrpcServer(limits, runtime, listen.length, guard, () => broker() === undefined)
   addNodeServices(grpc.server, node)
   addServices(grpc.server, broker)
-  return { inject: grpc.inject, drain: grpc.shutdown }
+  return {
+    inject: (socket, listenerIndex) => grpc.inject(socket, listenerIndex, () => broker()?.disconnects?.forgetConnection(peerOf(socket))),
+    drain: grpc.shutdown,
+  }
 }
 
 async function openHttp(node: HttpNode): Promise<ProtocolServer> {

@@ -81,6 +81,7 @@ function startNode(line: readonly string[], pushAllow: string): ChildProcess {
     env: {
       TIDEMARK_LOG_LEVEL: 'warn',
       TIDEMARK_AUTO_CREATE_TOPICS: 'true',
+      TIDEMARK_DISCONNECT_TIMEOUT: '1s',
       TIDEMARK_PUSH_ALLOW: pushAllow,
       ...process.env,
       [STOP_WITH_PARENT]: 'true',

@@ -19,7 +19,8 @@ interface DevFlags extends NodeFlags {
   readonly nodes?: string
 }
 
-const DEFAULTS = { log_level: 'warn', auto_create_topics: 'true' }
+/** With `disconnect_timeout`, an application that a file watcher restarts does not wait for its previous session to expire. */
+const DEFAULTS = { log_level: 'warn', auto_create_topics: 'true', disconnect_timeout: '1s' }
 
 /** The maximum value of `--nodes`: about as many nodes as a laptop can run comfortably. */
 const NODES_MAX = 9

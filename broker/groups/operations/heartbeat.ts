@@ -4,6 +4,7 @@ import { hostOf } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { AccessServices } from '../../access/services.ts'
 import type { Decision } from '../../coordinator/shard.ts'
+import type { Disconnects } from '../../limits/disconnects.ts'
 import type { GroupCoordinator, GroupShard } from '../coordinator.ts'
 import type { GroupRecord } from '../group-state.ts'
 import type { LiveGroup } from '../live-group.ts'
@@ -15,6 +16,7 @@ import { type HeartbeatResult, heartbeatResponse } from './heartbeat-response.ts
 
 export type HeartbeatDeps = Pick<AccessServices, 'catchUp' | 'checkServing' | 'config' | 'guard' | 'runtime' | 'time' | 'view'> & {
   readonly groups: GroupCoordinator
+  readonly disconnects?: Disconnects | undefined
 }
 
 export async function heartbeat(context: RequestContext, broker: HeartbeatDeps, request: HeartbeatRequest): Promise<HeartbeatResult> {
@@ -25,6 +27,7 @@ export async function heartbeat(context: RequestContext, broker: HeartbeatDeps, 
   const beat = parseHeartbeat(request, config.groups)
   const shard = await prepareHeartbeat(broker, request.group, beat)
   const response = await shard.change(request.group, (group) => applyHeartbeat(context, broker, group, beat))
+  if (broker.disconnects !== undefined) watchMember(broker.disconnects, context, shard, request, beat)
   const waitMs = Math.min(request.maxWaitMs, response.heartbeatIntervalMs)
   const hasChanged = response.memberEpoch !== beat.memberEpoch || response.isPaused !== (request.lastPaused ?? response.isPaused)
   if (beat.intent !== 'stay' || hasChanged || waitMs === 0) return response
@@ -33,6 +36,19 @@ export async function heartbeat(context: RequestContext, broker: HeartbeatDeps, 
     records: [],
     respond: () => heartbeatResponse(group, beat, group.state.members.get(beat.memberId), broker),
   }))
+}
+
+/** Expires the session early if the member exits. A member that does not long-poll may use a new connection for each heartbeat. */
+function watchMember(
+  disconnects: Disconnects,
+  { peer }: RequestContext,
+  shard: GroupShard,
+  { group, maxWaitMs }: HeartbeatRequest,
+  { memberId, intent }: Heartbeat,
+): void {
+  const client = JSON.stringify([group, memberId])
+  if (intent !== 'stay' || maxWaitMs === 0) disconnects.forget(client)
+  else disconnects.watch(client, peer, () => shard.entities.get(group)?.sessions.expire(memberId))
 }
 
 /** Requires `read` on the group and `describe` on each named topic. A pattern matches only topics that the member may read. */

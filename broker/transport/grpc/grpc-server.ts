@@ -14,8 +14,11 @@ import { sendWithoutCopy } from './zero-copy-responses.ts'
 
 export interface GrpcServer {
   readonly server: grpc.Server
-  /** Takes over a connection that opened with the HTTP/2 preface. `listenerIndex` identifies the listener that accepted it. */
-  inject(socket: net.Socket, listenerIndex: number): void
+  /**
+   * Takes over a connection that opened with the HTTP/2 preface. `listenerIndex` identifies the listener that accepted it. `onTimeout` is
+   * called before the connection is closed because the client does not respond to pings.
+   */
+  inject(socket: net.Socket, listenerIndex: number, onTimeout?: () => void): void
   /** Gives calls in flight `graceMs` to finish, then cancels them. Resolves when all have ended. */
   shutdown(graceMs: number): Promise<void>
 }
@@ -45,8 +48,8 @@ export function createGrpcServer(limits: Limits, runtime: BudgetRuntime, portCou
   const quietMs = limits.keepaliveIntervalMs + limits.keepaliveTimeoutMs
   return {
     server,
-    inject: (socket, listenerIndex) => {
-      watchConnection(socket, { quietMs, sendingMs: quietMs, firstByteMs: quietMs, isAwaited: () => true })
+    inject: (socket, listenerIndex, onTimeout = () => {}) => {
+      watchConnection(socket, { quietMs, sendingMs: quietMs, firstByteMs: quietMs, isAwaited: () => true, onTimeout })
       injectors[listenerIndex]?.injectConnection(socket)
     },
     shutdown: (graceMs) => shutdown(server, injectors, graceMs),

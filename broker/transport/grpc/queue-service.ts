@@ -42,6 +42,19 @@ const handleWork: RequestHandler<WorkRequest, WorkResponse> = (context, broker, 
   }
 }
 
+/** Also ends the worker's leases early if it exits. Unary calls are exempt, because each may use a new connection. */
+const handleStreamedWork: typeof handleWork = (context, broker, memory, message, responder) => {
+  const pending = handleWork(context, broker, memory, message, responder)
+  if (broker.disconnects === undefined || pending === undefined) return pending
+  const { group, topic, partition, worker, leaving } = message
+  const client = JSON.stringify([group, topic, partition, worker])
+  // If this fails, the leases expire at their usual time.
+  const expire = (): void => void broker.queues.expireLeases(group, { topic, partition }, worker).catch(() => {})
+  if (leaving) broker.disconnects.forget(client)
+  else broker.disconnects.watch(client, context.peer, expire)
+  return pending
+}
+
 /**
  * Counts the decoded records of a unary response against `limits.read_memory` until the call has ended. grpc-js reports the end of a call
  * with the `cancelled` event.
@@ -60,7 +73,7 @@ function holdUntilSent(
 
 export function createQueueStreams(broker: Broker) {
   return {
-    workStream: (call: StreamCall<WorkRequest, WorkResponse>): void => new LongPollStream(broker, call, handleWork).start(),
+    workStream: (call: StreamCall<WorkRequest, WorkResponse>): void => new LongPollStream(broker, call, handleStreamedWork).start(),
   }
 }
 
