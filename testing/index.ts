@@ -11,12 +11,15 @@ import type { NodeConfig } from '../broker/config/node-config.ts'
 import { type RaftStore, memoryQuorum, type RunningNode, startNode } from '../broker/node/server.ts'
 import { THIS_MACHINE } from '../broker/config/setting-values.ts'
 import { connect, type Tidemark } from '../client/connect.ts'
+import { checkKnown } from '../client/known-options.ts'
 import type { ConnectOptions } from '../client/types.ts'
 import { TidemarkError } from '../protocol/errors.ts'
-import { nodeRuntime, silentLog } from '../runtime/node.ts'
+import type { Duration } from '../protocol/units.ts'
+import { nodeClock, nodeRuntime, silentLog } from '../runtime/node.ts'
 import { nodeFiles } from '../runtime/node-files.ts'
 import type { Log, Runtime } from '../runtime/runtime.ts'
 import { MemoryFiles } from './memory-files.ts'
+import { TestClock } from './test-clock.ts'
 
 export type { Log } from '../runtime/runtime.ts'
 
@@ -35,6 +38,11 @@ export interface StartTidemarkOptions {
   readonly log?: Log
 }
 
+export interface AdvanceOptions {
+  /** How long to wait for a job handler or webhook request, while the process is idle, before advancing without it. Default: 250 ms. */
+  readonly handlerWait?: Duration
+}
+
 /** A running node for tests. `close` or the end of `await using` stops it. */
 export interface TestTidemark extends AsyncDisposable {
   /** The address for `connect`, as `host:port`. */
@@ -44,6 +52,13 @@ export interface TestTidemark extends AsyncDisposable {
   readonly clusterId: string
   /** Returns a client that is connected to the node. Closing the node closes the client. */
   connect(options?: ConnectOptions): Promise<Tidemark>
+  /**
+   * Advances the clock of delayed records, schedules, retry backoffs and queue rate limits. Resolves when the records that became due are
+   * in their topics. Sessions, leases, transactions, retention and record timestamps keep using real time.
+   */
+  advanceTime(duration: Duration, options?: AdvanceOptions): Promise<void>
+  /** The time of delayed records and schedules, in milliseconds since 1970: the real time plus all advances. */
+  now(): number
   /** Shuts the node down gracefully and restarts it with the same data and port, so that clients can reconnect. */
   restart(): Promise<void>
   /** Closes the clients from `connect`, stops the node and deletes its temporary data. */
@@ -81,6 +96,7 @@ class EmbeddedNode implements TestTidemark {
   readonly #options: StartTidemarkOptions
   readonly #storage: Storage
   readonly #clients: Tidemark[] = []
+  readonly #clock = new TestClock()
   #node: RunningNode | undefined
 
   constructor(options: StartTidemarkOptions, storage: Storage) {
@@ -117,13 +133,22 @@ class EmbeddedNode implements TestTidemark {
       pushAllow: THIS_MACHINE,
       limits: { diskMinFreeBytes: 0, ...config?.limits },
     })
-    this.#node = await startNode(nodeConfig, runtime, quorumStore === undefined ? {} : { quorumStore })
+    this.#node = await startNode(nodeConfig, runtime, { testClock: this.#clock, ...(quorumStore !== undefined && { quorumStore }) })
   }
 
   async connect(options?: ConnectOptions): Promise<Tidemark> {
     const client = await connect(this.address, options)
     this.#clients.push(client)
     return client
+  }
+
+  async advanceTime(duration: Duration, options: AdvanceOptions = {}): Promise<void> {
+    checkKnown(options, { handlerWait: true }, 'advanceTime')
+    await this.#clock.advance(duration, options.handlerWait)
+  }
+
+  now(): number {
+    return nodeClock.now() + this.#clock.offsetMs
   }
 
   async restart(): Promise<void> {

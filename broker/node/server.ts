@@ -95,6 +95,12 @@ export interface StartOptions {
   readonly openStore?: OpenStore
   /** Loads the console's static files on the first console request. Omit it to run without a console. */
   readonly openConsole?: () => Promise<ConsoleFiles>
+  /** The clock of `tidemark/testing`, which skips waits. */
+  readonly testClock?: {
+    /** How far the time of delayed records and schedules is ahead of the wall clock. */
+    readonly offsetMs: number
+    attach(broker: Broker): void
+  }
   /** Aborts a startup in progress. `startNode` then closes everything and rejects with `SHUTTING_DOWN`. */
   readonly signal?: AbortSignal
 }
@@ -380,7 +386,7 @@ class Node implements RunningNode {
       },
       createSchedules: async (broker) => {
         const { Schedules } = await import('../schedules/schedules.ts')
-        return new Schedules(broker)
+        return new Schedules(broker, this.#options.testClock)
       },
       createTransactions: async (broker) => {
         const { Transactions } = await import('../transactions/transactions.ts')
@@ -388,6 +394,7 @@ class Node implements RunningNode {
       },
     })
     this.#broker = broker
+    this.#options.testClock?.attach(broker)
     return broker
   }
 

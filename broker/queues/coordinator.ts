@@ -300,6 +300,11 @@ export class QueueCoordinator {
     })
   }
 
+  /** The states of the loaded queues, each with the time of its shard. */
+  states(): { readonly state: QueueState; readonly nowMs: number }[] {
+    return this.shards().flatMap((shard) => Array.from(shard.entities.values(), ({ state }) => ({ state, nowMs: this.#nowMs(shard) })))
+  }
+
   /** Discards the waiting jobs of a queue, and resolves with their number. */
   purge(topic: string, queueId: QueueId, range: { readonly from: number; readonly upTo: number }): Promise<number> {
     return this.change(topic, queueId, (state, nowMs) => {

@@ -190,6 +190,21 @@ export class PartitionQueue {
     void this.#runRounds()
   }
 
+  get isBusy(): boolean {
+    return this.#isRunning
+  }
+
+  /** When the rate limit next allows a job to start (monotonic). Undefined unless the queue is waiting for that. */
+  get nextStartMs(): number | undefined {
+    return this.#policies.slot.beginsAtMs
+  }
+
+  /** Shortens the wait for the rate limit, and checks for jobs whose backoff the test clock has ended. */
+  skip(ms: number): void {
+    this.#policies.slot.skip(ms)
+    this.wake()
+  }
+
   close(reason: TidemarkError): void {
     this.#isClosed = true
     this.#failAll(reason)

@@ -84,6 +84,11 @@ export class Queues {
     })
   }
 
+  /** The queues with active workers on the partitions that this node leads. */
+  active(): PartitionQueue[] {
+    return Array.from(this.#queues.values(), ({ queue }) => queue)
+  }
+
   /** Returns the group's queue on a partition that this node leads, creating it if necessary. */
   at(group: string, partition: Partition): PartitionQueue {
     const queueId = { group, topicId: partition.topicId, partition: partition.partition }

@@ -93,6 +93,15 @@ export class Dispatcher {
       })
   }
 
+  get isBusy(): boolean {
+    return this.#isDispatching || this.#movers.values().some(({ isIdle }) => !isIdle)
+  }
+
+  clockAdvanced(): void {
+    this.#alarm.cancel()
+    this.wake()
+  }
+
   close(): void {
     this.#alarm.cancel()
     this.#movers.clear()

@@ -32,6 +32,9 @@ export type ScheduleRunnerDeps = Pick<AccessServices, 'guard' | 'runtime' | 'vie
 /** Backoff before runs that could not be stored are retried. */
 const RETRY_MS = 200
 
+/** The number of runs after which `runAhead` yields to the event loop. */
+const RUNS_AHEAD_MAX = 100
+
 export interface RunnerHost {
   readonly isClosed: boolean
   nowMs(): number
@@ -113,6 +116,30 @@ export class ScheduleRunner {
     return this.#schedules.size
   }
 
+  /** The earliest next run. Infinity if there is none. */
+  get nextRunMs(): number {
+    let nextMs = Number.POSITIVE_INFINITY
+    for (const schedule of this.#schedules.values()) nextMs = Math.min(nextMs, schedule.nextMs ?? nextMs)
+    return nextMs
+  }
+
+  /** Stores every run up to `untilMs` as a delayed record. The test clock calls this before it advances, so that no run counts as missed. */
+  async runAhead(untilMs: number): Promise<void> {
+    while (this.nextRunMs <= untilMs) {
+      const { nextRun } = await loadCron()
+      const runs: Promise<void>[] = []
+      for (let runMs = this.nextRunMs; runMs <= untilMs && runs.length < RUNS_AHEAD_MAX; runMs = this.nextRunMs)
+        for (const schedule of this.#schedules.values()) if (schedule.nextMs === runMs) runs.push(this.#run(schedule, runMs, nextRun))
+      await Promise.all(runs)
+      await new Promise<void>((resolve) => this.#broker.runtime.timers.nextTurn(resolve))
+    }
+  }
+
+  clockAdvanced(): void {
+    this.#alarm.cancel()
+    this.#setAlarm()
+  }
+
   close(): void {
     this.#alarm.cancel()
     this.#unsubscribe()
@@ -185,8 +212,7 @@ export class ScheduleRunner {
   /** Sets the alarm for the earliest next run, but at least `minDelayMs` from now. */
   #setAlarm(minDelayMs = 0): void {
     if (this.#isRunning || this.#host.isClosed) return
-    let nextMs = Number.POSITIVE_INFINITY
-    for (const schedule of this.#schedules.values()) nextMs = Math.min(nextMs, schedule.nextMs ?? nextMs)
+    const nextMs = this.nextRunMs
     if (nextMs < Number.POSITIVE_INFINITY) this.#alarm.set(Math.max(nextMs, this.#host.nowMs() + minDelayMs))
   }
 }

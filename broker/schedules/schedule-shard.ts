@@ -89,6 +89,22 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     return this.#active?.pending.earliestDueMs ?? Number.POSITIVE_INFINITY
   }
 
+  /** When the next delayed record or schedule is due. Infinity if there is none. */
+  get nextDueMs(): number {
+    return Math.min(this.#active?.pending.nextDueMs ?? Number.POSITIVE_INFINITY, this.recurring.nextRunMs)
+  }
+
+  /** Whether the shard is loading, or writing due records to their topics. */
+  get isBusy(): boolean {
+    return this.#active?.dispatcher.isBusy ?? true
+  }
+
+  /** Sets the alarms again after the test clock has advanced. */
+  clockAdvanced(): void {
+    this.#active?.dispatcher.clockAdvanced()
+    this.recurring.clockAdvanced()
+  }
+
   /** Stores records, and resolves with their due times when they are committed. With a `producer`, retries are deduplicated. */
   async store(records: readonly TimedRecord[], producer: ProducerStamp | undefined): Promise<number[]> {
     const pending = this.checkActive()

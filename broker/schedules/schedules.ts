@@ -76,11 +76,13 @@ export class Schedules {
    * are full of requests for each other still make progress.
    */
   readonly #forwardedBudget: ByteBudget
+  readonly #testClock: { readonly offsetMs: number } | undefined
   #roundRobin = 0
 
-  constructor(broker: SchedulesDeps) {
+  constructor(broker: SchedulesDeps, testClock?: { readonly offsetMs: number }) {
     const { config, view, controller, runtime, partitions } = broker
     this.#broker = broker
+    this.#testClock = testClock
     const budget = (label: string): ByteBudget => new ByteBudget(label, config.limits.produceInflightBytesMax, runtime.clock, runtime.log)
     this.#clientBudget = budget('bytes of delayed records in flight')
     this.#forwardedBudget = budget('bytes of forwarded delayed records in flight')
@@ -120,7 +122,7 @@ export class Schedules {
   nowMs(): number {
     const { time, runtime } = this.#broker
     const ownMs = runtime.clock.now()
-    return Math.min(Math.max(ownMs, time.atLeast() ?? ownMs), time.atMost())
+    return Math.min(Math.max(ownMs, time.atLeast() ?? ownMs), time.atMost()) + (this.#testClock?.offsetMs ?? 0)
   }
 
   /**

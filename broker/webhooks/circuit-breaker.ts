@@ -157,6 +157,13 @@ export class CircuitBreaker {
     if (this.#probes !== undefined && (kind === 'fresh' || kind === 'retry')) this.#probes[kind].isInFlight = false
   }
 
+  /** Ends all waits `ms` earlier, for the test clock. */
+  skip(ms: number): void {
+    this.#heldUntilMs -= ms
+    this.#failingSinceMs -= ms
+    for (const probe of Object.values(this.#probes ?? {})) probe.dueMs -= ms
+  }
+
   /** Suspends all requests, including probes, because the endpoint asked for a delay. */
   hold(nowMs: number, durationMs: number): void {
     this.#heldUntilMs = Math.max(this.#heldUntilMs, nowMs + Math.min(BACKOFF_MAX_MS, durationMs))

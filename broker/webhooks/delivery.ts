@@ -171,6 +171,13 @@ export class Delivery {
     }
   }
 
+  /** Shortens the circuit breaker's backoff, for the test clock. */
+  skip(ms: number): void {
+    this.#breaker.skip(ms)
+    this.#nextScanMs = 0
+    this.#wake()
+  }
+
   /** Stops leasing records. Requests in flight continue and are settled. */
   stop(): void {
     this.#closed.abort()

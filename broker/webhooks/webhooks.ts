@@ -53,6 +53,11 @@ export class Webhooks {
     return [...this.#deliveries].map(([name, { webhook, progress }]) => ({ name, topic: webhook.topic, progress }))
   }
 
+  /** Shortens the backoffs of the circuit breakers, for the test clock. */
+  skip(ms: number): void {
+    for (const delivery of this.#deliveries.values()) delivery.skip(ms)
+  }
+
   /** Sends a test request without a record. */
   async test(webhook: StoredSubscription): Promise<WebhookAttempt> {
     const endpoint = this.#endpointOf(webhook)

@@ -53,6 +53,12 @@ export class RateSlot {
     this.#count = count
   }
 
+  /** Makes the slot begin and end `ms` earlier, for the test clock. */
+  skip(ms: number): void {
+    this.#fromMs -= ms
+    this.#untilMs -= ms
+  }
+
   /** Counts leased jobs. Returns false if it is too late to deliver them. */
   use(count: number): boolean {
     this.#count -= count

@@ -1,0 +1,121 @@
+/**
+ * Inspects and shortens the waits of a single node: delayed records, schedules, job backoffs, rate limits and webhook circuit breakers.
+ * Backoffs share their clock with leases, so their end times are moved instead of the clock.
+ */
+import type { Broker } from '../broker/broker.ts'
+import { Draft } from '../broker/queues/draft.ts'
+import type { Job, QueueRecord, QueueState } from '../broker/queues/queue-state.ts'
+import { QUEUE_STATE_TOPIC, SCHEDULED_TOPIC } from '../protocol/internal-topics.ts'
+
+export class NodeWaits {
+  readonly #broker: Broker
+
+  constructor(broker: Broker) {
+    this.#broker = broker
+  }
+
+  get isStopped(): boolean {
+    return this.#broker.isStopping
+  }
+
+  /** Whether the node is loading its state or delivering due records. */
+  get isDelivering(): boolean {
+    const { view, lazyQueues } = this.#broker
+    const isLoading = (topic: string, count = 0): boolean => count < (view.image.topics.get(topic)?.partitions.length ?? 0)
+    return (
+      isLoading(SCHEDULED_TOPIC, this.#shards.filter(({ isBusy }) => !isBusy).length) ||
+      isLoading(QUEUE_STATE_TOPIC, lazyQueues.present?.coordinator.shards().length)
+    )
+  }
+
+  get isServingWorkers(): boolean {
+    return this.#queues.some(({ isBusy }) => isBusy)
+  }
+
+  get isDeadLettering(): boolean {
+    return this.#states.some(({ state }) => state.counts.dead > 0)
+  }
+
+  /** One id for each attempt of a job or webhook delivery that is in progress. */
+  leases(): string[] {
+    return this.#states.flatMap(({ state }) => {
+      const leased = state.counts.leased === 0 ? [] : jobsOf(state).filter(([, job]) => job.state === 'leased')
+      return leased.map(([offset, { attempts }]) => JSON.stringify([state.queueId, offset, attempts]))
+    })
+  }
+
+  /** The time until the next delayed record or schedule is due. Infinity if there is none. */
+  untilDueMs(): number {
+    return minimum(this.#shards.map((shard) => shard.nextDueMs - shard.nowMs()))
+  }
+
+  /** The time until the next backoff or wait for a rate limit ends. Infinity if there is none. */
+  untilRetryMs(): number {
+    const { runtime, lazyWebhooks } = this.#broker
+    return minimum([
+      ...this.#states.flatMap(({ state, nowMs }) => backoffsOf(state).map(([, job]) => job.timeMs - nowMs)),
+      ...this.#queues.flatMap(({ nextStartMs }) => (nextStartMs === undefined ? [] : nextStartMs - runtime.clock.monotonic())),
+      ...(lazyWebhooks.present?.progress ?? []).flatMap(({ progress: { heldUntilMs } }) =>
+        heldUntilMs === 0 ? [] : heldUntilMs - runtime.clock.now(),
+      ),
+    ])
+  }
+
+  /** Stores the runs of all schedules in the next `ms` as delayed records. */
+  async runSchedulesAhead(ms: number): Promise<void> {
+    await Promise.all(this.#shards.map((shard) => shard.recurring.runAhead(shard.nowMs() + ms)))
+  }
+
+  /** Shortens the backoffs by `ms`, and starts the work that is due. */
+  async skip(ms: number): Promise<void> {
+    const { view, lazyWebhooks } = this.#broker
+    const changes = this.#states.map(async ({ state: { queueId } }) => {
+      const topic = view.image.topicNamesById.get(queueId.topicId)
+      if (topic === undefined) return
+      await this.#broker.queues.coordinator.change(topic, queueId, (state, nowMs) => ({
+        records: shortened(state, ms, nowMs),
+        respond() {},
+      }))
+    })
+    await Promise.all(changes)
+    for (const shard of this.#shards) shard.clockAdvanced()
+    for (const queue of this.#queues) queue.skip(ms)
+    lazyWebhooks.present?.skip(ms)
+  }
+
+  get #shards() {
+    return this.#broker.lazySchedules.present?.shards() ?? []
+  }
+
+  get #queues() {
+    return this.#broker.lazyQueues.present?.active() ?? []
+  }
+
+  get #states() {
+    return this.#broker.lazyQueues.present?.coordinator.states() ?? []
+  }
+}
+
+function shortened(state: QueueState, ms: number, nowMs: number): readonly QueueRecord[] {
+  const { progress, queueId } = state
+  if (progress?.shared !== undefined && progress.shared.nextStartMs > nowMs) {
+    const shared = { ...progress.shared, nextStartMs: Math.max(nowMs, progress.shared.nextStartMs - ms) }
+    return [{ kind: 'progress', ...queueId, value: { ...progress, shared } }]
+  }
+  if (state.counts.delayed === 0) return []
+  const draft = new Draft(state)
+  for (const [offset, job] of backoffsOf(state)) draft.set(offset, { ...job, timeMs: job.timeMs - ms > nowMs ? job.timeMs - ms : 0 })
+  return draft.records()
+}
+
+function backoffsOf(state: QueueState): (readonly [number, Job])[] {
+  return state.counts.delayed === 0 ? [] : jobsOf(state).filter(([, job]) => job.state === 'ready' && job.timeMs > 0)
+}
+
+function jobsOf(state: QueueState): (readonly [number, Job])[] {
+  return [...new Draft(state).jobs()]
+}
+
+function minimum(values: readonly number[]): number {
+  return values.reduce((least, value) => Math.min(least, value), Number.POSITIVE_INFINITY)
+}
