@@ -17,10 +17,12 @@ type OffsetAt = (ms: number) => number
 
 /** The first run after `afterMs`, or undefined if there is none. Throws `INVALID_SCHEDULE` for an invalid expression or zone. */
 export function nextRun(cron: string, zone: string, afterMs: number): number | undefined {
-  const offsetAt = offsetsOf(zone)
+  // Time zone conversions take most of the time, and UTC needs none.
+  const isUtc = zone === 'UTC'
+  const offsetAt = isUtc ? () => 0 : offsetsOf(zone)
   try {
     const isSingleDate = cron.includes(':')
-    if (isSingleDate || new CronPattern(cron).hour.every(Boolean))
+    if (isSingleDate || (!isUtc && new CronPattern(cron).hour.every(Boolean)))
       return new Cron(cron, { timezone: zone, paused: true }).nextRun(new Date(afterMs))?.getTime()
     const localTimes = new Cron(cron, { utcOffset: 0, paused: true })
     for (let local = localTimes.nextRun(new Date(afterMs + offsetAt(afterMs))); local !== null; local = localTimes.nextRun(local)) {
