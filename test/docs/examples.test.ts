@@ -24,6 +24,7 @@ const PAGES = [
   'docs/routes.md',
   'docs/tables.md',
   'docs/transactions.md',
+  'docs/testing.md',
   'docs/tasks.md',
   'docs/filters.md',
   'docs/tracing.md',
