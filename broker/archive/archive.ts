@@ -9,6 +9,7 @@ import { quietLog } from '../limits/quiet-log.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { ClusterBackup } from './cluster-backup.ts'
 import { CommitBatcher } from './commit-batcher.ts'
+import { DivergedEntries } from './diverged.ts'
 import { DownloadCache } from './download-cache.ts'
 import { PartitionArchive, type Step } from './partition-archive.ts'
 import type { MetadataProgress, NodeProgress } from './progress.ts'
@@ -24,7 +25,7 @@ const TICK_MS = 1000
 const UPLOADS_MAX = 4
 
 /** How many steps of each kind run at a time. A step that needs only the controller must not wait for one that needs the store. */
-const STEPS_MAX: Readonly<Record<Step, number>> = { reset: 256, release: 256, download: 4, upload: 16, sweep: 4, adopt: 4 }
+const STEPS_MAX: Readonly<Record<Step, number>> = { reset: 256, release: 256, reconcile: 16, download: 4, upload: 16, sweep: 4, adopt: 4 }
 
 export interface ArchiveStats {
   readonly uploadedBytes: number
@@ -37,6 +38,7 @@ export class Archive implements ArchiveServices {
   readonly node: ArchiveDeps
   readonly stores: Stores
   readonly sharedStore: SharedStore = new SharedStore(this)
+  readonly diverged: DivergedEntries = new DivergedEntries(this)
   readonly cache: DownloadCache
   readonly commits: CommitBatcher
   readonly uploads: Semaphore = new Semaphore(UPLOADS_MAX)
@@ -162,7 +164,7 @@ export class Archive implements ArchiveServices {
     this.#endLostEpochs()
     for (const partition of this.node.partitions.open()) if (this.#isElected(partition)) this.#archiveOf(partition)
     for (const partition of [...this.#led.keys()]) this.#review(partition)
-    if (this.isActive()) void this.sharedStore.checkIfDue()
+    if (this.isActive()) void Promise.all([this.sharedStore.checkIfDue(), this.diverged.refreshIfDue()])
     if (this.node.config.archive.url === '' || this.#isWorkingForCluster) return
     this.#isWorkingForCluster = true
     void this.#workForCluster().finally(() => {

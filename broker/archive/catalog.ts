@@ -5,6 +5,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Manifest, ManifestTopic } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { isUuid } from '../../protocol/ids.ts'
+import { listDiverged } from './diverged.ts'
 import { readDocument } from './documents.ts'
 import {
   epochOfManifest,
@@ -97,7 +98,14 @@ export class Catalog {
     }))
     const topicIds = await store.listFolders(topicsFolder(this.clusterId), this.#signal)
     const unknownIds = topicIds.filter((id) => isUuid(id) && !image.topicNamesById.has(id))
-    const others = (await inParallel(unknownIds, (id) => this.#describeFromManifests(id))).flatMap((topic) => topic ?? [])
+    const diverged = new Set(unknownIds.length === 0 ? [] : await listDiverged(store, this.clusterId, this.#signal))
+    const described = (await inParallel(unknownIds, (id) => this.describeFromManifests(id))).flatMap((topic) => topic ?? [])
+    // A topic that a rollback has removed from the metadata was not deleted, but yields to a known topic with the same name.
+    const others = described.map((topic) =>
+      diverged.has(topic.topicId) && topic.metadataVersion > 0
+        ? { ...topic, isDeleted: false, metadataVersion: Math.min(topic.metadataVersion, image.version - 1) }
+        : topic,
+    )
     const all = [...known, ...others].sort((a, b) => b.metadataVersion - a.metadataVersion || Number(a.isDeleted) - Number(b.isDeleted))
     // If several topics have the same name, all but the newest were deleted.
     const newest = new Map(all.toReversed().map((topic) => [topic.name, topic]))
@@ -124,7 +132,7 @@ export class Catalog {
     return names.filter((name) => /^\d{1,4}$/.test(name)).map(Number)
   }
 
-  async #describeFromManifests(topicId: string): Promise<ArchivedTopic | undefined> {
+  async describeFromManifests(topicId: string): Promise<ArchivedTopic | undefined> {
     let topic: ManifestTopic | undefined
     for (const partition of await this.#storedPartitions(topicId)) {
       const folder = manifestFolder(partitionFolder(this.clusterId, topicId, partition))

@@ -9,10 +9,12 @@ import { imageToSnapshot } from '../../controller/metadata/snapshot.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { purgeDeletedTopics } from './deleted-topics.ts'
-import { encodeDocument } from './documents.ts'
+import { wasSkipped } from './diverged.ts'
+import { encodeDocument, ifCorrupt, readDocument } from './documents.ts'
 import { isSnapshotKey, snapshotFolder, snapshotKey } from './layout.ts'
 import type { MetadataProgress } from './progress.ts'
 import { type ArchiveServices, sweepPeriodMs } from './services.ts'
+import type { ObjectStore } from './store/object-store.ts'
 
 /** Changed metadata is written at least this often, or every `archive.every` if that is shorter. */
 const SNAPSHOT_PERIOD_MS = 60_000
@@ -72,15 +74,37 @@ export class ClusterBackup {
 
   async #writeSnapshot(): Promise<void> {
     const { node, stores } = this.#services
-    const { image } = node.view
-    const digest = this.#digest()
-    if (digest === this.#written?.digest) return
+    if (this.#digest() === this.#written?.digest) return
     const store = await stores.at()
-    await store.put(snapshotKey(image.clusterId, image.version), encodeDocument(MetadataSnapshot, restorableSnapshot(image)), stores.signal)
+    const replaced = this.#written === undefined ? await this.#keepDiverged(store) : []
+    const { image } = node.view
+    const [digest, key] = [this.#digest(), snapshotKey(image.clusterId, image.version)]
+    await store.put(key, encodeDocument(MetadataSnapshot, restorableSnapshot(image)), stores.signal)
+    for (const other of replaced) if (other > key) await store.delete(other, stores.signal)
     this.#written = { digest, atMs: node.runtime.clock.now() }
-    const objects = await Array.fromAsync(store.list(snapshotFolder(image.clusterId), stores.signal))
-    const keys = objects.map(({ key }) => key).filter(isSnapshotKey)
-    for (const key of keys.sort().slice(0, -SNAPSHOTS_KEPT)) await store.delete(key, stores.signal)
+    for (const old of (await this.#listSnapshots(store)).slice(0, -SNAPSHOTS_KEPT)) await store.delete(old, stores.signal)
+  }
+
+  async #listSnapshots(store: ObjectStore): Promise<string[]> {
+    const { node, stores } = this.#services
+    const keys = await Array.fromAsync(store.list(snapshotFolder(node.view.image.clusterId), stores.signal), ({ key }) => key)
+    return keys.filter(isSnapshotKey).sort()
+  }
+
+  /** Keeps a copy of the newest snapshot if the metadata was rolled back after it, and then returns the keys of all snapshots. */
+  async #keepDiverged(store: ObjectStore): Promise<string[]> {
+    const { node, stores, diverged } = this.#services
+    const keys = await this.#listSnapshots(store)
+    for (const key of keys.toReversed()) {
+      const snapshot = await readDocument(store, key, MetadataSnapshot, stores.signal).catch(ifCorrupt)
+      if (snapshot === undefined) continue
+      await node.catchUp.requireSync()
+      if (isAncestor(snapshot, node.view.image)) break
+      const content = Buffer.concat(encodeDocument(MetadataSnapshot, snapshot))
+      await diverged.add(key.slice(key.lastIndexOf('/') + 1), 'The users, ACLs and settings before the metadata was rolled back', content)
+      return keys
+    }
+    return []
   }
 
   async #purge(): Promise<void> {
@@ -99,6 +123,13 @@ export class ClusterBackup {
     }
     return this.#examined.digest
   }
+}
+
+/** A rollback restarts the nodes. A snapshot of the same history has every registration that is not later than its version. */
+function isAncestor({ version, records }: MetadataSnapshot, image: MetadataImage): boolean {
+  const incarnations = new Set(records.flatMap(({ record }) => (record?.$case === 'registerNode' ? [record.value.incarnationId] : [])))
+  const hasNodes = image.nodes.values().every(({ nodeEpoch, incarnationId }) => nodeEpoch > version || incarnations.has(incarnationId))
+  return version <= image.version && hasNodes && !wasSkipped(image, version)
 }
 
 /** The snapshot without the archive states. A restore takes those from the manifests, which are more recent. */

@@ -1,10 +1,14 @@
 /**
  * Purges the objects of topics that were deleted or have left the archive. The first pass writes a marker with the time, and a pass after
- * `archive.kept` deletes the objects.
+ * `archive.kept` deletes the objects. A topic that is unknown because the metadata was rolled back is kept (`diverged.ts`).
  */
 import { topicById } from '../../controller/metadata/lookup.ts'
+import { removedVersion } from '../../controller/metadata/removed-topics.ts'
 import { isUuid } from '../../protocol/ids.ts'
-import { deletionFolder, isRestoreManifest, topicFolder, topicsFolder } from './layout.ts'
+import { Catalog } from './catalog.ts'
+import { wasSkipped } from './diverged.ts'
+import { ifCorrupt } from './documents.ts'
+import { deletionFolder, divergedFolder, isRestoreManifest, topicFolder, topicsFolder } from './layout.ts'
 import type { ArchiveServices } from './services.ts'
 import type { ObjectInfo, ObjectStore } from './store/object-store.ts'
 
@@ -24,6 +28,7 @@ export async function purgeDeletedTopics(services: ArchiveServices): Promise<voi
     const key = deletionFolder(clusterId) + topicId
     const marker = markers.get(key)
     markers.delete(key)
+    if (marker === undefined) await keepUnlessDeleted(services, store, topicId)
     if (marker === undefined || !(await purgeIfDue(services, store, topicId, marker)))
       await store.put(key, [Buffer.from(new Date(node.time.atMost()).toISOString())], stores.signal)
   }
@@ -35,6 +40,21 @@ function isAbandoned(services: ArchiveServices, topicId: string): boolean {
   return topic === undefined || (!topic.config.isArchived && topic.archives === undefined)
 }
 
+/** Keeps a topic whose last manifest is not followed by a deletion in this cluster's metadata. */
+async function keepUnlessDeleted({ node, stores, diverged }: ArchiveServices, store: ObjectStore, topicId: string): Promise<void> {
+  const catalog = new Catalog(store, node.view.image.clusterId, node.view.image, stores.signal)
+  const topic = await catalog.describeFromManifests(topicId).catch(ifCorrupt)
+  if (topic === undefined || topic.metadataVersion === 0) return
+  // A restore may have created the topic meanwhile.
+  await node.catchUp.requireSync()
+  const { image } = node.view
+  const { name, metadataVersion } = topic
+  const isDeleted = removedVersion(image.removedTopics, name) >= metadataVersion && !wasSkipped(image, metadataVersion)
+  if (isDeleted || image.topicNamesById.has(topicId)) return
+  const restore = `tidemark archive restore ${name} --topic-id ${topicId}`
+  await diverged.add(topicId, `Topic ${name}, which the cluster neither has nor has deleted. To restore it: ${restore}`)
+}
+
 /** Returns false if the marker is invalid or older than an object, so that the period must start again. */
 async function purgeIfDue(services: ArchiveServices, store: ObjectStore, topicId: string, marker: ObjectInfo): Promise<boolean> {
   const { node, stores } = services
@@ -42,6 +62,7 @@ async function purgeIfDue(services: ArchiveServices, store: ObjectStore, topicId
   if (Number.isNaN(markedMs)) return false
   const ageMs = (node.time.atLeast() ?? 0) - markedMs
   if (ageMs < node.config.archive.keptMs) return true
+  if ((await store.get(divergedFolder(node.view.image.clusterId) + topicId, undefined, stores.signal)) !== undefined) return true
   const objects = await Array.fromAsync(store.list(topicFolder(node.view.image.clusterId, topicId), stores.signal))
   if (objects.some(({ modifiedMs }) => modifiedMs > marker.modifiedMs)) return false
   const manifests = objects.filter(({ key }) => key.includes('/manifests/'))

@@ -55,3 +55,8 @@ export async function readDocument<Message>(
 export function corruptObject(store: Pick<ObjectStore, 'url'>, key: string, problem: string): TidemarkError {
   return new TidemarkError('ARCHIVE_CORRUPT', `${store.url}/${key} ${problem}`)
 }
+
+/** For `catch`: returns undefined for a missing or invalid object, and rethrows other errors. */
+export function ifCorrupt(error: unknown): undefined {
+  if (!TidemarkError.is(error) || error.code !== 'ARCHIVE_CORRUPT') throw error
+}

@@ -4,6 +4,7 @@
  * ```
  * <cluster id>/metadata/<metadata version>.snapshot
  * <cluster id>/deleted/<topic id>
+ * <cluster id>/diverged/<topic id> or <metadata version>.snapshot
  * <cluster id>/nodes/<node id>
  * <cluster id>/topics/<topic id>/<partition>/<base offset>-<leader epoch>-<random>.log or .page
  * <cluster id>/topics/<topic id>/<partition>/manifests/<leader epoch>-<number>
@@ -34,6 +35,10 @@ export function isSnapshotKey(key: string): boolean {
 
 export function deletionFolder(clusterId: string): string {
   return `${clusterId}/deleted/`
+}
+
+export function divergedFolder(clusterId: string): string {
+  return `${clusterId}/diverged/`
 }
 
 export function nodeKey(clusterId: string, nodeId: number): string {
@@ -69,6 +74,10 @@ export function manifestName(leaderEpoch: number, number: number): string {
 export function epochOfManifest(name: string): number | undefined {
   const [, epoch] = MANIFEST_NAME.exec(name) ?? []
   return epoch === undefined ? undefined : Number(epoch)
+}
+
+export function numberOfManifest(name: string): number {
+  return Number(name.slice(-NUMBER_DIGITS))
 }
 
 export function isRestoreManifest(key: string): boolean {

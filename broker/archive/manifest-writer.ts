@@ -6,16 +6,19 @@
  * includes everything that the epoch has committed.
  */
 import { EMPTY_ARCHIVE } from '../../controller/metadata/archives.ts'
+import { checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataImage, TopicMetadata } from '../../controller/metadata/image.ts'
 import { replicaCount, topicById } from '../../controller/metadata/lookup.ts'
 import { configLayers } from '../../controller/metadata/topic-defaults.ts'
+import type { BatchesWithAborted } from '../../log/committed-reads.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type Extent, Manifest, ManifestPage, type ManifestTopic } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { ArchiveCommit } from '../../protocol/gen/tidemark/v1/controller.ts'
 import { untilAborted, withRetries } from '../../protocol/retry.ts'
 import type { Partition } from '../partitions/partition.ts'
+import { ObjectBuilder } from './chunks.ts'
 import { encodeDocument } from './documents.ts'
-import { manifestFolder, manifestName, objectName, partitionFolder } from './layout.ts'
+import { epochOfManifest, manifestFolder, manifestName, numberOfManifest, objectName, partitionFolder } from './layout.ts'
 import { emptyManifest, isBorrowed, pageExtent, summarize, withStart } from './manifest.ts'
 import type { ArchiveServices } from './services.ts'
 import { readManifest } from './read-manifest.ts'
@@ -94,8 +97,37 @@ export class ManifestWriter {
     return page
   }
 
-  /** Writes and commits the next manifest, with the partition's current start offset. All its objects must be in the store. */
-  async publish(changed: Manifest): Promise<void> {
+  async writeObject(content: BatchesWithAborted): Promise<Extent> {
+    const builder = new ObjectBuilder()
+    builder.add(content)
+    const { extent } = builder.finish((baseOffset) => this.newKey('log', baseOffset), 0)
+    await (await this.services.stores.at()).put(extent.key, builder.parts, this.signal)
+    return extent
+  }
+
+  /** Ensures that the next manifest has a larger name than `name`. Rejects like `startEpoch` if that needs a later leader epoch. */
+  async continueAfter(name: string): Promise<void> {
+    const epoch = epochOfManifest(name) ?? -1
+    if (epoch === this.leaderEpoch) this.#number = Math.max(this.#number, numberOfManifest(name))
+    if (epoch <= this.leaderEpoch) return
+    checkAllNodesSupport(this.services.node.view.image, 'archive-epochs')
+    await this.startEpoch(epoch + 1)
+  }
+
+  /** Requests a later leader epoch until this one has ended, and then rejects. */
+  async startEpoch(nextLeaderEpoch: number): Promise<void> {
+    const attempt = async (): Promise<never> => {
+      await this.#commit({ state: EMPTY_ARCHIVE, replacedManifest: undefined, nextLeaderEpoch })
+      throw new TidemarkError('UNAVAILABLE', `${this.partition.name} waits for leader epoch ${nextLeaderEpoch}`)
+    }
+    await withRetries(this.services.node.runtime, Number.POSITIVE_INFINITY, this.signal, attempt, { shouldRetry: () => true })
+  }
+
+  /**
+   * Writes and commits the next manifest, with the partition's current start offset. All its objects must be in the store. `beforeCommit`
+   * may throw to prevent the commit.
+   */
+  async publish(changed: Manifest, beforeCommit?: () => void): Promise<void> {
     const { node, stores } = this.services
     const replacedManifest = this.name
     const paged = await this.#withPages(changed)
@@ -106,6 +138,7 @@ export class ManifestWriter {
     const name = manifestName(this.leaderEpoch, this.#number)
     const store = await stores.at()
     await store.put(this.keyOf(name), encodeDocument(Manifest, manifest), this.signal)
+    beforeCommit?.()
     this.#manifests.set(name, manifest)
     try {
       await this.#commitUntilDecided({ state: summarize(manifest, name, this.folder), replacedManifest }, name)
@@ -149,7 +182,7 @@ export class ManifestWriter {
   }
 
   /** Rejects with the reason of `signal` when the leader epoch ends, so that a client retries its request on the next leader. */
-  async #commit(change: Pick<ArchiveCommit, 'state' | 'replacedManifest'>): Promise<void> {
+  async #commit(change: Pick<ArchiveCommit, 'state' | 'replacedManifest' | 'nextLeaderEpoch'>): Promise<void> {
     const { topicId, partition } = this.partition
     try {
       await untilAborted(this.services.commits.commit({ topicId, partition, leaderEpoch: this.leaderEpoch, ...change }), this.signal)

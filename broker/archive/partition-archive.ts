@@ -7,11 +7,12 @@ import type { LedArchive } from '../partitions/tiered-log.ts'
 import { adoptSome } from './adopt.ts'
 import { ArchiveReader } from './archive-reader.ts'
 import { cutBefore } from './cut.ts'
-import { corruptObject } from './documents.ts'
+import { corruptObject, ifCorrupt } from './documents.ts'
 import { loadLog, needsDownload } from './load-log.ts'
 import { emptyManifest, withoutExpired } from './manifest.ts'
 import { ManifestWriter } from './manifest-writer.ts'
 import type { PartitionProgress } from './progress.ts'
+import { reconcile } from './reconcile.ts'
 import { ArchiveRetention, isCopying } from './retention.ts'
 import { type ArchiveServices, sweepPeriodMs } from './services.ts'
 import { Sweeper } from './sweep.ts'
@@ -21,13 +22,14 @@ const BACKOFF_MIN_MS = 250
 const BACKOFF_MAX_MS = 30_000
 
 /**
+ * - `reconcile`: looks for a newer manifest than the committed one. It precedes every step that uses the store.
  * - `reset`, `download`: makes the log continue the archive.
  * - `release`: forgets the archive of a topic that has left it.
  * - `upload`: copies new records, or writes a changed start offset to the manifest.
  * - `sweep`: purges and deletes old objects.
  * - `adopt`: copies borrowed objects.
  */
-export type Step = 'reset' | 'download' | 'release' | 'upload' | 'sweep' | 'adopt'
+export type Step = 'reconcile' | 'reset' | 'download' | 'release' | 'upload' | 'sweep' | 'adopt'
 
 export class PartitionArchive implements LedArchive {
   readonly reader: ArchiveReader
@@ -42,6 +44,7 @@ export class PartitionArchive implements LedArchive {
   /** True if the last upload or the previous leader has left records that should not wait for `archive.every` again. */
   #hasBacklog: boolean
   #sweepAtMs: number
+  #isReconciled = false
   /** The steps whose last run has failed. Each backs off on its own, so that it does not block the others. */
   readonly #failures = new Map<Step, { readonly error: TidemarkError; readonly backoffMs: number; readonly retryAtMs: number }>()
 
@@ -53,7 +56,7 @@ export class PartitionArchive implements LedArchive {
       name: partition.name,
       cache: services.cache,
       loader: services.stores,
-      manifest: () => writer.loadForReader(),
+      manifest: () => this.#manifestForReader(),
       localStartOffset: () => partition.log.logStartOffset,
     })
     this.retention = new ArchiveRetention(writer, this.reader)
@@ -82,7 +85,8 @@ export class PartitionArchive implements LedArchive {
       pendingBytes: hasPending ? this.#bytesBelow(this.#pendingBelow) : 0,
       lagMs: hasPending ? Math.ceil(nowMs - sinceMs) : 0,
       loading: !partition.isLeader,
-      error: this.#error,
+      // A partition that has nothing to archive is not affected by an outage of the store.
+      error: hasPending || partition.archiveState !== undefined ? this.#error : undefined,
     }
   }
 
@@ -94,14 +98,14 @@ export class PartitionArchive implements LedArchive {
     return wanted.filter((step) => (this.#failures.get(step)?.retryAtMs ?? 0) <= nowMs)
   }
 
-  /** Runs a step, and returns its error if it has failed. Resolves to true if it has changed the partition's archive. */
+  /** Runs a step, and returns its error if it has failed. Resolves to true if another step may be due as a result. */
   async run(step: Step): Promise<TidemarkError | boolean> {
     const { runtime, config } = this.#writer.services.node
     const { name } = this.#writer
     try {
       if (!this.#ended.signal.aborted) await this.#run(step)
       this.#failures.delete(step)
-      return this.#writer.name !== name
+      return this.#writer.name !== name || (step === 'reconcile' && this.#isReconciled)
     } catch (caught) {
       const error = TidemarkError.from(caught)
       // Leadership has moved, or records were deleted during the step.
@@ -115,6 +119,15 @@ export class PartitionArchive implements LedArchive {
 
   end(reason: TidemarkError): void {
     this.#ended.abort(reason)
+  }
+
+  /** A missing manifest is no damage if `reconcile` finds its successor. */
+  async #manifestForReader(): Promise<Manifest> {
+    const writer = this.#writer
+    if (this.#isReconciled || !writer.services.isActive()) return writer.loadForReader()
+    const manifest = await writer.loadForReader().catch(ifCorrupt)
+    if (manifest !== undefined) return manifest
+    throw new TidemarkError('ARCHIVE_UNAVAILABLE', `the leader of ${writer.partition.name} is looking for its newest manifest`)
   }
 
   get #error(): TidemarkError | undefined {
@@ -154,11 +167,15 @@ export class PartitionArchive implements LedArchive {
   #wantedSteps(nowMs: number): Step[] {
     const { partition, services, name } = this.#writer
     const state = partition.archiveState
-    if (state !== undefined && partition.isBehindArchive) return [needsDownload(this.#writer, state) ? 'download' : 'reset']
+    if (state !== undefined && partition.isBehindArchive) {
+      if (!needsDownload(this.#writer, state)) return ['reset']
+      return [this.#isReconciled ? 'download' : 'reconcile']
+    }
     if (!partition.isLeader) return []
     if (!partition.config.isArchived && !partition.isTiered) return state === undefined ? [] : ['release']
     if (!services.isActive()) return []
     const steps: Step[] = this.#isUploadDue(nowMs) ? ['upload'] : []
+    if (!this.#isReconciled && (state !== undefined || isCopying(this.#writer))) return ['reconcile']
     if (name !== '' && nowMs >= this.#sweepAtMs) steps.push('sweep')
     if ((state?.borrowedBytes ?? 0) > 0) steps.push('adopt')
     return steps
@@ -183,7 +200,10 @@ export class PartitionArchive implements LedArchive {
     const state = partition.archiveState
     // The step may have waited for its turn.
     if (!this.#wantedSteps(writer.services.node.runtime.clock.monotonic()).includes(step)) return
-    if (step === 'upload') await this.#upload()
+    if (step === 'reconcile') {
+      await reconcile(writer)
+      this.#isReconciled = true
+    } else if (step === 'upload') await this.#upload()
     else if (step === 'sweep') await this.#sweep()
     else if (step === 'adopt') await writer.publish(await adoptSome(writer, await writer.load()))
     else if (step === 'release') {

@@ -11,6 +11,7 @@ export interface ArchiveServices {
   readonly node: ArchiveDeps
   readonly stores: Stores
   readonly sharedStore: { readonly isConfirmed: boolean }
+  readonly diverged: { add(name: string, description: string, content?: Buffer): Promise<void> }
   readonly cache: DownloadCache
   readonly commits: CommitBatcher
   /** Bounds the objects that are in memory for an upload. */

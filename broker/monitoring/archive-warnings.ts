@@ -1,4 +1,4 @@
-/** The health warning for an archive that is behind or failing. It never makes a node unhealthy, because producers are not blocked. */
+/** The health warnings of the archive. They never make a node unhealthy, because producers are not blocked. */
 import type { Access } from '../access/access.ts'
 import { visibleTo } from '../access/topic-visibility.ts'
 import { isBehind, type NodeProgress } from '../archive/progress.ts'
@@ -22,4 +22,10 @@ export function archiveWarnings(access: Access, report: Omit<NodeProgress, 'meta
   const cause = (named === undefined ? error?.code : error?.message) ?? delay
   const more = behind.length === 1 ? '' : ` (${behind.length} partitions have this warning)`
   return warning(`the archive of ${subject} ${state}: ${cause}${more}`)
+}
+
+export function divergedWarnings(count: number): HealthReason[] {
+  const message =
+    "the archive has records or metadata that this cluster has lost in a rollback; restore what you need, then delete the objects in the archive's `diverged` folder"
+  return count === 0 ? [] : [{ code: 'ARCHIVE_DIVERGED', message }]
 }

@@ -25,8 +25,9 @@ export async function featureWarnings(access: Access, broker: FeatureWarningsDep
     warnings.push(...routeWarnings(access, lazyRoutes.present.statuses, runtime.clock))
   }
   if (lazyArchive.present !== undefined) {
-    const { archiveWarnings } = await import('./archive-warnings.ts')
+    const { archiveWarnings, divergedWarnings } = await import('./archive-warnings.ts')
     warnings.push(...archiveWarnings(access, lazyArchive.present.report(), config.archive.everyMs, runtime.clock.now()))
+    warnings.push(...divergedWarnings(lazyArchive.present.diverged.count))
   }
   return warnings
 }

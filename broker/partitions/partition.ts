@@ -65,6 +65,7 @@ export class Partition implements LogListener, ParkingPlace {
   #starts: ReplicaStarts = new ReplicaStarts()
   #highWatermark: number
   #isChanging = false
+  #resignedEpoch = -1
   readonly #acks = new Acknowledgements()
   #retired: TidemarkError | undefined
   readonly #archive: ArchiveLink | undefined
@@ -219,6 +220,12 @@ export class Partition implements LogListener, ParkingPlace {
   /** Starts leading if this node is elected and its log has caught up with the archive. */
   reviewRole(): void {
     if (this.#retired === undefined) this.#takeRole(this.#metadata)
+  }
+
+  /** Stops leading until the controller starts a later leader epoch. */
+  resign(leaderEpoch: number): void {
+    this.#resignedEpoch = leaderEpoch
+    this.reviewRole()
   }
 
   /** Applies new partition metadata from the controller. Stale metadata is ignored. */
@@ -397,7 +404,7 @@ export class Partition implements LogListener, ParkingPlace {
   }
 
   #takeRole(metadata: PartitionMetadata): void {
-    if (metadata.leader !== this.#host.nodeId || this.#isChanging) {
+    if (metadata.leader !== this.#host.nodeId || this.#isChanging || metadata.leaderEpoch === this.#resignedEpoch) {
       const wasLeader = this.#leader !== undefined
       this.#leader = undefined
       if (wasLeader) this.#failPending(this.#notLeader())

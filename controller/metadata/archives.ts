@@ -11,7 +11,7 @@ import { isCompacted } from '../../protocol/topic-config.ts'
 import type { CommitArchivesRequest, CommitArchivesResponse } from '../requests.ts'
 import { type Decision, decideEntry } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
-import type { MetadataImage, TopicMetadata } from './image.ts'
+import { type MetadataImage, partitionRecord, type TopicMetadata } from './image.ts'
 import { existingPartition, topicById } from './lookup.ts'
 
 export type { ArchiveState } from '../../protocol/gen/tidemark/v1/metadata.ts'
@@ -51,6 +51,10 @@ export function commitArchives(image: MetadataImage, { nodeId, commits }: Commit
   const decide = (commit: ArchiveCommit): void => {
     const { topicId, partition } = commit
     const topic = ledTopic(image, nodeId, commit)
+    if (commit.nextLeaderEpoch !== undefined) {
+      records.push(epochRecord(topic, partition, commit.nextLeaderEpoch))
+      return
+    }
     const key = `${topicId}/${partition}`
     const state = nextState(topic, changed.has(key) ? changed.get(key) : topic.archives?.get(partition), commit)
     changed.set(key, state)
@@ -74,6 +78,12 @@ function ledTopic(image: MetadataImage, nodeId: number, { topicId, partition, le
   const current = existingPartition(topic, partition)
   if (current.leader === nodeId && current.leaderEpoch === leaderEpoch) return topic
   throw new TidemarkError('NOT_LEADER', `node ${nodeId} no longer leads ${topic.name}-${partition} in epoch ${leaderEpoch}`)
+}
+
+function epochRecord(topic: TopicMetadata, partition: number, epoch: number): MetadataRecord {
+  const before = existingPartition(topic, partition)
+  const after = { ...before, leaderEpoch: Math.max(epoch, before.leaderEpoch + 1), partitionEpoch: before.partitionEpoch + 1 }
+  return { record: { $case: 'partition', value: partitionRecord(topic.topicId, partition, after) } }
 }
 
 function nextState(topic: TopicMetadata, current: ArchiveState | undefined, commit: ArchiveCommit): ArchiveState | undefined {

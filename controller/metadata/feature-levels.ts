@@ -43,6 +43,7 @@ const FEATURES = {
   'job-results': { level: 5, title: 'the results, progress and cancellation of jobs' },
   archive: { level: 6, title: 'the archive' },
   'log-reports': { level: 7, title: 'the comparison of logs before an election' },
+  'archive-epochs': { level: 7, title: 'continuing an archive that is newer than the metadata' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

@@ -133,6 +133,14 @@ groups:
           summary: "Uploads to the archive are failing or behind."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#archive-lag"
 
+      - alert: TidemarkArchiveDiverged
+        expr: max by (cluster) (tidemark_node_warning{code="ARCHIVE_DIVERGED"}) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "The archive has data that the cluster has lost in a rollback."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#diverged-archive"
+
       - alert: TidemarkTransactionBlocking
         expr: max by (cluster) (tidemark_transactions_oldest_seconds) > 120
         for: 1m

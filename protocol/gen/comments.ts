@@ -532,6 +532,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.ArchiveCommit": "A change to the archive state of one partition.",
  "tidemark.v1.ArchiveCommit.state": "The new state, or unset to remove it. The two start offsets never decrease.",
  "tidemark.v1.ArchiveCommit.replaced_manifest": "The manifest that `state` replaces. If unset, only the two start offsets of `state` are applied.",
+ "tidemark.v1.ArchiveCommit.next_leader_epoch": "If set, the leader continues in this later leader epoch, and the archive state is not changed.",
  "tidemark.v1.CommitArchivesResponse": "The results of CommitArchives, in request order.",
  "tidemark.v1.ArchiveCommitResult": "The result of one ArchiveCommit.",
  "tidemark.v1.RestoreMetadataRequest": "Metadata from an archive.",

@@ -18,6 +18,8 @@ import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
+import { listDiverged } from '../diverged.ts'
+import { divergedFolder } from '../layout.ts'
 import { inParallel } from '../parallel.ts'
 import { correctionFor, restoredEnd } from '../restore/corrections.ts'
 import { type PreparedTopic, prepareTopic, type RestoredTopicInfo } from '../restore/prepare-topic.ts'
@@ -90,6 +92,7 @@ export async function restoreCluster(
         : [],
     ),
     ...(done && catalog.image.version === 0 ? ['the archive has no metadata snapshot, so users, ACLs and settings are missing'] : []),
+    ...(done ? await divergedWarnings(restore) : []),
     ...(done && keepsAudit
       ? [
           `this cluster keeps its own ${AUDIT_TOPIC}; to restore the archived one, run \`tidemark archive restore ${AUDIT_TOPIC} --cluster ${catalog.clusterId} --as old-audit\``,
@@ -103,6 +106,11 @@ export async function restoreCluster(
     done,
     warnings,
   }
+}
+
+async function divergedWarnings({ catalog: { store, clusterId }, context }: Restore): Promise<string[]> {
+  if ((await listDiverged(store, clusterId, context.signal)).length === 0) return []
+  return [`the archived cluster had been rolled back; ${store.url}/${divergedFolder(clusterId)} lists data that may not be restored`]
 }
 
 function checkTarget({ catalog, context, replicasMax }: Restore, image: MetadataImage, topics: readonly ArchivedTopic[]): void {

@@ -37,7 +37,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await create('outage', { ...TIERED, 'retention.ms': '0' })
     const resume = bucket.stop()
     await produce(tm, 'outage', numbers(10))
-    const failures = (): number => bucket.requests.filter(({ operation, key }) => operation === 'put' && key.endsWith('.log')).length
+    // The first upload of a leader begins with a listing of the manifests.
+    const failures = (): number =>
+      bucket.requests.filter(({ operation, key }) => /^put .*\.log$|manifests\/$/.test(`${operation} ${key}`)).length
     const before = failures()
     await expect.poll(failures).toBeGreaterThan(before + 2)
     await produce(tm, 'outage', ['10'])

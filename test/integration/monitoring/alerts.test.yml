@@ -231,6 +231,21 @@ tests:
               summary: Uploads to the archive are failing or behind.
               runbook_url: docs/troubleshooting.md#archive-lag
 
+  - name: the archive has diverged
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="ARCHIVE_DIVERGED"}'
+        values: _ 1x9
+    alert_rule_test:
+      - { alertname: TidemarkArchiveDiverged, eval_time: 0m, exp_alerts: [] }
+      - alertname: TidemarkArchiveDiverged
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: a }
+            exp_annotations:
+              summary: The archive has data that the cluster has lost in a rollback.
+              runbook_url: docs/troubleshooting.md#diverged-archive
+
   - name: one transaction stays open, and another times out
     interval: 1m
     input_series:

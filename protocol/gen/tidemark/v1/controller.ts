@@ -344,7 +344,11 @@ export interface ArchiveCommit {
     | ArchiveState
     | undefined;
   /** The manifest that `state` replaces. If unset, only the two start offsets of `state` are applied. */
-  replacedManifest?: string | undefined;
+  replacedManifest?:
+    | string
+    | undefined;
+  /** If set, the leader continues in this later leader epoch, and the archive state is not changed. */
+  nextLeaderEpoch?: number | undefined;
 }
 
 /** The results of CommitArchives, in request order. */
@@ -3045,7 +3049,14 @@ export const CommitArchivesRequest: MessageFns<CommitArchivesRequest> = {
 };
 
 function createBaseArchiveCommit(): ArchiveCommit {
-  return { topicId: "", partition: 0, leaderEpoch: 0, state: undefined, replacedManifest: undefined };
+  return {
+    topicId: "",
+    partition: 0,
+    leaderEpoch: 0,
+    state: undefined,
+    replacedManifest: undefined,
+    nextLeaderEpoch: undefined,
+  };
 }
 
 export const ArchiveCommit: MessageFns<ArchiveCommit> = {
@@ -3064,6 +3075,9 @@ export const ArchiveCommit: MessageFns<ArchiveCommit> = {
     }
     if (message.replacedManifest !== undefined) {
       writer.uint32(42).string(message.replacedManifest);
+    }
+    if (message.nextLeaderEpoch !== undefined) {
+      writer.uint32(48).int32(message.nextLeaderEpoch);
     }
     return writer;
   },
@@ -3121,6 +3135,14 @@ export const ArchiveCommit: MessageFns<ArchiveCommit> = {
             message.replacedManifest = reader.string();
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.nextLeaderEpoch = reader.int32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3145,6 +3167,7 @@ export const ArchiveCommit: MessageFns<ArchiveCommit> = {
       ? ArchiveState.fromPartial(object.state)
       : undefined;
     message.replacedManifest = object.replacedManifest ?? undefined;
+    message.nextLeaderEpoch = object.nextLeaderEpoch ?? undefined;
     return message;
   },
 };
