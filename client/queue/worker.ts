@@ -23,7 +23,7 @@ import { BlockDetector } from '../block-detector.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { WATCH_EVERY_MS } from '../consumer/consumer.ts'
 import { partitionError } from '../leader-calls.ts'
-import { backoffMs, cancelled } from '../../protocol/retry.ts'
+import { backoffMs, cancelled, withRetries } from '../../protocol/retry.ts'
 import type { Codec } from '../topic.ts'
 import { encodeProgress, requireResultSupport } from './job-output.ts'
 import { Lease, type PendingSettlement } from './lease.ts'
@@ -118,8 +118,14 @@ export class Worker {
 
   /** Looks up the topic's partitions and starts leasing jobs. Throws `UNKNOWN_TOPIC` if the topic does not exist. */
   async start(): Promise<void> {
-    const { partitions } = await this.#client.refresh(this.#settings.topic, true)
-    if (this.#settings.results !== undefined) await requireResultSupport(this.#client, this.#settings)
+    const describe = async () => {
+      const info = await this.#client.refresh(this.#settings.topic, true)
+      if (this.#settings.results !== undefined) await requireResultSupport(this.#client, this.#settings)
+      return info
+    }
+    // A worker that starts during an outage waits for its end, as a running one does.
+    const shouldRetry = (): boolean => this.#state === 'new'
+    const { partitions } = await withRetries(this.#client.runtime, Number.POSITIVE_INFINITY, undefined, describe, { shouldRetry })
     if (this.#state !== 'new') return
     this.#state = 'running'
     this.#addPartitions(partitions.length)

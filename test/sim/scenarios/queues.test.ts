@@ -61,6 +61,19 @@ describe('a worker', () => {
       expect(begun).toEqual(['b 0 2'])
     }))
 
+  it('that starts during an outage waits for longer than the request timeout', () =>
+    play({}, async (s) => {
+      const { begun, work } = crewOf(s)
+      await s.send(1)
+      s.cluster.isSupervised = () => false
+      for (const node of s.cluster.nodes) node.kill()
+      work('a')
+      await s.advance(100_000)
+      for (const node of s.cluster.nodes) node.start()
+      await until(s, () => begun.length > 0)
+      expect(begun).toEqual(['a 0 1'])
+    }))
+
   it('that stops releases a job whose response was in flight, without using an attempt', () =>
     play({}, async (s) => {
       const { begun, work } = crewOf(s, HOUR_MS)
