@@ -113,8 +113,9 @@ class Plan {
     return this.#available.length === 0 ? 0 : this.#available.length + this.#unavailable.length
   }
 
-  /** Throws `INVALID_REPLICATION_FACTOR` when there are fewer nodes than replicas. */
+  /** Throws `INVALID_REPLICATION_FACTOR` without replicas, or when there are fewer nodes than replicas. */
   checkReplicas(replicas: number, isDefault = false): void {
+    if (replicas < 1) throw new TidemarkError('INVALID_REPLICATION_FACTOR', 'a topic needs at least one replica')
     if (replicas > this.#assignableCount) {
       const source = isDefault ? ' (the default: default.replication.factor or default_replicas)' : ''
       const message = `${replicas} replicas${source} need as many nodes, but only ${this.#assignableCount} can host replicas`
@@ -124,6 +125,7 @@ class Plan {
 
   /** Throws `INVALID_PARTITIONS` if a total of `partitions` exceeds the topic limit, or `added` more exceed the cluster limit. */
   checkPartitions(partitions: number, added: number): void {
+    if (partitions < 1) throw new TidemarkError('INVALID_PARTITIONS', 'a topic needs at least one partition')
     if (partitions > PARTITIONS_MAX)
       throw new TidemarkError(
         'INVALID_PARTITIONS',
