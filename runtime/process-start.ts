@@ -33,6 +33,6 @@ function outputOf(program: string, args: readonly string[]): Promise<string> {
   const { execFile } = process.getBuiltinModule('node:child_process')
   const options = { env: { ...process.env, LC_ALL: 'C', TZ: 'UTC0' }, timeout: LOOKUP_TIMEOUT_MS, windowsHide: true }
   return new Promise((resolve, reject) => {
-    execFile(program, args, options, (error, stdout) => (error === null ? resolve(stdout.trim()) : reject(error)))
+    execFile(program, args, options, (error, stdout) => (error === null ? resolve(stdout.trim()) : reject(new Error(error.message))))
   })
 }

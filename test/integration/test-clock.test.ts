@@ -12,7 +12,8 @@ const HOUR_MS = 3_600_000
 async function start(options?: StartTidemarkOptions) {
   const node = await startTidemark(options)
   const tm = await connect(node.address)
-  onTestFinished(() => tm.close().finally(() => node.close()))
+  onTestFinished(() => node.close())
+  onTestFinished(() => tm.close())
   await tm.admin.createTopic('t', { partitions: 1 })
   const records = () => Array.fromAsync(tm.consumer('t', { start: 'earliest', end: 'now' }))
   const values = async () => (await records()).map(({ value }) => String(value))

@@ -47,7 +47,7 @@ describe('a file that another program has open', () => {
     { platform: 'win32', code: 'ENOENT' },
   ] as const)('is not assumed for $code on $platform', async ({ platform, code }) => {
     await simulate(platform)
-    const operation = vi.fn(() => Promise.reject(failure(code)))
+    const operation = vi.fn<() => Promise<void>>(() => Promise.reject(failure(code)))
     await expect(retryWhileBusy(operation)).rejects.toThrow(code)
     expect(operation).toHaveBeenCalledOnce()
   })
@@ -55,7 +55,7 @@ describe('a file that another program has open', () => {
   it('fails the operation if it stays open', async () => {
     await simulate('win32')
     vi.spyOn(Atomics, 'wait').mockReturnValue('timed-out')
-    const operation = vi.fn(() => {
+    const operation = vi.fn<() => void>(() => {
       throw failure('EBUSY')
     })
     expect(() => retryWhileBusySync(operation)).toThrow('EBUSY')
