@@ -181,6 +181,8 @@ it('a group keeps its older offset, because the later one would skip new records
   cluster.admin = await cluster.connect()
   await produce(cluster.admin, 'orders', [...'abcdef'])
   bucket.resume()
+  const kept = async () => (await cluster.admin.admin.archive.list()).topics.flatMap(({ name, deleted }) => (deleted ? [name] : []))
+  await expect.poll(kept).toEqual(['__consumer_offsets', 'orders'])
   expect((await consumeAll(['g'])).slice(-7)).toEqual([...'abcdefg'])
 })
 
