@@ -33,6 +33,10 @@ export class QueueWarnings {
     this.#warn('TIDEMARK_WORK_INTERRUPTED', `the worker closed before ${jobName(this.#queue, lease)} had finished; ${effect}`)
   }
 
+  cannotStart(error: TidemarkError): void {
+    this.#warn('TIDEMARK_RETRYING', `cannot start yet, and keeps trying: ${summaryOf(error)}`)
+  }
+
   unreachable(partition: number, error: TidemarkError): void {
     this.#warn('TIDEMARK_RETRYING', `cannot lease or settle jobs of partition ${partition}, and keeps trying: ${summaryOf(error)}`)
   }

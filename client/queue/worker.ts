@@ -124,7 +124,10 @@ export class Worker {
       return info
     }
     // A worker that starts during an outage waits for its end, as a running one does.
-    const shouldRetry = (): boolean => this.#state === 'new'
+    const shouldRetry = (error: TidemarkError): boolean => {
+      if (this.#state === 'new') this.warnings.cannotStart(error)
+      return this.#state === 'new'
+    }
     const { partitions } = await withRetries(this.#client.runtime, Number.POSITIVE_INFINITY, undefined, describe, { shouldRetry })
     if (this.#state !== 'new') return
     this.#state = 'running'
