@@ -5,6 +5,7 @@ import { parseDuration } from '../protocol/units.ts'
 import { emitWarning, environmentVariable, nodeClock, nodeRandom, nodeTimers } from '../runtime/node.ts'
 import { parseBootstrap } from './addresses.ts'
 import { Admin } from './admin/admin.ts'
+import { withArgumentChecks } from './admin/argument-checks.ts'
 import { ClusterClient } from './cluster-client.ts'
 import { Consumer } from './consumer/consumer.ts'
 import { GroupConsumer, type TransactionalConsumer } from './group/group-consumer.ts'
@@ -54,7 +55,7 @@ export class Tidemark implements AsyncDisposable {
 
   constructor(client: ClusterClient) {
     this.#client = client
-    this.admin = new Admin(client)
+    this.admin = withArgumentChecks(new Admin(client), client.warnings)
   }
 
   /**

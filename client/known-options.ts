@@ -1,6 +1,7 @@
 /** Rejects unknown option names and values. Otherwise a misspelled option would silently fall back to its default. */
 import { TidemarkError } from '../protocol/errors.ts'
 import { nearestName } from '../protocol/nearest-name.ts'
+import { checkSignal } from './arguments.ts'
 
 /** The set of valid option names. The type ensures that it is complete. */
 export type KnownOptions<Options> = Readonly<Record<keyof Options, true>>
@@ -12,6 +13,7 @@ export type KnownOptions<Options> = Readonly<Record<keyof Options, true>>
 export function checkKnown<Options extends object>(options: Options, known: KnownOptions<Options>, owner: string): void {
   if (options === undefined || options === null)
     throw new TidemarkError('USAGE', `the options of ${owner} are ${String(options)}, expected an object`)
+  if ('signal' in known) checkSignal(options, owner)
   for (const name of Object.keys(options)) {
     if (Object.hasOwn(known, name)) continue
     const nearest = nearestName(name, Object.keys(known))

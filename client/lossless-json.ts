@@ -52,3 +52,24 @@ export function stringifyLossless(root: unknown): string {
     return Object.is(value, -0) ? rawJson('-0') : value
   })
 }
+
+/** Whether the value is an object literal, from any realm. */
+export function isPlainObject(value: unknown): value is Readonly<Record<string, unknown>> {
+  if (typeof value !== 'object' || value === null) return false
+  const prototype: unknown = Object.getPrototypeOf(value)
+  return prototype === Object.prototype || prototype === null || Object.getPrototypeOf(prototype) === null
+}
+
+/** Whether parsing the value's JSON is certain to return an equal value. The value must be serializable. */
+export function survivesJson(value: unknown): boolean {
+  if (typeof value === 'number') return Math.abs(value) <= Number.MAX_SAFE_INTEGER && !Object.is(value, -0)
+  if (typeof value !== 'object' || value === null) return value === null || typeof value === 'string' || typeof value === 'boolean'
+  if ('toJSON' in value) return false
+  if (Array.isArray(value)) {
+    for (const item of value) if (!survivesJson(item)) return false
+    return true
+  }
+  if (!isPlainObject(value)) return false
+  for (const name in value) if (!survivesJson(value[name])) return false
+  return true
+}

@@ -3,6 +3,7 @@ import { isUint8Array } from 'node:util/types'
 import { type RecordPlace, TidemarkError } from '../protocol/errors.ts'
 import { thrownMessage } from '../runtime/identity.ts'
 import { type Codec, codecKind, looseCodec } from './topic.ts'
+import { describeType, type Warner } from './arguments.ts'
 
 type Part = 'key' | 'value' | 'result'
 
@@ -18,10 +19,33 @@ export function encodeField<T>(
   try {
     const encoded: unknown = codec.encode(isPassThrough(codec) || !isUint8Array(field) ? field : (Buffer.from(field) as T))
     if (encoded instanceof Buffer) return encoded
+    if (isPassThrough(codec) && !isUint8Array(encoded) && !isThenable(encoded))
+      throw new TidemarkError('SERIALIZATION_FAILED', `got ${typeof field}, expected bytes; use a codec such as json() or 'string'`)
     return isThenable(encoded) ? mapAsync(encoded, bytesOf, encodingFailure(topic, part)) : bytesOf(encoded)
   } catch (error) {
     throw encodingFailure(topic, part)(error)
   }
+}
+
+/** Resolves with the encoded value if the codec can decode it, and otherwise rejects with `SERIALIZATION_FAILED`. */
+export async function checkDecodable(codec: Codec<unknown, never>, encoded: Buffer | Promise<Buffer>, topic: string): Promise<Buffer> {
+  const bytes = await encoded
+  try {
+    await codec.decode(Buffer.from(bytes))
+    return bytes
+  } catch (error) {
+    throw serializationError(error, `a value for ${topic} could not be read back`)
+  }
+}
+
+/** Warns about a value that a built-in codec accepts although it drops the contents, such as a promise that was not awaited. */
+export function warnIfLossy(warnings: Warner, codec: unknown, value: unknown, topic: string): void {
+  if (typeof value !== 'object' || value === null || codec === looseCodec) return
+  const kind = codecKind(codec)
+  const tag = kind === 'json' && (value as { readonly [Symbol.toStringTag]?: unknown })[Symbol.toStringTag]
+  const isLossy = kind === 'string' ? Array.isArray(value) : (tag === 'Promise' || tag === 'Map' || tag === 'Set') && !('toJSON' in value)
+  if (isLossy)
+    warnings.warn('TIDEMARK_LOSSY_VALUE', `topic ${topic}`, `the ${kind} codec does not store the contents of ${describeType(value)}`)
 }
 
 /** Decodes a key or value of the record at `offset`. Throws `SERIALIZATION_FAILED`, or rejects with it if the codec is asynchronous. */

@@ -3,7 +3,8 @@ import { utf8Bytes } from '../protocol/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { thrownMessage } from '../runtime/identity.ts'
 import { checkKnown } from './known-options.ts'
-import { parseLossless, stringifyLossless } from './lossless-json.ts'
+import { parseLossless, stringifyLossless, survivesJson } from './lossless-json.ts'
+import { argumentError, describeType } from './arguments.ts'
 
 /**
  * Serializes and deserializes keys or values. The produced type (`Written`) can differ from the consumed type (`T`). Both methods can be
@@ -84,7 +85,9 @@ export function json<T = unknown>(options: JsonOptions & { readonly '~standard'?
  * Creates a JSON codec.
  *
  * With a schema, invalid values fail with `SERIALIZATION_FAILED` on both produce and consume. The original value is stored, and consumers
- * receive the output of the schema. Without a schema, the type `T` is not checked at run time.
+ * receive the output of the schema. A value is also invalid if its parsed JSON does not match the schema, as with a `Date`.
+ *
+ * Without a schema, the type `T` is not checked at run time.
  */
 export function json<T = unknown, Input = unknown>(
   schema?: StandardSchema<T, Input>,
@@ -98,9 +101,15 @@ export function json<T>(first?: StandardSchema<T> | JsonOptions, second?: JsonOp
   const codec: Codec<T, unknown> = {
     encode: (value) => {
       // Serialize first, because the application may modify the value during asynchronous validation.
-      const bytes = Buffer.from(stringify(value))
-      const checked = schema === undefined ? value : check(schema, value)
-      return checked instanceof Promise ? checked.then(() => bytes) : bytes
+      const text: string | undefined = stringify(value)
+      if (text === undefined) throw new TidemarkError('SERIALIZATION_FAILED', `JSON cannot represent ${describeType(value)}`)
+      const bytes = Buffer.from(text)
+      if (schema === undefined) return bytes
+      // Consumers validate the parsed text, in which a Date, for example, is a string.
+      const isChanged = !survivesJson(value)
+      const checked = check(schema, value)
+      const stored = isChanged ? andThen(checked, () => check(schema, parse(text), ' after conversion to JSON')) : checked
+      return stored instanceof Promise ? stored.then(() => bytes) : bytes
     },
     decode: (bytes) => {
       const value = fromJson(bytes, parse)
@@ -128,14 +137,26 @@ export function topic<K extends CodecOption = 'bytes', V extends CodecOption = '
 /** Defines a typed topic with explicit type arguments: `topic<string, Order>('orders', ...)`. */
 export function topic<K, V>(name: string, codecs: { readonly key?: CodecLike<K>; readonly value?: CodecLike<V> }): TopicRef<K, V>
 export function topic<K, V>(name: string, codecs: { readonly key?: CodecLike<K>; readonly value?: CodecLike<V> } = {}): TopicRef<K, V> {
-  return { name, key: codecOf(codecs.key), value: codecOf(codecs.value) }
+  const ref = { name, key: codecOf(codecs.key), value: codecOf(codecs.value) }
+  if (!isCodec(ref.value)) throw argumentError(`the value codec of topic ${name}`, ref.value, CODECS)
+  return ref
+}
+
+const CODECS = "'string', 'bytes', json(), json(schema), or an object with encode and decode"
+
+/** One method is enough for a program that only produces or only consumes. */
+function isCodec(codec: Partial<Codec<unknown, never>> | null): boolean {
+  return typeof codec?.encode === 'function' || typeof codec?.decode === 'function'
 }
 
 /** Converts a topic name to a `TopicRef` with the default codecs. */
 export function refOf<K, V, KeyWritten, ValueWritten>(
   like: TopicLike<K, V, KeyWritten, ValueWritten>,
 ): TopicRef<K, V, KeyWritten, ValueWritten> {
-  if (typeof like !== 'string') return like
+  if (typeof like !== 'string') {
+    if (typeof like?.name !== 'string' || like.value === undefined) throw topicError(like)
+    return like
+  }
   return { name: like, key: looseCodec, value: looseCodec } as unknown as TopicRef<K, V, KeyWritten, ValueWritten>
 }
 
@@ -163,18 +184,22 @@ function fromJson(bytes: Buffer, parse: (text: string) => unknown): unknown {
   }
 }
 
-function check<T>(schema: StandardSchema<T, unknown>, value: unknown): T | Promise<T> {
-  const result = schema['~standard'].validate(value)
-  return 'then' in result ? Promise.resolve(result).then(valueOf) : valueOf(result)
+function andThen(first: unknown, next: () => unknown): unknown {
+  return first instanceof Promise ? first.then(next) : next()
 }
 
-function valueOf<T>(result: StandardResult<T>): T {
+function check<T>(schema: StandardSchema<T, unknown>, value: unknown, when = ''): T | Promise<T> {
+  const result = schema['~standard'].validate(value)
+  return 'then' in result ? Promise.resolve(result).then((settled) => valueOf(settled, when)) : valueOf(result, when)
+}
+
+function valueOf<T>(result: StandardResult<T>, when: string): T {
   if (result.issues === undefined) return result.value
   const [first] = result.issues
   const path = first?.path?.map((part) => String(typeof part === 'object' ? part.key : part)).join('.')
   throw new TidemarkError(
     'SERIALIZATION_FAILED',
-    `a value does not match the schema${path ? ` at ${path}` : ''}: ${first?.message ?? 'invalid'}`,
+    `a value does not match the schema${path ? ` at ${path}` : ''}${when}: ${first?.message ?? 'invalid'}`,
     { outcome: 'failed' },
   )
 }
@@ -183,5 +208,11 @@ function valueOf<T>(result: StandardResult<T>): T {
 export type TopicName = string | { readonly name: string }
 
 export function nameOf(topic: TopicName): string {
-  return typeof topic === 'string' ? topic : topic.name
+  const name = typeof topic === 'string' ? topic : topic?.name
+  if (typeof name !== 'string') throw topicError(topic)
+  return name
+}
+
+function topicError(given: unknown): TidemarkError {
+  return argumentError('the topic', given, 'a topic name or a typed topic from topic()')
 }

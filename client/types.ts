@@ -150,13 +150,13 @@ export type StartPosition =
   | 'latest'
   | { readonly at: Time }
   | { readonly last: number }
-  | { readonly offset: (topic: string, partition: number) => bigint }
+  | { readonly offset: (topic: string, partition: number) => OffsetLike }
 
 /**
  * Where to stop reading. `now`: at the end offset that each partition has when reading starts. `offset`: before the offset that the
  * function returns for the partition.
  */
-export type EndPosition = 'never' | 'now' | { readonly offset: (topic: string, partition: number) => bigint }
+export type EndPosition = 'never' | 'now' | { readonly offset: (topic: string, partition: number) => OffsetLike }
 
 /**
  * Options for all consumers, with or without a group. Durations are milliseconds or strings such as `'30s'`. Sizes are bytes or strings
@@ -213,6 +213,16 @@ export interface PartitionPosition {
   readonly topic: string
   readonly partition: number
   readonly offset: bigint
+}
+
+/** An offset as an argument: a `bigint`, the number from a result's JSON, or a decimal string. */
+export type OffsetLike = bigint | number | string
+
+/** A position as an argument, such as a `PartitionPosition` or its parsed JSON. */
+export interface PositionLike {
+  readonly topic: string
+  readonly partition: number
+  readonly offset: OffsetLike
 }
 
 /** The lag of a consumer in one partition. */

@@ -32,6 +32,7 @@ import { nameOf, type TopicName } from '../topic.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 import { TransactionAdmin } from './transaction-admin.ts'
 import { UserAdmin } from './user-admin.ts'
+import { withJson } from '../json-form.ts'
 
 export type { CreateTopicOptions } from './topic-changes.ts'
 
@@ -322,14 +323,19 @@ export class Admin {
     const partitions = [...numbers].map((partition) => ({ topic: name, partition }))
     const value = parseTime(time, this.#client.runtime.clock.now())
     const results = await listPartitionOffsets(this.#client, partitions, { $case: 'timestampMs', value }, options.signal)
-    return results.map(({ partition, found, offset }) => ({ partition, offset: found ? BigInt(offset) : undefined }))
+    return results.map(({ partition, found, offset }) => withJson({ partition, offset: found ? BigInt(offset) : undefined }))
   }
 
   /**
    * Deletes the records of a partition below the offset `before`, or all current records. Returns the new log start offset. Throws
    * `OFFSET_OUT_OF_RANGE` if `before` is above the high watermark.
    */
-  async deleteRecords(topic: TopicName, partition: number, before: bigint | 'all', options: AdminCall = {}): Promise<bigint> {
+  async deleteRecords(
+    topic: TopicName,
+    partition: number,
+    before: bigint | number | `${number}` | 'all',
+    options: AdminCall = {},
+  ): Promise<bigint> {
     const topicPartition = { topic: nameOf(topic), partition }
     // Resolve `all` to an offset first, so that a delayed request cannot delete records written after this call.
     const uncommitted = { ...topicPartition, uncommitted: true }
@@ -371,7 +377,7 @@ function descriptionOf(topic: WireTopicDescription): TopicDescription {
 }
 
 function offsetsOf(log: PartitionLogDescription): PartitionOffsets {
-  return {
+  return withJson({
     topic: log.topic,
     partition: log.partition,
     earliest: BigInt(log.logStartOffset),
@@ -380,7 +386,7 @@ function offsetsOf(log: PartitionLogDescription): PartitionOffsets {
     logEnd: BigInt(log.logEndOffset),
     sizeBytes: log.sizeBytes,
     segmentCount: log.segmentCount,
-  }
+  })
 }
 
 function throwIf(error: ErrorDetail | undefined): void {

@@ -24,6 +24,7 @@ import type {
 } from './archive-types.ts'
 import { Attempts } from './changes.ts'
 import { checkCount } from './topic-changes.ts'
+import { withJson } from '../json-form.ts'
 
 /** The timeout of a call that uses the store. The node ends the call much earlier if the store stops responding. */
 const STORE_CALL_TIMEOUT_MS = 30 * 60_000
@@ -96,7 +97,7 @@ export async function verifyArchive(client: ClusterClient, options: VerifyArchiv
         { topic, partition, offset },
         storeCall(client, abort.signal),
       )
-      problems.push(...page.problems.map((problem) => ({ topic, partition, ...rangeOf(problem), message: problem.message })))
+      problems.push(...page.problems.map((problem) => withJson({ topic, partition, ...rangeOf(problem), message: problem.message })))
       verifiedBytes += page.verifiedBytes
       options.onProgress?.({ verifiedBytes, totalBytes: Math.max(totalBytes, verifiedBytes) })
       offset = page.nextOffset
@@ -189,21 +190,23 @@ function replicasOf({ replicas }: { readonly replicas?: number }): number {
 }
 
 function partitionStatusOf({ progress, ...status }: wire.PartitionArchiveStatus): PartitionArchiveStatus {
-  return {
+  return withJson({
     ...status,
     ...rangeOf(status),
     localStartOffset: BigInt(status.localStartOffset),
-    progress: progress && {
-      ...progress,
-      stableOffset: BigInt(progress.stableOffset),
-      highWatermark: BigInt(progress.highWatermark),
-      error: fromErrorDetail(progress.error),
-    },
-  }
+    progress:
+      progress &&
+      withJson({
+        ...progress,
+        stableOffset: BigInt(progress.stableOffset),
+        highWatermark: BigInt(progress.highWatermark),
+        error: fromErrorDetail(progress.error),
+      }),
+  })
 }
 
 function restoredTopicOf({ name, partitions }: wire.RestoredTopicInfo): RestoredTopic {
-  return { name, partitions: partitions.map((partition) => ({ ...partition, ...rangeOf(partition) })) }
+  return { name, partitions: partitions.map((partition) => withJson({ ...partition, ...rangeOf(partition) })) }
 }
 
 function rangeOf(range: Record<'startOffset' | 'endOffset', number>): Record<'startOffset' | 'endOffset', bigint> {

@@ -180,7 +180,7 @@ export class DelayedAdmin {
 
   async #encodeFilter<K>(topic: WrittenTopic<K, never>, { key, dueFrom, dueBefore }: DelayedFilter<K>): Promise<DelayedRecordFilter> {
     if (key === null) throw usage('the key of a filter is null: omit it to match every key')
-    const ref = refOf(topic)
+    const ref = refOf(key === undefined ? nameOf(topic) : topic)
     const nowMs = this.#client.runtime.clock.now()
     const msOf = (time: Time | undefined): number | undefined => (time === undefined ? undefined : parseTime(time, nowMs))
     return { key: (await encodeField(ref.key, key, ref.name, 'key')) ?? undefined, dueFromMs: msOf(dueFrom), dueBeforeMs: msOf(dueBefore) }

@@ -35,6 +35,8 @@ import { GroupCalls } from '../group-calls.ts'
 import { withRetries } from '../../protocol/retry.ts'
 import { inRequests, type UnaryCalls } from '../transport/transport.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
+import { withJson } from '../json-form.ts'
+import { argumentError, checkObjects, isObject } from '../arguments.ts'
 
 export interface GroupCall {
   readonly signal?: AbortSignal
@@ -95,7 +97,7 @@ export class GroupAdmin {
   async offsets(group: string, { signal }: GroupCall = {}): Promise<CommittedOffset[]> {
     const { partitions } = await this.#calls(group).call('fetchOffsets', { group, memberId: '', partitions: [] }, { signal })
     return partitions.flatMap(({ topic, partition, offset, metadata, commitTimeMs }) =>
-      offset === undefined ? [] : [{ topic, partition, offset: BigInt(offset), metadata, commitTimeMs }],
+      offset === undefined ? [] : [withJson({ topic, partition, offset: BigInt(offset), metadata, commitTimeMs })],
     )
   }
 
@@ -106,6 +108,11 @@ export class GroupAdmin {
    */
   async resetOffsets(group: string, target: ResetTarget, options: ResetOptions = {}): Promise<ResetResult[]> {
     const { dryRun = false, topics = [], signal } = options
+    const isTarget = isObject(target)
+      ? ['at', 'shift', 'group', 'offsets'].some((name) => name in target)
+      : /^(earliest|latest)$/.test(target)
+    if (!isTarget) throw argumentError('the target of a reset', target, "'earliest', 'latest', { at }, { shift }, { group } or { offsets }")
+    checkObjects(topics, '`topics`')
     if (typeof target === 'object' && 'shift' in target && !dryRun) return this.#shift(group, target, options)
     const request = {
       group,
@@ -186,7 +193,7 @@ export class GroupAdmin {
       // After a lost response, the retry finds the new offset already set and reports it as `previous`. Use the value from the dry run
       // instead.
       const previous = result.previous === result.offset ? plan.previous : result.previous
-      return { ...result, previous, isClamped: plan.isClamped || result.isClamped }
+      return withJson({ ...result, previous, isClamped: plan.isClamped || result.isClamped })
     })
   }
 
@@ -263,12 +270,13 @@ function targetOf(target: ResetTarget, nowMs: number): NonNullable<ResetOffsetsR
     throw new TidemarkError('USAGE', `\`shift\` is ${target.shift}, expected a number of records`)
   if ('shift' in target) return { $case: 'shift', value: target.shift }
   if ('group' in target) return { $case: 'fromGroup', value: target.group }
+  checkObjects(target.offsets, '`offsets`')
   const partitions = target.offsets.map(({ topic, partition, offset }) => ({ topic, partition, offset: toOffset(offset) }))
   return { $case: 'offsets', value: { partitions } }
 }
 
 function resetOf({ topic, partition, error, previousOffset, offset, clamped, memberId }: ResetPartitionResult): ResetResult {
-  return {
+  return withJson({
     topic,
     partition,
     error: fromErrorDetail(error),
@@ -276,7 +284,7 @@ function resetOf({ topic, partition, error, previousOffset, offset, clamped, mem
     offset: BigInt(offset),
     isClamped: clamped,
     memberId,
-  }
+  })
 }
 
 function descriptionOf({
@@ -329,7 +337,7 @@ function memberOf(member: WireMember): MemberDescription {
 
 function partitionOf(partition: WirePartition): GroupPartition {
   const { topic, memberId, metadata, commitTimeMs, lagMs, noProgressMs, error } = partition
-  return {
+  return withJson({
     topic,
     partition: partition.partition,
     memberId,
@@ -343,7 +351,7 @@ function partitionOf(partition: WirePartition): GroupPartition {
     lag: bigOrNone(partition.lagRecords),
     blocked: bigOrNone(partition.blockedRecords),
     error: fromErrorDetail(error),
-  }
+  })
 }
 
 function bigOrNone(offset: number | undefined): bigint | undefined {

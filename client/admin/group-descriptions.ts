@@ -2,7 +2,7 @@
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { Time } from '../../protocol/times.ts'
-import type { PartitionPosition } from '../types.ts'
+import type { PartitionPosition, PositionLike } from '../types.ts'
 
 /**
  * `empty`: the group has no members. `stable`: every member owns its target assignment. `reconciling`: a rebalance is in progress.
@@ -128,7 +128,7 @@ export type ResetTarget =
   /** The number of records to move by, relative to the offsets that are committed when the call starts. */
   | { readonly shift: number }
   | { readonly group: string }
-  | { readonly offsets: readonly PartitionPosition[] }
+  | { readonly offsets: readonly PositionLike[] }
 
 /** The options of `resetOffsets`. */
 export interface ResetOptions {

@@ -6,6 +6,7 @@ import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 import type { AdminCall } from './admin-call.ts'
 import { Attempts } from './changes.ts'
+import { withJson } from '../json-form.ts'
 
 export interface CreateRouteOptions extends AdminCall {
   /** The source topic. */
@@ -148,6 +149,6 @@ function descriptionOf({ name, source, target, filter, owner, paused, error, par
     copied: sum('copied'),
     filtered: sum('filtered'),
     lost: sum('lost'),
-    partitions: partitions.map((one) => ({ ...one, offset: BigInt(one.offset), lag: one.lag, error: one.error || undefined })),
+    partitions: partitions.map((one) => withJson({ ...one, offset: BigInt(one.offset), lag: one.lag, error: one.error || undefined })),
   }
 }

@@ -8,6 +8,8 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { encodeRecord } from '../producer/record-encoding.ts'
 import { refOf, type WrittenTopic } from '../topic.ts'
 import type { OutgoingRecord } from '../types.ts'
+import { checkRecords } from '../producer/record-checks.ts'
+import { argumentError } from '../arguments.ts'
 
 /** The options of `ScheduleAdmin.create`: the record to write, and when to write it. */
 export interface ScheduleOptions<K, V> extends Pick<OutgoingRecord<K, V>, 'key' | 'value' | 'headers' | 'partition'>, AdminCall {
@@ -69,8 +71,10 @@ export class ScheduleAdmin {
     name: string,
     options: ScheduleOptions<NoInfer<K>, NoInfer<V>> & { readonly to: WrittenTopic<K, V> },
   ): Promise<ScheduleDescription> {
+    if (typeof options?.cron !== 'string') throw argumentError(`\`cron\` of schedule ${name}`, options?.cron, 'a cron expression')
     const { to, cron, zone = '', signal, ...record } = options
     const topic = refOf(to)
+    checkRecords(this.#client.warnings, topic, { value: record.value, headers: record.headers })
     const { key, value, headers, partition } = await encodeRecord(topic, record, this.#client.runtime.clock.now())
     const stored = toRecordMessage({ timestampMs: 0, key, value, headers })
     const schedule = {

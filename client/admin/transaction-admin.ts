@@ -8,6 +8,7 @@ import { checkKnown } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 import type { AdminCall } from './admin-call.ts'
 import { Attempts, change } from './changes.ts'
+import { withJson } from '../json-form.ts'
 
 /** The maximum number of rows in a response, and of producer ids in a request. */
 const PAGE_ROWS = 10_000
@@ -233,14 +234,16 @@ function descriptionOf(
       group: group || undefined,
       partitions: [...partitions].sort((a, b) => a - b),
     })),
-    openPartitions: open.map(({ topic, partition, firstOffset, ageMs, lastStableOffset, highWatermark }) => ({
-      topic,
-      partition,
-      firstOffset: BigInt(firstOffset),
-      ageMs,
-      lastStableOffset: BigInt(lastStableOffset),
-      highWatermark: BigInt(highWatermark),
-    })),
+    openPartitions: open.map(({ topic, partition, firstOffset, ageMs, lastStableOffset, highWatermark }) =>
+      withJson({
+        topic,
+        partition,
+        firstOffset: BigInt(firstOffset),
+        ageMs,
+        lastStableOffset: BigInt(lastStableOffset),
+        highWatermark: BigInt(highWatermark),
+      }),
+    ),
     lastOutcome: (producer?.lastOutcome || undefined) as TransactionDescription['lastOutcome'],
     lastCause: producer?.lastCause || undefined,
   }

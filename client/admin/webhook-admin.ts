@@ -7,6 +7,7 @@ import { Attempts } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
+import { withJson } from '../json-form.ts'
 
 /** The size of a generated signing secret. It equals the output size of HMAC-SHA256, which signs the webhook requests. */
 const SECRET_BYTES = 32
@@ -248,14 +249,16 @@ function descriptionOf({ subscription, owner, paused, trouble, nodes }: WireDesc
     givenUp: sum(({ givenUp }) => givenUp),
     heldUntil: Math.max(0, ...nodes.map(({ heldUntilMs }) => heldUntilMs)) || undefined,
     trouble: trouble || nodes.find((node) => node.trouble !== '')?.trouble,
-    recent: recent.map(({ timeMs, partition, offset, attempt, status, tookMs, problem }) => ({
-      time: timeMs,
-      partition,
-      offset: BigInt(offset),
-      attempt,
-      status: status || undefined,
-      tookMs,
-      problem: problem || undefined,
-    })),
+    recent: recent.map(({ timeMs, partition, offset, attempt, status, tookMs, problem }) =>
+      withJson({
+        time: timeMs,
+        partition,
+        offset: BigInt(offset),
+        attempt,
+        status: status || undefined,
+        tookMs,
+        problem: problem || undefined,
+      }),
+    ),
   }
 }

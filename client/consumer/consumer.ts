@@ -5,13 +5,15 @@ import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown } from '../known-options.ts'
 import { type ReadTopic, refOf, type TopicRef } from '../topic.ts'
-import type { ConsumerOptions, Message, PartitionLag, PartitionPosition } from '../types.ts'
+import type { ConsumerOptions, Message, PartitionLag, PartitionPosition, PositionLike } from '../types.ts'
 import { type MessageBatch, streamOf } from './messages.ts'
 import { PartitionFetch } from './partition-fetch.ts'
-import { planReading, type PartitionRange, unreadCounts } from './positions.ts'
+import { checkPosition, type PartitionRange, planReading, unreadCounts } from './positions.ts'
 import { portionsOf, Reader, type TakenBatch } from './reader.ts'
 import { type ConsumerSettings, consumerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
+import { withJson } from '../json-form.ts'
+import { checkFunction, checkObjects, SIGNAL_ONLY, warnUnknown } from '../arguments.ts'
 
 /** The interval between checks for new partitions and stalls. */
 export const WATCH_EVERY_MS = 10_000
@@ -80,6 +82,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
    * handler throws or the consumer fails.
    */
   async run(handler: Handler<K, V>, options: { readonly signal?: AbortSignal } = {}): Promise<void> {
+    checkFunction(handler, 'the handler of run')
     checkKnown(options, { signal: true }, 'run without a group')
     const signal = options.signal ?? this.#options.signal ?? this.#client.closed
     const stop = (): void => void this.close()
@@ -106,18 +109,21 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
   }
 
   /** Moves the read position in a partition. Throws `UNKNOWN_PARTITION` if this consumer does not read that partition. */
-  async seek(position: PartitionPosition): Promise<void> {
+  async seek(position: PositionLike): Promise<void> {
+    checkPosition(position)
     await this.#start()
     this.#reader.seek(position)
   }
 
   /** Pauses delivery from these partitions (default: all) until `resume`. Prefetched records are kept. */
   pause(partitions?: readonly TopicPartition[]): void {
+    checkObjects(partitions ?? [], 'the argument of pause')
     this.#reader.pause(partitions)
   }
 
   /** Resumes delivery from these partitions (default: all). */
   resume(partitions?: readonly TopicPartition[]): void {
+    checkObjects(partitions ?? [], 'the argument of resume')
     this.#reader.resume(partitions)
   }
 
@@ -129,6 +135,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
 
   /** Fetches the end offsets from the leaders and returns the lag of each partition. */
   async lag(options: { readonly signal?: AbortSignal } = {}): Promise<PartitionLag[]> {
+    warnUnknown(this.#client.warnings, 'lag', options, SIGNAL_ONLY)
     await this.#start()
     const uncommitted = this.#options.uncommitted || undefined
     const partitions = this.#reader.partitions.map(({ topic, partition, nextOffset }) => ({
@@ -140,7 +147,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     const unread = await unreadCounts(this.#client, partitions, options.signal)
     return partitions.map(({ topic, partition, position }, index) => {
       const { end, count } = unread[index] as (typeof unread)[number]
-      return { topic, partition, position: BigInt(position), highWatermark: BigInt(end), lag: BigInt(count) }
+      return withJson({ topic, partition, position: BigInt(position), highWatermark: BigInt(end), lag: BigInt(count) })
     })
   }
 

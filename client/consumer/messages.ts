@@ -183,9 +183,13 @@ export class StoredMessage<K, V> implements Message<K, V> {
 
   toJSON(): MessageJson {
     const { topic, partition, offset, timestamp, rawKey: key, raw: value } = this
-    return { topic, partition, offset: Number(offset), timestamp, ...recordJson({ key, value, headers: this.#headers }) }
+    const details = 'reason' in this ? Object.fromEntries(Object.entries(this).filter(([name]) => ADMIN_DETAILS.has(name))) : undefined
+    return { topic, partition, offset: Number(offset), timestamp, ...recordJson({ key, value, headers: this.#headers }), ...details }
   }
 }
+
+/** The fields that the admin API adds to dead letters and peeked jobs. */
+const ADMIN_DETAILS: ReadonlySet<string> = new Set(['origin', 'attempts', 'reason', 'redriven', 'state', 'worker'])
 
 const NO_HEADERS: ReadonlyMap<string, Buffer | null> = new Map()
 

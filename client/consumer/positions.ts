@@ -8,7 +8,8 @@ import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { partitionError } from '../leader-calls.ts'
 import { inRequests } from '../transport/transport.ts'
 import { untilAborted, withRetries } from '../../protocol/retry.ts'
-import type { ConsumerOptions, EndPosition, StartPosition } from '../types.ts'
+import type { ConsumerOptions, EndPosition, OffsetLike, PositionLike, StartPosition } from '../types.ts'
+import { argumentError, isObject } from '../arguments.ts'
 
 /** A partition in an offset lookup. */
 export interface LookupPartition extends TopicPartition {
@@ -56,7 +57,7 @@ async function endOffsets(
 ): Promise<number[]> {
   if (end === 'never') return selected.map(() => Number.POSITIVE_INFINITY)
   if (end === 'now') return (await listOffsets(client, selected, LATEST, signal)).map((offset) => offset ?? 0)
-  return selected.map(({ topic, partition }) => toOffset(end.offset(topic, partition)))
+  return selected.map(({ topic, partition }) => toReadOffset(end.offset(topic, partition)))
 }
 
 /** The offset at which to start each partition. */
@@ -68,7 +69,7 @@ export async function startOffsets(
 ): Promise<number[]> {
   if (start === 'earliest') return withDefaultZero(await listOffsets(client, partitions, EARLIEST, signal))
   if (start === 'latest') return withDefaultZero(await listOffsets(client, partitions, LATEST, signal))
-  if ('offset' in start) return partitions.map(({ topic, partition }) => toOffset(start.offset(topic, partition)))
+  if ('offset' in start) return partitions.map(({ topic, partition }) => toReadOffset(start.offset(topic, partition)))
   if ('last' in start) return startsOfLast(client, partitions, start.last, signal)
   const latest = withDefaultZero(await listOffsets(client, partitions, LATEST, signal))
   const found = await listOffsets(
@@ -227,10 +228,28 @@ function keyOf({ topic, partition }: TopicPartition): string {
   return `${partition} ${topic}`
 }
 
-/** Converts a `bigint` offset to a number. Throws `USAGE` if it is negative or beyond 2^53. */
-export function toOffset(offset: bigint): number {
-  if (offset < 0n || offset > BigInt(Number.MAX_SAFE_INTEGER)) throw new TidemarkError('USAGE', `offset ${offset} is outside 0 to 2^53`)
-  return Number(offset)
+/** Converts a bigint, a number or a decimal string to a number. Returns NaN for other values, and instead of rounding. */
+export function exactInteger(value: unknown): number {
+  const isNumeric = typeof value === 'bigint' || typeof value === 'number' || (typeof value === 'string' && /^\s*-?\d+\s*$/.test(value))
+  return isNumeric && Number.isSafeInteger(Number(value)) ? Number(value) : Number.NaN
+}
+
+/** Converts an offset from the application to a number. Throws `USAGE` unless it is a whole number from 0 to 2^53 - 1. */
+export function toOffset(given: OffsetLike): number {
+  const offset = exactInteger(given)
+  if (offset >= 0) return offset
+  throw new TidemarkError('USAGE', `offset ${String(given)} is not a whole number from 0 to 2^53 - 1`)
+}
+
+/** Like `toOffset`, for a read position. Null, which a database returns for a missing offset, means 0. */
+export function toReadOffset(given: OffsetLike | null): number {
+  return given === null ? 0 : toOffset(given)
+}
+
+/** Throws `USAGE` unless `position` is valid for `seek`. */
+export function checkPosition(position: PositionLike): void {
+  if (!isObject(position)) throw argumentError('the position', position, '{ topic, partition, offset }')
+  toReadOffset(position.offset)
 }
 
 function withDefaultZero(offsets: readonly (number | undefined)[]): number[] {

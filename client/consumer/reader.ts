@@ -11,12 +11,13 @@ import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
-import type { Message, PartitionPosition } from '../types.ts'
+import type { Message, PartitionPosition, PositionLike } from '../types.ts'
 import { Fetcher } from './fetcher.ts'
 import { decodeBatch, type Decoded, type MessageBatch, type UndecodableHandler, scannerOf } from './messages.ts'
 import type { FetchedBatch, PartitionFetch } from './partition-fetch.ts'
-import { listOffsets, EARLIEST, LATEST, toOffset } from './positions.ts'
+import { listOffsets, EARLIEST, LATEST, toReadOffset } from './positions.ts'
 import type { ConsumerSettings } from './settings.ts'
+import { withJson } from '../json-form.ts'
 
 /** A decoded batch, with the partition and the raw batch that it came from. */
 export interface TakenBatch<K, V> {
@@ -183,9 +184,9 @@ export class Reader<K, V> {
    * Moves the read position and discards prefetched batches. Throws `UNKNOWN_PARTITION` if the partition is not being read, or `USAGE` for
    * an invalid offset.
    */
-  seek({ topic, partition, offset }: PartitionPosition): void {
+  seek({ topic, partition, offset }: PositionLike): void {
     const found = this.find({ topic, partition })
-    this.#fetcher.seek(found, toOffset(offset))
+    this.#fetcher.seek(found, toReadOffset(offset))
     found.deliveredOffset = 0
     this.wake()
   }
@@ -214,7 +215,7 @@ export class Reader<K, V> {
   }
 
   positions(): PartitionPosition[] {
-    return this.#partitions.map(({ topic, partition, nextOffset }) => ({ topic, partition, offset: BigInt(nextOffset) }))
+    return this.#partitions.map(({ topic, partition, nextOffset }) => withJson({ topic, partition, offset: BigInt(nextOffset) }))
   }
 
   /**
@@ -291,7 +292,7 @@ export class Reader<K, V> {
     const lastOffset = restOffset === undefined ? readLastOffset(raw.buffer) : restOffset - 1
     partition.advancePast(lastOffset)
     partition.progressMs = this.#client.runtime.clock.monotonic()
-    const batch = { topic, partition: partition.partition, messages, highWatermark: BigInt(partition.highWatermark) }
+    const batch = withJson({ topic, partition: partition.partition, messages, highWatermark: BigInt(partition.highWatermark) })
     const nextOffset = Math.min(lastOffset + 1, partition.endOffset)
     return { partition, generation, batch, undecodable, nextOffset, leaderEpoch: readLeaderEpoch(raw.buffer), raw }
   }
@@ -398,9 +399,9 @@ function* splitAtUndecodable<K, V>(taken: TakenBatch<K, V>): Generator<Portion<K
       messages.push(message)
       continue
     }
-    if (messages.length > 0) yield { batch: { ...batch, messages }, nextOffset: Number(message.offset) }
+    if (messages.length > 0) yield { batch: withJson({ ...batch, messages }), nextOffset: Number(message.offset) }
     messages = []
     yield { handleUndecodable, nextOffset }
   }
-  if (messages.length > 0) yield { batch: { ...batch, messages }, nextOffset: taken.nextOffset }
+  if (messages.length > 0) yield { batch: withJson({ ...batch, messages }), nextOffset: taken.nextOffset }
 }

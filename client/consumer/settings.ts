@@ -5,6 +5,7 @@ import { type Duration, parseDuration, parseSize, UINT32_MAX } from '../../proto
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { ConsumerOptions, OnDecodeError, ReadingOptions, StartPosition } from '../types.ts'
 import type { FetchSettings } from './fetch-stream.ts'
+import { argumentError, checkFunction } from '../arguments.ts'
 
 export interface ConsumerSettings extends FetchSettings {
   /** How long the consumer may make no progress before it fails with `STALLED`. Infinity if stall detection is disabled. */
@@ -51,6 +52,9 @@ export function consumerSettings(options: ConsumerOptions): ConsumerSettings {
   if (options?.start === undefined) throw new TidemarkError('USAGE', 'a consumer needs `start`, for example "earliest" or "latest"')
   checkKnown(options, KNOWN_OPTIONS, 'a consumer')
   checkStart(options.start)
+  const end = options.end ?? 'never'
+  if (typeof end === 'object') checkFunction(end.offset, 'end.offset')
+  else checkChoice(end, ['never', 'now'], 'end')
   const bad = options.partitions?.find((partition) => !Number.isInteger(partition) || partition < 0)
   if (bad !== undefined) throw new TidemarkError('USAGE', `${bad} is not a partition`)
   const { uncommitted = false } = options
@@ -59,9 +63,12 @@ export function consumerSettings(options: ConsumerOptions): ConsumerSettings {
   return { ...readingSettings(options, '5m'), isUncommitted: uncommitted }
 }
 
-/** Throws `USAGE` if `start` is a keyword other than `earliest`, `latest` or one of `others`. */
+/** Throws `USAGE` if `start` is neither a start position nor one of the keywords in `others`. */
 export function checkStart(start: StartPosition | 'committed', others: readonly string[] = []): void {
   if (typeof start !== 'object') checkChoice(start, ['earliest', 'latest', ...others], 'start')
+  else if (start === null || !('offset' in start || 'at' in start || 'last' in start))
+    throw argumentError('start', start, "'earliest', 'latest', { at }, { last } or { offset }")
+  else if ('offset' in start) checkFunction(start.offset, 'start.offset')
 }
 
 /**

@@ -22,6 +22,7 @@ import type { GroupSettings } from './settings.ts'
 import { type StartingPoint, startingPoints } from './starting-points.ts'
 import type { GroupWarnings } from './warnings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
+import { withJson } from '../json-form.ts'
 
 /**
  * Deadlines for a revoked partition, as fractions of the rebalance timeout. At `ABORT_FRACTION`, the abort signal of its handlers fires. At
@@ -305,7 +306,7 @@ export class Assignment<K, V> {
       assigned.state = 'reading'
       this.#byFetch.set(fetch, assigned)
       reader.add(fetch)
-      return [{ ...assigned.publicView, offset: BigInt(offset) }]
+      return [withJson({ ...assigned.publicView, offset: BigInt(offset) })]
     })
     if (started.length > 0) emitter.emit('assigned', { partitions: started }).catch(failed)
   }

@@ -30,6 +30,16 @@ export interface GroupEvents {
   readonly stalled: { readonly error: TidemarkError }
 }
 
+export const GROUP_EVENTS: Readonly<Record<keyof GroupEvents, true>> = {
+  assigned: true,
+  revoked: true,
+  lost: true,
+  idle: true,
+  paused: true,
+  waiting: true,
+  stalled: true,
+}
+
 /** An event listener. For `revoked`, the returned promise is awaited before the partitions are released. */
 export type GroupListener<Name extends keyof GroupEvents> = (event: GroupEvents[Name]) => void | Promise<void>
 

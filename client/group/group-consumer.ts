@@ -14,11 +14,11 @@ import { portionsOf, type TakenBatch } from '../consumer/reader.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import type { ReadTopic } from '../topic.ts'
-import type { Message, PartitionPosition } from '../types.ts'
+import type { Message, PartitionPosition, PositionLike } from '../types.ts'
 import type { PartitionState, Work } from './partition-state.ts'
 import { DeadLetters } from './dead-letters.ts'
-import { GroupEmitter, type GroupEvents, type GroupListener } from './events.ts'
-import { plainProcessor, runHandler } from './run.ts'
+import { GROUP_EVENTS, GroupEmitter, type GroupEvents, type GroupListener } from './events.ts'
+import { checkRunOptions, plainProcessor, runHandler } from './run.ts'
 import { GroupSession } from './session.ts'
 import { type CommitSetting, type GroupSettings, groupSettings, transactionalUsageError } from './settings.ts'
 import { subscriptionTo } from './subscription.ts'
@@ -32,6 +32,9 @@ import type {
   TransactionalConsumerOptions,
   TransactionalHandler,
 } from './types.ts'
+import { withJson } from '../json-form.ts'
+import { checkPosition, toOffset } from '../consumer/positions.ts'
+import { checkFunction, checkObjects, SIGNAL_ONLY, warnUnknown } from '../arguments.ts'
 
 /** A member of a consumer group with effectively-once delivery to topics. Its offsets are committed only by the transactions of `run`. */
 export interface TransactionalConsumer<K, V>
@@ -89,6 +92,11 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
 
   /** Adds an event listener, and returns a function that removes it. If a listener throws or rejects, the consumer fails. */
   on<Name extends keyof GroupEvents>(name: Name, listener: GroupListener<Name>): () => void {
+    checkFunction(listener, 'the listener')
+    if (!Object.hasOwn(GROUP_EVENTS, name)) {
+      const problem = `the event ${JSON.stringify(name)} is never emitted; valid events: ${Object.keys(GROUP_EVENTS).join(', ')}`
+      this.#client.warnings.warn('TIDEMARK_IGNORED_OPTION', `group ${this.group}`, problem)
+    }
     return this.#emitter.on(name, listener)
   }
 
@@ -134,6 +142,8 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
    * Rejects if a handler throws or a non-retriable error occurs.
    */
   async run(handler: GroupHandler<K, V>, options: RunOptions = {}): Promise<void> {
+    checkFunction(handler, 'the handler of run')
+    checkRunOptions(options, this.#settings.delivery, this.#client.warnings)
     const { signal } = options
     const stop = (): void => {
       this.#session.stopReason ??= signal?.reason
@@ -169,9 +179,11 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
    * If `offsets` is given, commits those offsets instead. They may be lower than the committed offsets, and stay in effect until more
    * messages finish.
    */
-  async commit(offsets?: readonly (PartitionPosition & { readonly metadata?: string })[]): Promise<void> {
+  async commit(offsets?: readonly (PositionLike & { readonly metadata?: string })[]): Promise<void> {
     if (this.#settings.isTransactional) throw transactionalUsageError('`commit`')
     if (offsets !== undefined) {
+      checkObjects(offsets, 'the argument of commit')
+      for (const { offset } of offsets) toOffset(offset)
       await Promise.all(offsets.map((one) => this.#session.commitExplicit(one, one.metadata ?? '')))
       return
     }
@@ -183,8 +195,9 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
    * Moves the read position in an assigned partition. Seeking backwards does not lower the committed offset. Throws `UNKNOWN_PARTITION` if
    * the partition is not assigned to this member, or `USAGE` for an invalid offset.
    */
-  seek(position: PartitionPosition): void {
+  seek(position: PositionLike): void {
     if (this.#settings.isTransactional) throw transactionalUsageError('`seek`')
+    checkPosition(position)
     this.#session.seek(position)
   }
 
@@ -193,11 +206,13 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
    * Throws `UNKNOWN_PARTITION`.
    */
   pause(partitions?: readonly TopicPartition[]): void {
+    checkObjects(partitions ?? [], 'the argument of pause')
     this.#session.pause(partitions)
   }
 
   /** Resumes these partitions, by default all. Throws `UNKNOWN_PARTITION`. */
   resume(partitions?: readonly TopicPartition[]): void {
+    checkObjects(partitions ?? [], 'the argument of resume')
     this.#session.resume(partitions)
   }
 
@@ -208,6 +223,7 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
 
   /** The lag of the group in this member's partitions, in records and in time. */
   lag(options: { readonly signal?: AbortSignal } = {}): Promise<GroupPartitionLag[]> {
+    warnUnknown(this.#client.warnings, 'lag', options, SIGNAL_ONLY)
     return lagOf(this.#session.calls, this.positions(), options.signal)
   }
 
@@ -283,7 +299,7 @@ export async function lagOf(
     if (one === undefined) return []
     if (one.error !== undefined) throw fromErrorDetail(one.error)
     return [
-      {
+      withJson({
         topic,
         partition,
         position: offset,
@@ -291,7 +307,7 @@ export async function lagOf(
         highWatermark: BigInt(one.highWatermark ?? 0),
         lag: BigInt(one.lagRecords ?? 0),
         lagMs: one.lagMs ?? 0,
-      },
+      }),
     ]
   })
 }

@@ -1,5 +1,6 @@
 /** Implements `GroupConsumer.run`: calls a handler for each message, concurrently where the ordering allows. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { Warner } from '../arguments.ts'
 import type { UndecodableHandler } from '../consumer/messages.ts'
 import type { PartitionFetch } from '../consumer/partition-fetch.ts'
 import { nextOffsetsOf, type TakenBatch } from '../consumer/reader.ts'
@@ -42,9 +43,10 @@ export function plainProcessor<K, V>(session: GroupSession<K, V>, handler: Group
   }
 }
 
-function checkedOptions(options: RunOptions, delivery: Delivery): Required<Pick<RunOptions, 'concurrency' | 'ordering'>> {
-  const { concurrency = 1, ordering = 'partition' } = options
+/** Throws `USAGE` for an invalid option. Called before the member joins its group. */
+export function checkRunOptions(options: RunOptions, delivery: Delivery, warnings: Warner): void {
   checkKnown(options, KNOWN_OPTIONS, 'run')
+  const { concurrency = 1, ordering = 'partition' } = options
   checkChoice(options.onFailure ?? 'stop', ['stop', 'dead-letter'], 'onFailure')
   if (!Number.isInteger(concurrency) || concurrency < 1)
     throw new TidemarkError('USAGE', `concurrency is ${concurrency}, expected 1 or more`)
@@ -52,7 +54,8 @@ function checkedOptions(options: RunOptions, delivery: Delivery): Required<Pick<
   // still queued.
   if (delivery === 'at-most-once' && ordering === 'key')
     throw new TidemarkError('USAGE', "at-most-once delivery requires ordering 'partition', not 'key'")
-  return { concurrency, ordering }
+  if (ordering !== 'partition' && ordering !== 'key')
+    warnings.warn('TIDEMARK_IGNORED_OPTION', 'run', `ordering is ${JSON.stringify(ordering)}, expected partition or key; using partition`)
 }
 
 export async function runHandler<K, V>(
@@ -61,7 +64,8 @@ export async function runHandler<K, V>(
   options: RunOptions,
   delivery: Delivery,
 ): Promise<void> {
-  const { concurrency, ordering } = checkedOptions(options, delivery)
+  const { concurrency = 1 } = options
+  const ordering = options.ordering === 'key' ? 'key' : 'partition'
   session.isOrderedByKey = ordering === 'key'
   const pool = new HandlerPool(concurrency, () => session.reader.wake(), session.slice)
   if (backpressure !== undefined)

@@ -10,7 +10,7 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { WATCH_EVERY_MS } from '../consumer/consumer.ts'
 import type { MessageBatch, UndecodableHandler } from '../consumer/messages.ts'
 import type { PartitionFetch } from '../consumer/partition-fetch.ts'
-import { toOffset } from '../consumer/positions.ts'
+import { toReadOffset } from '../consumer/positions.ts'
 import { Reader, type TakenBatch } from '../consumer/reader.ts'
 import { GroupCalls } from '../group-calls.ts'
 import { CLAIMED, type ClaimedWork } from '../offset-stores/claim.ts'
@@ -19,7 +19,7 @@ import type { TimeSlice } from '../time-slice.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 import { waitAtMost, untilAborted } from '../../protocol/retry.ts'
 import { ENLIST, type Enlistable, type Enlistments } from '../transactions/enlistment.ts'
-import type { Message, PartitionPosition } from '../types.ts'
+import type { Message, PositionLike } from '../types.ts'
 import { Assignment } from './assignment.ts'
 import type { PartitionState, Work } from './partition-state.ts'
 import { Commits, isFencing, notAssignedError } from './commits.ts'
@@ -33,6 +33,8 @@ import type { TransactionalCommits, TransactionalCommitsParts } from './transact
 import type { GroupBatch, GroupMessage } from './types.ts'
 import { GroupWarnings } from './warnings.ts'
 import { findStuck, findUncommitted } from './watchdog.ts'
+import { withJson } from '../json-form.ts'
+import { warnUnknown } from '../arguments.ts'
 
 /** The minimum time that `close` allows for the final commits. */
 const LAST_COMMIT_MS = 2000
@@ -192,7 +194,7 @@ export class GroupSession<K, V> {
   }
 
   batchOf(work: Work, batch: MessageBatch<K, V>): GroupBatch<K, V> {
-    return this.#deliverable({ ...batch }, work)
+    return this.#deliverable(withJson({ ...batch }), work)
   }
 
   /** Passes an undecodable record to `onDecodeError` instead of delivering it. */
@@ -275,7 +277,7 @@ export class GroupSession<K, V> {
   }
 
   /** Commits an explicit offset, which may be lower than the committed one. Throws `UNKNOWN_PARTITION`. */
-  async commitExplicit({ topic, partition, offset }: PartitionPosition, metadata: string): Promise<void> {
+  async commitExplicit({ topic, partition, offset }: PositionLike, metadata: string): Promise<void> {
     const assigned = this.#assignment.find({ topic, partition })
     await this.#commits.request(assigned, { offset: Number(offset), leaderEpoch: -1, metadata, mayGoBack: true })
   }
@@ -296,8 +298,8 @@ export class GroupSession<K, V> {
    * Moves the read position of a partition. If the partition is being released, the seek instead sets the offset at which the next owner
    * starts.
    */
-  seek(position: PartitionPosition): void {
-    const offset = toOffset(position.offset)
+  seek(position: PositionLike): void {
+    const offset = toReadOffset(position.offset)
     const releasing = this.#assignment.releasing(position)
     if (releasing === undefined) this.reader.seek(position)
     const assigned = releasing ?? this.#assignment.of(this.reader.find(position))
@@ -348,10 +350,15 @@ export class GroupSession<K, V> {
     for (const work of this.#inFlight) if (work.assigned === assigned) this.warnings.interrupted(work, 'rebalanceTimeout')
   }
 
+  #commitWithOptions(work: Work, options: { readonly metadata?: string } | undefined): Promise<void> {
+    warnUnknown(this.#client.warnings, 'commit', options, { metadata: true })
+    return this.commit(work, options?.metadata)
+  }
+
   #deliverable<Item extends object>(item: Item, work: Work): Item & Deliverable {
     const delivered = item as Item & { -readonly [Key in keyof Deliverable]: Deliverable[Key] }
     delivered.epoch = work.assigned.epoch
-    delivered.commit = (options = {}) => this.commit(work, options.metadata)
+    delivered.commit = (options) => this.#commitWithOptions(work, options)
     delivered[ENLIST] = (enlistments) => this.#enlist(work, enlistments)
     const { claim } = work.assigned
     if (claim !== undefined) delivered[CLAIMED] = { claim, work, isOrderedByKey: this.isOrderedByKey }

@@ -7,7 +7,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { encodeUuid } from '../../protocol/ids.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { startOffsets, toOffset } from '../consumer/positions.ts'
+import { startOffsets, toReadOffset } from '../consumer/positions.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import { Claim, type ClaimHolder } from '../offset-stores/claim.ts'
 import type { OffsetTable } from '../offset-stores/table.ts'
@@ -44,7 +44,7 @@ export async function startingPoints(partitions: readonly PartitionState[], part
   // results for the records before it. The exception is a committed offset of 0, which has no records before it.
   const known = partitions.map((_, index) => {
     const storedOffset = stored[index]
-    if (storedOffset !== undefined) return toOffset(storedOffset)
+    if (storedOffset !== undefined) return toReadOffset(storedOffset)
     return parts.settings.offsets === undefined || committed[index] === 0 ? committed[index] : undefined
   })
   const missing = partitions.filter((_, index) => known[index] === undefined)

@@ -12,7 +12,7 @@ import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import type { EncodedRecord } from './record-encoding.ts'
-import type { SendGroup } from './send-group.ts'
+import { receiptOf, type SendGroup } from './send-group.ts'
 import { NOTHING_WRITTEN } from './produce-errors.ts'
 import type { ProducerSettings } from './settings.ts'
 
@@ -120,7 +120,7 @@ export class DelayedRecords {
       const { dueMs } = await this.#request(topic, records, () => attemptCount++)
       for (const [at, { group, index }] of records.entries()) {
         const timestamp = dueMs[at] as number
-        group?.succeed(index, { topic: topic.name, partition: -1, offset: -1n, timestamp, deliverAt: timestamp })
+        group?.succeed(index, receiptOf(topic.name, -1, -1n, timestamp, timestamp))
       }
       this.#settled(topic, records)
     } catch (caught) {

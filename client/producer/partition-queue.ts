@@ -5,7 +5,7 @@ import { readPlainRecords } from '../../protocol/batch-reader.ts'
 import type { CompressionName } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
-import type { SendGroup } from './send-group.ts'
+import { receiptOf, type SendGroup } from './send-group.ts'
 import { type EncodedRecord } from './record-encoding.ts'
 
 /** A record, the `send` that awaits it (if any), and its index within that send. */
@@ -286,7 +286,7 @@ export class ProducerBatch {
     for (let at = 0; at < groups.length; at++) {
       const timestamp = appendTimeMs > 0 ? appendTimeMs : (this.#timestamps[at] as number)
       const offset = offsetAsBigInt(baseOffset < 0 ? -1 : baseOffset + (this.#positions[at] as number))
-      groups[at]?.succeed(this.#indexes[at] as number, { topic, partition, offset, timestamp })
+      groups[at]?.succeed(this.#indexes[at] as number, receiptOf(topic, partition, offset, timestamp))
     }
   }
 

@@ -20,6 +20,8 @@ import { type EncodedRecord, encodeRecord, encodeRecords, isEncoded, isMany } fr
 import { SendGroup } from './send-group.ts'
 import { producerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
+import { checkRecords, checkSendOptions } from './record-checks.ts'
+import { argumentError, SIGNAL_ONLY, warnUnknown } from '../arguments.ts'
 
 /**
  * The maximum age of the cached metadata on which `enqueue` rejects an invalid record. If the metadata is older, `enqueue` returns false
@@ -98,10 +100,13 @@ export class Producer implements AsyncDisposable {
       const signal = options?.signal
       this.#checkOpen()
       if (signal?.aborted) throw cancelled(signal, 'failed')
+      const ref = refOf(topic)
+      checkRecords(this.#client.warnings, ref, records)
+      if (options !== undefined) checkSendOptions(this.#client.warnings, 'send', options, SIGNAL_ONLY)
       const isSingle = !isMany(records)
       const group = new SendGroup(isSingle ? 1 : records.length, isSingle)
-      if (this.#client.tracing.tracesSends) return this.#sendTraced(refOf(topic), isMany(records) ? records : [records], group, signal)
-      this.#submit(refOf(topic), records, group, signal)
+      if (this.#client.tracing.tracesSends) return this.#sendTraced(ref, isMany(records) ? records : [records], group, signal)
+      this.#submit(ref, records, group, signal)
       if (signal !== undefined) group.listenTo(signal)
       return group.promise
     } catch (error) {
@@ -115,9 +120,13 @@ export class Producer implements AsyncDisposable {
    *
    * Delivery failures are reported to `onFailure` and by the next `flush`. The topic's codecs must be synchronous.
    */
-  enqueue<K, V>(topic: WrittenTopic<K, V>, record: OutgoingRecord<NoInfer<K>, NoInfer<V>>): boolean {
+  enqueue<K, V>(topic: WrittenTopic<K, V>, record: OutgoingRecord<NoInfer<K>, NoInfer<V>>): boolean
+  enqueue<K, V>(topic: WrittenTopic<K, V>, record: OutgoingRecord<K, V>, options?: unknown): boolean {
     this.#checkOpen()
     const ref = refOf(topic)
+    if (Array.isArray(record)) throw argumentError('the record of enqueue', record, 'one record')
+    checkRecords(this.#client.warnings, ref, record)
+    if (options !== undefined) checkSendOptions(this.#client.warnings, 'enqueue', options, {})
     const info = this.#client.lastKnownTopic(ref.name)
     if (info === undefined || this.#pipeline.blocked.mustWait(ref.name)) {
       this.#enqueueCondition = { ...DEFAULT_CONDITION, topic: ref.name }
@@ -146,6 +155,7 @@ export class Producer implements AsyncDisposable {
    * `UNKNOWN_TOPIC`, `BUFFER_FULL` or `CANCELLED`.
    */
   async ready(options: { readonly topic?: string | { readonly name: string }; readonly signal?: AbortSignal } = {}): Promise<void> {
+    warnUnknown(this.#client.warnings, 'ready', options, { topic: true, signal: true })
     const { topic, signal } = options
     this.#checkOpen()
     const condition = this.#enqueueCondition
@@ -169,6 +179,7 @@ export class Producer implements AsyncDisposable {
    * since the last `flush`.
    */
   async flush(options: { readonly signal?: AbortSignal } = {}): Promise<void> {
+    warnUnknown(this.#client.warnings, 'flush', options, SIGNAL_ONLY)
     await untilAborted(this.#pipeline.blocked.drained(), options.signal)
     this.#pipeline.sender.flushOpenBatches()
     await this.#pipeline.accumulator.flushed(options.signal)

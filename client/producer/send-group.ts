@@ -2,6 +2,17 @@
 import { type Outcome, TidemarkError } from '../../protocol/errors.ts'
 import { type AbortObserver, observeAbort, unobserveAbort } from '../../runtime/abort.ts'
 import type { Receipt } from '../types.ts'
+import { emptyWithJson } from '../json-form.ts'
+
+export function receiptOf(topic: string, partition: number, offset: bigint, timestamp: number, deliverAt?: number): Receipt {
+  const receipt = emptyWithJson<Receipt>()
+  receipt.topic = topic
+  receipt.partition = partition
+  receipt.offset = offset
+  receipt.timestamp = timestamp
+  if (deliverAt !== undefined) receipt.deliverAt = deliverAt
+  return receipt
+}
 
 export class SendGroup implements AbortObserver {
   readonly promise: Promise<Receipt | Receipt[]>

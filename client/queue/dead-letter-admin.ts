@@ -12,6 +12,7 @@ import { StoredMessage } from '../consumer/messages.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Message } from '../types.ts'
 import type { QueueName } from './types.ts'
+import { withJson } from '../json-form.ts'
 
 /** A record in a dead-letter topic. */
 export interface DeadLetter extends Message<Buffer, Buffer> {
@@ -233,7 +234,7 @@ function checkOptions(options: DeadLetterOptions): void {
 }
 
 function originOf({ topic }: QueueName, letter: Pick<wire.DeadLetter, 'originPartition' | 'originOffset'>): DeadLetter['origin'] {
-  return { topic, partition: letter.originPartition, offset: BigInt(letter.originOffset) }
+  return withJson({ topic, partition: letter.originPartition, offset: BigInt(letter.originOffset) })
 }
 
 function letterOf(queue: QueueName, letter: wire.DeadLetter): DeadLetter {

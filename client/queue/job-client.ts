@@ -9,6 +9,9 @@ import { decodeField } from '../serialization.ts'
 import type { Codec } from '../topic.ts'
 import { jobPollsOf } from './job-polls.ts'
 import type { QueueName } from './types.ts'
+import { withJson } from '../json-form.ts'
+import { exactInteger } from '../consumer/positions.ts'
+import { SIGNAL_ONLY, warnUnknown } from '../arguments.ts'
 
 /** Identifies a job. The receipt of `send` and a delivered job both have these fields. */
 export interface JobId {
@@ -60,7 +63,9 @@ export class JobClient<Result> {
     this.#codec = codec
   }
 
-  async status(job: JobId, signal: AbortSignal | undefined): Promise<JobStatus<Result>> {
+  async status(job: JobId, options: Pick<ResultOptions, 'signal'>): Promise<JobStatus<Result>> {
+    warnUnknown(this.#client.warnings, 'queue.status', options, SIGNAL_ONLY)
+    const { signal } = options
     const { partition, offset } = this.#check(job)
     const request = { ...this.#queue, partition, offsets: [offset], maxWaitMs: 0, finishedOnly: false }
     const [status] = (await this.#client.call('describeJobs', request, { signal })).jobs
@@ -79,7 +84,9 @@ export class JobClient<Result> {
     return decoded.result as Result
   }
 
-  async cancel(job: JobId, signal: AbortSignal | undefined): Promise<boolean> {
+  async cancel(job: JobId, options: Pick<ResultOptions, 'signal'>): Promise<boolean> {
+    warnUnknown(this.#client.warnings, 'queue.cancel', options, SIGNAL_ONLY)
+    const { signal } = options
     const response = await this.#client.call('cancelJob', { ...this.#queue, ...this.#check(job) }, { signal })
     return response.job?.state === JobState.CANCELLED
   }
@@ -91,19 +98,19 @@ export class JobClient<Result> {
     const state = JOB_STATE_NAMES[number] ?? 'finished'
     if (state === 'unknown') throw missingResultError({ ...this.#queue, partition, offset }, { state, reason }) as TidemarkError
     const decoded = result && (await decodeField(this.#codec, result, this.#queue.topic, partition, offset, 'result'))
-    return {
+    return withJson({
       state,
       attempts,
       progress: progress === '' ? undefined : JSON.parse(progress),
       result: decoded as Result | undefined,
       reason,
       finishedAt: finishedMs || undefined,
-    }
+    })
   }
 
   #check(job: JobId): { readonly partition: number; readonly offset: number } {
     const { topic = this.#queue.topic, partition, offset: given } = job ?? {}
-    const offset = typeof given === 'bigint' ? Number(given) : given
+    const offset = exactInteger(given)
     if (offset === -1)
       throw new TidemarkError(
         'USAGE',

@@ -1,8 +1,9 @@
 /** Serializes the results and progress reports of jobs, and checks their sizes before they are sent. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { checkProgressSize, checkResultSize } from '../../protocol/job-results.ts'
+import type { Warner } from '../arguments.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { encodeField, isPassThrough } from '../serialization.ts'
+import { encodeField, isPassThrough, warnIfLossy } from '../serialization.ts'
 import type { Codec } from '../topic.ts'
 import type { QueueName } from './types.ts'
 
@@ -10,7 +11,9 @@ import type { QueueName } from './types.ts'
 export async function encodeResult(
   { topic, results }: { readonly topic: string; readonly results?: Codec<unknown, unknown> | undefined },
   result: unknown,
+  warnings: Warner,
 ): Promise<Buffer | null> {
+  warnIfLossy(warnings, results, result, topic)
   const bytes = await encodeField(results as Codec<unknown, unknown>, result, topic, 'result')
   checkResultSize(bytes)
   // Copy the application's buffer, which it may reuse before the acknowledgement is sent.

@@ -13,6 +13,8 @@ import { callLeader, partitionError } from '../leader-calls.ts'
 import type { Message } from '../types.ts'
 import { DeadLetterAdmin } from './dead-letter-admin.ts'
 import type { QueueName } from './types.ts'
+import { withJson } from '../json-form.ts'
+import { exactInteger } from '../consumer/positions.ts'
 
 /** The state of a queue in one partition. */
 export interface QueueDescription {
@@ -111,12 +113,14 @@ export class QueueAdmin {
     signal,
   }: Partial<QueueName> & { readonly signal?: AbortSignal } = {}): Promise<QueueDescription[]> {
     const { queues } = await this.#client.call('describeQueues', { topic, group }, { signal })
-    return queues.map(({ oldestAgeMs, startOffset, error, ...queue }) => ({
-      ...queue,
-      startOffset: BigInt(startOffset),
-      oldestMs: oldestAgeMs,
-      error: fromErrorDetail(error),
-    }))
+    return queues.map(({ oldestAgeMs, startOffset, error, ...queue }) =>
+      withJson({
+        ...queue,
+        startOffset: BigInt(startOffset),
+        oldestMs: oldestAgeMs,
+        error: fromErrorDetail(error),
+      }),
+    )
   }
 
   /** Returns the oldest unfinished jobs of a partition without leasing them. */
@@ -173,7 +177,7 @@ export class QueueAdmin {
     if (options.partitions?.length === 0) return []
     const request = { topic, group, partitions: [...partitions], dryRun, target: targetOf(target, this.#client.runtime.clock.now()) }
     const response = await this.#client.call('resetQueue', request, { signal })
-    return response.partitions.map(({ partition, offset }) => ({ partition, offset: BigInt(offset) }))
+    return response.partitions.map(({ partition, offset }) => withJson({ partition, offset: BigInt(offset) }))
   }
 
   /**
@@ -203,7 +207,7 @@ function targetOf(target: QueueResetTarget, nowMs: number): ResetQueueRequest['t
   if (target === 'earliest' || target === 'latest') return { $case: target, value: true }
   const isObject = typeof target === 'object' && target !== null
   if (isObject && 'at' in target) return { $case: 'timestampMs', value: parseTime(target.at, nowMs) }
-  const offset = isObject ? Number(target.offset) : Number.NaN
+  const offset = isObject ? exactInteger(target.offset) : Number.NaN
   if (Number.isSafeInteger(offset) && offset >= 0) return { $case: 'offset', value: offset }
   throw new TidemarkError('USAGE', "the target of a reset must be 'earliest', 'latest', { at } or { offset } with an offset of 0 or more")
 }

@@ -109,7 +109,7 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
 
   /** Returns the state of a job, with its progress or its result. `job` is the receipt of `send`, or a partition and an offset. */
   status(job: JobId, options: { readonly signal?: AbortSignal } = {}): Promise<JobStatus<Result>> {
-    return this.#jobs.status(job, options.signal)
+    return this.#jobs.status(job, options)
   }
 
   /**
@@ -125,7 +125,7 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
    * finished in another way.
    */
   cancel(job: JobId, options: { readonly signal?: AbortSignal } = {}): Promise<boolean> {
-    return this.#jobs.cancel(job, options.signal)
+    return this.#jobs.cancel(job, options)
   }
 
   #common({

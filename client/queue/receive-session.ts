@@ -13,6 +13,7 @@ import type { Lease } from './lease.ts'
 import { leaseMs, retryDelayMs, type ReceiveSettings } from './settings.ts'
 import type { ReceivedJob } from './types.ts'
 import { Worker, type WorkerSettings } from './worker.ts'
+import { warnUnknown } from '../arguments.ts'
 
 const LAST_SETTLEMENTS_MS = 2000
 
@@ -153,12 +154,15 @@ export class ReceiveSession<K, V> {
       attempt: lease.attempt,
       ack: async (result) => {
         // Without the option, ignore the argument: `ack` may be passed as a callback.
-        if (this.#queue.results !== undefined) lease.result = await encodeResult(this.#queue, result)
+        if (this.#queue.results !== undefined) lease.result = await encodeResult(this.#queue, result, this.#client.warnings)
         return settle(JobOutcome.DONE)
       },
       progress: (progress) => this.#worker.report(lease, progress),
-      retry: async ({ after = 0, reason = '' } = {}) => settle(JobOutcome.RETRY, { afterMs: retryDelayMs(after, 'after'), reason }),
-      reject: (reason = '') => settle(JobOutcome.REJECT, { reason }),
+      retry: async (options = {}) => {
+        warnUnknown(this.#client.warnings, 'job.retry', options, { after: true, reason: true })
+        return settle(JobOutcome.RETRY, { afterMs: retryDelayMs(options.after ?? 0, 'after'), reason: reasonOf(options.reason) })
+      },
+      reject: (reason) => settle(JobOutcome.REJECT, { reason: reasonOf(reason) }),
       release: () => settle(JobOutcome.RETURN),
       extend: async (duration) => this.#worker.settle(lease, JobOutcome.EXTEND, { afterMs: leaseMs(duration, 'the lease') }),
       [ENLIST]: (enlistments) => this.#enlist(lease, enlistments),

@@ -270,7 +270,7 @@ export class WorkSession<K, V> {
   /** Throws a `Reject` if the result cannot be stored, because another attempt would repeat the work and fail in the same way. */
   async #keepResult(lease: Lease, returned: unknown): Promise<void> {
     try {
-      lease.result = await encodeResult(this.#settings, returned)
+      lease.result = await encodeResult(this.#settings, returned, this.#client.warnings)
     } catch (error) {
       const { code, message } = TidemarkError.from(error)
       throw new Reject(`${code}: ${message}`, { cause: error })

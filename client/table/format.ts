@@ -1,7 +1,8 @@
 /** Converts keys and values between the application's types, their encoded bytes, and the form in which a table stores them. */
 import { isUint8Array } from 'node:util/types'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { decodeField, encodeField, isPassThrough } from '../serialization.ts'
+import type { Warner } from '../arguments.ts'
+import { checkDecodable, decodeField, encodeField, isPassThrough, warnIfLossy } from '../serialization.ts'
 import { codecKind, looseCodec, type TopicRef } from '../topic.ts'
 import { bufferBytes, latin1Bytes, stringBytes, ValueMeter } from './memory.ts'
 
@@ -48,13 +49,16 @@ export class TableFormat<K, V, KeyWritten, ValueWritten> {
   }
 
   /** Encodes a value to bytes that the application cannot modify. */
-  encodeValue(value: ValueWritten): Buffer | Promise<Buffer> {
+  encodeValue(value: ValueWritten, warnings: Warner): Buffer | Promise<Buffer> {
+    warnIfLossy(warnings, this.#ref.value, value, this.topic)
     const bytes = encodeField(this.#ref.value, value, this.topic, 'value')
     if (bytes === null)
       throw new TidemarkError('USAGE', `a value of table ${this.topic} cannot be ${String(value)}; use delete to remove a key`, {
         outcome: 'failed',
       })
-    return bytes instanceof Promise || !isUint8Array(value) ? bytes : Buffer.from(bytes)
+    const own = bytes instanceof Promise || !isUint8Array(value) ? bytes : Buffer.from(bytes)
+    // An undecodable value would remove the key. The built-in codecs cannot produce one.
+    return this.#valueKind === 'custom' ? checkDecodable(this.#ref.value, own, this.topic) : own
   }
 
   /**

@@ -13,6 +13,7 @@ import { TableFormat } from './format.ts'
 import type { TableEvents, TableListener, TableOptions, TableWriteOptions } from './types.ts'
 import { TableView } from './view.ts'
 import { TableWriter } from './writer.ts'
+import { checkFunction } from '../arguments.ts'
 
 const KNOWN_OPTIONS: KnownOptions<TableOptions> = { maxBytes: true, filter: true, keys: true, signal: true }
 const KNOWN_WRITE_OPTIONS: KnownOptions<TableWriteOptions> = { headers: true, signal: true }
@@ -125,6 +126,7 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
 
   /** Calls `callback` for each key, like `Map.forEach`. */
   forEach(callback: (value: V, key: K, table: this) => void): void {
+    checkFunction(callback, 'the callback of forEach')
     for (const [key, value] of this.entries()) callback(value, key, this)
   }
 
@@ -140,7 +142,7 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
   /** Writes the value of a key. Resolves when the record is acknowledged and this table has applied it. */
   async set(key: KeyWritten, value: ValueWritten, options: TableWriteOptions = {}): Promise<void> {
     this.#checkWritable(options)
-    await this.#writer.set(this.#format.idOf(key), this.#format.encodeValue(value), options)
+    await this.#writer.set(this.#format.idOf(key), this.#format.encodeValue(value, this.#host.client.warnings), options)
   }
 
   /** Deletes a key by writing a tombstone. Resolves when the tombstone is acknowledged and this table has applied it. */

@@ -10,7 +10,8 @@ import { ABSENT, Contents, Hidden, type Version } from './contents.ts'
 import type { TableEmitter } from './events.ts'
 import type { TableFormat } from './format.ts'
 import { stringBytes } from './memory.ts'
-import type { TableOptions } from './types.ts'
+import type { TableChange, TableOptions } from './types.ts'
+import { emptyWithJson } from '../json-form.ts'
 
 /** A `Hidden` and its `problem`, without the message. */
 const PROBLEM_BYTES = 128
@@ -144,11 +145,11 @@ export class TableView<K, V, KeyWritten> {
   #emitChange(id: string, value: unknown, previous: unknown): void {
     if (value instanceof Hidden && previous instanceof Hidden) return
     const format = this.#format
-    this.#events.emitChange({
-      key: format.keyOf(id),
-      value: value instanceof Hidden ? undefined : format.fromStored(value),
-      previous: previous instanceof Hidden ? undefined : format.fromStored(previous),
-    })
+    const change = emptyWithJson<TableChange<K, V>>()
+    change.key = format.keyOf(id)
+    change.value = value instanceof Hidden ? undefined : format.fromStored(value)
+    change.previous = previous instanceof Hidden ? undefined : format.fromStored(previous)
+    this.#events.emitChange(change)
   }
 
   #decodeError({ partition, value }: Version, keyCount: number): TidemarkError {

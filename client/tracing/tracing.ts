@@ -28,6 +28,7 @@ import {
 } from './opentelemetry.ts'
 import { Operation, type Publication, type StartedSpan } from './operation.ts'
 import { hasForeignTrace, withTraceHeaders } from './record-headers.ts'
+import { withJson } from '../json-form.ts'
 
 const SEND_CHANNEL = tracingChannel('tidemark:send')
 const PROCESS_CHANNEL = tracingChannel('tidemark:process')
@@ -163,7 +164,7 @@ export class Tracing {
 }
 
 function publicationOf(channel: TracingChannel, event: SendEvent | ProcessEvent): Publication | undefined {
-  return channel.hasSubscribers ? { channel, event } : undefined
+  return channel.hasSubscribers ? { channel, event: withJson(event) } : undefined
 }
 
 function processEventOf(item: Traceable, group: string | undefined): ProcessEvent {

@@ -1,0 +1,162 @@
+/** Mistakes in arguments fail or warn before anything is written or consumed. */
+import { beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
+import {
+  json,
+  type OutgoingRecord,
+  type StandardSchema,
+  type Tidemark,
+  TidemarkError,
+  type TopicRef,
+  topic,
+} from '../../../client/index.ts'
+import { type Deployment, TOPOLOGIES } from '../topologies.ts'
+import { callsOf, openHandles } from './calls.ts'
+
+const USAGE = { code: 'USAGE' }
+
+function dateSchema(isAsync: boolean, isCoerced = false): StandardSchema<unknown> {
+  const check = (value: unknown) => {
+    const { at } = value as { at: unknown }
+    return at === null || at instanceof Date || isCoerced ? { value } : { issues: [{ message: 'expected a date', path: ['at'] }] }
+  }
+  return { '~standard': { version: 1, vendor: 'test', validate: (value) => (isAsync ? Promise.resolve(check(value)) : check(value)) } }
+}
+
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  let cluster: Deployment
+  let tm: Tidemark
+  let name: string
+  let testCount = 0
+  let warnings: string[]
+
+  beforeAll(async () => {
+    cluster = await deploy({ shared: true })
+    await cluster.createTopic('flags', { partitions: 1, configs: { 'cleanup.policy': 'compact' } })
+    return () => cluster.close()
+  })
+
+  beforeEach(async () => {
+    name = `t${cluster.nodes.length}-${++testCount}`
+    await cluster.createTopic(name, { partitions: 1 })
+    tm = await cluster.connect()
+    await tm.producer().ready({ topic: name })
+    warnings = []
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation((...[message, , code]: unknown[]) => {
+      if (/IGNORED_OPTION|LOSSY_VALUE/.test(String(code))) warnings.push(String(message))
+    })
+    return () => warn.mockRestore()
+  })
+
+  type Send = (...args: [topic: string | TopicRef<unknown, unknown>, record: OutgoingRecord<unknown, unknown>]) => Promise<unknown>
+  const SENDS: Record<string, Send> = {
+    send: (...args) => tm.producer().send(...args),
+    'send of an array': (to, record, ...rest) => tm.producer().send(to, [record], ...rest),
+    enqueue: async (...args) => tm.producer().enqueue(...args) && tm.producer().flush(),
+    'tx.send': (...args) => tm.transaction((tx) => tx.send(...args)),
+  }
+
+  const written = () => Array.fromAsync(tm.consumer(name, { start: 'earliest', end: 'now' }))
+
+  function expectWarnings(...texts: string[]): void {
+    expect(warnings.splice(0)).toEqual(texts.map((text) => expect.stringContaining(text)))
+  }
+
+  it.for(Object.keys(SENDS))('%s rejects what cannot work, and warns about what has no effect', async (path) => {
+    const send = SENDS[path] as (...args: unknown[]) => Promise<unknown>
+    await expect(send({ topic: name, messages: [{ value: 'x' }] })).rejects.toMatchObject(USAGE)
+    for (const record of [undefined, null, 'x', { value: 'x', headers: null }, { value: 'x', headers: [{ key: 'a', value: 'b' }] }])
+      await expect(send(name, record)).rejects.toMatchObject(USAGE)
+    await expect(send(name, { value: { id: 1 } })).rejects.toThrow('use a codec such as json()')
+    await expect(send(topic(name, { value: json(dateSchema(false)) }), { value: { at: new Date() } })).rejects.toThrow('conversion to JSON')
+    expect(await written()).toEqual([])
+
+    await send(name, { value: 'x' }, { delay: '1h' })
+    expectWarnings('the option "delay" has no effect')
+    await send(name, { value: 'x', delayMs: 1000, haeders: {}, priority: 1 })
+    expectWarnings('"delayMs" has no effect; set `delay`', 'set `headers`', '"priority" has no effect')
+    await send(topic(name, { value: json() }), { value: Promise.resolve(1) })
+    expectWarnings('does not store the contents of an instance of Promise')
+
+    const [message] = await written()
+    const unrelated = { value: 'x', id: 1, createdAt: 0, day: 1, keyword: '', deliveredAt: 0, delayMs: undefined }
+    for (const record of [message, { ...message, attempts: 1 }, JSON.parse(JSON.stringify(message)), unrelated]) await send(name, record)
+    expectWarnings()
+    expect(await written()).toHaveLength(7)
+  })
+
+  it.for([false, true])('other writes reject a value that cannot be read back (asynchronous schema: %s)', async (isAsync) => {
+    const codec = json(dateSchema(isAsync))
+    const [to, value] = [topic(name, { value: codec }), { at: new Date() }]
+    const failed = { code: 'SERIALIZATION_FAILED', outcome: 'failed' }
+    await expect(tm.producer().send(to, { value, delay: '1h' })).rejects.toMatchObject(failed)
+    await expect(tm.admin.schedules.create(name, { to, value, cron: '@daily' })).rejects.toMatchObject(failed)
+    const custom = { encode: (one: unknown) => Buffer.from(JSON.stringify(one)), decode: (bytes: Buffer) => codec.decode(bytes) }
+    for (const tableCodec of [codec, custom]) {
+      await using table = await tm.table(topic('flags', { key: 'string', value: tableCodec }))
+      await table.set(name, { at: null })
+      await expect(table.set(name, value)).rejects.toMatchObject(failed)
+      expect(table.get(name)).toEqual({ at: null })
+    }
+    await tm.producer().send(topic(name, { value: json(dateSchema(isAsync, true)) }), { value })
+    for await (const job of tm.queue(name, { group: name, results: codec }).receive()) {
+      await expect(job.ack(value)).rejects.toMatchObject(failed)
+      await job.ack({ at: null })
+      break
+    }
+  })
+
+  it('consumers reject a wrong handler, position or codec before they join a group', async () => {
+    const handler = { eachMessage() {} } as never
+    const member = tm.consumer(name, { group: name, start: 'earliest' })
+    await tm.producer().send(name, { value: 'x' })
+    await expect(tm.consumer(name, { start: 'earliest' }).run(handler)).rejects.toMatchObject(USAGE)
+    await expect(member.run(handler, { onFailure: 'dead-letter' })).rejects.toThrow('an object { eachMessage }, expected a function')
+    await expect(member.run(() => {}, { signal: new AbortController() as never })).rejects.toThrow('expected an AbortSignal')
+    await expect(tm.admin.groups.describe(name)).rejects.toMatchObject({ code: 'GROUP_ID_NOT_FOUND' })
+    for (const options of [{ start: new Date() }, { start: { offset: 1 } }, { start: 'earliest', end: 'latest' }])
+      expect(() => tm.consumer(name, options as never)).toThrow(expect.objectContaining(USAGE))
+    for (const value of ['json', json, dateSchema(false)]) expect(() => topic(name, { value: value as never })).toThrow('the value codec')
+    member.on('crash' as never, () => {})
+    await member.run(() => void member.close(), { ordering: 'none' as never })
+    expectWarnings('"crash" is never emitted', 'using partition')
+  })
+
+  it('jobs warn about an unknown retry option and a lossy result, and accept an error as the reason', async () => {
+    const queue = tm.queue(name, { group: name, results: json() })
+    const receipt = await tm.producer().send(name, { value: 'x' })
+    for await (const job of queue.receive({ lease: '1h' })) {
+      if (job.offset === 1n) {
+        await job.ack(new Map([[1, 2]]))
+        break
+      }
+      if (job.attempt === 1) await job.retry({ delay: '1h' } as never)
+      else await job.reject(new Error('invalid') as never).then(() => tm.producer().send(name, { value: 'y' }))
+    }
+    await expect(queue.result(receipt)).rejects.toThrow('invalid')
+    expectWarnings('job.retry: the option "delay" has no effect', 'an instance of Map')
+  })
+
+  it('admin calls warn about unknown options, and refuse a dry run that they do not support', async () => {
+    const dryRun = { dryRun: true } as never
+    await expect(tm.admin.deleteTopic(name, dryRun)).rejects.toMatchObject(USAGE)
+    await expect(tm.admin.groups.resetOffsets(name, 'latest', { dryrun: true } as never)).rejects.toThrow('did you mean dryRun?')
+    await tm.admin.describeTopic(name, dryRun)
+    await tm.admin.alterConfigs(name, { 'retention.ms': '1' } as never)
+    await tm.admin.schedules.create(name, { to: name, value: 'x', cron: '@yearly', timezone: 'Europe/Berlin' } as never)
+    expectWarnings('"dryRun" has no effect', 'valid options: set, reset', '"timezone" has no effect')
+  })
+
+  it('no call reports a wrong argument as a TypeError or as INTERNAL', async () => {
+    const calls = callsOf(await openHandles(tm, name, 'flags')).filter((call) => call.name !== 'close')
+    const problems: string[] = []
+    for (const { path, owner, name: method } of calls)
+      for (const args of [[], [{ wrong: 1 }], ['missing'], ['missing', { wrong: 1 }]]) {
+        try {
+          await owner[method]?.(...args)
+        } catch (error) {
+          if (!TidemarkError.is(error) || error.code === 'INTERNAL') problems.push(`${path} ${JSON.stringify(args)}: ${String(error)}`)
+        }
+      }
+    expect(problems).toEqual([])
+  })
+})
