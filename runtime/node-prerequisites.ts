@@ -1,9 +1,4 @@
-/**
- * Runs before any other file of the library: checks the Node.js version, and provides `require` for grpc-js.
- *
- * grpc-js calls `require` for built-in modules while it loads. The ES modules that esbuild generates have no `require`, so a global one
- * exists until grpc-js is loaded (`client/grpc-js.ts`).
- */
+/** Checks the Node.js version. The build makes this file run before any other file of the library. */
 const NODE_NEEDED = [22, 15] as const
 
 const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
@@ -12,11 +7,4 @@ if (major < NODE_NEEDED[0] || (major === NODE_NEEDED[0] && minor < NODE_NEEDED[1
   // A stack trace would only obscure the message.
   error.stack = `${error.name}: ${error.message}`
   throw error
-}
-
-const isMissing = !('require' in globalThis)
-if (isMissing) Object.assign(globalThis, { require: process.getBuiltinModule })
-
-export function dropRequire(): void {
-  if (isMissing) Reflect.deleteProperty(globalThis, 'require')
 }

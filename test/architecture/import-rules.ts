@@ -160,7 +160,7 @@ const RESTRICTIONS: readonly Restriction[] = [
     why: 'operations and groups use their own types; only broker/transport/ handles wire messages',
   },
   {
-    from: /^(?!runtime\/|test\/|testing\/|scripts\/|cli\/|broker\/node\/server\.ts|client\/(connect|grpc-js)\.ts)/,
+    from: /^(?!runtime\/|test\/|testing\/|scripts\/|cli\/|broker\/node\/server\.ts|client\/connect\.ts)/,
     to: /^runtime\/node/,
     why: 'only the composition roots may create the real Runtime; take one as a parameter',
   },

@@ -9,7 +9,6 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { VERSION } from '../../protocol/version.ts'
 import { freePort } from '../support/node-process.ts'
-import { startTidemark } from '../../testing/index.ts'
 import { parseSource } from '../architecture/source.ts'
 import { checkLinks } from '../architecture/text-rules.ts'
 import { runExamples } from '../integration/docs/pages.ts'
@@ -25,6 +24,7 @@ import {
   Server,
   temporaryDirectory,
 } from './support.ts'
+import { describeToolchains } from './toolchains.ts'
 
 /**
  * The size limit of the packed package. It is slightly above the current size, so that an accidentally bundled dependency fails the test.
@@ -35,7 +35,9 @@ const TOO_OLD = 'tidemark needs Node 22.15 or newer'
 
 describe('the packed package', () => {
   let directory: Awaited<ReturnType<typeof temporaryDirectory>>
+  let projects: typeof directory
   let tarball: string
+  let clientTarball: string
   let installed: string
   let oldest: string
   let env: NodeJS.ProcessEnv
@@ -52,17 +54,20 @@ describe('the packed package', () => {
 
   beforeAll(async () => {
     directory = await temporaryDirectory()
+    projects = await temporaryDirectory()
     await mkdir(join(directory.path, 'node'))
     const packing = runOk('npm', ['pack', '--pack-destination', directory.path], { cwd: root })
     oldest = (await Promise.all([fetchNode(OLDEST_NODE, join(directory.path, 'node')), packing]))[0]
     env = environmentWithNode(oldest)
-    tarball = join(directory.path, (await readdir(directory.path)).find((name) => name.endsWith('.tgz')) ?? 'no tarball')
+    await runOk('npm', ['pack', './dist/tidemark-client', '--pack-destination', directory.path], { cwd: root })
+    tarball = join(directory.path, `tidemark-${VERSION}.tgz`)
+    clientTarball = join(directory.path, `tidemark-client-${VERSION}.tgz`)
     await write('package.json', JSON.stringify({ name: 'consumer', private: true, type: 'module' }))
     await runOk('npm', ['install', tarball, 'esbuild@0.28', '--ignore-scripts', '--no-audit', '--no-fund'], { cwd: directory.path, env })
     installed = join(directory.path, 'node_modules/tidemark')
   })
 
-  afterAll(() => directory?.[Symbol.asyncDispose]())
+  afterAll(() => Promise.all([directory, projects].map(async (one) => one?.[Symbol.asyncDispose]())))
 
   it('contains only the built code, the .proto files, the documentation and the examples', async () => {
     const { stdout } = await runOk('tar', ['-tzf', tarball], { cwd: directory.path })
@@ -81,7 +86,7 @@ describe('the packed package', () => {
       expect(files).toContain(file)
     }
     const expected =
-      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png|svg)|examples\/.+\.(md|ts)|deploy\/.+|package\.json|dist\/.+\.(js|d\.ts|mjs|cjs)|dist\/cli\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.(br|gz)|protocol\/proto\/.+\.(proto|yaml))$/
+      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png|svg)|examples\/.+\.(md|ts)|deploy\/.+|package\.json|dist\/.+\.(js|d\.c?ts|mjs|cjs)|dist\/(cli|library)\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.(br|gz)|protocol\/proto\/.+\.(proto|yaml))$/
     expect(files.filter((file) => !expected.test(file))).toEqual([])
     expect((await stat(tarball)).size).toBeLessThan(PACKED_MAX_BYTES)
   })
@@ -97,8 +102,7 @@ describe('the packed package', () => {
     const files = (await readdir(join(installed, 'dist'), { recursive: true })).filter((name) => /\.[mc]?js$/.test(name))
     const texts = await Promise.all(files.map((name) => readFile(join(installed, 'dist', name), 'utf8')))
     const sources = files.map((name, index) => parseSource(name, texts[index] ?? ''))
-    // Also collect `require` calls. The CLI is CommonJS, and the library uses `require` for modules that must load lazily but
-    // synchronously.
+    // Also collect `require` calls, because the CLI and the library are CommonJS.
     const required = texts.flatMap((text) =>
       [...text.matchAll(/(?:\brequire|\.href\)|\.url\))\("([^"]+)"\)/g)].map(([, name = '']) => name),
     )
@@ -188,28 +192,6 @@ for (const file of process.argv.slice(2)) {
     }
   })
 
-  it.each(['esm', 'cjs'])('goes into a bundle with an application, which talks to a node in every compression: %s', async (format) => {
-    await write(
-      'application.mjs',
-      `import { connect } from 'tidemark'
-const compressions = ['none', 'gzip', 'snappy', 'lz4', 'zstd']
-connect(process.env.ADDRESS).then(async (tm) => {
-  const topic = process.env.TOPIC
-  await tm.admin.createTopic(topic, { partitions: 1 })
-  for (const compression of compressions) await tm.producer({ compression }).send(topic, { value: compression.repeat(500) })
-  const read = []
-  for await (const { value } of tm.consumer(topic, { start: 'earliest', end: 'now' })) read.push(String(value))
-  await tm.close()
-  console.log(read.every((text, index) => text === compressions[index].repeat(500)), read.length, typeof globalThis.require)
-})
-`,
-    )
-    const file = await bundle('application.mjs', format)
-    await using server = await startTidemark()
-    const done = await run(oldest, [file], { cwd: directory.path, env: { ...env, ADDRESS: server.address, TOPIC: format } })
-    expect(done).toEqual({ code: 0, stdout: 'true 5 undefined\n', stderr: '' })
-  })
-
   it('gives a TypeScript project the types of the client and of the testing entry', async () => {
     await write(
       'consumer.ts',
@@ -258,8 +240,8 @@ console.log(JSON.stringify({ connect: typeof connect, loaded }))
     const { connect, loaded }: { connect: string; loaded: string[] } = JSON.parse(stdout)
     expect(connect).toBe('function')
     const texts = await Promise.all(loaded.filter((url) => url.includes('/tidemark/dist/')).map((url) => readFile(new URL(url), 'utf8')))
-    // The bundles mark each source file with a `// dist/<module>/…` comment, which shows the modules that were loaded.
-    const rooms = texts.flatMap((text) => [...text.matchAll(/^\/\/ dist\/(\w+)\//gm)].map(([, room = '']) => room))
+    // The bundles mark each source file with a `// <module>/…` comment, which shows the modules that were loaded.
+    const rooms = texts.flatMap((text) => [...text.matchAll(/^\/\/ (\w+)\//gm)].map(([, room = '']) => room))
     expect([...new Set(rooms)].sort()).toEqual(['client', 'protocol', 'runtime'])
     expect(loaded.filter((url) => /\/(level|classic-level|pino|prom-client|commander)\//.test(url))).toEqual([])
   })
@@ -316,16 +298,5 @@ await startTidemark({ storage: 'disk' }).catch((error) => console.log(error.code
     expect(done, server.output).toEqual({ code: 0, stdout: `passed on ${OLDEST_NODE}\n`, stderr: '' })
   })
 
-  it('passes publint', async () => {
-    expect(existsSync(installed)).toBe(true)
-    const { code, stdout } = await run(
-      process.execPath,
-      [join(root, 'node_modules/publint/src/cli.js'), installed, '--strict', '--pack', 'false'],
-      {
-        cwd: directory.path,
-      },
-    )
-    expect(stdout).toContain('All good!')
-    expect(code).toBe(0)
-  })
+  describeToolchains(() => ({ directory: projects.path, tarballs: { tidemark: tarball, 'tidemark-client': clientTarball }, env }))
 })

@@ -39,7 +39,8 @@ export function run(file: string, args: readonly string[], { cwd, env = userEnvi
       const code = error === null ? 0 : typeof error.code === 'number' ? error.code : 1
       resolve({ code, stdout, stderr: error?.killed === true ? `${stderr}ended after ${STEP_TIMEOUT_MS} ms` : stderr })
     })
-    child.stdin?.end(input)
+    // The write fails with EPIPE if the program has already exited.
+    child.stdin?.on('error', () => {}).end(input)
   })
 }
 

@@ -1,0 +1,146 @@
+/**
+ * Tests both packages with the tools of ordinary applications, in the projects of `projects/`. `package.test.ts` registers these tests, so
+ * that the packages are built and packed only once.
+ */
+import { cp, mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { beforeAll, describe, expect, it } from 'vitest'
+import * as library from '../../client/index.ts'
+import { startTidemark } from '../../testing/index.ts'
+import { environmentWithNode, root, run, runOk } from './support.ts'
+
+const PACKAGES = ['tidemark', 'tidemark-client'] as const
+const BUNDLE_MAX_BYTES = 1_100_000
+const CLIENT_INSTALLED_MAX_KIB = 4 * 1024
+
+export interface Packed {
+  /** An empty directory that has no `node_modules` above it. */
+  readonly directory: string
+  readonly tarballs: Readonly<Record<(typeof PACKAGES)[number], string>>
+  /** An environment with the oldest supported Node.js on the PATH. */
+  readonly env: NodeJS.ProcessEnv
+}
+
+const application = (name: string): string => `import { connect } from '${name}'
+const compressions = ['none', 'gzip', 'snappy', 'lz4', 'zstd']
+connect(process.env.ADDRESS).then(async (tm) => {
+  await tm.admin.createTopic('events', { partitions: 1 })
+  for (const compression of compressions) await tm.producer({ compression }).send('events', { value: compression.repeat(500) })
+  const read = []
+  for await (const { value } of tm.consumer('events', { start: 'earliest', end: 'now' })) read.push(String(value))
+  const stop = new AbortController()
+  let jobs = 0
+  await tm.queue('events', { group: 'workers' }).work(() => { if (++jobs === 5) stop.abort() }, { signal: stop.signal })
+  await tm.close()
+  console.log(read.every((text, index) => text === compressions[index].repeat(500)), read.length, jobs, typeof globalThis.require)
+})
+`
+
+export function describeToolchains(packed: () => Packed): void {
+  const path = (...parts: readonly string[]): string => join(packed().directory, ...parts)
+  const within = (project: string) => ({ cwd: path(project), env: packed().env })
+  const tool = (name: string, project = 'tools'): string => path(project, 'node_modules/.bin', name)
+  const install = (project: string, ...tarballs: readonly string[]) =>
+    runOk('npm', ['install', ...tarballs, '--ignore-scripts', '--no-audit', '--no-fund'], within(project))
+
+  async function createProject(name: string): Promise<void> {
+    await mkdir(path(name))
+    await writeFile(path(name, 'package.json'), '{ "private": true }')
+  }
+
+  async function runAgainstNode(...args: readonly string[]): Promise<string> {
+    await using node = await startTidemark()
+    const { code, stdout, stderr } = await run('node', args, { cwd: path(), env: { ...packed().env, ADDRESS: node.address } })
+    expect({ code, stderr }).toEqual({ code: 0, stderr: '' })
+    return stdout
+  }
+
+  describe('toolchains', () => {
+    beforeAll(async () => {
+      await cp(join(root, 'test/e2e/projects'), path(), { recursive: true })
+      await install('tools')
+      await install('express', ...Object.values(packed().tarballs))
+    })
+
+    it('passes the Jest tests of a NestJS project, and lets Jest exit', async () => {
+      await install('nest', packed().tarballs.tidemark)
+      const { stderr } = await runOk(tool('jest', 'nest'), ['--no-color', '--cacheDirectory', path('jest-cache')], within('nest'))
+      expect(stderr).toMatch(/^Tests: +(\d+) passed, \1 total$/m)
+      expect(stderr).not.toContain('torn down')
+    })
+
+    it('sends a record, consumes it and runs a job in a CommonJS Express project', async () => {
+      expect(await runAgainstNode('--no-experimental-require-module', 'express/app.js')).toBe('{"consumed":9,"job":9}\n')
+    })
+
+    it('loads every part of the library without an ES module or import(), which Jest does not support', async () => {
+      const dist = path('express/node_modules/tidemark/dist')
+      const files = (await readdir(dist, { recursive: true })).filter((file) => /^(client|testing|library)\/.*\.cjs$/.test(file))
+      const code = (await Promise.all(files.map((file) => readFile(join(dist, file), 'utf8')))).join('\n')
+      expect(code.match(/(?<![\w.#])import\(.*/g)).toBeNull()
+      const program = [...new Set(code.match(/\brequire\("[^."][^"]*"\)/g)), ...files.map((file) => `require("./${file}")`)].join('\n')
+      await runOk('node', ['--no-experimental-require-module', '-e', program], { cwd: dist, env: packed().env })
+    })
+
+    it('has every export in both packages and both module formats, and shares errors and typed topics between them', async () => {
+      expect(JSON.parse(await runAgainstNode('express/copies.mjs'))).toEqual(PACKAGES.map(() => Object.keys(library).sort()))
+    })
+
+    it.each(['commonjs', 'node16'])('type-checks with TypeScript 5.4 and "module": "%s"', async (module) => {
+      const options = ['--noEmit', '--strict', '--skipDefaultLibCheck', '--target', 'es2020', '--lib', 'es2020', '--module', module]
+      await runOk(tool('tsc', 'express'), ['types.ts', ...options], within('express'))
+    })
+
+    it('installs tidemark-client in 4 MiB, without server code, native add-ons or install scripts', async () => {
+      await createProject('client')
+      await install('client', packed().tarballs['tidemark-client'])
+      const { stdout } = await runOk('du', ['-sk', 'node_modules'], within('client'))
+      expect(Number.parseInt(stdout, 10)).toBeLessThan(CLIENT_INSTALLED_MAX_KIB)
+      expect(await readFile(path('client/package-lock.json'), 'utf8')).not.toContain('hasInstallScript')
+      const files = await readdir(path('client/node_modules'), { recursive: true })
+      expect(files.filter((file) => /\.(node|gyp)$/.test(file))).toEqual([])
+      const own = files.filter((file) => /^tidemark-client\/.*\.c[jt]s$/.test(file))
+      const code = (await Promise.all(own.map((file) => readFile(path('client/node_modules', file), 'utf8')))).join('\n')
+      // The bundler marks each source file with a comment.
+      expect(new Set(code.match(/(?<=^\/\/ )\w+(?=\/\S+\.js$)/gm))).toEqual(new Set(['client', 'protocol', 'runtime']))
+      expect(code.match(/^(import|export) .* from ["'](?!\.|node:).*/gm)).toBeNull()
+      await writeFile(path('client/application.mjs'), application('tidemark-client'))
+      expect(await runAgainstNode('client/application.mjs')).toBe('true 5 5 undefined\n')
+    })
+
+    describe.each(PACKAGES)('%s', (name) => {
+      it.each(['esm', 'cjs'])('sends, consumes and runs jobs in every compression from a small esbuild bundle: %s', async (format) => {
+        const file = path(`${name}.${format === 'esm' ? 'mjs' : 'cjs'}`)
+        const options = ['--bundle', '--minify', '--platform=node', `--format=${format}`, `--outfile=${file}`, '--log-level=warning']
+        expect((await runOk(tool('esbuild'), options, { ...within('express'), input: application(name) })).stderr).toBe('')
+        expect((await stat(file)).size).toBeLessThan(BUNDLE_MAX_BYTES)
+        expect(await runAgainstNode(file)).toBe('true 5 5 undefined\n')
+      })
+
+      it('passes publint', async () => {
+        const args = [join(root, 'node_modules/publint/src/cli.js'), path('express/node_modules', name), '--strict', '--pack', 'false']
+        expect((await runOk(process.execPath, args, within('express'))).stdout).toContain('All good!')
+      })
+
+      it('passes attw', async () => {
+        const { stdout } = await runOk(tool('attw'), [packed().tarballs[name], '--no-definitely-typed'], within('tools'))
+        expect(stdout).toContain('No problems found')
+      })
+
+      it('installs with the pnpm command of the install guide', async () => {
+        const guide = await readFile(join(root, 'docs/client.md'), 'utf8')
+        const flags = name === 'tidemark' ? (/`pnpm add (--.+?) TARBALL`/.exec(guide)?.[1]?.split(' ') ?? []) : []
+        const project = `pnpm-${name}`
+        const pnpm = (...args: readonly string[]) =>
+          runOk(tool('pnpm'), [...args, '--store-dir', path('pnpm-store')], { cwd: path(project), env: environmentWithNode() })
+        await createProject(project)
+        await pnpm('add', ...flags, packed().tarballs[name])
+        // Later installations of the project need no flags.
+        await rm(path(project, 'node_modules'), { recursive: true })
+        await pnpm('install')
+        const start = "require('tidemark/testing').startTidemark({ storage: 'disk' }).then((node) => node.close())"
+        await runOk('node', ['-e', name === 'tidemark' ? start : `require('${name}')`], within(project))
+      })
+    })
+  })
+}
