@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import type { OutputChunk, Plugin } from 'rolldown'
 import { bundle, licensesOf, output } from './bundle.ts'
 import { writeDeclarations } from './declarations.ts'
+import { REAL_TIMERS, USE_REAL_TIMERS } from './real-timers.ts'
 
 export const CLIENT = 'client/index'
 const VERSION_CHECK = 'runtime/node-prerequisites'
@@ -61,10 +62,10 @@ const SHORT_NAMES: Plugin = { name: 'short-names', renderChunk: (code) => code.r
 
 export async function buildLibrary(): Promise<OutputChunk[]> {
   const chunks = await bundle({
-    entries: [...ENTRIES, VERSION_CHECK],
+    entries: [...ENTRIES, VERSION_CHECK, REAL_TIMERS],
     bundled: BUNDLED,
     directory: 'library',
-    plugins: [PORTABLE_REQUIRES, PLAIN_EXPORTS, SHORT_NAMES],
+    plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, PLAIN_EXPORTS, SHORT_NAMES],
     // The server has no group, because that chunk would absorb modules that the client loads lazily.
     groups: (loadedBy) => [
       { name: 'client', priority: 2, test: loadedBy(['client/connect']) },

@@ -59,14 +59,34 @@ export function describeToolchains(packed: () => Packed): void {
     beforeAll(async () => {
       await cp(join(root, 'test/e2e/projects'), path(), { recursive: true })
       await install('tools')
+      await install('nest', packed().tarballs.tidemark)
       await install('express', ...Object.values(packed().tarballs))
     })
 
     it('passes the Jest tests of a NestJS project, and lets Jest exit', async () => {
-      await install('nest', packed().tarballs.tidemark)
       const { stderr } = await runOk(tool('jest', 'nest'), ['--no-color', '--cacheDirectory', path('jest-cache')], within('nest'))
       expect(stderr).toMatch(/^Tests: +(\d+) passed, \1 total$/m)
       expect(stderr).not.toContain('torn down')
+    })
+
+    describe.each(['before', 'after'])('with fake timers that are installed %s the import', (FAKE) => {
+      const options = () => ({ cwd: path('nest/fake-timers'), env: { ...packed().env, FAKE } })
+
+      it('works under Jest', async () => {
+        await runOk(
+          tool('jest', 'nest'),
+          ['--config', '{"transform":{}}', '--cacheDirectory', path('jest-cache'), 'jest.spec.js'],
+          options(),
+        )
+      })
+
+      it('works under Vitest', async () => {
+        await runOk(process.execPath, [join(root, 'node_modules/vitest/vitest.mjs'), 'run', '--globals', 'vitest.spec.mjs'], options())
+      })
+
+      it('works under node:test', async () => {
+        await runOk('node', ['node.cjs'], options())
+      })
     })
 
     it('sends a record, consumes it and runs a job in a CommonJS Express project', async () => {
