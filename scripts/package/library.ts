@@ -57,8 +57,16 @@ const PLAIN_EXPORTS: Plugin = {
   },
 }
 
-/** Shortens a property that every generated decoder uses three times, because a minifier does not rename properties. */
-const SHORT_NAMES: Plugin = { name: 'short-names', renderChunk: (code) => code.replaceAll('.__tsProtoDecodeDepth', '.$depth') }
+/** Shortens a property and an error that every generated decoder repeats, because a minifier keeps both. */
+const SHORT_NAMES: Plugin = {
+  name: 'short-names',
+  renderChunk(code) {
+    const error = 'new globalThis.Error("protobuf decode recursion limit exceeded")'
+    if (!code.includes(error)) return null
+    const shortened = code.replaceAll('.__tsProtoDecodeDepth', '.$depth').replaceAll(error, 'recursionLimitError()')
+    return `${shortened}\nfunction recursionLimitError() { return ${error}; }\n`
+  },
+}
 
 export async function buildLibrary(): Promise<OutputChunk[]> {
   const chunks = await bundle({
