@@ -374,8 +374,8 @@ export function* nextOffsetsOf<K, V>({
   nextOffset,
 }: TakenBatch<K, V>): Generator<{ readonly message: Message<K, V>; readonly nextOffset: number }> {
   const { messages } = batch
-  for (const [index, message] of messages.entries())
-    yield { message, nextOffset: index === messages.length - 1 ? nextOffset : Number(message.offset) + 1 }
+  const last = messages.at(-1)
+  for (const message of messages) yield { message, nextOffset: message === last ? nextOffset : Number(message.offset) + 1 }
 }
 
 /** A run of decoded messages or a single undecodable record, with the offset at which the partition continues. */

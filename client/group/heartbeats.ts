@@ -125,8 +125,7 @@ export class Heartbeats {
   }
 
   /** Drops all partitions if the coordinator may have removed the member. Called before any work starts. */
-  checkSession(): void {
-    const nowMs = this.#runtime.clock.monotonic()
+  checkSession(nowMs: number = this.#runtime.clock.monotonic()): void {
     if (nowMs >= this.#sessionExpiryMs) this.#dropAll(this.#expiryError())
     else if (nowMs >= this.#releaseByMs)
       this.#dropAll(new TidemarkError('UNKNOWN_MEMBER_ID', 'a revoked partition was not released within the rebalance timeout'))

@@ -75,6 +75,8 @@ export class GroupSession<K, V> {
   /** Replaces all automatic commits of an effectively-once consumer. */
   #transactional: TransactionalCommits | undefined
   #isPaused = false
+  /** The time of the last `isCurrent`. `begin` reuses it, which saves a clock read per record. */
+  #checkedMs = 0
   #started: Promise<void> | undefined
   #closing: Promise<void> | undefined
   /** Periodic timers that run from joining until closing. */
@@ -205,12 +207,14 @@ export class GroupSession<K, V> {
 
   /** Whether work on this batch may still start. */
   isCurrent(taken: TakenBatch<K, V>): boolean {
-    this.#heartbeats.checkSession()
+    this.#checkedMs = this.#client.runtime.clock.monotonic()
+    this.#heartbeats.checkSession(this.#checkedMs)
     return this.reader.isCurrent(taken)
   }
 
+  /** Starts the work. Call it directly after `isCurrent`. */
   begin(work: Work): void {
-    work.startedMs = this.#client.runtime.clock.monotonic()
+    work.startedMs = this.#checkedMs
     work.state = 'inFlight'
     this.warnings.lastStarted = work
     this.#inFlight.add(work)

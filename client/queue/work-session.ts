@@ -218,7 +218,7 @@ export class WorkSession<K, V> {
     try {
       const returned = await (timeout === undefined ? handling : Promise.race([handling, timeout.promise]).finally(timeout.cancel))
       if (this.#settings.results !== undefined && !signal.aborted) await this.#keepResult(lease, returned)
-      signal.throwIfAborted()
+      if (lease.isAborted) throw signal.reason
     } catch (error) {
       this.#running.delete(lease)
       output?.discard()
