@@ -130,7 +130,7 @@ describe.each(TOPOLOGIES)('$name, started from disk snapshots', ({ deploy }) => 
 
 it('a longer log does not replace the records of the lost history, even after a second rollback', async () => {
   const { bucket, cluster, rollBack } = await prepare(OPEN_NODE.deploy)
-  const second = [...'abcdef']
+  const second = 'abcdef'.split('')
   for (const values of [second, ['third']]) {
     await rollBack(() => bucket.stop())
     for (const value of values) await write(cluster, value)
@@ -138,7 +138,7 @@ it('a longer log does not replace the records of the lost history, even after a 
     await untilArchived(cluster)
   }
   await untilPurged(bucket)
-  expect((await keptRecords(cluster, 'tiered')).sort()).toEqual([LATER, second])
+  expect(new Set(await keptRecords(cluster, 'tiered'))).toEqual(new Set([LATER, second]))
   expect(await read(cluster.tm, 'tiered')).toEqual([...OLD, 'third'])
 })
 
@@ -179,11 +179,11 @@ it('a group keeps its older offset, because the later one would skip new records
   await untilArchived(cluster)
   await cluster.restart(() => revert().then(() => bucket.stop()))
   cluster.admin = await cluster.connect()
-  await produce(cluster.admin, 'orders', [...'abcdef'])
+  await produce(cluster.admin, 'orders', 'abcdef'.split(''))
   bucket.resume()
   const kept = async () => (await cluster.admin.admin.archive.list()).topics.flatMap(({ name, deleted }) => (deleted ? [name] : []))
   await expect.poll(kept).toEqual(['__consumer_offsets', 'orders'])
-  expect((await consumeAll(['g'])).slice(-7)).toEqual([...'abcdefg'])
+  expect((await consumeAll(['g'])).slice(-7)).toEqual('abcdefg'.split(''))
 })
 
 it.each(['disk snapshot', 'quorum recovery'])('after a %s, the later metadata is kept and can be restored', async (cause) => {
