@@ -62,6 +62,17 @@ export function warnUnknown(
   }
 }
 
+/** Warns about a number or a boolean in place of an options object, as in `createTopic(name, 3)` or `{ retry: false }`. */
+export function warnIfScalar(warnings: Warner, call: string, options: unknown): void {
+  if (typeof options === 'number' || typeof options === 'boolean')
+    warnings.warn('TIDEMARK_IGNORED_OPTION', call, `ignored ${options} in place of an options object`)
+}
+
+/** Formats a value that should be a number. A string, such as an environment variable, would otherwise look like a valid one. */
+export function showNumber(value: unknown): string {
+  return typeof value === 'string' ? `the string ${JSON.stringify(value)}` : String(value)
+}
+
 export function suggestOption(name: string, known: object): string {
   const nearest = nearestName(name, Object.keys(known))
   return nearest === undefined ? listOptions(known) : `did you mean ${nearest}?`

@@ -1,14 +1,15 @@
 /** Checks the arguments of every admin call before it runs. The types ensure that the tables list all calls, parameters and options. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { argumentError, isObject, SIGNAL_ONLY as CALL, suggestOption, type Warner, warnUnknown } from '../arguments.ts'
+import { argumentError, isObject, SIGNAL_ONLY as CALL, suggestOption, type Warner, warnUnknown, warnIfScalar } from '../arguments.ts'
 import type { KnownOptions } from '../known-options.ts'
 import type { Admin } from './admin.ts'
 
 const isName = (value: unknown): boolean => typeof value === 'string' || typeof value === 'number'
 
-/** The test and the description of each kind of parameter. The call itself checks an `own` parameter. */
+/** The test and the description of each kind of parameter. The call itself checks an `own` or `options` parameter. */
 const KINDS = {
   own: [() => true, ''],
+  options: [() => true, ''],
   name: [isName, 'a string'],
   number: [(value) => isName(value) && Number.isInteger(Number(value)), 'a whole number'],
   topic: [(value) => isName(isObject(value) ? value['name'] : value), 'a topic name or a typed topic'],
@@ -29,9 +30,9 @@ const CHANGE = { set: true, reset: true } as const
 
 const ADMIN: Table<Admin> = {
   diff: ['own', CALL],
-  apply: ['own', 'own'],
-  export: ['own'],
-  createTopic: ['topic', 'own'],
+  apply: ['own', 'options'],
+  export: ['options'],
+  createTopic: ['topic', 'options'],
   deleteTopic: ['topic', CALL],
   growTopic: ['topic', 'own', VALIDATE],
   listTopics: [CALL],
@@ -81,16 +82,16 @@ const ADMIN: Table<Admin> = {
     check: ['name', 'name', 'object', { ...CALL, host: true }],
   },
   queues: {
-    deadLetters: { list: ['queue', 'own'], redrive: ['queue', 'own'], drop: ['queue', 'own'] },
+    deadLetters: { list: ['queue', 'options'], redrive: ['queue', 'options'], drop: ['queue', 'options'] },
     describe: [{ ...CALL, topic: true, group: true }],
     peek: ['queue', 'number', { ...CALL, max: true }],
     retryNow: ['queue', CALL],
     purge: ['queue', PARTITIONS],
-    reset: ['queue', 'own', 'own'],
+    reset: ['queue', 'own', 'options'],
     setFilter: ['queue', 'own', CALL],
     delete: ['queue', CALL],
   },
-  delayed: { count: ['own', CALL], list: ['own', 'own'], cancel: ['topic', 'own'] },
+  delayed: { count: ['own', CALL], list: ['own', 'options'], cancel: ['topic', 'options'] },
   schedules: {
     create: ['name', { ...CALL, cron: true, zone: true, to: true, key: true, value: true, headers: true, partition: true }],
     list: [CALL],
@@ -101,8 +102,8 @@ const ADMIN: Table<Admin> = {
     adopt: NAMED,
   },
   push: {
-    create: ['name', 'own'],
-    update: ['name', 'own'],
+    create: ['name', 'options'],
+    update: ['name', 'options'],
     rotateSecret: NAMED,
     list: [CALL],
     describe: NAMED,
@@ -111,9 +112,17 @@ const ADMIN: Table<Admin> = {
     test: NAMED,
     delete: NAMED,
   },
-  routes: { create: ['name', 'own'], update: ['name', 'own'], list: [CALL], describe: NAMED, pause: NAMED, resume: NAMED, delete: NAMED },
-  archive: { status: ['own'], list: ['own'], verify: ['own'], restoreTopic: ['topic', 'own'], restoreCluster: ['own'] },
-  transactions: { list: ['own'], describe: ['own', CALL], abort: ['own', 'own'] },
+  routes: {
+    create: ['name', 'options'],
+    update: ['name', 'options'],
+    list: [CALL],
+    describe: NAMED,
+    pause: NAMED,
+    resume: NAMED,
+    delete: NAMED,
+  },
+  archive: { status: ['options'], list: ['options'], verify: ['options'], restoreTopic: ['topic', 'options'], restoreCluster: ['options'] },
+  transactions: { list: ['options'], describe: ['own', CALL], abort: ['own', 'options'] },
 }
 
 const READ_ONLY_CALL = /\.(diff|list|describe|offsets|knownOffsets|reassignments|check|peek|count)\w*$/
@@ -146,6 +155,7 @@ function install(api: object, table: object, path: string, warnings: Warner): vo
 
 function checkArgument(warnings: Warner, call: string, index: number, value: unknown, check: Kind | object): void {
   if (typeof check === 'string') {
+    if (check === 'options') warnIfScalar(warnings, call, value)
     const [isValid, expected] = KINDS[check]
     if (!isValid(value)) throw argumentError(`argument ${index + 1} of ${call}`, value, expected)
     return

@@ -4,6 +4,7 @@ import type { CancelDelayedRecordsRequest, DelayedRecordFilter, PendingRecord } 
 import { type RecordJson, recordJson } from '../../protocol/record-json.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
+import { showNumber } from '../arguments.ts'
 import type { AdminCall } from './admin-call.ts'
 import { inRequests } from '../transport/transport.ts'
 import { Attempts } from './changes.ts'
@@ -114,7 +115,7 @@ export class DelayedAdmin {
     checkKnown(options, { ...FILTER_OPTIONS, limit: true, after: true }, 'delayed.list()')
     const { limit, after, signal } = options
     if (limit !== undefined && !(Number.isSafeInteger(limit) && limit > 0))
-      throw usage(`limit is ${limit}, expected a whole number above 0`)
+      throw usage(`limit is ${showNumber(limit)}, expected a whole number above 0`)
     const filter = await this.#encodeFilter(topic, options)
     let remaining = limit ?? Number.POSITIVE_INFINITY
     let cursor = after ?? ''

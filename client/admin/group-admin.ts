@@ -36,7 +36,7 @@ import { withRetries } from '../../protocol/retry.ts'
 import { inRequests, type UnaryCalls } from '../transport/transport.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 import { withJson } from '../json-form.ts'
-import { argumentError, checkObjects, isObject } from '../arguments.ts'
+import { argumentError, checkObjects, isObject, showNumber } from '../arguments.ts'
 
 export interface GroupCall {
   readonly signal?: AbortSignal
@@ -267,7 +267,7 @@ function targetOf(target: ResetTarget, nowMs: number): NonNullable<ResetOffsetsR
   if (target === 'latest') return { $case: 'position', value: OffsetPosition.LATEST }
   if ('at' in target) return { $case: 'timestampMs', value: parseTime(target.at, nowMs) }
   if ('shift' in target && !Number.isSafeInteger(target.shift))
-    throw new TidemarkError('USAGE', `\`shift\` is ${target.shift}, expected a number of records`)
+    throw new TidemarkError('USAGE', `\`shift\` is ${showNumber(target.shift)}, expected a number of records`)
   if ('shift' in target) return { $case: 'shift', value: target.shift }
   if ('group' in target) return { $case: 'fromGroup', value: target.group }
   checkObjects(target.offsets, '`offsets`')

@@ -2,6 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { PushDescription as WireDescription, PushSubscription } from '../../protocol/gen/tidemark/v1/push.ts'
 import { type Duration, parseDuration } from '../../protocol/units.ts'
+import { showNumber } from '../arguments.ts'
 import type { AdminCall } from './admin-call.ts'
 import { Attempts } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
@@ -224,7 +225,7 @@ function numericSettingsOf({
  */
 function positive(value: number, optionName: string): number {
   if (Number.isSafeInteger(value) && value > 0) return value
-  throw new TidemarkError('USAGE', `${optionName} is ${value}, expected a whole number above 0`)
+  throw new TidemarkError('USAGE', `${optionName} is ${showNumber(value)}, expected a whole number above 0`)
 }
 
 function descriptionOf({ subscription, owner, paused, trouble, nodes }: WireDescription): PushDescription {

@@ -9,7 +9,7 @@ import { partitionError } from '../leader-calls.ts'
 import { inRequests } from '../transport/transport.ts'
 import { untilAborted, withRetries } from '../../protocol/retry.ts'
 import type { ConsumerOptions, EndPosition, OffsetLike, PositionLike, StartPosition } from '../types.ts'
-import { argumentError, isObject } from '../arguments.ts'
+import { argumentError, isObject, showNumber } from '../arguments.ts'
 
 /** A partition in an offset lookup. */
 export interface LookupPartition extends TopicPartition {
@@ -88,7 +88,8 @@ async function startsOfLast(
   count: number,
   signal: AbortSignal | undefined,
 ): Promise<number[]> {
-  if (!Number.isSafeInteger(count) || count < 0) throw new TidemarkError('USAGE', `\`last\` is ${count}, expected a number of records`)
+  if (!Number.isSafeInteger(count) || count < 0)
+    throw new TidemarkError('USAGE', `\`last\` is ${showNumber(count)}, expected a number of records`)
   const ends = await listPartitionOffsets(client, partitions, LATEST, signal)
   // Markers and aborted records occupy offsets, so the leader of a partition with transactions has to count the records.
   const lookups = partitions.map((entry, index): LookupPartition => {

@@ -1,6 +1,6 @@
 /** Implements `GroupConsumer.run`: calls a handler for each message, concurrently where the ordering allows. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Warner } from '../arguments.ts'
+import { showNumber, type Warner, warnIfScalar } from '../arguments.ts'
 import type { UndecodableHandler } from '../consumer/messages.ts'
 import type { PartitionFetch } from '../consumer/partition-fetch.ts'
 import { nextOffsetsOf, type TakenBatch } from '../consumer/reader.ts'
@@ -46,10 +46,11 @@ export function plainProcessor<K, V>(session: GroupSession<K, V>, handler: Group
 /** Throws `USAGE` for an invalid option. Called before the member joins its group. */
 export function checkRunOptions(options: RunOptions, delivery: Delivery, warnings: Warner): void {
   checkKnown(options, KNOWN_OPTIONS, 'run')
+  warnIfScalar(warnings, 'run', options)
   const { concurrency = 1, ordering = 'partition' } = options
   checkChoice(options.onFailure ?? 'stop', ['stop', 'dead-letter'], 'onFailure')
   if (!Number.isInteger(concurrency) || concurrency < 1)
-    throw new TidemarkError('USAGE', `concurrency is ${concurrency}, expected 1 or more`)
+    throw new TidemarkError('USAGE', `concurrency is ${showNumber(concurrency)}, expected 1 or more`)
   // At-most-once delivery commits a record before handling it. With key ordering, that commit would also cover earlier records that are
   // still queued.
   if (delivery === 'at-most-once' && ordering === 'key')

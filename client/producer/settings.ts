@@ -3,6 +3,7 @@ import { type CompressionName, codecNumber } from '../../protocol/compression.ts
 import { TidemarkError } from '../../protocol/errors.ts'
 import { DUPLICATE_WINDOW } from '../../protocol/ids.ts'
 import { parseDuration, parseSize, UINT32_MAX } from '../../protocol/units.ts'
+import { showNumber } from '../arguments.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Acks, ProducerOptions } from '../types.ts'
 
@@ -44,7 +45,7 @@ export function producerSettings(options: ProducerOptions): ProducerSettings {
   codecNumber(compression)
   const inFlightMax = options.maxInFlight ?? DUPLICATE_WINDOW
   if (!Number.isInteger(inFlightMax) || inFlightMax < 1 || inFlightMax > DUPLICATE_WINDOW)
-    throw new TidemarkError('USAGE', `maxInFlight is ${inFlightMax}, expected 1 to ${DUPLICATE_WINDOW}`)
+    throw new TidemarkError('USAGE', `maxInFlight is ${showNumber(inFlightMax)}, expected 1 to ${DUPLICATE_WINDOW}`)
   return {
     acks,
     idempotent,

@@ -7,6 +7,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
 import { sleep } from '../../protocol/retry.ts'
+import { showNumber } from '../arguments.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
@@ -228,9 +229,9 @@ function checkOptions(options: DeadLetterOptions): void {
   const { rate, max, since } = options
   if (rate !== undefined && !(rate > 0)) throw new TidemarkError('USAGE', `rate is ${rate}, expected more than 0 letters per second`)
   if (max !== undefined && !(max >= 0 && Math.floor(max) === max))
-    throw new TidemarkError('USAGE', `max is ${max}, expected a whole number of 0 or more`)
+    throw new TidemarkError('USAGE', `max is ${showNumber(max)}, expected a whole number of 0 or more`)
   if (since !== undefined && !(since <= Number.MAX_SAFE_INTEGER))
-    throw new TidemarkError('USAGE', `since is ${since}, expected milliseconds since 1970`)
+    throw new TidemarkError('USAGE', `since is ${showNumber(since)}, expected milliseconds since 1970`)
 }
 
 function originOf({ topic }: QueueName, letter: Pick<wire.DeadLetter, 'originPartition' | 'originOffset'>): DeadLetter['origin'] {

@@ -11,7 +11,7 @@ import { jobPollsOf } from './job-polls.ts'
 import type { QueueName } from './types.ts'
 import { withJson } from '../json-form.ts'
 import { exactInteger } from '../consumer/positions.ts'
-import { SIGNAL_ONLY, warnUnknown } from '../arguments.ts'
+import { SIGNAL_ONLY, warnUnknown, warnIfScalar } from '../arguments.ts'
 
 /** Identifies a job. The receipt of `send` and a delivered job both have these fields. */
 export interface JobId {
@@ -74,6 +74,7 @@ export class JobClient<Result> {
 
   async result(job: JobId, options: ResultOptions): Promise<Result> {
     checkKnown(options, KNOWN_RESULT, 'result')
+    warnIfScalar(this.#client.warnings, 'queue.result', options)
     const { partition, offset } = this.#check(job)
     const { timeout, onProgress, signal } = options
     const timeoutMs = timeout === undefined ? undefined : parseDuration(timeout, 'timeout')

@@ -1,6 +1,7 @@
 /** Reads a topic as a queue: each record is a job that is leased to one worker of the group at a time. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
+import { warnIfScalar } from '../arguments.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { type Codec, type CodecLike, codecOf, type ReadTopic, refOf, type TopicRef } from '../topic.ts'
@@ -63,6 +64,8 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
     // Check the handler up front. Without one, every job would fail and end up as a dead letter.
     if (typeof handler !== 'function') throw new TidemarkError('USAGE', 'work requires a handler function as its first argument')
     const settings = { ...workSettings(options), ...this.#common(options), startTimeoutMs: START_TIMEOUT_MS }
+    warnIfScalar(this.#client.warnings, 'work', options)
+    warnIfScalar(this.#client.warnings, '`retry` of work', options.retry)
     const { signal, onError } = options
     const session = new WorkSession(this.#client, this.#ref, handler, { settings, onError })
     this.#host.opened(session)
@@ -82,6 +85,7 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
    */
   async *receive(options: ReceiveOptions = {}): AsyncGenerator<ReceivedJob<K, V, Returned>, void, undefined> {
     const receiving = receiveSettings(options)
+    warnIfScalar(this.#client.warnings, 'receive', options)
     const { signal } = options
     const session = new ReceiveSession(this.#client, this.#ref, {
       ...receiving,

@@ -4,6 +4,7 @@ import { Filter } from '../../protocol/filter.ts'
 import { validateGroupId } from '../../protocol/names.ts'
 import { type JobLimits, ORDERINGS, type Ordering, parseLimits } from '../../protocol/queue-policy.ts'
 import { type Duration, formatDuration, parseDuration } from '../../protocol/units.ts'
+import { showNumber } from '../arguments.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Codec } from '../topic.ts'
 import type { QueueOptions, ReceiveOptions, RetryOptions, WorkOptions } from './types.ts'
@@ -126,5 +127,5 @@ function within(ms: number, minMs: number, maxMs: number, name: string): number 
 
 function count(value: number, name: string, max: number): number {
   if (Number.isInteger(value) && value >= 1 && value <= max) return value
-  throw new TidemarkError('USAGE', `${name} is ${value}, expected 1 to ${max}`)
+  throw new TidemarkError('USAGE', `${name} is ${showNumber(value)}, expected 1 to ${max}`)
 }

@@ -47,6 +47,17 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     return () => warn.mockRestore()
   })
 
+  it('warns about a number or a boolean in place of options, and names a string in place of a number', async () => {
+    const queue = tm.queue(name, { group: name })
+    await tm.admin.createTopic(`${name}-other`, 3 as never)
+    await queue.work(() => {}, { retry: false as never, signal: AbortSignal.abort() })
+    expect(warnings).toEqual([
+      'admin.createTopic: ignored 3 in place of an options object',
+      '`retry` of work: ignored false in place of an options object',
+    ])
+    await expect(queue.work(() => {}, { concurrency: '4' as never })).rejects.toThrow('concurrency is the string "4"')
+  })
+
   type Send = (...args: [topic: string | TopicRef<unknown, unknown>, record: OutgoingRecord<unknown, unknown>]) => Promise<unknown>
   const SENDS: Record<string, Send> = {
     send: (...args) => tm.producer().send(...args),
