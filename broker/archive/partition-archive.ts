@@ -84,7 +84,7 @@ export class PartitionArchive implements LedArchive {
       highWatermark: Math.max(partition.highWatermark, this.#archivedBelow),
       pendingBytes: hasPending ? this.#bytesBelow(this.#pendingBelow) : 0,
       lagMs: hasPending ? Math.ceil(nowMs - sinceMs) : 0,
-      loading: !partition.isLeader,
+      loading: !partition.isLeader || this.#mayFindNewer,
       // A partition that has nothing to archive is not affected by an outage of the store.
       error: hasPending || partition.archiveState !== undefined ? this.#error : undefined,
     }
@@ -128,6 +128,11 @@ export class PartitionArchive implements LedArchive {
     const manifest = await writer.loadForReader().catch(ifCorrupt)
     if (manifest !== undefined) return manifest
     throw new TidemarkError('ARCHIVE_UNAVAILABLE', `the leader of ${writer.partition.name} is looking for its newest manifest`)
+  }
+
+  /** True while the committed offsets may be outdated. A failure of the store is reported as an error instead. */
+  get #mayFindNewer(): boolean {
+    return !this.#isReconciled && this.leaderEpoch > 0 && isCopying(this.#writer) && !this.#failures.has('reconcile')
   }
 
   get #error(): TidemarkError | undefined {

@@ -12,7 +12,7 @@ export interface PartitionProgress {
   readonly pendingBytes: number
   /** How long the oldest pending record has waited under this leader. */
   readonly lagMs: number
-  /** True while the log is being loaded from the archive. */
+  /** True while a new leader looks for later records in the archive, or loads its log from there. */
   readonly loading: boolean
   readonly error: TidemarkError | undefined
 }

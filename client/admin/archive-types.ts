@@ -65,7 +65,7 @@ export interface ArchiveProgress {
   readonly pendingBytes: number
   /** How long the oldest of these records has waited under this leader. */
   readonly lagMs: number
-  /** True while the leader loads the log from the archive, and does not serve the partition yet. */
+  /** True while a new leader looks for later records in the archive, or loads its log from there. */
   readonly loading: boolean
   /** Why the last attempt failed. Undefined after a success. */
   readonly error: TidemarkError | undefined

@@ -116,7 +116,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.PartitionArchiveProgress.stable_offset": "The last stable offset, up to which records can be archived.",
  "tidemark.v1.PartitionArchiveProgress.pending_bytes": "The approximate size of the records that wait to be archived.",
  "tidemark.v1.PartitionArchiveProgress.lag_ms": "How long the oldest of these records has waited under this leader. 0 if none is waiting.",
- "tidemark.v1.PartitionArchiveProgress.loading": "True while the leader loads the log from the archive, and does not serve the partition yet.",
+ "tidemark.v1.PartitionArchiveProgress.loading": "True while a new leader looks for later records in the archive, or loads its log from there.",
  "tidemark.v1.PartitionArchiveProgress.error": "Why the last attempt failed. Unset after a success. The message is generic if the caller may not describe the cluster.",
  "tidemark.v1.PartitionArchiveProgress.high_watermark": "Above `stable_offset` while records wait for an open transaction to end. They count in `pending_bytes` and `lag_ms`.",
  "tidemark.v1.MetadataArchiveStatus": "The backup of the cluster metadata.",

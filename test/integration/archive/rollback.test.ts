@@ -60,9 +60,11 @@ async function prepare(deploy: typeof OPEN_NODE.deploy) {
   return { bucket, cluster, rollBack }
 }
 
-async function untilContinued({ tm }: Deployment): Promise<void> {
-  const ends = async () => (await tm.admin.archive.status({ topics: NAMES })).topics.map(({ partitions }) => partitions[0]?.endOffset)
-  await expect.poll(ends).toEqual([7n, 7n, 7n])
+/** Waits as `archive status --wait` does, after which the producers may start. */
+async function untilContinued(cluster: Deployment): Promise<void> {
+  await untilArchived(cluster)
+  const { topics } = await cluster.tm.admin.archive.status({ topics: NAMES })
+  expect(topics.map(({ partitions }) => partitions[0]?.endOffset)).toEqual([7n, 7n, 7n])
 }
 
 /** Waits for enough passes of the purge to mark a topic and to delete it. */
@@ -95,7 +97,12 @@ describe.each(TOPOLOGIES)('$name, started from disk snapshots', ({ deploy }) => 
     await cluster.createTopic('unknown', { partitions: 1 })
     await produce(cluster.tm, 'unknown', ['only'])
     await untilArchived(cluster)
-    await rollBack()
+    let release = (): void => {}
+    await rollBack(() => (release = bucket.hold('list')))
+    await read(cluster.tm, 'plain')
+    const progress = async () => (await cluster.tm.admin.archive.status({ topics: ['plain'] })).topics[0]?.partitions[0]?.progress
+    await expect.poll(progress).toMatchObject({ loading: true })
+    release()
     await untilContinued(cluster)
     await archive(cluster, ['7'])
     for (const name of NAMES) expect(await read(cluster.tm, name)).toEqual(numbers(8))

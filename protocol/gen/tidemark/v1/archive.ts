@@ -70,7 +70,7 @@ export interface PartitionArchiveProgress {
   pendingBytes: number;
   /** How long the oldest of these records has waited under this leader. 0 if none is waiting. */
   lagMs: number;
-  /** True while the leader loads the log from the archive, and does not serve the partition yet. */
+  /** True while a new leader looks for later records in the archive, or loads its log from there. */
   loading: boolean;
   /** Why the last attempt failed. Unset after a success. The message is generic if the caller may not describe the cluster. */
   error:
