@@ -169,12 +169,14 @@ export class Faults {
   stop(node: SimNode): void {
     if (!node.isUp) return
     this.cluster.trace.say(`n${node.nodeId}`, 'STOPPING')
-    node.stop().then(
-      () => {
-        if (this.#isPeace && !isAlive(node)) this.start(node)
-      },
-      (error: unknown) => this.cluster.oracles.broke(`n${node.nodeId} did not stop in order: ${reasonOf(error)}`),
-    )
+    const stopped = (): void => {
+      if (this.#isPeace && !isAlive(node)) this.start(node)
+    }
+    node.stop().then(stopped, (error: unknown) => {
+      // A node must report a disk that fails during its shutdown.
+      if (this.#failingDisks.has(node.disk) && reasonOf(error).includes('EIO')) stopped()
+      else this.cluster.oracles.broke(`n${node.nodeId} did not stop in order: ${reasonOf(error)}`)
+    })
   }
 
   pause(node: SimNode): void {
