@@ -54,7 +54,11 @@ export class PartitionQueue {
   isRecovering = false
   /** The number of pending waits (backoff, leader lookup, producer id request). Nothing is sent while it is positive. */
   pauseCount = 0
-  /** Failures since the last acknowledgement. */
+  /** The leader epoch of the last attempt that has failed. */
+  failedEpoch = -1
+  /** Ends the backoff after that attempt early. Undefined if there is none. */
+  endBackoff: (() => void) | undefined
+  /** Failures since the last acknowledgement or leader change. */
   failureCount = 0
   /** The longest retry-after delay that a node has requested during the current recovery. The next backoff honours it. */
   retryAfterMs = 0

@@ -127,6 +127,7 @@ export class Sender {
       isMore = false
       const byNode = new Map<string, SentBatch[]>()
       for (const queue of this.#accumulator.busy) {
+        if (queue.endBackoff !== undefined) this.#endBackoffIfMoved(queue)
         if (this.#recreated.held(queue.topic) !== undefined || !queue.isSendable(nowMs, this.#settings.lingerMs)) continue
         const leader = this.#leaderOf(queue)
         if (leader === undefined) continue
@@ -209,11 +210,12 @@ export class Sender {
     this.#onBatchCompleted(queue)
   }
 
-  #failed({ queue, batch }: SentBatch, error: TidemarkError, mayBeWritten: boolean): void {
+  #failed({ queue, batch, leaderEpoch }: SentBatch, error: TidemarkError, mayBeWritten: boolean): void {
     if (this.#isClosed) return
     batch.lastError = error
     if (mayBeWritten) batch.mayBeWritten = true
     queue.isRecovering = true
+    queue.failedEpoch = leaderEpoch
     // The topic was recreated, so its leader has no state for this producer.
     if (error.code === 'UNKNOWN_TOPIC_ID' && batch.identity !== undefined) batch.identity.isKnown = false
     if (this.#isRetriable(queue, batch, error)) {
@@ -260,9 +262,22 @@ export class Sender {
     queue.retryAfterMs = 0
     if (queue.waiting.length === 0 || this.#isClosed) return
     queue.pauseCount++
-    sleep(waitMs, timers, this.#client.closed)
+    const early = Promise.withResolvers<void>()
+    queue.endBackoff = early.resolve
+    Promise.race([sleep(waitMs, timers, this.#client.closed), early.promise])
       .catch((closed: unknown) => this.#failAll(queue, TidemarkError.from(closed)))
-      .finally(() => this.#resume(queue))
+      .finally(() => {
+        queue.endBackoff = undefined
+        this.#resume(queue)
+      })
+  }
+
+  /** A backoff protects the node that has failed. Once any partition's lookup has shown a new leader, waiting only prolongs the failover. */
+  #endBackoffIfMoved(queue: PartitionQueue): void {
+    const leader = this.#client.knownTopic(queue.topic)?.partitions[queue.partition]
+    if (leader?.address === undefined || leader.leaderEpoch <= queue.failedEpoch) return
+    queue.failureCount = 0
+    queue.endBackoff?.()
   }
 
   /** Switches the partition to a new producer id, so that the old sequence numbers are never reused. Requires that nothing is in flight. */

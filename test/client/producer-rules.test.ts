@@ -118,6 +118,22 @@ describe('a batch that is rejected', () => {
     expect(broker.calls.slice(asked)).toEqual([])
   })
 
+  it("does not wait for the end of its backoff once another partition's lookup has shown a new leader", async () => {
+    broker.createTopic('two', 2)
+    await using patient = patientClientOf(broker)
+    const producer = patient.producer()
+    const send = (partition: number, value: string) => producer.send('two', { value, partition })
+    await Promise.all([send(0, 'first'), send(1, 'first')])
+    const { node = 0 } = broker.produced.find(({ partition }) => partition === 0) ?? {}
+    refuseOnce(1, new TidemarkError('BUSY', undefined, { retryAfterMs: 3_600_000 }))
+    const waiting = send(0, 'second')
+    await until(() => broker.refuse === undefined)
+    broker.moveLeader('two', 0, 1 - node)
+    refuseOnce(1, new TidemarkError('LEADER_NOT_AVAILABLE'))
+    await Promise.all([send(1, 'second'), waiting])
+    expect(await broker.values('two')).toEqual(['first', 'second'])
+  })
+
   it.each(['OUT_OF_ORDER_SEQUENCE', 'INVALID_PRODUCER_EPOCH'] as const)(
     'K38 with %s, because the node lost acknowledged records, fails instead of hiding the loss by retrying with a new producer id',
     async (code) => {
