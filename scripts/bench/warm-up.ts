@@ -1,8 +1,8 @@
 /** Warms up a server until its performance levels off. A fixed duration does not work: a JVM on a busy machine improves for many minutes. */
 import { median } from './harness.ts'
 
-/** The number of rounds in each of the two windows that are compared. A JVM can stall for several rounds and then improve again. */
-const WINDOW_ROUNDS = 4
+/** The number of rounds in each of the two windows that are compared. A JVM can stall for eight rounds and then improve again. */
+const WINDOW_ROUNDS = 8
 /** A smaller gain counts as noise. */
 const IMPROVEMENT = 1.03
 

@@ -3,12 +3,15 @@ import { warmUp } from '../../scripts/bench/warm-up.ts'
 
 const roundsFor = (scores: readonly (readonly number[])[]) => warmUp('kafka', scores.length, async (round) => scores[round] ?? [])
 
-it('continues through a plateau of four rounds, and ends once the median has stopped improving', async () => {
-  expect(await roundsFor([10, 12, 14, 17, 27, 27, 26, 26, 40, 50, 50, 50, 50, 50, 50, 50, 50, 99].map((score) => [score]))).toBe(16)
+const repeated = (score: number, count: number): number[] => Array<number>(count).fill(score)
+
+it('continues through a plateau of eight rounds, and ends once the median has stopped improving', async () => {
+  const scores = [10, 11, 16, 19, 24, 22, 27, 27, 27, 27, 22, 22, 27, 32, 40, ...repeated(50, 20)]
+  expect(await roundsFor(scores.map((score) => [score]))).toBe(28)
 })
 
 it('continues while one of the scores improves, even if the first round was better', async () => {
-  expect(await roundsFor([200, 100, 102, 104, 106, 108, 110, 112, 112, 112, 112, 112, 112, 112].map((score) => [50, score]))).toBe(12)
+  expect(await roundsFor([200, 100, 102, 104, 106, 108, 110, ...repeated(120, 20)].map((score) => [50, score]))).toBe(19)
 })
 
 it('fails if the server is still improving after the last round', async () => {
