@@ -98,7 +98,6 @@ export class Archive implements ArchiveServices {
     return this.#archiveOf(partition)
   }
 
-  /** Starts the partition's next step without waiting for the periodic check. */
   reviewSoon(partition: Partition): void {
     this.node.runtime.timers.nextTurn(() => this.#review(partition))
   }

@@ -2,6 +2,7 @@
 import { archivedBelow } from '../../controller/metadata/archives.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
+import { untilAborted } from '../../protocol/retry.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { LedArchive } from '../partitions/tiered-log.ts'
 import { adoptSome } from './adopt.ts'
@@ -31,6 +32,11 @@ const BACKOFF_MAX_MS = 30_000
  */
 export type Step = 'reconcile' | 'reset' | 'download' | 'release' | 'upload' | 'sweep' | 'adopt'
 
+/** A caller that waits for an upload. */
+interface UploadRequest extends Pick<PromiseWithResolvers<void>, 'resolve' | 'reject'> {
+  readonly offset: number
+}
+
 export class PartitionArchive implements LedArchive {
   readonly reader: ArchiveReader
   readonly retention: ArchiveRetention
@@ -43,6 +49,7 @@ export class PartitionArchive implements LedArchive {
   #blocked: { readonly offset: number; readonly sinceMs: number } | undefined
   /** True if the last upload or the previous leader has left records that should not wait for `archive.every` again. */
   #hasBacklog: boolean
+  readonly #requests = new Set<UploadRequest>()
   #sweepAtMs: number
   #isReconciled = false
   /** The steps whose last run has failed. Each backs off on its own, so that it does not block the others. */
@@ -90,8 +97,24 @@ export class PartitionArchive implements LedArchive {
     }
   }
 
+  /**
+   * Makes an upload due at once, and resolves when the committed manifest has the stable records below `offset`. Rejects if an attempt
+   * fails or the leader epoch ends.
+   */
+  async uploadUpTo(offset: number, signal: AbortSignal): Promise<void> {
+    const { partition, services } = this.#writer
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    const request = { offset: Math.min(offset, partition.stableOffset), resolve, reject }
+    if (partition.log.flushedOffset < request.offset) await partition.log.flush()
+    this.#ended.signal.throwIfAborted()
+    this.#requests.add(request)
+    services.reviewSoon(partition)
+    await untilAborted(promise, signal).finally(() => this.#requests.delete(request))
+  }
+
   /** Returns the steps that are due, most urgent first. */
   dueSteps(nowMs: number): Step[] {
+    this.#completeRequests()
     this.#blockedSinceMs(nowMs)
     const wanted = this.#wantedSteps(nowMs)
     for (const step of this.#failures.keys()) if (!wanted.includes(step)) this.#failures.delete(step)
@@ -105,6 +128,7 @@ export class PartitionArchive implements LedArchive {
     try {
       if (!this.#ended.signal.aborted) await this.#run(step)
       this.#failures.delete(step)
+      this.#completeRequests()
       return this.#writer.name !== name || (step === 'reconcile' && this.#isReconciled)
     } catch (caught) {
       const error = TidemarkError.from(caught)
@@ -113,12 +137,22 @@ export class PartitionArchive implements LedArchive {
       const maxMs = Math.max(BACKOFF_MIN_MS, Math.min(BACKOFF_MAX_MS, config.archive.everyMs))
       const backoffMs = Math.min(maxMs, 2 * (this.#failures.get(step)?.backoffMs ?? BACKOFF_MIN_MS))
       this.#failures.set(step, { error, backoffMs, retryAtMs: runtime.clock.monotonic() + backoffMs * (0.5 + runtime.random.float() / 2) })
+      if (step === 'upload' || step === 'reconcile') for (const { reject } of this.#requests) reject(error)
       return error
     }
   }
 
   end(reason: TidemarkError): void {
     this.#ended.abort(reason)
+    for (const { reject } of this.#requests) reject(reason)
+  }
+
+  #completeRequests(): void {
+    for (const request of this.#requests) {
+      if (request.offset > this.#archivedBelow && isCopying(this.#writer)) continue
+      this.#requests.delete(request)
+      request.resolve()
+    }
   }
 
   /** A missing manifest is no damage if `reconcile` finds its successor. */
@@ -194,6 +228,7 @@ export class PartitionArchive implements LedArchive {
       loaded !== undefined && (partition.records.logStartOffset > loaded.startOffset || (isCopied && needsRewrite(partition, loaded)))
     this.#pendingSinceMs = hasRecords || isOutdated ? (this.#pendingSinceMs ?? nowMs) : undefined
     if (this.#pendingSinceMs === undefined) return false
+    if (this.#requests.size > 0) return true
     if (this.#hasBacklog || this.#failures.has('upload') || nowMs - this.#pendingSinceMs >= services.node.config.archive.everyMs)
       return true
     return hasRecords && (this.retention.wantedOffset > this.#archivedBelow || this.#bytesBelow(uploadableBelow(partition)) >= OBJECT_BYTES)

@@ -1,5 +1,6 @@
 /** What the parts of the archive share on one node. */
 import type { Semaphore } from '../../runtime/semaphore.ts'
+import type { Partition } from '../partitions/partition.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { CommitBatcher } from './commit-batcher.ts'
 import type { DownloadCache } from './download-cache.ts'
@@ -21,6 +22,8 @@ export interface ArchiveServices {
   isActive(): boolean
   /** Whether a restored partition of this cluster still reads objects of the topic. */
   isLender(topicId: string): boolean
+  /** Starts the partition's next step without waiting for the periodic check. */
+  reviewSoon(partition: Partition): void
 }
 
 const HOUR_MS = 3_600_000
