@@ -15,6 +15,7 @@ import type { Guard } from './access/guard.ts'
 import { Quotas } from './access/quotas.ts'
 import type { Archive } from './archive/archive.ts'
 import type { RemoteArchive } from './archive/operations/describe.ts'
+import type { RemotePoints } from './archive/points/steps.ts'
 import type { OpenStore } from './archive/store/object-store.ts'
 import type { ConfigSourceEntry } from './config/config.ts'
 import type { NodeConfig } from './config/node-config.ts'
@@ -71,6 +72,7 @@ export type RemoteBroker = RemoteNode &
   RemoteDeadLetters &
   RemoteRoutes &
   RemoteArchive &
+  RemotePoints &
   RemoteSchedules &
   RemoteWebhooks
 
@@ -184,6 +186,7 @@ export class Broker implements PartitionServices {
       isConfigured: config.archive.url !== '',
       of: async (partition) => (this.lazyArchive.present ?? (await this.lazyArchive.load())).ledBy(partition),
       behind: (partition) => this.lazyArchive.present?.reviewSoon(partition),
+      defers: (partition) => this.lazyArchive.present?.points.participant.defers(partition) === true,
     })
     this.lazyGroups = new LazyCoordinator(() => parts.createGroups(this.partitions))
     this.lazyQueues = new LazyCoordinator(() => parts.createQueues(this))
@@ -295,7 +298,6 @@ export class Broker implements PartitionServices {
     this.lazyWebhooks.close(reason)
     this.lazyRoutes.close(reason)
     this.lazyShares.close(reason)
-    this.lazyArchive.close(reason)
     for (const drain of [...this.#drains]) drain()
   }
 
@@ -339,6 +341,7 @@ export class Broker implements PartitionServices {
 
   close(): void {
     this.stopServing()
+    this.lazyArchive.close(new TidemarkError('SHUTTING_DOWN'))
     this.purgatory.close()
     this.#ackTimeouts.close()
   }

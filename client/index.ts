@@ -101,7 +101,10 @@ export type {
   RestoredCluster,
   RestoredPartition,
   RestoredTopic,
+  RestorePoint,
+  RestorePointStatus,
   RestoreTopicOptions,
+  RestoreTopicResult,
   TopicArchiveStatus,
   VerifyArchiveOptions,
 } from './admin/archive-types.ts'

@@ -29,6 +29,7 @@ export class LogCompactor {
   #failure: TidemarkError | undefined
   #replicatedBelow = 0
   #pauseCount = 0
+  readonly #limits = new Set<{ readonly offset: number }>()
 
   constructor(parts: CompactionParts) {
     this.#parts = parts
@@ -65,6 +66,13 @@ export class LogCompactor {
     } finally {
       this.#pauseCount--
     }
+  }
+
+  /** Makes compactions that start from now on ignore the records from `offset` on, until the returned function is called. */
+  limit(offset: number): () => void {
+    const limit = { offset }
+    this.#limits.add(limit)
+    return () => void this.#limits.delete(limit)
   }
 
   /** Returns the dirty ratio below `highWatermark` if compaction is due, otherwise undefined. */
@@ -142,7 +150,8 @@ export class LogCompactor {
   }
 
   #stableOffset(highWatermark: number): number {
-    return this.#parts.producers.transactions?.stableOffset(highWatermark) ?? highWatermark
+    const stableOffset = this.#parts.producers.transactions?.stableOffset(highWatermark) ?? highWatermark
+    return Math.min(stableOffset, ...this.#limits.values().map(({ offset }) => offset))
   }
 
   #plan(endOffset: number): Promise<Cleanable> {

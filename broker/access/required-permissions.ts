@@ -124,6 +124,7 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'Archive/DescribeArchive': [topic('describe')],
   'Archive/ListArchive': [cluster('alter')],
   'Archive/VerifyArchive': [cluster('alter'), topic('describe')],
+  'Archive/CreateRestorePoint': [cluster('alter')],
   // `read` refers to the archived topic, and `create` to the new one.
   'Archive/RestoreTopic': [cluster('alter'), topic('read'), topic('create')],
   'Archive/RestoreCluster': [cluster('alter')],

@@ -11,9 +11,12 @@ import { ClusterBackup } from './cluster-backup.ts'
 import { CommitBatcher } from './commit-batcher.ts'
 import { DivergedEntries } from './diverged.ts'
 import { DownloadCache } from './download-cache.ts'
+import type { PointName } from './layout.ts'
 import { PartitionArchive, type Step } from './partition-archive.ts'
-import type { MetadataProgress, NodeProgress } from './progress.ts'
-import type { ArchiveDeps, ArchiveServices } from './services.ts'
+import { RestorePoints } from './points/restore-points.ts'
+import { listPoints } from './points/series.ts'
+import { isArchivedTopic, type NodeProgress } from './progress.ts'
+import { type ArchiveDeps, type ArchiveServices, sweepPeriodMs } from './services.ts'
 import { SharedStore } from './shared-store.ts'
 import type { OpenStore } from './store/object-store.ts'
 import { openStore } from './store/open-store.ts'
@@ -25,7 +28,16 @@ const TICK_MS = 1000
 const UPLOADS_MAX = 4
 
 /** How many steps of each kind run at a time. A step that needs only the controller must not wait for one that needs the store. */
-const STEPS_MAX: Readonly<Record<Step, number>> = { reset: 256, release: 256, reconcile: 16, download: 4, upload: 16, sweep: 4, adopt: 4 }
+const STEPS_MAX: Readonly<Record<Step, number>> = {
+  reset: 256,
+  release: 256,
+  reconcile: 16,
+  download: 4,
+  upload: 16,
+  point: 16,
+  sweep: 4,
+  adopt: 4,
+}
 
 export interface ArchiveStats {
   readonly uploadedBytes: number
@@ -41,6 +53,7 @@ export class Archive implements ArchiveServices {
   readonly diverged: DivergedEntries = new DivergedEntries(this)
   readonly cache: DownloadCache
   readonly commits: CommitBatcher
+  readonly points: RestorePoints
   readonly uploads: Semaphore = new Semaphore(UPLOADS_MAX)
   readonly counters = { uploadedBytes: 0, failureCount: 0 }
   readonly #backup: ClusterBackup
@@ -56,6 +69,7 @@ export class Archive implements ArchiveServices {
   /** The partitions whose due steps are all at their limit. */
   readonly #queued = new Set<Partition>()
   #lenders: { readonly image: MetadataImage; readonly ids: ReadonlySet<string> } | undefined
+  #pointListing: { readonly points: Promise<PointName[]>; readonly untilMs: number } | undefined
   #isWorkingForCluster = false
   #error: TidemarkError | undefined
 
@@ -66,6 +80,7 @@ export class Archive implements ArchiveServices {
     this.cache = new DownloadCache(runtime, config.limits.archiveCacheBytes)
     this.commits = new CommitBatcher(node)
     this.#backup = new ClusterBackup(this)
+    this.points = new RestorePoints(this, this.#backup, () => this.#archivedPartitions())
     this.#log = quietLog(runtime.log, runtime.clock)
     this.#timer = runtime.timers.every(Math.min(TICK_MS, config.archive.everyMs / 2), () => this.#tick())
     this.#unsubscribe = view.subscribe((_, { changedPartitions, removedTopics }) => {
@@ -89,6 +104,19 @@ export class Archive implements ArchiveServices {
       this.#lenders = { image, ids: new Set(states.flatMap(({ lenderIds }) => lenderIds)) }
     }
     return this.#lenders.ids.has(topicId)
+  }
+
+  recentPoints(): Promise<readonly PointName[]> {
+    const { runtime, config, view } = this.node
+    const nowMs = runtime.clock.monotonic()
+    if (this.#pointListing === undefined || nowMs >= this.#pointListing.untilMs) {
+      const points = this.stores.at().then((store) => listPoints(store, view.image.clusterId, this.stores.signal))
+      this.#pointListing = { points, untilMs: nowMs + sweepPeriodMs(config) / 4 }
+      points.catch(() => {
+        this.#pointListing = undefined
+      })
+    }
+    return this.#pointListing.points
   }
 
   /** Returns the archive of a partition. Throws unless this node leads it. */
@@ -118,14 +146,21 @@ export class Archive implements ArchiveServices {
   }
 
   /** Not part of `report`, because it encodes and hashes the whole metadata, which metrics and health checks do not need. */
-  reportMetadata(): MetadataProgress | undefined {
-    return this.#backup.status
+  reportCluster(): Pick<NodeProgress, 'metadata' | 'point' | 'coverage'> {
+    const { taker, participant } = this.points
+    const { progress } = taker
+    return {
+      metadata: this.#backup.status,
+      point: progress && { ...progress, pending: !taker.hasMetadata },
+      coverage: participant.coverage,
+    }
   }
 
   close(reason: TidemarkError): void {
     this.#closed.abort(reason)
     this.#timer.cancel()
     this.#unsubscribe()
+    this.points.participant.abandon()
     for (const archive of this.#led.values()) archive.end(reason)
     this.#led.clear()
     this.cache.close(reason)
@@ -139,6 +174,12 @@ export class Archive implements ArchiveServices {
 
   #isElected({ metadata, isRetired }: Partition): boolean {
     return metadata.leader === this.node.config.nodeId && !isRetired && !this.#closed.signal.aborted
+  }
+
+  #archivedPartitions(): PartitionArchive[] {
+    const { partitions, view } = this.node
+    const led = [...partitions.open()].filter((one) => this.#isElected(one) && isArchivedTopic(view.image, one.topic, one.config))
+    return led.map((partition) => this.#archiveOf(partition))
   }
 
   #archiveOf(partition: Partition): PartitionArchive {
@@ -162,6 +203,7 @@ export class Archive implements ArchiveServices {
     if (this.#closed.signal.aborted) return
     this.#endLostEpochs()
     for (const partition of this.node.partitions.open()) if (this.#isElected(partition)) this.#archiveOf(partition)
+    this.points.taker.takeIfDue()
     for (const partition of [...this.#led.keys()]) this.#review(partition)
     if (this.isActive()) void Promise.all([this.sharedStore.checkIfDue(), this.diverged.refreshIfDue()])
     if (this.node.config.archive.url === '' || this.#isWorkingForCluster) return
@@ -177,11 +219,11 @@ export class Archive implements ArchiveServices {
       this.#error = undefined
     } catch (error) {
       this.#error = TidemarkError.from(error)
-      this.#failed(this.#error, {})
+      this.failed(this.#error, {})
       return
     }
     const error = await this.#backup.runIfDue()
-    if (error !== undefined) this.#failed(error, {})
+    if (error !== undefined) this.failed(error, {})
   }
 
   /** Starts the partition's most urgent step that is within its limit. */
@@ -204,7 +246,7 @@ export class Archive implements ArchiveServices {
 
   async #run(partition: Partition, archive: PartitionArchive, step: Step): Promise<void> {
     const result = await archive.run(step)
-    if (typeof result !== 'boolean') this.#failed(result, { topic: partition.topic, partition: partition.partition, step })
+    if (typeof result !== 'boolean') this.failed(result, { topic: partition.topic, partition: partition.partition, step })
     this.#running.delete(partition)
     const freeCount = (this.#stepCounts.get(step) ?? 1) - 1
     this.#stepCounts.set(step, freeCount)
@@ -216,7 +258,7 @@ export class Archive implements ArchiveServices {
     if (result === true) this.#review(partition)
   }
 
-  #failed({ code, message }: TidemarkError, fields: Readonly<Record<string, unknown>>): void {
+  failed({ code, message }: TidemarkError, fields: Readonly<Record<string, unknown>>): void {
     if (this.#closed.signal.aborted) return
     this.counters.failureCount++
     this.#log.warn('archive.failed', { ...fields, reason: code, error: message })

@@ -59,6 +59,24 @@ export async function newestEpoch(store: ObjectStore, folder: string, signal: Ab
   return key === undefined ? -1 : epochOfKey(key)
 }
 
+export function archivedImage(clusterId: string, snapshot: MetadataSnapshot | undefined): MetadataImage {
+  try {
+    return snapshot === undefined ? EMPTY_IMAGE : imageFromSnapshot(snapshot)
+  } catch (error) {
+    const message = `the metadata of cluster ${clusterId} was written by a newer version: ${TidemarkError.from(error).message}`
+    throw new TidemarkError('UPGRADE_REQUIRED', message, { outcome: 'failed' })
+  }
+}
+
+export function knownTopics(image: MetadataImage): ArchivedTopic[] {
+  return [...image.topics.values()].map((topic) => ({
+    ...describeTopic(image, topic),
+    topicId: topic.topicId,
+    isDeleted: false,
+    storedPartitions: new Set<number>(),
+  }))
+}
+
 /** The archive of one cluster. */
 export class Catalog {
   readonly store: ObjectStore
@@ -78,24 +96,13 @@ export class Catalog {
   static async open(store: ObjectStore, clusterId: string, signal: AbortSignal): Promise<Catalog> {
     const read = (key: string): Promise<MetadataSnapshot> => readDocument(store, key, MetadataSnapshot, signal)
     const snapshot = await readNewest(store, snapshotFolder(clusterId), isSnapshotKey, read, signal)
-    if (snapshot === undefined) return new Catalog(store, clusterId, EMPTY_IMAGE, signal)
-    try {
-      return new Catalog(store, clusterId, imageFromSnapshot(snapshot), signal)
-    } catch (error) {
-      const message = `the metadata of cluster ${clusterId} was written by a newer version: ${TidemarkError.from(error).message}`
-      throw new TidemarkError('UPGRADE_REQUIRED', message, { outcome: 'failed' })
-    }
+    return new Catalog(store, clusterId, archivedImage(clusterId, snapshot), signal)
   }
 
   /** All topics, the most recent first. Their partitions are not listed yet; see `withPartitions`. */
   async topics(): Promise<ArchivedTopic[]> {
     const { image, store } = this
-    const known = [...image.topics.values()].map((topic) => ({
-      ...describeTopic(image, topic),
-      topicId: topic.topicId,
-      isDeleted: false,
-      storedPartitions: new Set<number>(),
-    }))
+    const known = knownTopics(image)
     const topicIds = await store.listFolders(topicsFolder(this.clusterId), this.#signal)
     const unknownIds = topicIds.filter((id) => isUuid(id) && !image.topicNamesById.has(id))
     const diverged = new Set(unknownIds.length === 0 ? [] : await listDiverged(store, this.clusterId, this.#signal))

@@ -41,19 +41,19 @@ export class ClusterBackup {
 
   /** Undefined unless this node does the work. */
   get status(): MetadataProgress | undefined {
-    if (!this.#isResponsible) return undefined
-    return { archivedMs: this.#written?.atMs ?? 0, pending: this.#written?.digest !== this.#digest() }
+    if (!this.isResponsible) return undefined
+    return { archivedMs: this.#written?.atMs ?? 0, pending: this.#written?.digest !== this.digest() }
   }
 
   get error(): TidemarkError | undefined {
-    return this.#isResponsible ? (this.#snapshotError ?? this.#purgeError) : undefined
+    return this.isResponsible ? (this.#snapshotError ?? this.#purgeError) : undefined
   }
 
   /** Returns the error if writing the snapshot has failed. */
   async runIfDue(): Promise<TidemarkError | undefined> {
     const { runtime, config } = this.#services.node
     const nowMs = runtime.clock.monotonic()
-    if (!this.#isResponsible || nowMs < this.#snapshotAtMs) return undefined
+    if (!this.isResponsible || nowMs < this.#snapshotAtMs) return undefined
     try {
       await this.#writeSnapshot()
       this.#snapshotError = undefined
@@ -66,19 +66,18 @@ export class ClusterBackup {
     return this.#snapshotError
   }
 
-  get #isResponsible(): boolean {
+  get isResponsible(): boolean {
     const { view, config } = this.#services.node
-    const ids = allBrokers(view.image).flatMap((node) => (isAvailable(node) ? [node.nodeId] : []))
-    return this.#services.isActive() && Math.min(...ids) === config.nodeId
+    return this.#services.isActive() && responsibleNode(view.image) === config.nodeId
   }
 
   async #writeSnapshot(): Promise<void> {
     const { node, stores } = this.#services
-    if (this.#digest() === this.#written?.digest) return
+    if (this.digest() === this.#written?.digest) return
     const store = await stores.at()
     const replaced = this.#written === undefined ? await this.#keepDiverged(store) : []
     const { image } = node.view
-    const [digest, key] = [this.#digest(), snapshotKey(image.clusterId, image.version)]
+    const [digest, key] = [this.digest(), snapshotKey(image.clusterId, image.version)]
     await store.put(key, encodeDocument(MetadataSnapshot, restorableSnapshot(image)), stores.signal)
     for (const other of replaced) if (other > key) await store.delete(other, stores.signal)
     this.#written = { digest, atMs: node.runtime.clock.now() }
@@ -115,7 +114,7 @@ export class ClusterBackup {
   }
 
   /** Identifies the content of the current image. The commits of the archive itself do not change it. */
-  #digest(): string {
+  digest(): string {
     const { image } = this.#services.node.view
     if (this.#examined?.version !== image.version) {
       const encoded = MetadataSnapshot.encode({ ...restorableSnapshot(image), version: 0 }).finish()
@@ -123,6 +122,12 @@ export class ClusterBackup {
     }
     return this.#examined.digest
   }
+}
+
+/** The available broker with the lowest id. */
+export function responsibleNode(image: MetadataImage): number | undefined {
+  const ids = allBrokers(image).flatMap((node) => (isAvailable(node) ? [node.nodeId] : []))
+  return ids.length === 0 ? undefined : Math.min(...ids)
 }
 
 /** A rollback restarts the nodes. A snapshot of the same history has every registration that is not later than its version. */
@@ -133,7 +138,7 @@ function isAncestor({ version, records }: MetadataSnapshot, image: MetadataImage
 }
 
 /** The snapshot without the archive states. A restore takes those from the manifests, which are more recent. */
-function restorableSnapshot(image: MetadataImage): MetadataSnapshot {
+export function restorableSnapshot(image: MetadataImage): MetadataSnapshot {
   const snapshot = imageToSnapshot(image)
   return { ...snapshot, records: snapshot.records.filter(({ record }) => record?.$case !== 'archive') }
 }

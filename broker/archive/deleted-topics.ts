@@ -4,11 +4,13 @@
  */
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { removedVersion } from '../../controller/metadata/removed-topics.ts'
+import { RestorePoint } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { isUuid } from '../../protocol/ids.ts'
 import { Catalog } from './catalog.ts'
 import { wasSkipped } from './diverged.ts'
-import { ifCorrupt } from './documents.ts'
-import { deletionFolder, divergedFolder, isRestoreManifest, topicFolder, topicsFolder } from './layout.ts'
+import { ifCorrupt, readDocument } from './documents.ts'
+import { deletionFolder, divergedFolder, isRestoreManifest, pointKey, topicFolder, topicsFolder } from './layout.ts'
+import { listPoints } from './points/series.ts'
 import type { ArchiveServices } from './services.ts'
 import type { ObjectInfo, ObjectStore } from './store/object-store.ts'
 
@@ -63,6 +65,7 @@ async function purgeIfDue(services: ArchiveServices, store: ObjectStore, topicId
   const ageMs = (node.time.atLeast() ?? 0) - markedMs
   if (ageMs < node.config.archive.keptMs) return true
   if ((await store.get(divergedFolder(node.view.image.clusterId) + topicId, undefined, stores.signal)) !== undefined) return true
+  if (await isInPoint(services, store, topicId, markedMs)) return true
   const objects = await Array.fromAsync(store.list(topicFolder(node.view.image.clusterId, topicId), stores.signal))
   if (objects.some(({ modifiedMs }) => modifiedMs > marker.modifiedMs)) return false
   const manifests = objects.filter(({ key }) => key.includes('/manifests/'))
@@ -73,4 +76,12 @@ async function purgeIfDue(services: ArchiveServices, store: ObjectStore, topicId
   for (const { key } of new Set([...manifests, ...objects])) await store.delete(key, stores.signal)
   await store.delete(marker.key, stores.signal)
   return true
+}
+
+/** Whether a restore point still has the topic. Of the points before the marker, all but the last have expired. */
+async function isInPoint({ node, stores }: ArchiveServices, store: ObjectStore, topicId: string, markedMs: number): Promise<boolean> {
+  const { clusterId } = node.view.image
+  const name = (await listPoints(store, clusterId, stores.signal)).findLast(({ timeMs }) => timeMs <= markedMs)
+  const point = name && (await readDocument(store, pointKey(clusterId, name), RestorePoint, stores.signal).catch(ifCorrupt))
+  return point?.partitions.some((partition) => partition.topicId === topicId) === true
 }

@@ -1,6 +1,6 @@
 /** Finds objects and chunks in a manifest, and loads only the pages that it needs. */
 import { findInBatch, type TimedOffset } from '../../log/time-lookup.ts'
-import { readMaxTimestamp } from '../../protocol/batch-header.ts'
+import { readBaseOffset, readMaxTimestamp } from '../../protocol/batch-header.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { type Chunk, type ChunkRef, chunksOf } from './chunks.ts'
@@ -12,7 +12,7 @@ export interface ArchiveLoader {
 }
 
 /** What pages, objects and chunks have in common. */
-type Span = Pick<Extent, 'baseOffset' | 'endOffset' | 'maxTimestamp'>
+export type Span = Pick<Extent, 'baseOffset' | 'endOffset' | 'maxTimestamp'>
 
 export class ManifestIndex {
   readonly manifest: Manifest
@@ -38,6 +38,12 @@ export class ManifestIndex {
       if (isWanted(object)) for (const chunk of chunksOf(object)) if (isWanted(chunk)) yield chunk
       if (object.endOffset >= endOffset) return
     }
+  }
+
+  /** Yields the batches of those chunks that start below `endOffset`. */
+  async *batches(from: number, endOffset: number, accepts?: (span: Span) => boolean): AsyncGenerator<Buffer> {
+    for await (const ref of this.chunks(from, endOffset, accepts))
+      yield* splitBatches((await this.#loader.chunk(ref)).batches).filter((batch) => readBaseOffset(batch) < endOffset)
   }
 
   /** The total size of the objects that end after `from`. Loads at most one page. */

@@ -2,7 +2,8 @@
 import { archivedBelow } from '../../controller/metadata/archives.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
-import { untilAborted } from '../../protocol/retry.ts'
+import { cancelled } from '../../protocol/retry.ts'
+import { observeAbort, unobserveAbort } from '../../runtime/abort.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { LedArchive } from '../partitions/tiered-log.ts'
 import { adoptSome } from './adopt.ts'
@@ -12,6 +13,7 @@ import { corruptObject, ifCorrupt } from './documents.ts'
 import { loadLog, needsDownload } from './load-log.ts'
 import { emptyManifest, withoutExpired } from './manifest.ts'
 import { ManifestWriter } from './manifest-writer.ts'
+import { type Cut, PointManifests } from './points/point-manifest.ts'
 import type { PartitionProgress } from './progress.ts'
 import { reconcile } from './reconcile.ts'
 import { ArchiveRetention, isCopying } from './retention.ts'
@@ -27,19 +29,23 @@ const BACKOFF_MAX_MS = 30_000
  * - `reset`, `download`: makes the log continue the archive.
  * - `release`: forgets the archive of a topic that has left it.
  * - `upload`: copies new records, or writes a changed start offset to the manifest.
+ * - `point`: writes the manifest for a restore point.
  * - `sweep`: purges and deletes old objects.
  * - `adopt`: copies borrowed objects.
  */
-export type Step = 'reconcile' | 'reset' | 'download' | 'release' | 'upload' | 'sweep' | 'adopt'
+export type Step = 'reconcile' | 'reset' | 'download' | 'release' | 'upload' | 'point' | 'sweep' | 'adopt'
 
 /** A caller that waits for an upload. */
 interface UploadRequest extends Pick<PromiseWithResolvers<void>, 'resolve' | 'reject'> {
   readonly offset: number
+  /** Runs as the step `point` once the records are uploaded. */
+  readonly writePoint: (() => Promise<void>) | undefined
 }
 
 export class PartitionArchive implements LedArchive {
   readonly reader: ArchiveReader
   readonly retention: ArchiveRetention
+  readonly points: PointManifests
   readonly #writer: ManifestWriter
   readonly #sweeper: Sweeper
   readonly #ended = new AbortController()
@@ -50,6 +56,8 @@ export class PartitionArchive implements LedArchive {
   /** True if the last upload or the previous leader has left records that should not wait for `archive.every` again. */
   #hasBacklog: boolean
   readonly #requests = new Set<UploadRequest>()
+  /** True if a request has arrived since the last step began. */
+  #hasNewRequest = false
   #sweepAtMs: number
   #isReconciled = false
   /** The steps whose last run has failed. Each backs off on its own, so that it does not block the others. */
@@ -67,11 +75,26 @@ export class PartitionArchive implements LedArchive {
       localStartOffset: () => partition.log.logStartOffset,
     })
     this.retention = new ArchiveRetention(writer, this.reader)
-    this.#sweeper = new Sweeper(writer)
+    this.points = new PointManifests(writer)
+    this.#sweeper = new Sweeper(writer, this.points)
     this.#hasBacklog = partition.log.logEndOffset > this.#archivedBelow
     // The previous leader may have left work. The random delay spreads the requests after a failover.
     const firstSweepMs = runtime.random.float() * Math.min(config.archive.everyMs, sweepPeriodMs(config))
     this.#sweepAtMs = runtime.clock.monotonic() + (writer.name === '' ? sweepPeriodMs(config) : firstSweepMs)
+  }
+
+  get partition(): Partition {
+    return this.#writer.partition
+  }
+
+  /** Whether the high watermark covers everything that an earlier leader has committed or archived. */
+  get hasKnownEnd(): boolean {
+    return this.partition.isLeader && this.partition.isWatermarkKnown && !this.#mayFindNewer
+  }
+
+  /** The error of the last attempt to upload, if it has failed. */
+  get uploadError(): TidemarkError | undefined {
+    return (this.#failures.get('reconcile') ?? this.#failures.get('upload'))?.error
   }
 
   get leaderEpoch(): number {
@@ -101,15 +124,18 @@ export class PartitionArchive implements LedArchive {
    * Makes an upload due at once, and resolves when the committed manifest has the stable records below `offset`. Rejects if an attempt
    * fails or the leader epoch ends.
    */
-  async uploadUpTo(offset: number, signal: AbortSignal): Promise<void> {
-    const { partition, services } = this.#writer
-    const { promise, resolve, reject } = Promise.withResolvers<void>()
-    const request = { offset: Math.min(offset, partition.stableOffset), resolve, reject }
-    if (partition.log.flushedOffset < request.offset) await partition.log.flush()
-    this.#ended.signal.throwIfAborted()
-    this.#requests.add(request)
-    services.reviewSoon(partition)
-    await untilAborted(promise, signal).finally(() => this.#requests.delete(request))
+  uploadUpTo(offset: number, signal: AbortSignal): Promise<void> {
+    return this.#request(offset, undefined, signal)
+  }
+
+  /** Uploads the records of a restore point and its manifest, and returns the manifest's name. Rejects like `uploadUpTo`. */
+  async writePoint(number: number, cut: Cut, signal: AbortSignal): Promise<string> {
+    let name = this.points.nameFor(cut) ?? ''
+    const write = async (): Promise<void> => {
+      name = await this.points.write(number, cut, await this.#writer.load())
+    }
+    if (this.points.nameFor(cut) === undefined) await this.#request(cut.stableOffset, write, signal)
+    return name
   }
 
   /** Returns the steps that are due, most urgent first. */
@@ -125,11 +151,12 @@ export class PartitionArchive implements LedArchive {
   async run(step: Step): Promise<TidemarkError | boolean> {
     const { runtime, config } = this.#writer.services.node
     const { name } = this.#writer
+    this.#hasNewRequest = false
     try {
       if (!this.#ended.signal.aborted) await this.#run(step)
       this.#failures.delete(step)
       this.#completeRequests()
-      return this.#writer.name !== name || (step === 'reconcile' && this.#isReconciled)
+      return this.#writer.name !== name || (step === 'reconcile' && this.#isReconciled) || this.#hasNewRequest
     } catch (caught) {
       const error = TidemarkError.from(caught)
       // Leadership has moved, or records were deleted during the step.
@@ -147,12 +174,44 @@ export class PartitionArchive implements LedArchive {
     for (const { reject } of this.#requests) reject(reason)
   }
 
+  async #request(offset: number, writePoint: UploadRequest['writePoint'], signal: AbortSignal): Promise<void> {
+    const { partition, services } = this.#writer
+    const target = Math.min(offset, partition.stableOffset)
+    if (partition.log.flushedOffset < target) await partition.log.flush()
+    this.#ended.signal.throwIfAborted()
+    if (signal.aborted) throw cancelled(signal)
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    const request = { offset: target, writePoint, resolve, reject, onAbort: () => reject(cancelled(signal)) }
+    this.#requests.add(request)
+    this.#hasNewRequest = true
+    observeAbort(signal, request)
+    services.reviewSoon(partition)
+    await promise.finally(() => {
+      this.#requests.delete(request)
+      unobserveAbort(signal, request)
+    })
+  }
+
   #completeRequests(): void {
     for (const request of this.#requests) {
-      if (request.offset > this.#archivedBelow && isCopying(this.#writer)) continue
+      if (isCopying(this.#writer) && (request.offset > this.#archivedBelow || request.writePoint !== undefined)) continue
       this.#requests.delete(request)
-      request.resolve()
+      if (request.writePoint === undefined) request.resolve()
+      else request.reject(new TidemarkError('CANCELLED', `${this.partition.name} is no longer archived`))
     }
+  }
+
+  get #duePoint(): UploadRequest | undefined {
+    return this.#requests.values().find(({ offset, writePoint }) => writePoint !== undefined && offset <= this.#archivedBelow)
+  }
+
+  async #writePoint(): Promise<void> {
+    const request = this.#duePoint
+    if (request === undefined) return
+    this.#requests.delete(request)
+    const written = request.writePoint?.()
+    written?.then(request.resolve, request.reject)
+    await written
   }
 
   /** A missing manifest is no damage if `reconcile` finds its successor. */
@@ -215,6 +274,7 @@ export class PartitionArchive implements LedArchive {
     if (!services.isActive()) return []
     const steps: Step[] = this.#isUploadDue(nowMs) ? ['upload'] : []
     if (!this.#isReconciled && (state !== undefined || isCopying(this.#writer))) return ['reconcile']
+    if (this.#duePoint !== undefined) steps.unshift('point')
     if (name !== '' && nowMs >= this.#sweepAtMs) steps.push('sweep')
     if ((state?.borrowedBytes ?? 0) > 0) steps.push('adopt')
     return steps
@@ -228,7 +288,7 @@ export class PartitionArchive implements LedArchive {
       loaded !== undefined && (partition.records.logStartOffset > loaded.startOffset || (isCopied && needsRewrite(partition, loaded)))
     this.#pendingSinceMs = hasRecords || isOutdated ? (this.#pendingSinceMs ?? nowMs) : undefined
     if (this.#pendingSinceMs === undefined) return false
-    if (this.#requests.size > 0) return true
+    if (this.#requests.values().some(({ offset }) => offset > this.#archivedBelow)) return true
     if (this.#hasBacklog || this.#failures.has('upload') || nowMs - this.#pendingSinceMs >= services.node.config.archive.everyMs)
       return true
     return hasRecords && (this.retention.wantedOffset > this.#archivedBelow || this.#bytesBelow(uploadableBelow(partition)) >= OBJECT_BYTES)
@@ -244,6 +304,7 @@ export class PartitionArchive implements LedArchive {
       await reconcile(writer)
       this.#isReconciled = true
     } else if (step === 'upload') await this.#upload()
+    else if (step === 'point') await this.#writePoint()
     else if (step === 'sweep') await this.#sweep()
     else if (step === 'adopt') await writer.publish(await adoptSome(writer, await writer.load()))
     else if (step === 'release') {

@@ -1,5 +1,10 @@
 /** What a node reports about its archiving, and when that needs an operator's attention. */
+import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
+import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
+import { TRANSACTION_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import type { TopicConfig } from '../../protocol/topic-config.ts'
+import type { PointCoverage } from './points/steps.ts'
 
 /** How long records may wait beyond `archive.every`, which leaves time for the upload. */
 const LAG_MARGIN_MS = 60_000
@@ -24,6 +29,20 @@ export interface MetadataProgress {
   readonly pending: boolean
 }
 
+/** `RestorePointStatus` in archive.proto describes the fields. */
+export interface PointProgress {
+  readonly number: number
+  readonly timeMs: number
+  readonly currentMs: number
+  readonly ageMs: number
+  readonly behind: boolean
+  readonly error: TidemarkError | undefined
+}
+
+export interface PointStatus extends PointProgress {
+  readonly pending: boolean
+}
+
 export interface PartitionReport {
   readonly topic: string
   readonly partition: number
@@ -35,12 +54,25 @@ export interface NodeProgress {
   readonly partitions: readonly PartitionReport[]
   /** Undefined unless this node archives the metadata. */
   readonly metadata: MetadataProgress | undefined
+  /** Undefined unless this node takes the restore points. `pending` refers only to the metadata. */
+  readonly point?: PointStatus | undefined
+  readonly coverage?: PointCoverage | undefined
   /** An error that does not belong to one partition. */
   readonly error: TidemarkError | undefined
   /** The node's `archive.every`. Undefined if it has no `archive.url`. */
   readonly everyMs?: number | undefined
 }
 
+/** Only a restore point uses the state of transactions, and older nodes do not upload it. */
+export function isArchivedTopic(image: MetadataImage, name: string, config: TopicConfig): boolean {
+  return config.isArchived && (name !== TRANSACTION_STATE_TOPIC || allNodesSupport(image, 'restore-points'))
+}
+
 export function isBehind(progress: PartitionProgress | undefined, everyMs: number): boolean {
   return progress !== undefined && (progress.error !== undefined || progress.lagMs > everyMs + LAG_MARGIN_MS)
+}
+
+/** One interval passes between two points, and the next one may take another to upload. */
+export function isPointBehind(ageMs: number, everyMs: number): boolean {
+  return ageMs > 2 * everyMs + LAG_MARGIN_MS
 }

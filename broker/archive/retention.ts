@@ -5,16 +5,15 @@
 import { archivedBelow, EMPTY_ARCHIVE } from '../../controller/metadata/archives.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Extent } from '../../protocol/gen/tidemark/v1/archive_records.ts'
-import { TRANSACTION_STATE_TOPIC } from '../../protocol/internal-topics.ts'
 import { isCompacted, isRetentionLimited } from '../../protocol/topic-config.ts'
 import type { ArchiveReader } from './archive-reader.ts'
 import { retentionStartMs } from './manifest.ts'
 import type { ManifestWriter } from './manifest-writer.ts'
+import { isArchivedTopic } from './progress.ts'
 
 /** Whether new records of the partition are uploaded. */
 export function isCopying({ services, partition }: ManifestWriter): boolean {
-  // A restore does not use the state of transactions.
-  return services.isActive() && partition.config.isArchived && partition.topic !== TRANSACTION_STATE_TOPIC
+  return services.isActive() && isArchivedTopic(services.node.view.image, partition.topic, partition.config)
 }
 
 /** While the store or the controller is unavailable, or after leadership has moved, retention is left to the next pass. */

@@ -1,12 +1,18 @@
 /** What the parts of the archive share on one node. */
+import type { TidemarkError } from '../../protocol/errors.ts'
 import type { Semaphore } from '../../runtime/semaphore.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { PartitionServices } from '../partitions/services.ts'
+import type { Router } from '../records/router.ts'
 import type { CommitBatcher } from './commit-batcher.ts'
 import type { DownloadCache } from './download-cache.ts'
+import type { PointName } from './layout.ts'
+import type { RemotePoints } from './points/steps.ts'
 import type { Stores } from './stores.ts'
 
-export type ArchiveDeps = Pick<PartitionServices, 'catchUp' | 'config' | 'controller' | 'partitions' | 'runtime' | 'time' | 'view'>
+export type ArchiveDeps = Pick<PartitionServices, 'catchUp' | 'config' | 'controller' | 'partitions' | 'runtime' | 'time' | 'view'> & {
+  readonly router: Router<RemotePoints>
+}
 
 export interface ArchiveServices {
   readonly node: ArchiveDeps
@@ -24,6 +30,10 @@ export interface ArchiveServices {
   isLender(topicId: string): boolean
   /** Starts the partition's next step without waiting for the periodic check. */
   reviewSoon(partition: Partition): void
+  /** The cluster's restore points, from a listing that the partitions share. The newest points may be missing. */
+  recentPoints(): Promise<readonly PointName[]>
+  /** Logs and counts the failure of a background operation. */
+  failed(error: TidemarkError, fields: Readonly<Record<string, unknown>>): void
 }
 
 const HOUR_MS = 3_600_000

@@ -1,6 +1,6 @@
 /** The object stores that a node uses: its own, and the sources of restores. Downloads and verifies pages and chunks from them. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Extent } from '../../protocol/gen/tidemark/v1/archive_records.ts'
+import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { Lazy } from '../../runtime/lazy.ts'
 import { parseArchiveUrl } from '../config/archive-url.ts'
 import type { NodeConfig } from '../config/node-config.ts'
@@ -32,6 +32,12 @@ export class Stores implements ArchiveLoader {
   relativeUrl(text: string): string {
     const url = text && parseArchiveUrl(text, 'the URL of the source').url
     return url === parseArchiveUrl(this.#ownUrl()).url ? '' : url
+  }
+
+  /** Returns a manifest from the store at `sourceUrl` with the URLs at which this node finds its pages and objects. */
+  locate(manifest: Manifest, sourceUrl: string): Manifest {
+    const move = (extent: Extent): Extent => ({ ...extent, url: this.relativeUrl(extent.url || sourceUrl) })
+    return { ...manifest, pages: manifest.pages.map(move), objects: manifest.objects.map(move) }
   }
 
   /** Returns the store at `url`, by default the node's own. Rejects with `ARCHIVE_MISCONFIGURED` if the node has no `archive.url`. */

@@ -14,7 +14,7 @@ import type { ManifestWriter } from './manifest-writer.ts'
 /** The target size of an object. */
 export const OBJECT_BYTES: number = 16 * 1024 * 1024
 
-/** A smaller last object is uploaded again together with the next records, so that a quiet partition does not have many tiny objects. */
+/** Smaller objects are uploaded again together with the next records, so that a quiet partition does not have many tiny objects. */
 const MERGED_BYTES_MAX = 1024 * 1024
 
 /** A backlog is committed in steps of this many objects, so that the disks are freed on the way. */
@@ -52,15 +52,27 @@ export async function upload(writer: ManifestWriter, manifest: Manifest): Promis
   if (needsRewrite(partition, manifest) && !compactor.isRunning) return compactor.paused(() => rewrite(writer, manifest, endOffset))
   const localStart = Math.max(records.logStartOffset, log.logStartOffset)
   if (Math.max(manifest.endOffset, localStart) >= endOffset) return { manifest, isComplete: !needsRewrite(partition, manifest) }
-  const last = manifest.objects.at(-1)
-  const isMerged = last !== undefined && last.sizeBytes < MERGED_BYTES_MAX && last.baseOffset >= Math.max(localStart, compactor.sparseBelow)
-  const from = isMerged ? last.baseOffset : Math.max(manifest.endOffset, localStart)
+  const from = mergedFrom(manifest, Math.max(localStart, compactor.sparseBelow), endOffset) ?? Math.max(manifest.endOffset, localStart)
   // The archive must not skip a compacted range, which may have had the tombstone of a record that the archive has.
   const hasGap = (): boolean => !partition.isTiered && compactor.sparseBelow > Math.max(from, manifest.compactedOffset)
   const uploaded = hasGap() ? [] : await uploadRange(writer, from, endOffset, OBJECTS_PER_STEP)
   const nextOffset = uploaded.at(-1)?.extent.endOffset ?? 0
   if (hasGap() || nextOffset <= manifest.endOffset) return { manifest, isComplete: false }
   return { manifest: withObjects(manifest, uploaded), isComplete: nextOffset >= endOffset }
+}
+
+/**
+ * The start of the last small objects that the upload replaces, if any. An object is replaced only by one that has at least half as many
+ * records again, so the number of times that a record is uploaded is logarithmic, and so is the number of small objects.
+ */
+function mergedFrom({ objects }: Manifest, lowestOffset: number, endOffset: number): number | undefined {
+  let from: number | undefined
+  for (const object of objects.toReversed()) {
+    const isSmall = object.sizeBytes < MERGED_BYTES_MAX && object.endOffset - object.baseOffset <= 2 * (endOffset - object.endOffset)
+    if (!isSmall || object.baseOffset < lowestOffset) break
+    from = object.baseOffset
+  }
+  return from
 }
 
 /** Replaces all objects with a copy of the compacted log. With only some replaced, a restore could find a record without its tombstone. */
@@ -74,7 +86,7 @@ async function rewrite(writer: ManifestWriter, manifest: Manifest, endOffset: nu
 }
 
 /** Reads one object at a time, and uploads several in parallel. */
-async function uploadRange(writer: ManifestWriter, from: number, endOffset: number, objectsMax: number): Promise<Uploaded[]> {
+export async function uploadRange(writer: ManifestWriter, from: number, endOffset: number, objectsMax: number): Promise<Uploaded[]> {
   const { uploads, stores, counters } = writer.services
   const store = await stores.at()
   const uploaded: Uploaded[] = []

@@ -1,7 +1,7 @@
 /** The health warnings of the archive. They never make a node unhealthy, because producers are not blocked. */
 import type { Access } from '../access/access.ts'
 import { visibleTo } from '../access/topic-visibility.ts'
-import { isBehind, type NodeProgress } from '../archive/progress.ts'
+import { isBehind, type NodeProgress, type PointProgress } from '../archive/progress.ts'
 import type { HealthReason } from './operations/health.ts'
 
 /** Returns at most one warning. It names the partition that has waited longest among those that the caller may describe. */
@@ -22,6 +22,14 @@ export function archiveWarnings(access: Access, report: Omit<NodeProgress, 'meta
   const cause = (named === undefined ? error?.code : error?.message) ?? delay
   const more = behind.length === 1 ? '' : ` (${behind.length} partitions have this warning)`
   return warning(`the archive of ${subject} ${state}: ${cause}${more}`)
+}
+
+export function pointWarnings(point: PointProgress | undefined): HealthReason[] {
+  if (point?.behind !== true) return []
+  const state =
+    point.number === 0 ? 'the archive has no restore point' : `the newest restore point is from ${new Date(point.timeMs).toISOString()}`
+  const message = `${state}: ${point.error?.message ?? 'the uploads for the next one have not finished'}; see \`tidemark archive status\``
+  return [{ code: 'RESTORE_POINT_OLD', message }]
 }
 
 export function divergedWarnings(count: number): HealthReason[] {

@@ -25,8 +25,9 @@ export async function featureWarnings(access: Access, broker: FeatureWarningsDep
     warnings.push(...routeWarnings(access, lazyRoutes.present.statuses, runtime.clock))
   }
   if (lazyArchive.present !== undefined) {
-    const { archiveWarnings, divergedWarnings } = await import('./archive-warnings.ts')
+    const { archiveWarnings, divergedWarnings, pointWarnings } = await import('./archive-warnings.ts')
     warnings.push(...archiveWarnings(access, lazyArchive.present.report(), config.archive.everyMs, runtime.clock.now()))
+    warnings.push(...pointWarnings(lazyArchive.present.points.taker.progress))
     warnings.push(...divergedWarnings(lazyArchive.present.diverged.count))
   }
   return warnings

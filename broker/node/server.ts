@@ -9,6 +9,7 @@
 
 import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
+import { allBrokers, isAvailable } from '../../controller/metadata/lookup.ts'
 import type { RaftStore } from '../../controller/raft-store.ts'
 import type { LogReport } from '../../controller/requests.ts'
 import { DataDir } from '../../log/data-dir.ts'
@@ -57,6 +58,9 @@ const ROUTE_GRACE_MS = 2000
 
 /** Time allowed for writing pending audit records at shutdown. */
 const AUDIT_GRACE_MS = 2000
+
+/** The fraction of `shutdown_timeout` allowed for the last uploads to the archive. */
+const ARCHIVE_FRACTION = 0.25
 
 /** Backoff between writes to the Raft store while the disk is full. */
 const DISK_FULL_RETRY_MS = 1000
@@ -466,8 +470,17 @@ class Node implements RunningNode {
     if (this.#broker !== undefined && this.#closing === undefined) this.#lags ??= new LagHistory(this.#broker)
   }
 
+  #hasOtherBroker(): boolean {
+    const image = this.#cluster?.view.image
+    return image !== undefined && allBrokers(image).some((node) => node.nodeId !== this.nodeId && isAvailable(node))
+  }
+
   async #stop(): Promise<void> {
     await this.#broker?.lazyRoutes.present?.finish(ROUTE_GRACE_MS)
+    // A restore point needs a leader for every partition. The last broker takes it when its clients can no longer write.
+    const archiveGraceMs = this.#config.shutdownTimeoutMs * ARCHIVE_FRACTION
+    const isLast = !this.#hasOtherBroker()
+    if (!isLast) await this.#broker?.lazyArchive.present?.points.finish(archiveGraceMs)
     await this.#cluster?.leave()
     await this.#broker?.lazyWebhooks.present?.finish(PUSH_GRACE_MS)
     this.#listening?.stop()
@@ -475,6 +488,8 @@ class Node implements RunningNode {
     this.#broker?.stopServing()
     await this.#listening?.drain(CALL_GRACE_MS)
     await this.#audit?.audit.close(AUDIT_GRACE_MS)
+    if (isLast) await this.#broker?.lazyArchive.present?.points.finish(archiveGraceMs)
+    this.#broker?.lazyArchive.close(new TidemarkError('SHUTTING_DOWN', undefined, { retryAfterMs: 500 }))
     for (const loop of this.#backgroundTasks) await loop.close()
     await this.#broker?.lazyArchive.present?.finished()
     this.#unsubscribe?.()

@@ -50,6 +50,8 @@ export interface ArchiveLink {
   of(partition: Partition): Promise<LedArchive>
   /** Called when this node is elected, but cannot lead until the log continues the archive. */
   behind(partition: Partition): void
+  /** True while a restore point holds the node's high watermarks. `advanced` is then called when the hold ends. */
+  defers(partition: Partition): boolean
 }
 
 export class Partition implements LogListener, ParkingPlace {
@@ -247,8 +249,11 @@ export class Partition implements LogListener, ParkingPlace {
    * have committed records above that high watermark.
    */
   checkWatermarkKnown(): void {
-    if (this.#leader === undefined || this.#highWatermark >= this.#leader.epochStartOffset) return
-    throw errors.watermarkUnknown(this.name, this.#host.nodeId)
+    if (!this.isWatermarkKnown) throw errors.watermarkUnknown(this.name, this.#host.nodeId)
+  }
+
+  get isWatermarkKnown(): boolean {
+    return this.#leader === undefined || this.#highWatermark >= this.#leader.epochStartOffset
   }
 
   /** Throws if the ISR is smaller than `min.insync.replicas`. */
@@ -384,7 +389,7 @@ export class Partition implements LogListener, ParkingPlace {
     this.#acks.durable(own)
     if (this.#acks.awaitsDeletion) this.#acks.deleted(this.#reachedBy('deleted'))
     const offset = this.#leader.committable(own, this.#insync().minIsr, countsFlushed(this.#config))
-    if (offset !== undefined) this.#advanceHighWatermark(offset)
+    if (offset !== undefined && offset > this.#highWatermark && this.#archive?.defers(this) !== true) this.#advanceHighWatermark(offset)
   }
 
   /** Called when the log has rolled back appends that never reached the disk. */

@@ -14,6 +14,7 @@ export interface RestoreFlags {
   readonly cluster?: string
   readonly replicas?: string
   readonly everything?: boolean
+  readonly latest?: boolean
   readonly as?: string
   readonly until?: string
   readonly includeDeleted?: boolean
@@ -21,10 +22,13 @@ export interface RestoreFlags {
   readonly config?: readonly string[]
 }
 
-const TOPIC_FLAGS = { as: '--as', until: '--until', includeDeleted: '--include-deleted', topicId: '--topic-id', config: '--config' }
+const TOPIC_FLAGS = { as: '--as', includeDeleted: '--include-deleted', topicId: '--topic-id', config: '--config' }
 
 export function restore(topic: string | undefined, flags: RestoreFlags, options: GlobalOptions): Promise<void> {
   if (flags.everything && topic !== undefined) throw new TidemarkError('USAGE', 'pass either a topic or --everything, not both')
+  if (flags.latest && !flags.everything)
+    throw new TidemarkError('USAGE', '--latest applies to --everything; a single topic is restored from its newest records anyway')
+  if (flags.latest && flags.until !== undefined) throw new TidemarkError('USAGE', 'pass either --until or --latest, not both')
   if (topic !== undefined) return restoreTopic(topic, flags, options)
   if (!flags.everything)
     throw new TidemarkError('USAGE', 'pass the topic to restore, or --everything; `tidemark archive list` shows the topics')
@@ -34,11 +38,10 @@ export function restore(topic: string | undefined, flags: RestoreFlags, options:
 }
 
 function restoreTopic(name: string, flags: RestoreFlags, options: GlobalOptions): Promise<void> {
-  const { as, until, includeDeleted = false, topicId, config = [] } = flags
+  const { as, includeDeleted = false, topicId, config = [] } = flags
   const request = {
     ...commonOptions(flags),
     ...(as !== undefined && { as }),
-    ...(until !== undefined && { until: new Date(asUsage(() => parseTime(until, Date.now()), '--until: ')) }),
     ...(topicId !== undefined && { topicId }),
     includeDeleted,
     config: Object.fromEntries(config.map(pairOf)),
@@ -50,13 +53,13 @@ function restoreTopic(name: string, flags: RestoreFlags, options: GlobalOptions)
     const rows = restored.partitions.map((one) => ({ partition: one.partition, offsets: offsetsText(one), size: sizeText(one.sizeBytes) }))
     await printResult({ ...restored }, rows, restored.warnings, options)
     const status = await waitUntilReadable(() => archive.status({ topics: [restored.name] }), `topic ${restored.name}`)
-    note(`topic ${restored.name} is restored and readable`)
+    note(`topic ${restored.name} is restored and readable${restored.asOf === undefined ? '' : `, as of ${restored.asOf.toISOString()}`}`)
     noteBorrowed(status, ` ${restored.name}`)
   })
 }
 
 function restoreCluster(flags: RestoreFlags, options: GlobalOptions): Promise<void> {
-  const request = commonOptions(flags)
+  const request = { ...commonOptions(flags), latest: flags.latest ?? false }
   return withClient(options, async ({ admin }) => {
     const line = startStatusLine()
     line.update('reading the archive')
@@ -69,7 +72,8 @@ function restoreCluster(flags: RestoreFlags, options: GlobalOptions): Promise<vo
       .finally(() => line.stop())
     await printResult({ ...restored }, restored.topics.map(topicRow), restored.warnings, options)
     const status = await waitUntilReadable(() => admin.archive.status(), `cluster ${restored.clusterId}`)
-    note(`cluster ${restored.clusterId} is restored and readable`)
+    const moment = restored.asOf === undefined ? "from each partition's newest records" : `as of ${restored.asOf.toISOString()}`
+    note(`cluster ${restored.clusterId} is restored and readable, ${moment}`)
     note('webhooks, routes and schedules are paused, because they may repeat work, or the original cluster may still be running')
     for (const kind of ['webhook', 'route', 'schedule'])
       note(`  to resume a ${kind}: \`tidemark ${kind} list\`, then \`tidemark ${kind} resume <name>\``)
@@ -77,8 +81,9 @@ function restoreCluster(flags: RestoreFlags, options: GlobalOptions): Promise<vo
   })
 }
 
-function commonOptions({ url, cluster, replicas }: RestoreFlags): Omit<RestoreClusterOptions, 'onProgress'> {
+function commonOptions({ url, cluster, replicas, until }: RestoreFlags): Omit<RestoreClusterOptions, 'onProgress' | 'latest'> {
   return {
+    ...(until !== undefined && { until: new Date(asUsage(() => parseTime(until, Date.now()), '--until: ')) }),
     ...(url !== undefined && { url }),
     ...(cluster !== undefined && { cluster }),
     ...(replicas !== undefined && { replicas: wholeNumber(replicas, '--replicas') }),

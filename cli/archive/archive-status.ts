@@ -1,5 +1,5 @@
 /** `tidemark archive status`. */
-import type { ArchiveStatus, PartitionArchiveStatus, TopicArchiveStatus } from '../../client/index.ts'
+import type { ArchiveStatus, PartitionArchiveStatus, RestorePointStatus, TopicArchiveStatus } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { plural } from '../terminal/arguments.ts'
@@ -31,13 +31,23 @@ export function status(names: readonly string[], flags: StatusFlags, options: Gl
   })
 }
 
-async function printTables({ url, clusterId, everyMs, enabled, metadata, topics }: ArchiveStatus, perPartition: boolean): Promise<void> {
+async function printTables(
+  { url, clusterId, everyMs, enabled, metadata, point, topics }: ArchiveStatus,
+  perPartition: boolean,
+): Promise<void> {
   const written = metadata?.archivedAt === undefined ? 'not written yet' : `written ${metadata.archivedAt.toISOString()}`
   const backup = metadata === undefined ? 'unknown' : `${written}, ${metadata.pending ? 'changes are waiting' : 'up to date'}`
   await printOne(
-    { ...(url && { url }), cluster: clusterId, ...(enabled && { uploadsEvery: durationText(everyMs), metadata: backup }) },
+    {
+      ...(url && { url }),
+      cluster: clusterId,
+      ...(enabled && { uploadsEvery: durationText(everyMs), metadata: backup }),
+      ...(point && { restorePoint: pointText(point) }),
+    },
     'table',
   )
+  if (point?.error !== undefined)
+    note(`warning: the last attempt to take a restore point failed: ${point.error.message} [${point.error.code}]`)
   if (topics.length === 0) return
   await write('\n')
   const all = topics.flatMap(({ partitions }) => partitions)
@@ -66,6 +76,11 @@ async function printTables({ url, clusterId, everyMs, enabled, metadata, topics 
   }
   if (borrowedBytes > 0)
     note(`${sizeText(borrowedBytes)} is still borrowed from the source of a restore; keep the source until it is copied`)
+}
+
+function pointText({ takenAt, ageMs, pending, behind }: RestorePointStatus): string {
+  if (takenAt === undefined) return 'none yet'
+  return `${takenAt.toISOString()}, ${pending ? `${behind ? 'behind: ' : ''}lacks the changes of up to ${durationText(ageMs)}` : 'up to date'}`
 }
 
 function waitingText(partitions: readonly PartitionArchiveStatus[]): string | undefined {
@@ -110,6 +125,7 @@ function jsonOf(status: ArchiveStatus): Row {
   return {
     ...status,
     topics: status.topics.map((topic) => ({ ...topic, partitions: topic.partitions.map(partitionOf) })),
+    point: status.point && { ...status.point, error: status.point.error && errorOf(status.point.error) },
     nodeErrors: status.nodeErrors.map(({ nodeId, error }) => ({ nodeId, error: errorOf(error) })),
   }
 }

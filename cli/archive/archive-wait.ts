@@ -21,16 +21,23 @@ interface Remaining {
   readonly partitions: readonly NamedPartition[]
   /** Whether a permanent error of a node, as opposed to one of these partitions, ends the wait. */
   readonly needsAllNodes: boolean
+  readonly needsPoint?: boolean
 }
 
 type ReadStatus = () => Promise<ArchiveStatus>
 
-/** Waits until the records that existed in `first` are archived, and none of its partitions is loading or has borrowed bytes. */
+/**
+ * Waits until the records that existed in `first` are archived, and none of its partitions is loading or has borrowed bytes. For the whole
+ * cluster, also waits for the metadata and for a restore point.
+ */
 export function untilArchived(first: ArchiveStatus, read: ReadStatus, includesMetadata: boolean): Promise<ArchiveStatus> {
   /** A partition's target is undefined until its leader has reported. */
   const targets = new Map<string, bigint | undefined>(partitionsOf(first).map(({ name }) => [name, undefined]))
   const snapshots = new Set<number | undefined>()
   let hasMetadata = !includesMetadata
+  /** The point must be from after this time of the cluster's clock, or else be up to date. */
+  let pointAfterMs: number | undefined
+  let wasBorrowing = false
   const isArchived = ({ name, enabled, endOffset, progress }: NamedPartition): boolean => {
     if (!enabled) return true
     const target = targets.get(name) ?? (progress?.loading === false ? progress.highWatermark : undefined)
@@ -46,13 +53,25 @@ export function untilArchived(first: ArchiveStatus, read: ReadStatus, includesMe
     if (status.metadata !== undefined) snapshots.add(status.metadata.archivedAt?.getTime())
     // The metadata may never stop changing. The second new snapshot was certainly started after the wait.
     hasMetadata ||= status.metadata?.pending === false || snapshots.size > 2
+    const { point } = status
+    // A point from before the end of the copying depends on the source.
+    if (point !== undefined && (pointAfterMs === undefined || wasBorrowing)) pointAfterMs = point.currentAt.getTime() + point.ageMs
+    wasBorrowing = borrowing.length > 0
+    const isAfter = point?.takenAt !== undefined && point.currentAt.getTime() > (pointAfterMs ?? 0)
+    const hasPoint = !includesMetadata || (point === undefined ? pointAfterMs === undefined : !point.pending || isAfter)
     const texts = [
       pending.length > 0 && pendingText(pending, status.everyMs),
       loading.length > 0 && `${plural(loading.length, 'partition')} to load`,
       borrowing.length > 0 && `${sizeText(sumOf(borrowing, (one) => one.borrowedBytes))} to copy from the source of a restore`,
       !hasMetadata && 'the metadata backup',
+      !hasPoint && 'a restore point',
     ]
-    return { texts: texts.filter((text) => text !== false), partitions: [...loading, ...pending, ...borrowing], needsAllNodes: true }
+    return {
+      texts: texts.filter((text) => text !== false),
+      partitions: [...loading, ...pending, ...borrowing],
+      needsAllNodes: true,
+      needsPoint: !hasPoint,
+    }
   })
 }
 
@@ -88,10 +107,11 @@ async function poll(first: ArchiveStatus, read: ReadStatus, remainingOf: (status
   const line = startStatusLine()
   try {
     for (let [status, pollMs] = [first, POLL_MIN_MS]; ; pollMs = Math.min(POLL_MAX_MS, 1.5 * pollMs)) {
-      const { texts, partitions, needsAllNodes } = remainingOf(status)
+      const { texts, partitions, needsAllNodes, needsPoint } = remainingOf(status)
       if (texts.length === 0) return status
       const ofPartitions = partitions.flatMap(({ name, progress }) => (progress?.error ? [{ subject: name, error: progress.error }] : []))
       const errors = [...ofPartitions, ...status.nodeErrors.map(({ nodeId, error }) => ({ subject: `node ${nodeId}`, error }))]
+      if (needsPoint && status.point?.error !== undefined) errors.push({ subject: 'restore point', error: status.point.error })
       const fatal = (needsAllNodes ? errors : ofPartitions).find(({ error }) => !error.retriable)
       if (fatal !== undefined) throw new TidemarkError(fatal.error.code, `${fatal.subject}: ${fatal.error.message}`)
       for (const { subject, error } of errors) line.noteOnce(error.code, `warning: ${subject}: ${error.message} [${error.code}]`)

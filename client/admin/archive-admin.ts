@@ -1,6 +1,7 @@
 /** Administration of the archive. The implementation is loaded on first use. */
 import type { ClusterClient } from '../cluster-client.ts'
 import type { TopicName } from '../topic.ts'
+import type { AdminCall } from './admin-call.ts'
 import type {
   ArchiveContents,
   ArchiveSourceOptions,
@@ -9,8 +10,9 @@ import type {
   ArchiveVerification,
   RestoreClusterOptions,
   RestoredCluster,
-  RestoredTopic,
+  RestorePoint,
   RestoreTopicOptions,
+  RestoreTopicResult,
   VerifyArchiveOptions,
 } from './archive-types.ts'
 
@@ -40,20 +42,22 @@ export class ArchiveAdmin {
     return (await import('./archive-calls.ts')).verifyArchive(this.#client, options)
   }
 
+  /** Takes a restore point that has all earlier writes, for example before a deployment. Resolves when it is in the store. */
+  async createPoint(options: AdminCall = {}): Promise<RestorePoint> {
+    return (await import('./archive-calls.ts')).createPoint(this.#client, options)
+  }
+
   /**
    * Creates a topic from the archive. Resolves when the topic exists; `status` shows its partitions as `loading` until they are readable.
    * Needs `read` on the archived topic and `create` on the new one. Throws `NOT_IN_ARCHIVE` or `TOPIC_ALREADY_EXISTS`.
    */
-  async restoreTopic(
-    name: TopicName,
-    options: RestoreTopicOptions = {},
-  ): Promise<RestoredTopic & { readonly warnings: readonly string[] }> {
+  async restoreTopic(name: TopicName, options: RestoreTopicOptions = {}): Promise<RestoreTopicResult> {
     return (await import('./archive-calls.ts')).restoreTopic(this.#client, name, options)
   }
 
   /**
-   * Restores another cluster into this one, which must have no topics of its own. Webhooks, routes and schedules are restored paused.
-   * Call it again to continue an interrupted restore.
+   * Restores a restore point of another cluster into this one, which must have no topics of its own. Webhooks, routes and schedules are
+   * restored paused. Call it again to continue an interrupted restore.
    */
   async restoreCluster(options: RestoreClusterOptions = {}): Promise<RestoredCluster> {
     return (await import('./archive-calls.ts')).restoreCluster(this.#client, options)

@@ -2,12 +2,13 @@
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/archive.ts'
-import { parseTime } from '../../protocol/times.ts'
+import { parseTime, type Time } from '../../protocol/times.ts'
 import { linkAbort } from '../../runtime/abort.ts'
 import { forEachConcurrently } from '../../runtime/concurrently.ts'
 import type { CallControl, ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
+import type { AdminCall } from './admin-call.ts'
 import type {
   ArchiveContents,
   ArchiveProblem,
@@ -19,7 +20,9 @@ import type {
   RestoreClusterOptions,
   RestoredCluster,
   RestoredTopic,
+  RestorePoint,
   RestoreTopicOptions,
+  RestoreTopicResult,
   VerifyArchiveOptions,
 } from './archive-types.ts'
 import { Attempts } from './changes.ts'
@@ -35,10 +38,12 @@ const OUTAGE_RETRY_MS = 7000
 /** The number of partitions that are verified at a time. */
 const VERIFY_CONCURRENCY = 4
 
+const LATEST_HINT = 'to read them, restore their topics under new names with --cluster, or restore the cluster with --latest'
+
 const KNOWN_STATUS: KnownOptions<ArchiveStatusOptions> = { topics: true, signal: true }
 const KNOWN_SOURCE: KnownOptions<ArchiveSourceOptions> = { url: true, cluster: true, signal: true }
 const KNOWN_VERIFY: KnownOptions<VerifyArchiveOptions> = { ...KNOWN_STATUS, onProgress: true }
-const KNOWN_CLUSTER: KnownOptions<RestoreClusterOptions> = { ...KNOWN_SOURCE, replicas: true, onProgress: true }
+const KNOWN_CLUSTER: KnownOptions<RestoreClusterOptions> = { ...KNOWN_SOURCE, replicas: true, until: true, latest: true, onProgress: true }
 const KNOWN_TOPIC: KnownOptions<RestoreTopicOptions> = {
   ...KNOWN_SOURCE,
   as: true,
@@ -51,7 +56,7 @@ const KNOWN_TOPIC: KnownOptions<RestoreTopicOptions> = {
 
 export async function archiveStatus(client: ClusterClient, options: ArchiveStatusOptions): Promise<ArchiveStatus> {
   checkKnown(options, KNOWN_STATUS, 'the archive status')
-  const { enabled, url, clusterId, everyMs, topics, metadata, nodeErrors } = await describe(client, options)
+  const { enabled, url, clusterId, everyMs, topics, metadata, point, nodeErrors } = await describe(client, options)
   return {
     enabled,
     url: url || undefined,
@@ -59,18 +64,37 @@ export async function archiveStatus(client: ClusterClient, options: ArchiveStatu
     everyMs,
     topics: topics.map((topic) => ({ ...topic, partitions: topic.partitions.map(partitionStatusOf) })),
     metadata: metadata && { archivedAt: dateOf(metadata.archivedMs), pending: metadata.pending },
+    point: point && {
+      takenAt: dateOf(point.timeMs),
+      currentAt: new Date(point.currentMs),
+      ageMs: point.ageMs,
+      pending: point.pending,
+      behind: point.behind,
+      error: fromErrorDetail(point.error),
+    },
     nodeErrors: nodeErrors.flatMap(({ nodeId, error }) => (error === undefined ? [] : [{ nodeId, error: fromErrorDetail(error) }])),
   }
 }
 
 export async function listArchive(client: ClusterClient, options: ArchiveSourceOptions): Promise<ArchiveContents> {
   checkKnown(options, KNOWN_SOURCE, 'an archive listing')
-  const { clusters, clusterId, topics } = await client.call('listArchive', { source: sourceOf(options) }, storeCall(client, options.signal))
+  const { clusters, clusterId, topics, points } = await client.call(
+    'listArchive',
+    { source: sourceOf(options) },
+    storeCall(client, options.signal),
+  )
   return {
     clusters: clusters.map((cluster) => ({ clusterId: cluster.clusterId, archivedAt: dateOf(cluster.archivedMs) })),
     clusterId: clusterId || undefined,
     topics,
+    points: points.map(({ timeMs, requested }) => ({ takenAt: new Date(timeMs), requested })),
   }
+}
+
+export async function createPoint(client: ClusterClient, options: AdminCall): Promise<RestorePoint> {
+  checkKnown(options, { signal: true }, 'a restore point')
+  const { timeMs } = await client.call('createRestorePoint', {}, storeCall(client, options.signal))
+  return { takenAt: new Date(timeMs), requested: true }
 }
 
 export async function verifyArchive(client: ClusterClient, options: VerifyArchiveOptions): Promise<ArchiveVerification> {
@@ -115,25 +139,21 @@ export async function verifyArchive(client: ClusterClient, options: VerifyArchiv
   return { verifiedBytes, problems: parts.flatMap(({ problems }) => problems) }
 }
 
-export async function restoreTopic(
-  client: ClusterClient,
-  name: TopicName,
-  options: RestoreTopicOptions,
-): Promise<RestoredTopic & { readonly warnings: readonly string[] }> {
+export async function restoreTopic(client: ClusterClient, name: TopicName, options: RestoreTopicOptions): Promise<RestoreTopicResult> {
   checkKnown(options, KNOWN_TOPIC, 'a topic restore')
   const request = {
     source: sourceOf(options),
     topic: nameOf(name),
     topicId: options.topicId ?? '',
     target: options.as ?? '',
-    untilMs: options.until === undefined ? undefined : parseTime(options.until, client.runtime.clock.now()),
+    untilMs: untilOf(client, options),
     includeDeleted: options.includeDeleted ?? false,
     replicas: replicasOf(options),
     configs: { ...options.config },
     requestId: Buffer.from(client.runtime.random.bytes(16)).toString('base64url'),
   }
   const attempts = new Attempts(options)
-  const { topic, warnings } = await client
+  const { topic, warnings, momentMs } = await client
     .call('restoreTopic', request, { ...storeCall(client, options.signal), onAttempt: attempts.onAttempt })
     .catch((caught: unknown) => {
       const error = TidemarkError.from(caught)
@@ -141,24 +161,39 @@ export async function restoreTopic(
     })
   if (topic === undefined) throw new TidemarkError('INTERNAL', 'the response does not include the restored topic')
   client.invalidateLeaders(topic.name)
-  return { ...restoredTopicOf(topic), warnings }
+  return { ...restoredTopicOf(topic), asOf: dateOf(momentMs), warnings }
 }
 
 export async function restoreCluster(client: ClusterClient, options: RestoreClusterOptions): Promise<RestoredCluster> {
   checkKnown(options, KNOWN_CLUSTER, 'a cluster restore')
-  const replicas = replicasOf(options)
+  const request = { replicas: replicasOf(options), untilMs: untilOf(client, options), latest: options.latest ?? false }
   const topics: RestoredTopic[] = []
   const warnings = new Set<string>()
   let source = sourceOf(options)
+  let laterCount = 0
   for (;;) {
-    const step = await client.call('restoreCluster', { source, replicas }, storeCall(client, options.signal))
+    const step = await client.call('restoreCluster', { ...request, source }, storeCall(client, options.signal))
     // Another cluster may appear in the store before the next step.
     source = { ...source, clusterId: step.clusterId }
     topics.push(...step.topics.map(restoredTopicOf))
     for (const warning of step.warnings) warnings.add(warning)
     options.onProgress?.({ restoredTopics: topics.length, remainingTopics: step.remainingTopics })
-    if (step.done) return { clusterId: step.clusterId, topics, warnings: [...warnings] }
+    // A node of an earlier version ignores the time. It has then restored the first topics from the newest records.
+    if (request.untilMs !== undefined && step.pointMs === 0)
+      throw new TidemarkError(
+        'UPGRADE_REQUIRED',
+        'the nodes do not support restore points; start again with an empty cluster of this version',
+      )
+    laterCount += step.laterOffsets
+    if (!step.done) continue
+    if (laterCount > 0)
+      warnings.add(`up to ${laterCount} archived records are newer than the restore point, and are not restored; ${LATEST_HINT}`)
+    return { clusterId: step.clusterId, asOf: dateOf(step.pointMs), topics, warnings: [...warnings] }
   }
+}
+
+function untilOf({ runtime }: ClusterClient, { until }: { readonly until?: Time }): number | undefined {
+  return until === undefined ? undefined : parseTime(until, runtime.clock.now())
 }
 
 async function describe(client: ClusterClient, { topics, signal }: ArchiveStatusOptions): Promise<wire.DescribeArchiveResponse> {

@@ -25,8 +25,33 @@ export interface ArchiveStatus {
    * reported it.
    */
   readonly metadata: { readonly archivedAt: Date | undefined; readonly pending: boolean } | undefined
+  /** Undefined if no node reported it, or if not all nodes support restore points. */
+  readonly point: RestorePointStatus | undefined
   /** Errors that concern a whole node, including a failure to reach it. Empty if the caller may not describe the cluster. */
   readonly nodeErrors: readonly { readonly nodeId: number; readonly error: TidemarkError }[]
+}
+
+/** A moment to which the whole cluster can be restored. */
+export interface RestorePoint {
+  readonly takenAt: Date
+  /** True if it was created by `createPoint`. Such points are not thinned within `archive.kept`. */
+  readonly requested: boolean
+}
+
+/** The newest restore point. */
+export interface RestorePointStatus {
+  /** Undefined if there is none yet. */
+  readonly takenAt: Date | undefined
+  /** The point has all writes before this time, which advances while the cluster is idle. Without a point, when the attempts began. */
+  readonly currentAt: Date
+  /** The time since `currentAt`. Values up to `archive.every` are normal. */
+  readonly ageMs: number
+  /** True if the cluster has changed since the point, or a broker has not reported. */
+  readonly pending: boolean
+  /** True if `ageMs` is much more than `archive.every`. */
+  readonly behind: boolean
+  /** Why the last attempt failed. Undefined after a success. */
+  readonly error: TidemarkError | undefined
 }
 
 /** The archive of one topic. */
@@ -87,6 +112,8 @@ export interface ArchiveContents {
   readonly clusterId: string | undefined
   /** Sorted by name. */
   readonly topics: readonly ArchivedTopic[]
+  /** The restore points of that cluster, oldest first. */
+  readonly points: readonly RestorePoint[]
 }
 
 export interface ArchivedCluster {
@@ -128,7 +155,7 @@ export interface ArchiveProblem {
 export interface RestoreTopicOptions extends ArchiveSourceOptions {
   /** The name of the new topic. Default: the name of the archived topic. */
   readonly as?: string
-  /** Ends each partition before its first record with this timestamp or a later one, such as `'-2h'`. */
+  /** Ends each partition before its first record with this timestamp or a later one, such as `'-2h'`. A compacted topic gets its values of that time. */
   readonly until?: Time
   /** Also restores the records that retention or `deleteRecords` has removed within `archive.kept`. Default false. */
   readonly includeDeleted?: boolean
@@ -145,6 +172,12 @@ export interface RestoredTopic {
   readonly partitions: readonly RestoredPartition[]
 }
 
+export interface RestoreTopicResult extends RestoredTopic {
+  /** The moment that was restored: `until`, an earlier restore point, or the timestamp of the newest record. Undefined for an empty topic. */
+  readonly asOf: Date | undefined
+  readonly warnings: readonly string[]
+}
+
 /** The offsets of a restored partition: from `startOffset` up to, but excluding, `endOffset`. */
 export interface RestoredPartition {
   readonly partition: number
@@ -156,6 +189,10 @@ export interface RestoredPartition {
 export interface RestoreClusterOptions extends ArchiveSourceOptions {
   /** The highest replication factor to use. Default: each topic keeps its own. */
   readonly replicas?: number
+  /** Restores the newest restore point at or before this time, such as `'-2h'`. Default: the newest point. */
+  readonly until?: Time
+  /** Restores each partition's newest archived records instead of a point. They are not from one moment. Default false. */
+  readonly latest?: boolean
   /** Called after each step with the numbers of topics. */
   readonly onProgress?: (progress: { readonly restoredTopics: number; readonly remainingTopics: number }) => void
 }
@@ -163,6 +200,8 @@ export interface RestoreClusterOptions extends ArchiveSourceOptions {
 export interface RestoredCluster {
   /** The id of the archived cluster. This cluster keeps its own id. */
   readonly clusterId: string
+  /** The time of the restore point. Undefined if the newest records were restored instead. */
+  readonly asOf: Date | undefined
   /** The topics that this call has restored. It omits those of an interrupted earlier attempt. */
   readonly topics: readonly RestoredTopic[]
   readonly warnings: readonly string[]

@@ -121,7 +121,14 @@ const ADMIN: Table<Admin> = {
     resume: NAMED,
     delete: NAMED,
   },
-  archive: { status: ['options'], list: ['options'], verify: ['options'], restoreTopic: ['topic', 'options'], restoreCluster: ['options'] },
+  archive: {
+    status: ['options'],
+    list: ['options'],
+    verify: ['options'],
+    createPoint: ['options'],
+    restoreTopic: ['topic', 'options'],
+    restoreCluster: ['options'],
+  },
   transactions: { list: ['options'], describe: ['own', CALL], abort: ['own', 'options'] },
 }
 

@@ -67,7 +67,7 @@ const CALLS = { ...ClusterService, ...GroupsService, ...QueuesService, ...Quotas
  * webhooks. Transactions and the archive are loaded separately, so that authenticating does not load them.
  */
 async function loadRareCalls(name: keyof UnaryCalls): Promise<void> {
-  if (/Archive$|^restore/.test(name)) {
+  if (/Archive$|^restore|RestorePoint$/.test(name)) {
     Object.assign(CALLS, (await import('../../protocol/gen/tidemark/v1/archive.ts')).ArchiveService)
     return
   }

@@ -95,6 +95,7 @@ export interface UnaryCalls {
   describeArchive: [archive.DescribeArchiveRequest, archive.DescribeArchiveResponse]
   listArchive: [archive.ListArchiveRequest, archive.ListArchiveResponse]
   verifyArchive: [archive.VerifyArchiveRequest, archive.VerifyArchiveResponse]
+  createRestorePoint: [archive.CreateRestorePointRequest, archive.CreateRestorePointResponse]
   restoreTopic: [archive.RestoreTopicRequest, archive.RestoreTopicResponse]
   restoreCluster: [archive.RestoreClusterRequest, archive.RestoreClusterResponse]
   initTransactions: [transactions.InitTransactionsRequest, transactions.InitTransactionsResponse]

@@ -20,7 +20,7 @@ export function useArchive(topic?: string): Loaded<ArchiveStatus | null> {
 
 export function ArchiveSummary({ status }: { readonly status: ArchiveStatus | null | undefined }) {
   if (!status?.enabled) return null
-  const { topics, metadata } = status
+  const { topics, metadata, point } = status
   const written = numberOf(metadata?.archivedMs)
   return (
     <>
@@ -29,8 +29,15 @@ export function ArchiveSummary({ status }: { readonly status: ArchiveStatus | nu
       <p class="hint">
         <Destination status={status} /> {written > 0 && `The metadata was last backed up at ${timeInSeconds(written)}.`}
       </p>
+      {point && <p class="hint">{pointText(point)}</p>}
     </>
   )
+}
+
+function pointText({ timeMs, ageMs, pending }: NonNullable<ArchiveStatus['point']>): string {
+  if (numberOf(timeMs) === 0) return 'There is no restore point yet.'
+  const state = pending ? `lacks the changes of up to ${span(numberOf(ageMs))}` : 'is up to date'
+  return `The newest restore point is from ${timeInSeconds(numberOf(timeMs))}, and ${state}.`
 }
 
 /** Shown above the tabs of a topic while its archive is failing or behind. */

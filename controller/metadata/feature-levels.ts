@@ -44,6 +44,7 @@ const FEATURES = {
   archive: { level: 6, title: 'the archive' },
   'log-reports': { level: 7, title: 'the comparison of logs before an election' },
   'archive-epochs': { level: 7, title: 'continuing an archive that is newer than the metadata' },
+  'restore-points': { level: 7, title: 'restore points' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

@@ -133,6 +133,15 @@ groups:
           summary: "Uploads to the archive are failing or behind."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#archive-lag"
 
+      - alert: TidemarkRestorePointOld
+        expr: max by (cluster) (tidemark_node_warning{code="RESTORE_POINT_OLD"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The newest restore point is much older than archive.every."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#old-restore-point"
+
       - alert: TidemarkArchiveDiverged
         expr: max by (cluster) (tidemark_node_warning{code="ARCHIVE_DIVERGED"}) == 1
         labels:

@@ -23,8 +23,16 @@ it('`tidemark archive` waits through an outage, restores a topic and a cluster, 
     stdout: expect.stringMatching(/metadata +written[^]*orders +1 +0-2 +none +\d+B +- +up to date/),
   })
 
+  const point = await archive(cluster, 'point', '-o', 'json')
+  const { takenAt } = JSON.parse(point.stdout)
+  expect(point).toMatchObject(failure(0, `restore --everything --until ${takenAt}`))
+  await produce(cluster.tm, 'orders', [{ key: 'later', value: 'x' }])
+  expect((await archive(cluster, 'status', '--wait')).stdout).toMatch(/restore ?point +2\S+Z, up to date/i)
+
   const empty = await OPEN_NODE.deploy(bucket.options())
-  const everything = await archive(empty, 'restore', '--everything')
+  expect(await archive(empty, 'restore', '--everything', '--until', '-1h')).toMatchObject(failure(3, 'the restore points are from'))
+  const everything = await archive(empty, 'restore', '--everything', '--until', takenAt)
+  expect(everything.stderr).toContain(`is restored and readable, as of ${takenAt}`)
   expect(everything).toMatchObject({ ...failure(0, 'tidemark schedule resume <name>'), stdout: expect.stringMatching(/orders +1 +0-2/) })
   expect(await contentOf(empty.tm, 'orders')).toHaveLength(3)
 

@@ -3,7 +3,6 @@ import { type ArchiveState, archivedBelow, EMPTY_ARCHIVE } from '../../../contro
 import type { MetadataImage, NodeMetadata, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { allBrokers, anyTopic } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
@@ -11,7 +10,16 @@ import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { type Router, THIS_NODE } from '../../records/router.ts'
 import type { Archive } from '../archive.ts'
-import { isBehind, type MetadataProgress, type NodeProgress, type PartitionProgress, type PartitionReport } from '../progress.ts'
+import { isCovered } from '../points/steps.ts'
+import {
+  isArchivedTopic,
+  isBehind,
+  type MetadataProgress,
+  type NodeProgress,
+  type PartitionProgress,
+  type PartitionReport,
+  type PointStatus,
+} from '../progress.ts'
 
 /** `DescribeArchiveResponse` in archive.proto describes the fields. */
 export interface ArchiveDescription {
@@ -22,6 +30,7 @@ export interface ArchiveDescription {
   readonly nodeErrors: readonly { readonly nodeId: number; readonly error: TidemarkError | undefined }[]
   readonly enabled: boolean
   readonly everyMs: number
+  readonly point: PointStatus | undefined
 }
 
 interface TopicArchiveStatus {
@@ -89,12 +98,21 @@ export async function describeArchive(
   return {
     url: seesStore ? broker.config.archive.url : '',
     clusterId: image.clusterId,
-    topics: topics.map((topic) => topicStatus(topic, byLeader, everyMs, seesStore)),
+    topics: topics.map((topic) => topicStatus(image, topic, byLeader, everyMs, seesStore)),
     metadata: reports.find(({ metadata }) => metadata !== undefined)?.metadata,
     nodeErrors: seesStore ? errors.filter(({ error }) => error !== undefined) : [],
     enabled,
     everyMs,
+    point: pointStatus(image, reports, seesStore),
   }
+}
+
+function pointStatus(image: MetadataImage, reports: readonly NodeReport[], seesStore: boolean): PointStatus | undefined {
+  const point = reports.find((report) => report.point !== undefined)?.point
+  if (point === undefined) return undefined
+  const running = reports.filter(({ nodeId }) => image.nodes.get(nodeId)?.fenced === false)
+  const pending = point.pending || !running.every(({ coverage }) => isCovered(coverage, point.number))
+  return { ...(seesStore ? point : redacted(point)), pending }
 }
 
 export async function reportArchive(broker: DescribeDeps, request: ReportRequest): Promise<NodeProgress> {
@@ -105,7 +123,8 @@ export async function reportArchive(broker: DescribeDeps, request: ReportRequest
   const archive = isConfigured ? await lazyArchive.load() : lazyArchive.present
   return {
     ...(archive?.report(request.topics) ?? EMPTY_REPORT),
-    metadata: archive?.reportMetadata(),
+    metadata: undefined,
+    ...archive?.reportCluster(),
     everyMs: isConfigured ? config.archive.everyMs : undefined,
   }
 }
@@ -143,11 +162,12 @@ function nodeError({ nodeId, failure, everyMs, error }: NodeReport, isEnabled: b
 }
 
 function selectTopics({ topics }: MetadataImage, names: readonly string[]): TopicMetadata[] {
-  const selected = names.length > 0 ? names : [...topics.keys()].filter((name) => name !== TRANSACTION_STATE_TOPIC)
+  const selected = names.length > 0 ? names : [...topics.keys()]
   return selected.toSorted().flatMap((name) => topics.get(name) ?? [])
 }
 
 function topicStatus(
+  image: MetadataImage,
   topic: TopicMetadata,
   byLeader: ReadonlyMap<string, PartitionReport>,
   everyMs: number,
@@ -165,16 +185,16 @@ function topicStatus(
       localStartOffset: Math.max(startOffset, state.localStartOffset),
       sizeBytes,
       borrowedBytes,
-      progress: seesStore ? report?.progress : redacted(report?.progress),
+      progress: report?.progress && (seesStore ? report.progress : redacted(report.progress)),
       behind: isBehind(report?.progress, everyMs),
     }
   })
-  return { name, enabled: config.isArchived && name !== TRANSACTION_STATE_TOPIC, partitions }
+  return { name, enabled: isArchivedTopic(image, name, config), partitions }
 }
 
 /** Replaces the error message, which may name the bucket and the endpoint, with the generic text of its code. */
-function redacted(progress: PartitionProgress | undefined): PartitionProgress | undefined {
-  if (progress?.error === undefined) return progress
+function redacted<Progress extends Pick<PartitionProgress, 'error'>>(progress: Progress): Progress {
+  if (progress.error === undefined) return progress
   return { ...progress, error: new TidemarkError(progress.error.code) }
 }
 

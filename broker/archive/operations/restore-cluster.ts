@@ -1,5 +1,5 @@
 /**
- * Restores another cluster into this one, in several calls. Each call compares the archive with the metadata and adds the next missing
+ * Restores another cluster into this one, from a restore point or from the newest records, in several calls. Each call compares the archive with the metadata and adds the next missing
  * part, so any node can continue an interrupted restore:
  *
  * 1. cluster settings, which the topics inherit;
@@ -22,7 +22,9 @@ import { listDiverged } from '../diverged.ts'
 import { divergedFolder } from '../layout.ts'
 import { inParallel } from '../parallel.ts'
 import { correctionFor, restoredEnd } from '../restore/corrections.ts'
+import type { PointSource } from '../restore/point-source.ts'
 import { type PreparedTopic, prepareTopic, type RestoredTopicInfo } from '../restore/prepare-topic.ts'
+import { clusterPoint, noteClusterPoint, type PointChoice } from '../restore/select-point.ts'
 import type { ArchiveServices } from '../services.ts'
 import { type ArchiveOperationDeps, type ArchiveSource, beginOperation, findSource, openCatalog } from './source.ts'
 
@@ -34,7 +36,10 @@ const RECORDS_PER_REQUEST = 2000
 /** The lost cluster may have allocated producer ids after its last snapshot. */
 const PRODUCER_ID_MARGIN = 1_000_000_000
 
-export interface RestoreClusterRequest {
+const NOT_ONE_MOMENT =
+  'the newest records are not from one moment, so transactions can be torn, and groups, queues and routes can repeat or omit work'
+
+export interface RestoreClusterRequest extends PointChoice {
   readonly source: ArchiveSource | undefined
   /** The highest replication factor to use, or 0 to keep each topic's own. */
   readonly replicas: number
@@ -47,6 +52,9 @@ export interface RestoreClusterResponse {
   readonly remainingTopics: number
   readonly done: boolean
   readonly warnings: string[]
+  readonly pointMs: number
+  /** The number of archived offsets after the point, in the topics that this call has restored. */
+  readonly laterOffsets: number
 }
 
 type RestoreMetadataRequest = RequestOf<'restoreMetadata'>
@@ -56,6 +64,9 @@ interface Restore {
   readonly context: RequestContext
   readonly services: ArchiveServices
   readonly catalog: Catalog
+  readonly point: PointSource | undefined
+  /** The metadata that is restored. */
+  readonly archived: MetadataImage
   readonly replicasMax: number
 }
 
@@ -66,14 +77,18 @@ export async function restoreCluster(
 ): Promise<RestoreClusterResponse> {
   const services = await beginOperation(context, broker)
   const catalog = await openCatalog(services, await findSource(services, request.source ?? {}, false, context.signal), context.signal)
-  const restore = { context, services, catalog, replicasMax: request.replicas || Number.POSITIVE_INFINITY }
-  // Transactions that were in progress have no coordinator in the new cluster, and are aborted.
-  const topics = (await catalog.topics()).filter(({ isDeleted, name }) => !isDeleted && name !== TRANSACTION_STATE_TOPIC)
   const { image } = broker.view
+  if (catalog.clusterId === image.clusterId) throw refusal(catalog, 'it is this cluster; restore its topics one at a time')
+  const point = await clusterPoint(services, catalog, request, context.signal)
+  const archived = point?.image ?? catalog.image
+  const restore = { context, services, catalog, point, archived, replicasMax: request.replicas || Number.POSITIVE_INFINITY }
+  // The newest state of the transactions would not match the other topics. Without it, the open ones are aborted.
+  const topics = point?.topics() ?? (await catalog.topics()).filter(({ isDeleted, name }) => !isDeleted && name !== TRANSACTION_STATE_TOPIC)
   checkTarget(restore, image, topics)
   await enableFeature(broker, 'archive', context.signal)
-  const { records } = imageToSnapshot(catalog.image)
-  const nextProducerId = catalog.image.nextProducerId + PRODUCER_ID_MARGIN
+  if (image.topics.values().every(({ internal }) => internal)) await noteClusterPoint(services, catalog, point, context.signal)
+  const { records } = imageToSnapshot(archived)
+  const nextProducerId = Math.max(archived.nextProducerId, catalog.image.nextProducerId) + PRODUCER_ID_MARGIN
   await send(restore, { records: records.filter(({ record }) => record?.$case === 'nodeConfig'), nextProducerId })
 
   const missing = topics.filter(({ topicId }) => !image.topicNamesById.has(topicId))
@@ -91,7 +106,9 @@ export async function restoreCluster(
         ? [`topic ${name} had remote.storage.enable=false, so its records are missing`]
         : [],
     ),
-    ...(done && catalog.image.version === 0 ? ['the archive has no metadata snapshot, so users, ACLs and settings are missing'] : []),
+    ...(done && archived.version === 0 ? ['the archive has no metadata snapshot, so users, ACLs and settings are missing'] : []),
+    ...(done && point === undefined ? [request.latest ? NOT_ONE_MOMENT : `the archive has no restore point; ${NOT_ONE_MOMENT}`] : []),
+    ...(done ? await laterTopicWarnings(restore) : []),
     ...(done ? await divergedWarnings(restore) : []),
     ...(done && keepsAudit
       ? [
@@ -105,7 +122,20 @@ export async function restoreCluster(
     remainingTopics: ordinary.length + internal.length - step.length,
     done,
     warnings,
+    pointMs: point?.name.timeMs ?? 0,
+    laterOffsets: restored.reduce((sum, { info, laterCount }) => sum + (isInternalTopic(info.name) ? 0 : laterCount), 0),
   }
+}
+
+async function laterTopicWarnings({ catalog, point, context }: Restore): Promise<string[]> {
+  if (point === undefined) return []
+  const isVisible = visibleTo(context.access)
+  const isLater = ({ name, topicId, isDeleted }: ArchivedTopic): boolean =>
+    !isDeleted && !isInternalTopic(name) && !point.image.topicNamesById.has(topicId) && isVisible(name)
+  const command = (name: string): string => `tidemark archive restore ${name} --cluster ${catalog.clusterId}`
+  return (await catalog.topics())
+    .filter(isLater)
+    .map(({ name }) => `topic ${name} is not in the restore point; to restore it, run \`${command(name)}\``)
 }
 
 async function divergedWarnings({ catalog: { store, clusterId }, context }: Restore): Promise<string[]> {
@@ -113,15 +143,16 @@ async function divergedWarnings({ catalog: { store, clusterId }, context }: Rest
   return [`the archived cluster had been rolled back; ${store.url}/${divergedFolder(clusterId)} lists data that may not be restored`]
 }
 
+function refusal({ clusterId }: Catalog, problem: string): TidemarkError {
+  return new TidemarkError('INVALID_REQUEST', `cannot restore cluster ${clusterId}: ${problem}`, { outcome: 'failed' })
+}
+
 function checkTarget({ catalog, context, replicasMax }: Restore, image: MetadataImage, topics: readonly ArchivedTopic[]): void {
-  const refusal = (problem: string): TidemarkError =>
-    new TidemarkError('INVALID_REQUEST', `cannot restore cluster ${catalog.clusterId}: ${problem}`, { outcome: 'failed' })
-  if (catalog.clusterId === image.clusterId) throw refusal('it is this cluster; restore its topics one at a time')
   const ids = new Set(topics.map(({ topicId }) => topicId))
   const own = [...image.topics.values()].filter(({ internal, topicId }) => !internal && !ids.has(topicId))
   const example = own.find(({ name }) => visibleTo(context.access)(name))?.name
   if (own.length > 0)
-    throw refusal(`this cluster must be empty, but has topics of its own${example === undefined ? '' : `, such as ${example}`}`)
+    throw refusal(catalog, `this cluster must be empty, but has topics of its own${example === undefined ? '' : `, such as ${example}`}`)
   const needed = Math.min(
     replicasMax,
     topics.reduce((max, { replicas }) => Math.max(max, replicas), 0),
@@ -141,15 +172,16 @@ function firstStep(topics: readonly ArchivedTopic[]): ArchivedTopic[] {
 }
 
 async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[]): Promise<PreparedTopic[]> {
-  const { context, services, catalog, replicasMax } = restore
+  const { context, services, catalog, point, archived, replicasMax } = restore
   const prepared = await inParallel(topics, async (topic) => {
-    const source = await catalog.withPartitions(topic)
+    const stored = await catalog.withPartitions(topic)
+    const source = point === undefined ? stored : { ...stored, partitions: topic.partitions }
     const { name, topicId } = source
     // The cluster's defaults are restored too, so a topic needs only its own settings.
-    const configs = { ...(topicById(catalog.image, topicId)?.configs ?? source.configs) }
+    const configs = { ...(topicById(archived, topicId)?.configs ?? source.configs) }
     const target = { name, topicId, replicas: Math.min(source.replicas, replicasMax), configs }
-    const correction = correctionFor(name, services.node.view.image)
-    return prepareTopic(services, { catalog, source, target, correction, signal: context.signal })
+    const correction = correctionFor(name, { image: services.node.view.image, point, nowMs: Math.floor(services.node.time.atMost()) })
+    return prepareTopic(services, { catalog, source, target, point, correction, signal: context.signal })
   })
   if (prepared.length > 0) await send(restore, { topics: prepared.map((one) => one.topic) })
   return prepared.filter(({ info }) => visibleTo(context.access)(info.name))

@@ -5,10 +5,13 @@ import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { encodeUuid } from '../../../protocol/ids.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { isCompacted, parseTopicConfig } from '../../../protocol/topic-config.ts'
 import { authorize } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
+import { timeText } from '../restore/point-source.ts'
 import { prepareTopic, type RestoredTopicInfo } from '../restore/prepare-topic.ts'
+import { tableSource } from '../restore/select-point.ts'
 import type { ArchiveServices } from '../services.ts'
 import { type ArchiveOperationDeps, type ArchiveSource, beginOperation, findSource, notInArchive, openCatalog } from './source.ts'
 
@@ -28,6 +31,7 @@ export interface RestoreTopicRequest {
 export interface RestoreTopicResponse {
   readonly topic: RestoredTopicInfo
   readonly warnings: string[]
+  readonly momentMs: number
 }
 
 export async function restoreTopic(
@@ -52,7 +56,7 @@ export async function restoreTopic(
       const { startOffset = 0, restoredOffset = 0, sizeBytes = 0 } = created.archives?.get(partition) ?? {}
       return { partition, startOffset, endOffset: restoredOffset, sizeBytes }
     })
-    return { topic: { name, partitions }, warnings: [] }
+    return { topic: { name, partitions }, warnings: [], momentMs: 0 }
   }
   const found = await findSource(services, request.source ?? {}, !request.source?.url, signal)
   const hasOnlyOwn = found.clusters.length === 1 && found.clusters[0]?.clusterId === broker.view.image.clusterId
@@ -63,14 +67,28 @@ export async function restoreTopic(
   await enableFeature(broker, 'archive', signal)
   await checkCreatable(context, broker, { ...target, partitions: source.partitions })
   const { untilMs, includeDeleted } = request
-  const { topic, info, cutCount, warnings } = await prepareTopic(services, { catalog, source, target, untilMs, includeDeleted, signal })
+  const isTable = isCompacted(parseTopicConfig({ 'cleanup.policy': source.configs['cleanup.policy'] ?? 'delete' }))
+  const { point, isExact = true } = isTable && untilMs !== undefined ? await tableSource(services, catalog, source, untilMs, signal) : {}
+  const restore = { catalog, source, target, point, untilMs, includeDeleted, signal }
+  const { topic, info, cutCount, newestMs, keptFromMs, warnings } = await prepareTopic(services, restore)
+  if (keptFromMs !== undefined) {
+    const hint = includeDeleted ? '' : '; --include-deleted also restores the records that were deleted within archive.kept'
+    throw notInArchive(
+      `cannot restore ${source.name} as of ${timeText(untilMs ?? 0)}: its records are kept from ${timeText(keptFromMs)} on${hint}`,
+    )
+  }
+  const pointMs = isExact ? undefined : point?.name.timeMs
+  if (pointMs !== undefined)
+    warnings.push(
+      `compaction has removed earlier values of ${source.name}, so it is restored as of the restore point of ${timeText(pointMs)}`,
+    )
   // A permission may have been revoked while the manifests were written.
   await beginOperation(context, broker)
   authorize(access, permissions)
   await broker.controller.send('restoreMetadata', { topics: [topic], records: [], nextProducerId: 0 }, context)
-  const isLive = broker.view.image.topicNamesById.has(source.topicId) && cutCount < topic.partitions.length
+  const isLive = broker.view.image.topicNamesById.has(source.topicId) && point === undefined && cutCount < topic.partitions.length
   if (isLive) warnings.push(`${source.name} still exists; any of its records that are not archived yet are not included`)
-  return { topic: info, warnings }
+  return { topic: info, warnings, momentMs: pointMs ?? (cutCount > 0 || point !== undefined ? (untilMs ?? 0) : newestMs) }
 }
 
 /** A retry gets the same id, by which it finds the topic that the first attempt has created. */

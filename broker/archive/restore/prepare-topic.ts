@@ -8,9 +8,9 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { RestoredPartition, RestoredTopic } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { isCompacted, parseTopicConfig } from '../../../protocol/topic-config.ts'
-import { type ArchivedTopic, type Catalog, newestEpoch } from '../catalog.ts'
+import { type ArchivedTopic, type Catalog, type NewestManifest, newestEpoch } from '../catalog.ts'
 import { ObjectBuilder } from '../chunks.ts'
-import { encodeDocument } from '../documents.ts'
+import { corruptObject, encodeDocument, ifCorrupt } from '../documents.ts'
 import { manifestFolder, manifestName, objectName, partitionFolder, RESTORE_MANIFEST_NUMBER } from '../layout.ts'
 import { emptyManifest, summarize } from '../manifest.ts'
 import { ManifestIndex } from '../manifest-index.ts'
@@ -18,6 +18,8 @@ import { inParallel } from '../parallel.ts'
 import type { ArchiveServices } from '../services.ts'
 import { type Correction, correctingBatches } from './corrections.ts'
 import { cutAt, type WriteObject } from '../cut.ts'
+import { cutAtPoint } from './cut-at-point.ts'
+import type { PartitionAtPoint, PointSource } from './point-source.ts'
 
 /**
  * A restored partition's leader epoch is this much above the last one in the archive. Groups, queues and clients may know later epochs of
@@ -30,6 +32,8 @@ export interface TopicRestore {
   /** A result of `Catalog.withPartitions`. */
   readonly source: ArchivedTopic
   readonly target: Omit<RestoredTopic, 'partitions'>
+  /** If undefined, each partition's newest manifest is restored. */
+  readonly point?: PointSource | undefined
   readonly untilMs?: number | undefined
   readonly includeDeleted?: boolean
   readonly correction?: Correction | undefined
@@ -54,13 +58,22 @@ export interface PreparedTopic {
   readonly info: RestoredTopicInfo
   /** The number of partitions in which the archive has a record at or after `untilMs`. */
   readonly cutCount: number
+  /** The number of archived offsets after the point. */
+  readonly laterCount: number
+  /** The largest timestamp among the restored records, or 0. */
+  readonly newestMs: number
+  /** Set if nothing is left of the topic as it was at `untilMs`: the timestamp of its oldest record. */
+  readonly keptFromMs: number | undefined
   readonly warnings: string[]
 }
 
 interface PreparedPartition {
   readonly restored: RestoredPartition
   readonly range: RestoredRange
-  readonly isCut: boolean
+  /** The timestamp of the first record at or after `untilMs`. */
+  readonly cutMs?: number | undefined
+  readonly laterCount: number
+  readonly newestMs: number
   readonly warning?: string | undefined
 }
 
@@ -69,10 +82,16 @@ export async function prepareTopic(services: ArchiveServices, restore: TopicRest
   const partitions = await inParallel(numbers, (partition) =>
     preparePartition(services, restore, partition).catch((error: unknown) => rethrow(error, restore, partition)),
   )
+  const cuts = partitions.flatMap(({ cutMs }) => cutMs ?? [])
+  const isGone =
+    partitions.every(({ range }) => range.endOffset === range.startOffset) && partitions.some(({ range }) => range.startOffset > 0)
   return {
     topic: { ...restore.target, partitions: partitions.map(({ restored }) => restored) },
     info: { name: restore.target.name, partitions: partitions.map(({ range }) => range) },
-    cutCount: partitions.filter(({ isCut }) => isCut).length,
+    cutCount: cuts.length,
+    laterCount: partitions.reduce((sum, { laterCount }) => sum + laterCount, 0),
+    newestMs: Math.max(...partitions.map(({ newestMs }) => newestMs)),
+    keptFromMs: isGone && cuts.length > 0 ? Math.min(...cuts) : undefined,
     warnings: partitions.flatMap(({ warning }) => warning ?? []),
   }
 }
@@ -94,19 +113,62 @@ async function lostManifestWarning({ catalog, source, signal }: TopicRestore, pa
   return `${source.name}-${partition} is restored empty, because ${catalog.store.url}/${manifestFolder(folder)} has no manifest: it was lost, or the first upload was interrupted`
 }
 
+interface SourcePartition {
+  /** Undefined if there are no records. */
+  readonly manifest: Manifest | undefined
+  readonly atPoint?: PartitionAtPoint | undefined
+  readonly newest: NewestManifest | undefined
+  readonly warning?: string | undefined
+}
+
+async function readSource(restore: TopicRestore, partition: number): Promise<SourcePartition> {
+  const { catalog, source, point } = restore
+  const reading = source.storedPartitions.has(partition) ? catalog.manifest(source.topicId, partition) : undefined
+  if (point === undefined) {
+    const newest = await reading
+    return { manifest: newest?.manifest, newest, warning: newest ? undefined : await lostManifestWarning(restore, partition) }
+  }
+  const newest = await reading?.catch(ifCorrupt)
+  try {
+    const atPoint = await point.partition(source.topicId, partition)
+    return { manifest: atPoint?.manifest, atPoint, newest }
+  } catch (error) {
+    ifCorrupt(error)
+    const folder = partitionFolder(catalog.clusterId, source.topicId, partition)
+    if ((await Array.fromAsync(catalog.store.list(folder, restore.signal))).length > 0) throw error
+    const warning = `${source.name}-${partition} is restored empty, because ${catalog.store.url}/${folder} is gone; other topics may refer to its records`
+    return { manifest: undefined, newest, warning }
+  }
+}
+
+/** A point that was taken soon after a restore lists objects of that restore's source, which may have been deleted since. */
+async function checkBorrowed({ stores }: ArchiveServices, manifest: Manifest, folder: string, signal: AbortSignal): Promise<void> {
+  const borrowed = [...manifest.pages, ...manifest.objects].filter(({ key }) => !key.startsWith(folder))
+  for (const { url, key } of new Set([borrowed[0], borrowed.at(-1)].filter((one) => one !== undefined))) {
+    const store = await stores.at(url)
+    if ((await store.get(key, { start: 0, length: 1 }, signal)) === undefined)
+      throw corruptObject(
+        store,
+        key,
+        'is missing; the restore point had borrowed it from an earlier cluster or topic, so try a later point',
+      )
+  }
+}
+
 async function preparePartition(services: ArchiveServices, restore: TopicRestore, partition: number): Promise<PreparedPartition> {
   const { node, stores } = services
-  const { catalog, source, target, signal } = restore
+  const { catalog, source, target, point, signal } = restore
   const store = await stores.at()
   const folder = partitionFolder(node.view.image.clusterId, target.topicId, partition)
-  const newest = source.storedPartitions.has(partition) ? await catalog.manifest(source.topicId, partition) : undefined
-  const known = topicById(catalog.image, source.topicId)
+  const { manifest: archived, atPoint, newest, warning } = await readSource(restore, partition)
+  const known = topicById(point?.image ?? catalog.image, source.topicId)
   // The folder has manifests if the same cluster was restored here before.
   const lastEpochs = [newest?.leaderEpoch ?? 0, known?.partitions[partition]?.leaderEpoch ?? 0, await newestEpoch(store, folder, signal)]
   const leaderEpoch = Math.max(...lastEpochs) + EPOCH_MARGIN
-  if (newest === undefined) {
+  const laterCount = point === undefined ? 0 : Math.max(0, (newest?.manifest.endOffset ?? 0) - (atPoint?.endOffset ?? 0))
+  if (archived === undefined) {
     const range = { partition, startOffset: 0, endOffset: 0, sizeBytes: 0 }
-    return { restored: { leaderEpoch, archive: undefined }, range, isCut: false, warning: await lostManifestWarning(restore, partition) }
+    return { restored: { leaderEpoch, archive: undefined }, range, laterCount, newestMs: 0, warning }
   }
 
   const write = async (content: BatchesWithAborted): Promise<Extent> => {
@@ -116,8 +178,16 @@ async function preparePartition(services: ArchiveServices, restore: TopicRestore
     await store.put(extent.key, builder.parts, signal)
     return extent
   }
-  const borrowed = borrow(services, restore, newest.manifest, known?.archives?.get(partition)?.startOffset ?? 0)
-  const cut = await cutAtTime(services, borrowed, restore.untilMs, write)
+  let whole = borrow(services, restore, archived, known?.archives?.get(partition)?.startOffset ?? 0)
+  if (point !== undefined && atPoint !== undefined) {
+    const participant = { kind: 'partition', topic: source.name, topicId: source.topicId, partition } as const
+    await checkBorrowed(services, whole, partitionFolder(catalog.clusterId, source.topicId, partition), signal)
+    whole = await cutAtPoint({ ...atPoint, manifest: whole }, stores, write, (transaction) => point.wasCommitted(transaction, participant))
+  }
+  const { untilMs } = restore
+  const later =
+    untilMs === undefined ? undefined : await new ManifestIndex(whole, stores).findTimestamp(untilMs, whole.startOffset, whole.endOffset)
+  const cut = later === undefined ? whole : await cutAt(whole, later.offset, stores, write)
   const corrected = await withCorrections(services, cut, restore.correction, write)
   const restoredOffset = Math.max(corrected.startOffset, corrected.endOffset)
   const { name: topicName, replicas, configs } = target
@@ -129,7 +199,8 @@ async function preparePartition(services: ArchiveServices, restore: TopicRestore
   const isDownloaded = isCompacted(parseTopicConfig({ 'cleanup.policy': policyOf(restore) }))
   const archive = { ...summarize(manifest, name, folder), localStartOffset: isDownloaded ? 0 : restoredOffset }
   const range = { partition, startOffset: manifest.startOffset, endOffset: restoredOffset, sizeBytes: archive.sizeBytes }
-  return { restored: { leaderEpoch, archive }, range, isCut: cut !== borrowed }
+  const newestMs = [...cut.pages, ...cut.objects].reduce((max, { maxTimestamp }) => Math.max(max, maxTimestamp), 0)
+  return { restored: { leaderEpoch, archive }, range, cutMs: later?.timestampMs, laterCount, newestMs }
 }
 
 function policyOf({ source, target }: TopicRestore): string {
@@ -142,23 +213,9 @@ function borrow({ stores }: ArchiveServices, { catalog, includeDeleted }: TopicR
   const startOffset =
     includeDeleted && first !== undefined ? Math.max(source.purgedOffset, first.baseOffset) : Math.max(source.startOffset, deletedBelow)
   if (startOffset >= source.endOffset) return emptyManifest(startOffset)
-  const locate = (extents: readonly Extent[]): Extent[] =>
-    extents
-      .filter(({ endOffset }) => endOffset > startOffset)
-      .map((one) => ({ ...one, url: stores.relativeUrl(one.url || catalog.store.url) }))
-  const { endOffset, epochs, hasTransactions } = source
-  return { ...emptyManifest(startOffset), endOffset, epochs, hasTransactions, pages: locate(source.pages), objects: locate(source.objects) }
-}
-
-async function cutAtTime(
-  { stores }: ArchiveServices,
-  manifest: Manifest,
-  untilMs: number | undefined,
-  write: WriteObject,
-): Promise<Manifest> {
-  if (untilMs === undefined) return manifest
-  const found = await new ManifestIndex(manifest, stores).findTimestamp(untilMs, manifest.startOffset, manifest.endOffset)
-  return found === undefined ? manifest : cutAt(manifest, found.offset, stores, write)
+  const isKept = ({ endOffset }: Extent): boolean => endOffset > startOffset
+  const { endOffset, epochs, hasTransactions, pages, objects } = stores.locate(source, catalog.store.url)
+  return { ...emptyManifest(startOffset), endOffset, epochs, hasTransactions, pages: pages.filter(isKept), objects: objects.filter(isKept) }
 }
 
 async function withCorrections(
@@ -169,7 +226,7 @@ async function withCorrections(
 ): Promise<Manifest> {
   if (correction === undefined) return manifest
   const objects = [...manifest.objects]
-  for (const batch of await correctingBatches(new ManifestIndex(manifest, stores), stores, correction, Math.floor(node.time.atMost())))
+  for (const batch of await correctingBatches(new ManifestIndex(manifest, stores), correction, Math.floor(node.time.atMost())))
     objects.push(await write({ batches: [batch], aborted: [] }))
   return { ...manifest, objects, endOffset: objects.at(-1)?.endOffset ?? manifest.endOffset }
 }

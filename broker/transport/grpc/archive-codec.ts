@@ -5,19 +5,26 @@ import type { ReportArchiveResponse } from '../../../protocol/gen/tidemark/v1/ar
 import type { ArchiveDescription } from '../../archive/operations/describe.ts'
 import type { NodeProgress, PartitionProgress } from '../../archive/progress.ts'
 
-export function encodeDescription({ topics, nodeErrors, ...description }: ArchiveDescription): DescribeArchiveResponse {
+export function encodeDescription({ topics, nodeErrors, point, ...description }: ArchiveDescription): DescribeArchiveResponse {
   return {
     ...description,
+    point: point && { ...point, error: toErrorDetail(point.error) },
     topics: topics.map((topic) => ({ ...topic, partitions: topic.partitions.map(withEncodedProgress) })),
     nodeErrors: nodeErrors.map(({ nodeId, error }) => ({ nodeId, error: toErrorDetail(error) })),
   }
 }
 
-export function encodeReport({ partitions, error, ...report }: NodeProgress): ReportArchiveResponse {
-  return { ...report, partitions: partitions.map(withEncodedProgress), error: toErrorDetail(error) }
+export function encodeReport({ partitions, error, point, coverage, ...report }: NodeProgress): ReportArchiveResponse {
+  return {
+    ...report,
+    partitions: partitions.map(withEncodedProgress),
+    error: toErrorDetail(error),
+    point: point && { ...point, error: toErrorDetail(point.error) },
+    coverage,
+  }
 }
 
-export function decodeReport({ partitions, error, ...report }: ReportArchiveResponse): NodeProgress {
+export function decodeReport({ partitions, error, point, ...report }: ReportArchiveResponse): NodeProgress {
   return {
     ...report,
     partitions: partitions.map(({ progress, ...one }) => ({
@@ -25,6 +32,7 @@ export function decodeReport({ partitions, error, ...report }: ReportArchiveResp
       progress: progress && { ...progress, error: fromErrorDetail(progress.error) },
     })),
     error: fromErrorDetail(error),
+    point: point && { ...point, error: fromErrorDetail(point.error) },
   }
 }
 

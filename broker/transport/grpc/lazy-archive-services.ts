@@ -3,7 +3,7 @@ import type { LazyService } from './lazy-service.ts'
 
 export const ARCHIVE: LazyService = {
   name: 'tidemark.v1.Archive',
-  calls: ['DescribeArchive', 'ListArchive', 'VerifyArchive', 'RestoreTopic', 'RestoreCluster'],
+  calls: ['DescribeArchive', 'ListArchive', 'VerifyArchive', 'CreateRestorePoint', 'RestoreTopic', 'RestoreCluster'],
   async load(broker) {
     const [{ ArchiveService }, { createArchiveService }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/archive.ts'),
@@ -15,7 +15,7 @@ export const ARCHIVE: LazyService = {
 
 export const ARCHIVE_REPORTS: LazyService = {
   name: 'tidemark.v1.ArchiveReports',
-  calls: ['ReportArchive'],
+  calls: ['ReportArchive', 'AdvancePoint'],
   async load(broker) {
     const [{ ArchiveReportsService }, { createArchiveReportsService }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/archive_reports.ts'),

@@ -4,6 +4,7 @@ import type { PeerAddress, PeerChannels } from '../../../controller/peer-channel
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReportRequest } from '../../archive/operations/describe.ts'
+import type { PointRequest, PointResponse } from '../../archive/points/steps.ts'
 import type { NodeProgress } from '../../archive/progress.ts'
 import { LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type {
@@ -161,6 +162,11 @@ export class GrpcRemoteNode implements RemoteBroker {
       import('./archive-codec.ts'),
     ])
     return decodeReport(await this.#call(ArchiveReportsService.reportArchive, request))
+  }
+
+  async advancePoint(request: PointRequest): Promise<PointResponse> {
+    const { ArchiveReportsService } = await import('../../../protocol/gen/tidemark/v1/archive_reports.ts')
+    return this.#call(ArchiveReportsService.advancePoint, request)
   }
 
   async listSchedules(): Promise<readonly ScheduleDescription[]> {

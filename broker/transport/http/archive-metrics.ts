@@ -35,7 +35,10 @@ export function renderArchiveMetrics({ config, view }: Broker, archive: Archive,
     // The order is stable, so that a series does not come and go between scrapes.
     .sort((a, b) => (a.topic < b.topic ? -1 : 1))
   const named = topics.slice(0, config.limits.groupMetricsMax)
+  const point = archive.points.taker.progress
+  const pointHelp = 'Age of the newest restore point, not counting idle time. Only the node that takes the points reports it'
   const lines = [
+    ...(point === undefined ? [] : gauge('tidemark_archive_point_age_seconds', pointHelp, point.ageMs / 1000)),
     ...gauge('tidemark_archive_lag_seconds', 'How long the oldest unarchived record has waited; 0 if there is none', total.lagMs / 1000),
     ...gauge('tidemark_archive_pending_bytes', 'Bytes that wait to be archived', total.pendingBytes),
     ...gauge('tidemark_archive_bytes', 'Archived bytes of the partitions that this node leads', total.sizeBytes),

@@ -1,14 +1,18 @@
-/** Fuzz targets for the manifests, pages and chunks of the archive. */
+/** Fuzz targets for the manifests, pages, restore points and chunks of the archive. */
 import { isDeepStrictEqual } from 'node:util'
+import { archivedImage } from '../../../broker/archive/catalog.ts'
 import { chunkBytes, chunksOf, decodeChunk } from '../../../broker/archive/chunks.ts'
 import { encodeDocument } from '../../../broker/archive/documents.ts'
-import { partitionFolder } from '../../../broker/archive/layout.ts'
+import { manifestName, partitionFolder } from '../../../broker/archive/layout.ts'
 import { emptyManifest, pageExtent, summarize } from '../../../broker/archive/manifest.ts'
 import { readManifest, readPage } from '../../../broker/archive/read-manifest.ts'
+import { readPoint } from '../../../broker/archive/restore/point-source.ts'
+import { EMPTY_IMAGE } from '../../../controller/metadata/image.ts'
+import { imageToSnapshot } from '../../../controller/metadata/snapshot.ts'
 import { encodeTable } from '../../../log/number-tables.ts'
 import { crc32c } from '../../../protocol/crc32c.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { type Extent, Manifest, ManifestPage } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
+import { type Extent, Manifest, ManifestPage, RestorePoint } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import { ArchiveState } from '../../../protocol/gen/tidemark/v1/metadata.ts'
 import { type Chance, pick, streamOf } from '../../support/random.ts'
 import { repairDocument } from '../checksums.ts'
@@ -57,6 +61,12 @@ function samplePage(chance: Chance): Buffer {
   return Buffer.concat(encodeDocument(ManifestPage, { objects: [sampleObject(chance, 0), sampleObject(chance, 100)] }))
 }
 
+function samplePoint(chance: Chance): Buffer {
+  const offsets = { stableOffset: mostly(chance, 200), endOffset: mostly(chance, 300) }
+  const partitions = [{ topicId: 'B'.repeat(22), partition: 0, leaderEpoch: 2, manifest: manifestName(2, 7), ...offsets }]
+  return Buffer.concat(encodeDocument(RestorePoint, { metadata: imageToSnapshot(EMPTY_IMAGE), partitions }))
+}
+
 function documentsFrom(fresh: (chance: Chance) => Buffer): Pick<Target, 'seeds' | 'fresh' | 'repair'> {
   return { seeds: (seed) => Array.from({ length: 40 }, (_, at) => fresh(streamOf(seed, `document ${at}`))), fresh, repair: repairDocument }
 }
@@ -93,6 +103,18 @@ export const archiveTargets: readonly Target[] = [
       const objects = await readPage(storeWith(input), 'page', signal)
       for (const object of objects) checkObject(object)
       encodeDocument(Manifest, { ...emptyManifest(0), pages: [pageExtent('copy', objects)] })
+    },
+  },
+  {
+    name: 'archive-point',
+    what: "a restore point (readPoint); its manifests are in their partitions' folders, and its metadata is applied or refused",
+    ...documentsFrom(samplePoint),
+    weight: 0.3,
+    async run(input) {
+      const { metadata, partitions } = await readPoint(storeWith(input), 'point', signal)
+      for (const { manifest, stableOffset, endOffset } of partitions)
+        must(/^[\d-]*$/.test(manifest) && stableOffset <= endOffset, 'a partition has a plain manifest name and ordered offsets')
+      archivedImage('cluster', metadata)
     },
   },
   {

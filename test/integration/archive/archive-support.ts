@@ -156,14 +156,15 @@ export async function earliestOf(tm: Tidemark, name: string): Promise<number> {
   return Number((await tm.admin.offsets(name))[0]?.earliest)
 }
 
-/** Waits until the metadata and all stable records are archived, and no restored partition depends on its source. */
+/** Waits until the metadata and all stable records are archived, and no restored partition depends on its source. Without `topics`, also for a restore point. */
 export async function untilArchived({ admin }: Deployment, topics?: readonly string[]): Promise<void> {
   const waiting = async (): Promise<string[]> => {
     const status = await admin.admin.archive.status(topics && { topics })
     const isDone = ({ progress, endOffset, borrowedBytes }: PartitionArchiveStatus): boolean =>
       progress !== undefined && !progress.loading && progress.stableOffset <= endOffset && borrowedBytes === 0
     const behind = status.topics.filter(({ enabled, partitions }) => enabled && !partitions.every(isDone))
-    return [...behind.map(({ name }) => name), ...(status.metadata?.pending === false ? [] : ['metadata'])]
+    const point = topics === undefined && status.point?.pending !== false ? [`restore point: ${status.point?.error?.message}`] : []
+    return [...behind.map(({ name }) => name), ...(status.metadata?.pending === false ? [] : ['metadata']), ...point]
   }
   await expect.poll(waiting, { interval: 20 }).toEqual([])
 }

@@ -92,7 +92,7 @@ it('every record is read back, and everything that was reported as archived is r
   await rm(directory, { recursive: true })
 
   const restored = await startSecuredProcesses(environment)
-  await restored.tm.admin.archive.restoreCluster()
+  await restored.tm.admin.archive.restoreCluster({ latest: true })
   const isReported = ({ partition, offset }: { partition: number; offset: number }) => offset < (reported[partition]?.endOffset ?? 0n)
   await using billing = await restored.connect({ token })
   const records = await contentOf(billing, 'orders')

@@ -108,14 +108,14 @@ it('groups and queues that are ahead of the restored log skip no new record', as
 
   bucket.before = () => {}
   const { tm } = await OPEN_NODE.deploy(bucket.options())
-  await tm.admin.archive.restoreCluster()
+  await tm.admin.archive.restoreCluster({ latest: true })
   const values = ['a', 'b', 'c', 'd']
   await produce(tm, 'orders', values)
   expect(await tm.admin.groups.offsets('billing')).toMatchObject([{ offset: 3n }])
   expect(await work(tm, 'orders', 4)).toEqual(values)
 })
 
-it('names a damaged partition, and finishes the restore with a warning once its manifests are gone', async () => {
+it('names a damaged partition, and finishes the restore with a warning once its folder is gone', async () => {
   const bucket = new Bucket()
   const lost = await OPEN_NODE.deploy(bucket.options())
   await lost.createTopic('orders', { partitions: 1 })
@@ -131,7 +131,7 @@ it('names a damaged partition, and finishes the restore with a warning once its 
   await expect(tm.admin.archive.restoreCluster()).rejects.toThrow(
     /^cannot restore __consumer_offsets-\d+: .*wrong checksum.*the restore is incomplete: .* move file:.* away/,
   )
-  for (const key of keys.filter((one) => one.includes('manifests'))) await bucket.change(key, () => undefined)
+  for (const key of keys) await bucket.change(key, () => undefined)
   expect((await tm.admin.archive.restoreCluster()).warnings).toEqual([expect.stringMatching(/^__consumer_offsets-\d+ is restored empty/)])
   expect(await contentOf(tm, 'orders')).toHaveLength(3)
 })
@@ -141,7 +141,7 @@ it('restores topics that are newer than the metadata snapshot, in several steps,
   const lost = await OPEN_NODE.deploy(bucket.options())
   await lost.createTopic('wide', { partitions: 260 })
   await untilArchived(lost)
-  bucket.before = (_, key) => (key.endsWith('.snapshot') ? new Promise(() => {}) : undefined)
+  bucket.before = (_, key) => (/\.snapshot$|^[^/]+\/points\/./.test(key) ? new Promise(() => {}) : undefined)
   await lost.tm.admin.growTopic('wide', 261)
   await lost.createTopic('late', { partitions: 2, configs: { 'retention.ms': '30d' } })
   await produce(lost.tm, 'late', [{ value: 'late', partition: 0 }])
@@ -154,8 +154,8 @@ it('restores topics that are newer than the metadata snapshot, in several steps,
   // The second cluster is lost before it has copied any object.
   bucket.hold('copy')
   const second = await OPEN_NODE.deploy(bucket.options())
-  await second.tm.admin.archive.restoreCluster()
-  await expect.poll(async () => (await second.tm.admin.archive.status()).metadata?.pending).toBe(false)
+  await second.tm.admin.archive.restoreCluster({ latest: true })
+  await expect.poll(async () => (await second.tm.admin.archive.status()).point?.pending).toBe(false)
   const { clusterId } = await second.tm.admin.describeCluster()
   await lose(second)
 

@@ -105,11 +105,26 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 
   it('merges small objects while their records are on the disks', async () => {
     const objects = await create('quiet', {})
-    for (const value of numbers(4)) {
+    for (const value of numbers(5)) {
       await produce(tm, 'quiet', [value])
       await untilArchived(cluster, ['quiet'])
     }
     await expect.poll(objects).toHaveLength(1)
+  })
+
+  it('uploads the records of a quiet partition only a few times each', async () => {
+    const objects = await create('trickle', {})
+    const { topicId } = await tm.admin.describeTopic('trickle')
+    for (const value of numbers(40)) {
+      await produce(tm, 'trickle', [value])
+      await tm.admin.archive.createPoint()
+    }
+    const uploads = bucket.requests.filter(({ operation, key }) => operation === 'put' && key.includes(topicId) && key.endsWith('.log'))
+    // Upload number `at` ends at offset `at + 1`, and its key begins with its first offset.
+    const recordCounts = uploads.map(({ key }, at) => at + 1 - Number.parseInt(key.slice(key.lastIndexOf('/') + 1), 10))
+    expect(recordCounts).toHaveLength(40)
+    expect(recordCounts.reduce((sum, count) => sum + count)).toBeLessThan(5 * 40)
+    await expect.poll(async () => (await objects()).length).toBeLessThanOrEqual(4)
   })
 
   it('a compacted topic stays on the disks, and a key deleted during an outage does not return in a restore', async () => {
@@ -193,6 +208,8 @@ it('lists more objects than a page holds, and reads, expires and restores across
     await expect.poll(() => localStartOf(cluster, 'paged'), { interval: 2 }).toBe(at + 1)
   }
   expect(await bucket.keys('.page')).toHaveLength(2)
+  const reads = bucket.requests.filter(({ operation, key }) => operation === 'get' && key.endsWith('.page'))
+  expect(reads, 'the sweeps read no page whose objects are all listed').toEqual([])
   expect(await read(tm, 'paged')).toEqual(numbers(135))
   expect(await tm.admin.offsetsForTimestamp('paged', first + 100)).toMatchObject([{ offset: 100n }])
   await tm.admin.deleteRecords('paged', 0, 10n)

@@ -1,12 +1,13 @@
 /** Clusters that start from older disks, or with a recovered quorum, and find a newer archive. */
 import { describe, expect, it } from 'vitest'
+import type { RestoreClusterOptions } from '../../../client/index.ts'
 import { MemoryRaftStore } from '../../../controller/memory-raft-store.ts'
 import { recoverQuorum } from '../../../controller/recover-quorum.ts'
 import { readQuorum } from '../../../controller/stored-quorum.ts'
 import { readTree, writeTree } from '../../damage/tree.ts'
 import { numbers } from '../cluster-support.ts'
 import { type Deployment, eventually, OPEN_NODE, TOPOLOGIES } from '../topologies.ts'
-import { read } from '../transactions/reader-support.ts'
+import { commitAt, read } from '../transactions/reader-support.ts'
 import { Bucket, produce, TIERED, untilArchived, untilTiered } from './archive-support.ts'
 
 const TOPICS = { plain: {}, tiered: TIERED, table: { 'cleanup.policy': 'compact' } }
@@ -78,10 +79,10 @@ async function warnsOfDivergence(cluster: Deployment): Promise<boolean> {
   return (await Promise.all(healths.map(async (response) => (await response).text()))).join().includes('ARCHIVE_DIVERGED')
 }
 
-async function recover(bucket: Bucket, lost: Deployment) {
+async function recover(bucket: Bucket, lost: Deployment, options: RestoreClusterOptions = {}) {
   await Promise.all(lost.nodes.map((node) => node.stop()))
   const { tm } = await OPEN_NODE.deploy(optionsOf(bucket))
-  return { tm, warnings: (await tm.admin.archive.restoreCluster({ replicas: 1 })).warnings }
+  return { tm, warnings: (await tm.admin.archive.restoreCluster({ replicas: 1, ...options })).warnings }
 }
 
 /** The contents of the topics that the archive keeps under other ids. */
@@ -107,10 +108,12 @@ describe.each(TOPOLOGIES)('$name, started from disk snapshots', ({ deploy }) => 
     await archive(cluster, ['7'])
     for (const name of NAMES) expect(await read(cluster.tm, name)).toEqual(numbers(8))
     await untilPurged(bucket)
+    const { clusterId } = await cluster.tm.admin.describeCluster()
     const { tm, warnings } = await recover(bucket, cluster)
     for (const name of NAMES) expect(await read(tm, name)).toEqual(numbers(8))
+    await tm.admin.archive.restoreTopic('unknown', { cluster: clusterId, replicas: 1 })
     expect(await read(tm, 'unknown')).toEqual(['only'])
-    expect(warnings).toEqual([expect.stringContaining('rolled back')])
+    expect(warnings).toEqual([expect.stringContaining('topic unknown is not in the restore point'), expect.stringContaining('rolled back')])
   })
 
   it('keep both histories if offsets were used again, and warn until the older one is released', async () => {
@@ -211,9 +214,28 @@ it.each(['disk snapshot', 'quorum recovery'])('after a %s, the later metadata is
   const [kept = 'no snapshot'] = (await bucket.keys('/diverged/')).filter((key) => key.endsWith('.snapshot'))
   for (const key of await bucket.keys('/metadata/')) await bucket.change(key, () => undefined)
   await bucket.store.copy(bucket.store, kept, kept.replace('diverged', 'metadata'), new AbortController().signal)
-  const { tm } = await recover(bucket, cluster)
+  const { tm } = await recover(bucket, cluster, { latest: true })
   expect(await tm.admin.describeConfigs('plain')).toContainEqual(expect.objectContaining({ value: '1234567' }))
   expect(await read(tm, 'unknown')).toEqual(['only'])
+})
+
+it('a restore point from before a rollback has the later records and group offsets', async () => {
+  const bucket = new Bucket()
+  const cluster = await OPEN_NODE.deploy(bucket.options())
+  await cluster.createTopic('orders', { partitions: 1 })
+  await produce(cluster.tm, 'orders', OLD)
+  const revert = await takeSnapshot(cluster)
+  await produce(cluster.tm, 'orders', LATER)
+  await commitAt(cluster.tm, 'billing', 'orders', 6)
+  const { takenAt } = await cluster.tm.admin.archive.createPoint()
+  await cluster.restart(() => revert().then(() => bucket.stop()))
+  cluster.admin = await cluster.connect()
+  await produce(cluster.admin, 'orders', ['new'])
+  bucket.resume()
+  await untilArchived(cluster)
+  const { tm } = await recover(bucket, cluster, { until: takenAt })
+  expect(await read(tm, 'orders')).toEqual([...OLD, ...LATER])
+  expect(await tm.admin.groups.offsets('billing')).toMatchObject([{ offset: 6n }])
 })
 
 it('restarts and deleted topics are not mistaken for a rollback', async () => {

@@ -28,7 +28,7 @@ async function archived(cluster: Deployment, name: string, count: number, config
 
 async function restoresIn({ admin }: Deployment): Promise<string[]> {
   const events = (await contentOf(admin, AUDIT_TOPIC)).map(({ value }) => JSON.parse(value ?? '{}') as Record<string, string>)
-  return events.filter(({ action }) => action === 'restore').map(({ principal, type, name }) => `${principal} ${type} ${name}`)
+  return events.filter(({ action }) => action?.includes('restore')).map(({ principal, type, name }) => `${principal} ${type} ${name}`)
 }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
@@ -148,7 +148,7 @@ it('restores a cluster with progress, and audits the restore', async () => {
   await archived(lost, 'orders', 2)
   await lost.tm.admin.quotas.set({ user: 'bob' }, { produce: '1MiB' })
   const status = () => lost.tm.admin.archive.status()
-  await expect.poll(status, FAST).toMatchObject({ metadata: { pending: false } })
+  await expect.poll(status, FAST).toMatchObject({ point: { pending: false } })
   const { clusterId } = await status()
   const cluster = await OPEN_NODE.deploy(bucket.options({}, { settings: { audit: 'on' } }))
   const onProgress = vi.fn<(progress: object) => void>()
@@ -156,6 +156,8 @@ it('restores a cluster with progress, and audits the restore', async () => {
   expect(onProgress).toHaveBeenLastCalledWith({ restoredTopics: 1, remainingTopics: 0 })
   expect(await contentOf(cluster.tm, 'orders')).toEqual(await contentOf(lost.tm, 'orders'))
   await expect.poll(() => restoresIn(cluster), FAST).toEqual(['User:ANONYMOUS topic orders', 'User:ANONYMOUS cluster '])
+  await cluster.tm.admin.archive.createPoint()
+  await expect.poll(() => restoresIn(cluster), FAST).toHaveLength(3)
 })
 
 it('reports that the archive is off', async () => {
@@ -163,7 +165,13 @@ it('reports that the archive is off', async () => {
   const { archive } = cluster.tm.admin
   await cluster.createTopic('orders', { partitions: 1 })
   expect(await archive.status()).toMatchObject({ enabled: false, url: undefined, nodeErrors: [], topics: [{ name: 'orders' }] })
-  for (const call of [() => archive.list(), () => archive.verify(), () => archive.restoreTopic('orders'), () => archive.restoreCluster()])
+  for (const call of [
+    () => archive.list(),
+    () => archive.verify(),
+    () => archive.createPoint(),
+    () => archive.restoreTopic('orders'),
+    () => archive.restoreCluster(),
+  ])
     await expect(call()).rejects.toMatchObject({ code: 'ARCHIVE_MISCONFIGURED' })
   expect(await (await cluster.fetch('/metrics')).text()).not.toContain('tidemark_archive')
 })

@@ -46,7 +46,7 @@ const DATA_PLANE = words(`
 const CLUSTER_CALLS = ['Cluster/Reassign', 'Cluster/ElectLeaders', 'ElectLeaders', 'Cluster/AlterQuorum']
 
 /** These calls need an archive. `test/integration/archive/status.test.ts` checks their audit records. */
-const RESTORE_CALLS = ['Archive/RestoreTopic', 'Archive/RestoreCluster']
+const RESTORE_CALLS = ['Archive/CreateRestorePoint', 'Archive/RestoreTopic', 'Archive/RestoreCluster']
 
 /**
  * A request and the one audit record that it must produce, as `action type name`. `servedBy` is set for a call that only a group's

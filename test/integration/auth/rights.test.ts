@@ -176,6 +176,7 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Archive/DescribeArchive': { request: (topic) => ({ topics: [topic] }) },
   'Archive/ListArchive': { request: () => ({}) },
   'Archive/VerifyArchive': { request: partition },
+  'Archive/CreateRestorePoint': { request: () => ({}) },
   'Archive/RestoreTopic': { request: (topic) => ({ topic }) },
   'Archive/RestoreCluster': { request: () => ({}) },
   'Quotas/DescribeQuotas': { request: () => ({}) },

@@ -231,6 +231,21 @@ tests:
               summary: Uploads to the archive are failing or behind.
               runbook_url: docs/troubleshooting.md#archive-lag
 
+  - name: the newest restore point is old
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="RESTORE_POINT_OLD"}'
+        values: _ 1x9
+    alert_rule_test:
+      - { alertname: TidemarkRestorePointOld, eval_time: 5m, exp_alerts: [] }
+      - alertname: TidemarkRestorePointOld
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: The newest restore point is much older than archive.every.
+              runbook_url: docs/troubleshooting.md#old-restore-point
+
   - name: the archive has diverged
     interval: 1m
     input_series:

@@ -95,8 +95,8 @@ const CHANGES: readonly Mutant[] = [
     id: 'A13',
     what: 'a sweep deletes the objects that pages list',
     file: SWEEP,
-    find: '.objects(0, isOwn)',
-    replace: '.objects(0, () => false)',
+    find: '...keys, ...intact.values().flatMap((members) => members)]',
+    replace: '...keys]',
   },
   {
     id: 'A14',

@@ -33,6 +33,36 @@ export interface DescribeArchiveResponse {
   enabled: boolean;
   /** The `archive.every` of the nodes: how long records may wait before they are uploaded. The largest value if they differ. */
   everyMs: number;
+  /** Unset if no node reported it, or if not all nodes support restore points. */
+  point: RestorePointStatus | undefined;
+}
+
+/** The newest restore point. Times are in milliseconds since the Unix epoch. */
+export interface RestorePointStatus {
+  /** Increases with each point. 0 if there is none. */
+  number: number;
+  /** When it was taken. 0 if there is none. */
+  timeMs: number;
+  /** The point has all writes before this time, which advances while the cluster is idle. Without a point, when the attempts began. */
+  currentMs: number;
+  /** The time since `current_ms`. */
+  ageMs: number;
+  /** True if the cluster has changed since the point, or a broker has not reported. */
+  pending: boolean;
+  /** True if `age_ms` is much more than `archive.every`. */
+  behind: boolean;
+  /** Why the last attempt failed. Unset after a success. The message is generic if the caller may not describe the cluster. */
+  error: ErrorDetail | undefined;
+}
+
+/** Has no options. */
+export interface CreateRestorePointRequest {
+}
+
+/** The new restore point. */
+export interface CreateRestorePointResponse {
+  /** Its time, in milliseconds since the Unix epoch. */
+  timeMs: number;
 }
 
 /** The archive of one topic. */
@@ -115,6 +145,16 @@ export interface ListArchiveResponse {
   clusterId: string;
   /** Sorted by name. Omits topics that the caller may not describe. */
   topics: ArchivedTopicInfo[];
+  /** The restore points of that cluster, oldest first. */
+  points: RestorePointInfo[];
+}
+
+/** A moment to which a cluster can be restored. */
+export interface RestorePointInfo {
+  /** In milliseconds since the Unix epoch. */
+  timeMs: number;
+  /** True if it was created by CreateRestorePoint. */
+  requested: boolean;
 }
 
 /** A cluster in a store. */
@@ -191,6 +231,11 @@ export interface RestoreTopicRequest_ConfigsEntry {
 export interface RestoreTopicResponse {
   topic: RestoredTopicInfo | undefined;
   warnings: string[];
+  /**
+   * The moment that was restored, in milliseconds since the Unix epoch: `until_ms`, an earlier restore point for a compacted topic, or the
+   * timestamp of the newest record. 0 if the topic is empty, or for a retry.
+   */
+  momentMs: number;
 }
 
 /** A restored topic. */
@@ -215,6 +260,12 @@ export interface RestoreClusterRequest {
     | undefined;
   /** The highest replication factor to use. If 0, each topic keeps its own. */
   replicas: number;
+  /** Restores the newest restore point at or before this time, in milliseconds since the Unix epoch. By default, the newest of all. */
+  untilMs?:
+    | number
+    | undefined;
+  /** Restores the newest archived records of each partition instead of a restore point. They are not from one moment. */
+  latest: boolean;
 }
 
 /** The progress of a cluster restore. */
@@ -228,6 +279,10 @@ export interface RestoreClusterResponse {
   /** True once everything is restored, including users, groups, queues, schedules, webhooks and routes. */
   done: boolean;
   warnings: string[];
+  /** The time of the restore point, in milliseconds since the Unix epoch. 0 if the newest records are restored instead. */
+  pointMs: number;
+  /** How many archived offsets come after the restore point in the topics that this call has restored. They include transaction markers. */
+  laterOffsets: number;
 }
 
 function createBaseDescribeArchiveRequest(): DescribeArchiveRequest {
@@ -286,7 +341,16 @@ export const DescribeArchiveRequest: MessageFns<DescribeArchiveRequest> = {
 };
 
 function createBaseDescribeArchiveResponse(): DescribeArchiveResponse {
-  return { url: "", clusterId: "", topics: [], metadata: undefined, nodeErrors: [], enabled: false, everyMs: 0 };
+  return {
+    url: "",
+    clusterId: "",
+    topics: [],
+    metadata: undefined,
+    nodeErrors: [],
+    enabled: false,
+    everyMs: 0,
+    point: undefined,
+  };
 }
 
 export const DescribeArchiveResponse: MessageFns<DescribeArchiveResponse> = {
@@ -311,6 +375,9 @@ export const DescribeArchiveResponse: MessageFns<DescribeArchiveResponse> = {
     }
     if (message.everyMs !== 0) {
       writer.uint32(56).uint64(message.everyMs);
+    }
+    if (message.point !== undefined) {
+      RestorePointStatus.encode(message.point, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -384,6 +451,14 @@ export const DescribeArchiveResponse: MessageFns<DescribeArchiveResponse> = {
             message.everyMs = longToNumber(reader.uint64());
             continue;
           }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.point = RestorePointStatus.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -410,6 +485,236 @@ export const DescribeArchiveResponse: MessageFns<DescribeArchiveResponse> = {
     message.nodeErrors = object.nodeErrors?.map((e) => NodeArchiveError.fromPartial(e)) || [];
     message.enabled = object.enabled ?? false;
     message.everyMs = object.everyMs ?? 0;
+    message.point = (object.point !== undefined && object.point !== null)
+      ? RestorePointStatus.fromPartial(object.point)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseRestorePointStatus(): RestorePointStatus {
+  return { number: 0, timeMs: 0, currentMs: 0, ageMs: 0, pending: false, behind: false, error: undefined };
+}
+
+export const RestorePointStatus: MessageFns<RestorePointStatus> = {
+  encode(message: RestorePointStatus, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.number !== 0) {
+      writer.uint32(8).uint64(message.number);
+    }
+    if (message.timeMs !== 0) {
+      writer.uint32(16).uint64(message.timeMs);
+    }
+    if (message.currentMs !== 0) {
+      writer.uint32(24).uint64(message.currentMs);
+    }
+    if (message.ageMs !== 0) {
+      writer.uint32(32).uint64(message.ageMs);
+    }
+    if (message.pending !== false) {
+      writer.uint32(40).bool(message.pending);
+    }
+    if (message.behind !== false) {
+      writer.uint32(48).bool(message.behind);
+    }
+    if (message.error !== undefined) {
+      ErrorDetail.encode(message.error, writer.uint32(58).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RestorePointStatus {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRestorePointStatus();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.number = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.timeMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.currentMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.ageMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.pending = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.behind = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.error = ErrorDetail.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RestorePointStatus>, I>>(base?: I): RestorePointStatus {
+    return RestorePointStatus.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RestorePointStatus>, I>>(object: I): RestorePointStatus {
+    const message = createBaseRestorePointStatus();
+    message.number = object.number ?? 0;
+    message.timeMs = object.timeMs ?? 0;
+    message.currentMs = object.currentMs ?? 0;
+    message.ageMs = object.ageMs ?? 0;
+    message.pending = object.pending ?? false;
+    message.behind = object.behind ?? false;
+    message.error = (object.error !== undefined && object.error !== null)
+      ? ErrorDetail.fromPartial(object.error)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseCreateRestorePointRequest(): CreateRestorePointRequest {
+  return {};
+}
+
+export const CreateRestorePointRequest: MessageFns<CreateRestorePointRequest> = {
+  encode(_: CreateRestorePointRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CreateRestorePointRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCreateRestorePointRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<CreateRestorePointRequest>, I>>(base?: I): CreateRestorePointRequest {
+    return CreateRestorePointRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<CreateRestorePointRequest>, I>>(_: I): CreateRestorePointRequest {
+    const message = createBaseCreateRestorePointRequest();
+    return message;
+  },
+};
+
+function createBaseCreateRestorePointResponse(): CreateRestorePointResponse {
+  return { timeMs: 0 };
+}
+
+export const CreateRestorePointResponse: MessageFns<CreateRestorePointResponse> = {
+  encode(message: CreateRestorePointResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.timeMs !== 0) {
+      writer.uint32(8).uint64(message.timeMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CreateRestorePointResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCreateRestorePointResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.timeMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<CreateRestorePointResponse>, I>>(base?: I): CreateRestorePointResponse {
+    return CreateRestorePointResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<CreateRestorePointResponse>, I>>(object: I): CreateRestorePointResponse {
+    const message = createBaseCreateRestorePointResponse();
+    message.timeMs = object.timeMs ?? 0;
     return message;
   },
 };
@@ -1021,7 +1326,7 @@ export const ListArchiveRequest: MessageFns<ListArchiveRequest> = {
 };
 
 function createBaseListArchiveResponse(): ListArchiveResponse {
-  return { clusters: [], clusterId: "", topics: [] };
+  return { clusters: [], clusterId: "", topics: [], points: [] };
 }
 
 export const ListArchiveResponse: MessageFns<ListArchiveResponse> = {
@@ -1034,6 +1339,9 @@ export const ListArchiveResponse: MessageFns<ListArchiveResponse> = {
     }
     for (const v of message.topics) {
       ArchivedTopicInfo.encode(v!, writer.uint32(26).fork()).join();
+    }
+    for (const v of message.points) {
+      RestorePointInfo.encode(v!, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -1075,6 +1383,14 @@ export const ListArchiveResponse: MessageFns<ListArchiveResponse> = {
             message.topics.push(ArchivedTopicInfo.decode(reader, reader.uint32()));
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.points.push(RestorePointInfo.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1095,6 +1411,74 @@ export const ListArchiveResponse: MessageFns<ListArchiveResponse> = {
     message.clusters = object.clusters?.map((e) => ArchivedClusterInfo.fromPartial(e)) || [];
     message.clusterId = object.clusterId ?? "";
     message.topics = object.topics?.map((e) => ArchivedTopicInfo.fromPartial(e)) || [];
+    message.points = object.points?.map((e) => RestorePointInfo.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseRestorePointInfo(): RestorePointInfo {
+  return { timeMs: 0, requested: false };
+}
+
+export const RestorePointInfo: MessageFns<RestorePointInfo> = {
+  encode(message: RestorePointInfo, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.timeMs !== 0) {
+      writer.uint32(8).uint64(message.timeMs);
+    }
+    if (message.requested !== false) {
+      writer.uint32(16).bool(message.requested);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RestorePointInfo {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRestorePointInfo();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.timeMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.requested = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RestorePointInfo>, I>>(base?: I): RestorePointInfo {
+    return RestorePointInfo.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RestorePointInfo>, I>>(object: I): RestorePointInfo {
+    const message = createBaseRestorePointInfo();
+    message.timeMs = object.timeMs ?? 0;
+    message.requested = object.requested ?? false;
     return message;
   },
 };
@@ -1740,7 +2124,7 @@ export const RestoreTopicRequest_ConfigsEntry: MessageFns<RestoreTopicRequest_Co
 };
 
 function createBaseRestoreTopicResponse(): RestoreTopicResponse {
-  return { topic: undefined, warnings: [] };
+  return { topic: undefined, warnings: [], momentMs: 0 };
 }
 
 export const RestoreTopicResponse: MessageFns<RestoreTopicResponse> = {
@@ -1750,6 +2134,9 @@ export const RestoreTopicResponse: MessageFns<RestoreTopicResponse> = {
     }
     for (const v of message.warnings) {
       writer.uint32(18).string(v!);
+    }
+    if (message.momentMs !== 0) {
+      writer.uint32(24).uint64(message.momentMs);
     }
     return writer;
   },
@@ -1783,6 +2170,14 @@ export const RestoreTopicResponse: MessageFns<RestoreTopicResponse> = {
             message.warnings.push(reader.string());
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.momentMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1804,6 +2199,7 @@ export const RestoreTopicResponse: MessageFns<RestoreTopicResponse> = {
       ? RestoredTopicInfo.fromPartial(object.topic)
       : undefined;
     message.warnings = object.warnings?.map((e) => e) || [];
+    message.momentMs = object.momentMs ?? 0;
     return message;
   },
 };
@@ -1967,7 +2363,7 @@ export const RestoredRange: MessageFns<RestoredRange> = {
 };
 
 function createBaseRestoreClusterRequest(): RestoreClusterRequest {
-  return { source: undefined, replicas: 0 };
+  return { source: undefined, replicas: 0, untilMs: undefined, latest: false };
 }
 
 export const RestoreClusterRequest: MessageFns<RestoreClusterRequest> = {
@@ -1977,6 +2373,12 @@ export const RestoreClusterRequest: MessageFns<RestoreClusterRequest> = {
     }
     if (message.replicas !== 0) {
       writer.uint32(16).uint32(message.replicas);
+    }
+    if (message.untilMs !== undefined) {
+      writer.uint32(24).uint64(message.untilMs);
+    }
+    if (message.latest !== false) {
+      writer.uint32(32).bool(message.latest);
     }
     return writer;
   },
@@ -2010,6 +2412,22 @@ export const RestoreClusterRequest: MessageFns<RestoreClusterRequest> = {
             message.replicas = reader.uint32();
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.untilMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.latest = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2031,12 +2449,14 @@ export const RestoreClusterRequest: MessageFns<RestoreClusterRequest> = {
       ? ArchiveSource.fromPartial(object.source)
       : undefined;
     message.replicas = object.replicas ?? 0;
+    message.untilMs = object.untilMs ?? undefined;
+    message.latest = object.latest ?? false;
     return message;
   },
 };
 
 function createBaseRestoreClusterResponse(): RestoreClusterResponse {
-  return { clusterId: "", topics: [], remainingTopics: 0, done: false, warnings: [] };
+  return { clusterId: "", topics: [], remainingTopics: 0, done: false, warnings: [], pointMs: 0, laterOffsets: 0 };
 }
 
 export const RestoreClusterResponse: MessageFns<RestoreClusterResponse> = {
@@ -2055,6 +2475,12 @@ export const RestoreClusterResponse: MessageFns<RestoreClusterResponse> = {
     }
     for (const v of message.warnings) {
       writer.uint32(42).string(v!);
+    }
+    if (message.pointMs !== 0) {
+      writer.uint32(48).uint64(message.pointMs);
+    }
+    if (message.laterOffsets !== 0) {
+      writer.uint32(56).uint64(message.laterOffsets);
     }
     return writer;
   },
@@ -2112,6 +2538,22 @@ export const RestoreClusterResponse: MessageFns<RestoreClusterResponse> = {
             message.warnings.push(reader.string());
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.pointMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.laterOffsets = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2134,6 +2576,8 @@ export const RestoreClusterResponse: MessageFns<RestoreClusterResponse> = {
     message.remainingTopics = object.remainingTopics ?? 0;
     message.done = object.done ?? false;
     message.warnings = object.warnings?.map((e) => e) || [];
+    message.pointMs = object.pointMs ?? 0;
+    message.laterOffsets = object.laterOffsets ?? 0;
     return message;
   },
 };
@@ -2174,6 +2618,18 @@ export const ArchiveService = {
       Buffer.from(VerifyArchiveResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): VerifyArchiveResponse => VerifyArchiveResponse.decode(value),
   },
+  /** Takes a restore point now, and returns when it is in the store. */
+  createRestorePoint: {
+    path: "/tidemark.v1.Archive/CreateRestorePoint" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: CreateRestorePointRequest): Buffer =>
+      Buffer.from(CreateRestorePointRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): CreateRestorePointRequest => CreateRestorePointRequest.decode(value),
+    responseSerialize: (value: CreateRestorePointResponse): Buffer =>
+      Buffer.from(CreateRestorePointResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): CreateRestorePointResponse => CreateRestorePointResponse.decode(value),
+  },
   /** Creates a topic from the archive. */
   restoreTopic: {
     path: "/tidemark.v1.Archive/RestoreTopic" as const,
@@ -2206,6 +2662,8 @@ export interface ArchiveServer extends UntypedServiceImplementation {
   listArchive: handleUnaryCall<ListArchiveRequest, ListArchiveResponse>;
   /** Downloads a part of a partition's archive and verifies its checksums. */
   verifyArchive: handleUnaryCall<VerifyArchiveRequest, VerifyArchiveResponse>;
+  /** Takes a restore point now, and returns when it is in the store. */
+  createRestorePoint: handleUnaryCall<CreateRestorePointRequest, CreateRestorePointResponse>;
   /** Creates a topic from the archive. */
   restoreTopic: handleUnaryCall<RestoreTopicRequest, RestoreTopicResponse>;
   /** Restores another cluster into this one, which must have no topics of its own. Each call does a part. Repeat it until `done` is set. */

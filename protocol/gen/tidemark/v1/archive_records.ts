@@ -3,7 +3,7 @@
 
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
-import { EpochStart } from "./metadata.ts";
+import { EpochStart, MetadataSnapshot } from "./metadata.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -87,6 +87,27 @@ export interface ObjectChunk {
 export interface StartMove {
   offset: number;
   atMs: number;
+}
+
+/** The state of a whole cluster at one instant. The object's key has its number and time. */
+export interface RestorePoint {
+  metadata:
+    | MetadataSnapshot
+    | undefined;
+  /** Every partition of every archived topic. */
+  partitions: PointPartition[];
+}
+
+/** A partition at the instant of a restore point. */
+export interface PointPartition {
+  topicId: string;
+  partition: number;
+  leaderEpoch: number;
+  /** The name of a manifest in the partition's `points` folder. It can have records after `end_offset`. Empty if `end_offset` is 0. */
+  manifest: string;
+  /** The last stable offset and the high watermark. */
+  stableOffset: number;
+  endOffset: number;
 }
 
 function createBaseManifest(): Manifest {
@@ -841,6 +862,190 @@ export const StartMove: MessageFns<StartMove> = {
     const message = createBaseStartMove();
     message.offset = object.offset ?? 0;
     message.atMs = object.atMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseRestorePoint(): RestorePoint {
+  return { metadata: undefined, partitions: [] };
+}
+
+export const RestorePoint: MessageFns<RestorePoint> = {
+  encode(message: RestorePoint, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.metadata !== undefined) {
+      MetadataSnapshot.encode(message.metadata, writer.uint32(10).fork()).join();
+    }
+    for (const v of message.partitions) {
+      PointPartition.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RestorePoint {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRestorePoint();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.metadata = MetadataSnapshot.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.partitions.push(PointPartition.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RestorePoint>, I>>(base?: I): RestorePoint {
+    return RestorePoint.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RestorePoint>, I>>(object: I): RestorePoint {
+    const message = createBaseRestorePoint();
+    message.metadata = (object.metadata !== undefined && object.metadata !== null)
+      ? MetadataSnapshot.fromPartial(object.metadata)
+      : undefined;
+    message.partitions = object.partitions?.map((e) => PointPartition.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBasePointPartition(): PointPartition {
+  return { topicId: "", partition: 0, leaderEpoch: 0, manifest: "", stableOffset: 0, endOffset: 0 };
+}
+
+export const PointPartition: MessageFns<PointPartition> = {
+  encode(message: PointPartition, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).int32(message.partition);
+    }
+    if (message.leaderEpoch !== 0) {
+      writer.uint32(24).int32(message.leaderEpoch);
+    }
+    if (message.manifest !== "") {
+      writer.uint32(34).string(message.manifest);
+    }
+    if (message.stableOffset !== 0) {
+      writer.uint32(40).uint64(message.stableOffset);
+    }
+    if (message.endOffset !== 0) {
+      writer.uint32(48).uint64(message.endOffset);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PointPartition {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePointPartition();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.leaderEpoch = reader.int32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.manifest = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.stableOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.endOffset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<PointPartition>, I>>(base?: I): PointPartition {
+    return PointPartition.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<PointPartition>, I>>(object: I): PointPartition {
+    const message = createBasePointPartition();
+    message.topicId = object.topicId ?? "";
+    message.partition = object.partition ?? 0;
+    message.leaderEpoch = object.leaderEpoch ?? 0;
+    message.manifest = object.manifest ?? "";
+    message.stableOffset = object.stableOffset ?? 0;
+    message.endOffset = object.endOffset ?? 0;
     return message;
   },
 };

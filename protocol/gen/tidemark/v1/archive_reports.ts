@@ -4,7 +4,8 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
-import { MetadataArchiveStatus, PartitionArchiveProgress } from "./archive.ts";
+import { MetadataArchiveStatus, PartitionArchiveProgress, RestorePointStatus } from "./archive.ts";
+import { PointPartition } from "./archive_records.ts";
 import { ErrorDetail } from "./errors.ts";
 
 export const protobufPackage = "tidemark.v1";
@@ -31,7 +32,12 @@ export interface ReportArchiveResponse {
     | ErrorDetail
     | undefined;
   /** The node's `archive.every`. Unset if it has no `archive.url`. */
-  everyMs?: number | undefined;
+  everyMs?:
+    | number
+    | undefined;
+  /** Set only by the node that takes the restore points. Its `pending` refers only to the metadata. */
+  point: RestorePointStatus | undefined;
+  coverage: PointCoverage | undefined;
 }
 
 /** The archiving progress of a partition that the node leads. */
@@ -43,6 +49,42 @@ export interface PartitionArchiveReport {
     | undefined;
   /** The log start offset, at which the archive of a partition without an archive state will begin. */
   logStartOffset?: number | undefined;
+}
+
+/** How the partitions that a node leads relate to the restore points. */
+export interface PointCoverage {
+  /** True if a partition has changed since its last point manifest. */
+  changed: boolean;
+  /** The highest number among those manifests. */
+  number: number;
+}
+
+/** One step of a restore point. */
+export interface AdvancePointRequest {
+  /** `prepare`, `hold`, `release` or `write`. `take` asks the node to run these steps on all brokers. */
+  step: string;
+  /** Identifies the attempt, from `hold` on. */
+  number: number;
+  /** For `hold`: when the node releases its high watermarks by itself. */
+  holdMs: number;
+  /** For `take`: an operator has requested the point. */
+  requested: boolean;
+}
+
+/** The result of a step. */
+export interface AdvancePointResponse {
+  /** For `prepare`. */
+  coverage:
+    | PointCoverage
+    | undefined;
+  /** For `prepare`: the number of the last attempt for which the node has held its high watermarks. */
+  lastNumber: number;
+  /** For `release`: true if the hold had timed out. */
+  expired: boolean;
+  /** For `release` and `write`: the archived partitions that the node led at `hold`. Only `write` returns their manifests. */
+  partitions: PointPartition[];
+  /** For `take`: the time of the point, in milliseconds since the Unix epoch. */
+  timeMs: number;
 }
 
 function createBaseReportArchiveRequest(): ReportArchiveRequest {
@@ -113,7 +155,14 @@ export const ReportArchiveRequest: MessageFns<ReportArchiveRequest> = {
 };
 
 function createBaseReportArchiveResponse(): ReportArchiveResponse {
-  return { partitions: [], metadata: undefined, error: undefined, everyMs: undefined };
+  return {
+    partitions: [],
+    metadata: undefined,
+    error: undefined,
+    everyMs: undefined,
+    point: undefined,
+    coverage: undefined,
+  };
 }
 
 export const ReportArchiveResponse: MessageFns<ReportArchiveResponse> = {
@@ -129,6 +178,12 @@ export const ReportArchiveResponse: MessageFns<ReportArchiveResponse> = {
     }
     if (message.everyMs !== undefined) {
       writer.uint32(32).uint64(message.everyMs);
+    }
+    if (message.point !== undefined) {
+      RestorePointStatus.encode(message.point, writer.uint32(42).fork()).join();
+    }
+    if (message.coverage !== undefined) {
+      PointCoverage.encode(message.coverage, writer.uint32(50).fork()).join();
     }
     return writer;
   },
@@ -178,6 +233,22 @@ export const ReportArchiveResponse: MessageFns<ReportArchiveResponse> = {
             message.everyMs = longToNumber(reader.uint64());
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.point = RestorePointStatus.decode(reader, reader.uint32());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.coverage = PointCoverage.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -203,6 +274,12 @@ export const ReportArchiveResponse: MessageFns<ReportArchiveResponse> = {
       ? ErrorDetail.fromPartial(object.error)
       : undefined;
     message.everyMs = object.everyMs ?? undefined;
+    message.point = (object.point !== undefined && object.point !== null)
+      ? RestorePointStatus.fromPartial(object.point)
+      : undefined;
+    message.coverage = (object.coverage !== undefined && object.coverage !== null)
+      ? PointCoverage.fromPartial(object.coverage)
+      : undefined;
     return message;
   },
 };
@@ -300,7 +377,270 @@ export const PartitionArchiveReport: MessageFns<PartitionArchiveReport> = {
   },
 };
 
-/** Inter-node service through which DescribeArchive collects what only each node knows. */
+function createBasePointCoverage(): PointCoverage {
+  return { changed: false, number: 0 };
+}
+
+export const PointCoverage: MessageFns<PointCoverage> = {
+  encode(message: PointCoverage, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.changed !== false) {
+      writer.uint32(8).bool(message.changed);
+    }
+    if (message.number !== 0) {
+      writer.uint32(16).uint64(message.number);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PointCoverage {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePointCoverage();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.changed = reader.bool();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.number = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<PointCoverage>, I>>(base?: I): PointCoverage {
+    return PointCoverage.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<PointCoverage>, I>>(object: I): PointCoverage {
+    const message = createBasePointCoverage();
+    message.changed = object.changed ?? false;
+    message.number = object.number ?? 0;
+    return message;
+  },
+};
+
+function createBaseAdvancePointRequest(): AdvancePointRequest {
+  return { step: "", number: 0, holdMs: 0, requested: false };
+}
+
+export const AdvancePointRequest: MessageFns<AdvancePointRequest> = {
+  encode(message: AdvancePointRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.step !== "") {
+      writer.uint32(10).string(message.step);
+    }
+    if (message.number !== 0) {
+      writer.uint32(16).uint64(message.number);
+    }
+    if (message.holdMs !== 0) {
+      writer.uint32(24).uint32(message.holdMs);
+    }
+    if (message.requested !== false) {
+      writer.uint32(32).bool(message.requested);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AdvancePointRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAdvancePointRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.step = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.number = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.holdMs = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.requested = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<AdvancePointRequest>, I>>(base?: I): AdvancePointRequest {
+    return AdvancePointRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<AdvancePointRequest>, I>>(object: I): AdvancePointRequest {
+    const message = createBaseAdvancePointRequest();
+    message.step = object.step ?? "";
+    message.number = object.number ?? 0;
+    message.holdMs = object.holdMs ?? 0;
+    message.requested = object.requested ?? false;
+    return message;
+  },
+};
+
+function createBaseAdvancePointResponse(): AdvancePointResponse {
+  return { coverage: undefined, lastNumber: 0, expired: false, partitions: [], timeMs: 0 };
+}
+
+export const AdvancePointResponse: MessageFns<AdvancePointResponse> = {
+  encode(message: AdvancePointResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.coverage !== undefined) {
+      PointCoverage.encode(message.coverage, writer.uint32(10).fork()).join();
+    }
+    if (message.lastNumber !== 0) {
+      writer.uint32(16).uint64(message.lastNumber);
+    }
+    if (message.expired !== false) {
+      writer.uint32(24).bool(message.expired);
+    }
+    for (const v of message.partitions) {
+      PointPartition.encode(v!, writer.uint32(34).fork()).join();
+    }
+    if (message.timeMs !== 0) {
+      writer.uint32(40).uint64(message.timeMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AdvancePointResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAdvancePointResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.coverage = PointCoverage.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.lastNumber = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.expired = reader.bool();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.partitions.push(PointPartition.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.timeMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<AdvancePointResponse>, I>>(base?: I): AdvancePointResponse {
+    return AdvancePointResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<AdvancePointResponse>, I>>(object: I): AdvancePointResponse {
+    const message = createBaseAdvancePointResponse();
+    message.coverage = (object.coverage !== undefined && object.coverage !== null)
+      ? PointCoverage.fromPartial(object.coverage)
+      : undefined;
+    message.lastNumber = object.lastNumber ?? 0;
+    message.expired = object.expired ?? false;
+    message.partitions = object.partitions?.map((e) => PointPartition.fromPartial(e)) || [];
+    message.timeMs = object.timeMs ?? 0;
+    return message;
+  },
+};
+
+/** Inter-node service through which DescribeArchive collects what only each node knows, and through which restore points are taken. */
 export type ArchiveReportsService = typeof ArchiveReportsService;
 export const ArchiveReportsService = {
   /** Returns the node's progress in archiving the partitions that it leads. */
@@ -314,11 +654,24 @@ export const ArchiveReportsService = {
       Buffer.from(ReportArchiveResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ReportArchiveResponse => ReportArchiveResponse.decode(value),
   },
+  /** Runs one step of a restore point on the node. */
+  advancePoint: {
+    path: "/tidemark.v1.ArchiveReports/AdvancePoint" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: AdvancePointRequest): Buffer => Buffer.from(AdvancePointRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): AdvancePointRequest => AdvancePointRequest.decode(value),
+    responseSerialize: (value: AdvancePointResponse): Buffer =>
+      Buffer.from(AdvancePointResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): AdvancePointResponse => AdvancePointResponse.decode(value),
+  },
 } as const;
 
 export interface ArchiveReportsServer extends UntypedServiceImplementation {
   /** Returns the node's progress in archiving the partitions that it leads. */
   reportArchive: handleUnaryCall<ReportArchiveRequest, ReportArchiveResponse>;
+  /** Runs one step of a restore point on the node. */
+  advancePoint: handleUnaryCall<AdvancePointRequest, AdvancePointResponse>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
