@@ -50,7 +50,7 @@ export interface RestorePointStatus {
   readonly pending: boolean
   /** True if `ageMs` is much more than `archive.every`. */
   readonly behind: boolean
-  /** Why the last attempt failed. Undefined after a success. */
+  /** Set while several attempts in a row have failed. */
   readonly error: TidemarkError | undefined
 }
 

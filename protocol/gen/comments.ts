@@ -113,7 +113,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.RestorePointStatus.age_ms": "The time since `current_ms`.",
  "tidemark.v1.RestorePointStatus.pending": "True if the cluster has changed since the point, or a broker has not reported.",
  "tidemark.v1.RestorePointStatus.behind": "True if `age_ms` is much more than `archive.every`.",
- "tidemark.v1.RestorePointStatus.error": "Why the last attempt failed. Unset after a success. The message is generic if the caller may not describe the cluster.",
+ "tidemark.v1.RestorePointStatus.error": "Set while several attempts in a row have failed. The message is generic if the caller may not describe the cluster.",
  "tidemark.v1.CreateRestorePointRequest": "Has no options.",
  "tidemark.v1.CreateRestorePointResponse": "The new restore point.",
  "tidemark.v1.CreateRestorePointResponse.time_ms": "Its time, in milliseconds since the Unix epoch.",

@@ -2,6 +2,7 @@
 import type { Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import { ifCorrupt } from '../documents.ts'
 import { numberOfManifest, pointManifestFolder } from '../layout.ts'
+import { isBorrowed } from '../manifest.ts'
 import type { ManifestWriter } from '../manifest-writer.ts'
 import { readManifest } from '../read-manifest.ts'
 import { manifestsInUse } from './series.ts'
@@ -48,7 +49,7 @@ export class PointPins {
   }
 
   async #read(key: string): Promise<void> {
-    const { services, signal } = this.#writer
+    const { services, signal, folder } = this.#writer
     if (this.#starts.has(key)) return
     // A point cannot be restored without its manifest.
     const manifest = await readManifest(await services.stores.at(), key, signal).catch(ifCorrupt)
@@ -58,7 +59,7 @@ export class PointPins {
       const { first = number, last = number } = this.#spans.get(object) ?? {}
       this.#spans.set(object, { first: Math.min(first, number), last: Math.max(last, number), page })
     }
-    for (const page of manifest.pages) note(page.key, page)
+    for (const page of manifest.pages) if (!isBorrowed(page, folder)) note(page.key, page)
     for (const object of manifest.objects) note(object.key, undefined)
     this.#starts.set(key, manifest.startOffset)
   }

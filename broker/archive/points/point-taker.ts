@@ -32,8 +32,8 @@ const BACKOFF_MIN_MS = 100
 /** After a failure before the uploads, which costs little to repeat. */
 const BACKOFF_MAX_MS = 5000
 
-/** This many consecutive failures are not logged or counted. */
-const QUIET_FAILURES = 10
+/** This many consecutive failures are not reported, because every failover or new topic can cause some. */
+const QUIET_FAILURES = 4
 
 export type SendStep = (nodeId: number, request: PointRequest, timeoutMs: number) => Promise<PointResponse>
 
@@ -131,10 +131,11 @@ export class PointTaker {
       (caught: unknown) => {
         const error = TidemarkError.from(caught)
         const maxMs = Math.min(config.archive.everyMs, this.#hasUploaded ? Number.POSITIVE_INFINITY : BACKOFF_MAX_MS)
-        this.#error = error
         this.#dueAtMs = runtime.clock.monotonic() + Math.min(maxMs, BACKOFF_MIN_MS * 2 ** this.#failureCount++)
-        // A failover or a new topic makes single attempts fail.
-        if (this.#failureCount > QUIET_FAILURES) this.#services.failed(error, { step: 'point' })
+        if (this.#failureCount > QUIET_FAILURES) {
+          this.#error = error
+          this.#services.failed(error, { step: 'point' })
+        }
         throw error
       },
     )

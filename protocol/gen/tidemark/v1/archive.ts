@@ -51,7 +51,7 @@ export interface RestorePointStatus {
   pending: boolean;
   /** True if `age_ms` is much more than `archive.every`. */
   behind: boolean;
-  /** Why the last attempt failed. Unset after a success. The message is generic if the caller may not describe the cluster. */
+  /** Set while several attempts in a row have failed. The message is generic if the caller may not describe the cluster. */
   error: ErrorDetail | undefined;
 }
 
