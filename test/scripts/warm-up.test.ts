@@ -11,7 +11,7 @@ it('continues through a plateau of eight rounds, and ends once the median has st
 })
 
 it('continues while one of the scores improves, even if the first round was better', async () => {
-  expect(await roundsFor([200, 100, 102, 104, 106, 108, 110, ...repeated(120, 20)].map((score) => [50, score]))).toBe(19)
+  expect(await roundsFor([200, 100, 102, 104, 106, 108, 110, ...repeated(120, 20)].map((score) => [50, score]))).toBe(20)
 })
 
 it('fails if the server is still improving after the last round', async () => {

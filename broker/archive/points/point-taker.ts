@@ -119,7 +119,8 @@ export class PointTaker {
   }
 
   #start(isRequested: boolean): Promise<PointName> {
-    const { runtime, config } = this.#services.node
+    const { node, stores } = this.#services
+    const { runtime, config } = node
     const startedMs = runtime.clock.monotonic()
     const result = this.#attempt(isRequested).then(
       (point) => {
@@ -129,6 +130,8 @@ export class PointTaker {
         return point
       },
       (caught: unknown) => {
+        // The caller can then try again on another node.
+        stores.signal.throwIfAborted()
         const error = TidemarkError.from(caught)
         const maxMs = Math.min(config.archive.everyMs, this.#hasUploaded ? Number.POSITIVE_INFINITY : BACKOFF_MAX_MS)
         this.#dueAtMs = runtime.clock.monotonic() + Math.min(maxMs, BACKOFF_MIN_MS * 2 ** this.#failureCount++)

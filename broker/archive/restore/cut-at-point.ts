@@ -61,21 +61,22 @@ async function* piecesOf({ manifest, stableOffset, endOffset }: PartitionAtPoint
 /** The stored tables can lack a transaction that was aborted after their upload, and can have outcomes from after the point. */
 async function abortedIn(pieces: AsyncIterable<Piece>, endOffset: number, wasCommitted: WasCommitted): Promise<AbortedTransaction[]> {
   const byMarker = new Map<number, AbortedTransaction>()
-  const open = new Map<number, { readonly epoch: number; readonly firstOffset: number }>()
+  const open = new Map<number, { readonly epoch: number; readonly firstOffset: number; readonly lastOffset: number }>()
   for await (const { batches, aborted } of pieces) {
     // These entries know the start of a transaction that began before the stable offset.
     for (const one of aborted) if (one.markerOffset < endOffset) byMarker.set(one.markerOffset, one)
     for (const batch of batches.filter((one) => isTransactional(readAttributes(one)))) {
       const [producerId, offset, marker] = [readProducerId(batch), readBaseOffset(batch), readMarker(batch)]
       const begun = open.get(producerId)
-      if (marker === undefined) open.set(producerId, begun ?? { epoch: readProducerEpoch(batch), firstOffset: offset })
+      if (marker === undefined) open.set(producerId, { epoch: readProducerEpoch(batch), firstOffset: offset, ...begun, lastOffset: readLastOffset(batch) })
       else open.delete(producerId)
       if (marker?.committed === false && begun !== undefined && !byMarker.has(offset))
         byMarker.set(offset, { producerId, firstOffset: begun.firstOffset, markerOffset: offset })
     }
   }
   const all = [...byMarker.values()]
-  for (const [producerId, { epoch, firstOffset }] of open)
-    if (!(await wasCommitted({ producerId, epoch }))) all.push({ producerId, firstOffset, markerOffset: endOffset - 1 })
+  // There is no marker, so the transaction's last record stands in for it.
+  for (const [producerId, { epoch, firstOffset, lastOffset }] of open)
+    if (!(await wasCommitted({ producerId, epoch }))) all.push({ producerId, firstOffset, markerOffset: lastOffset })
   return all
 }

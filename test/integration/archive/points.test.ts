@@ -83,8 +83,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const cluster = await deploy(bucket.options(ON_REQUEST))
     await cluster.createTopic('orders', { partitions: 1 })
     await produce(cluster.tm, 'orders', ['a'])
+    const consumed = Promise.withResolvers<void>()
     await using member = cluster.tm.consumer('orders', { group: 'billing', start: 'earliest' })
-    await member[Symbol.asyncIterator]().next()
+    void member.run(() => consumed.resolve())
+    await consumed.promise
     await cluster.tm.admin.archive.createPoint()
     const { tm } = await restore(bucket, await idOf(cluster))
     expect((await cluster.tm.admin.groups.describe('billing')).members).toHaveLength(1)
@@ -131,7 +133,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const points = await Promise.all(
       numbers(16).map((value) => produce(cluster.tm, 'orders', [value]).then(() => cluster.tm.admin.archive.createPoint())),
     )
-    const [earliest] = points.map(({ takenAt }) => takenAt.getTime()).sort((a, b) => a - b)
+    const [earliest = 0] = points.map(({ takenAt }) => takenAt.getTime()).sort((a, b) => a - b)
     const { tm } = await restore(bucket, await idOf(cluster), { until: earliest })
     expect(await read(tm, 'orders')).toEqual(
       expect.arrayContaining(numbers(16).filter((_, at) => points[at]?.takenAt.getTime() === earliest)),
