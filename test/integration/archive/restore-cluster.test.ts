@@ -155,7 +155,7 @@ it('restores topics that are newer than the metadata snapshot, in several steps,
   bucket.hold('copy')
   const second = await OPEN_NODE.deploy(bucket.options())
   await second.tm.admin.archive.restoreCluster({ latest: true })
-  await expect.poll(async () => (await second.tm.admin.archive.status()).point?.pending).toBe(false)
+  await expect.poll(async () => (await second.tm.admin.archive.status()).metadata?.pending).toBe(false)
   const { clusterId } = await second.tm.admin.describeCluster()
   await lose(second)
 
@@ -163,7 +163,7 @@ it('restores topics that are newer than the metadata snapshot, in several steps,
   await expect(tm.admin.archive.restoreCluster()).rejects.toThrow(
     new RegExp(`has several clusters; select one by its id \\(--cluster\\): .*${clusterId}`),
   )
-  await tm.admin.archive.restoreCluster({ cluster: clusterId })
+  await tm.admin.archive.restoreCluster({ cluster: clusterId, latest: true })
   expect([await read(tm, 'late'), await read(tm, 'wide')]).toEqual([['late'], ['wide']])
   expect(await tm.admin.describeTopic('late')).toMatchObject({ partitions: [{}, {}], configs: { 'retention.ms': '30d' } })
 })
