@@ -18,14 +18,18 @@ export interface SecuredProcesses {
   connect(auth: NonNullable<ConnectOptions['auth']>): Promise<Tidemark>
 }
 
-export async function startSecuredProcesses(environment: Readonly<Record<string, string>> = {}): Promise<SecuredProcesses> {
+/** `program` replaces the `tidemark` executable. */
+export async function startSecuredProcesses(
+  environment: Readonly<Record<string, string>> = {},
+  program?: string,
+): Promise<SecuredProcesses> {
   const directory = await mkdtemp(join(tmpdir(), 'tidemark-secured-'))
   const file = async (name: string, text: string): Promise<string> => {
     await writeFile(join(directory, name), text)
     return join(directory, name)
   }
   const { cert, key } = certificate()
-  const cluster = await ClusterProcess.start(directory, 3, {
+  const settings = {
     TIDEMARK_AUTH_MODE: 'required',
     TIDEMARK_AUTH_ADMIN_PASSWORD_FILE: await file('admin', ADMIN.password),
     TIDEMARK_AUTH_CLUSTER_SECRET_FILE: await file('secret', SECRET),
@@ -36,7 +40,8 @@ export async function startSecuredProcesses(environment: Readonly<Record<string,
     TIDEMARK_TLS_MODE: 'optional',
     TIDEMARK_LIMITS_DISK_MIN_FREE: '0B',
     ...environment,
-  })
+  }
+  const cluster = await ClusterProcess.start(directory, 3, settings, program)
   const connectAs: SecuredProcesses['connect'] = (auth) => connect(cluster.addresses, { auth, tls: { ca: authority.cert } })
   const tm = await connectAs(ADMIN)
   onTestFinished(async () => {

@@ -12,14 +12,20 @@ export class ClusterProcess {
 
   /**
    * Starts `count` nodes with their data under `directory`, and resolves when all are ready. `environment` holds node settings as
-   * environment variables.
+   * environment variables. `program` replaces the `tidemark` executable.
    */
-  static async start(directory: string, count = 3, environment: Readonly<Record<string, string>> = {}): Promise<ClusterProcess> {
+  static async start(
+    directory: string,
+    count = 3,
+    environment: Readonly<Record<string, string>> = {},
+    program?: string,
+  ): Promise<ClusterProcess> {
     const cluster = await ClusterProcess.prepare(
       directory,
       Array.from({ length: count }, () => '127.0.0.1'),
       environment,
     )
+    if (program !== undefined) for (const node of cluster.nodes) node.program = program
     try {
       await Promise.all(cluster.nodes.map((node) => node.start()))
       return cluster

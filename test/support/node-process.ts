@@ -55,7 +55,12 @@ export class NodeProcess extends StartedProcess {
 
   /** Runs the node from another source tree, such as an older version. Applies at the next start. */
   set sources(root: string) {
-    this.#arguments = [programOf(root), ...this.#arguments.slice(1)]
+    this.program = programOf(root)
+  }
+
+  /** Runs the node with another executable. Applies at the next start. */
+  set program(path: string) {
+    this.#arguments = [path, ...this.#arguments.slice(1)]
   }
 
   get address(): string {
