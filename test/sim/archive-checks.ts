@@ -6,34 +6,40 @@
  *   includes all records that the metadata reports as archived.
  * - For the topics of the ledger, a manifest has exactly the committed batches and the outcomes of their transactions. For a compacted
  *   topic, replaying it gives the same value for each key as replaying the ledger.
+ * - The same holds for the manifests of a restore point, at the point's offsets. `point-checks.ts` has the other invariants of points.
  * - The log start offset of the current leader never decreases, not even in a failover.
  */
 import { chunkBytes, chunksOf, decodeChunk } from '../../broker/archive/chunks.ts'
 import { manifestFolder, partitionFolder } from '../../broker/archive/layout.ts'
 import type { Partition } from '../../broker/partitions/partition.ts'
-import { archivedBelow } from '../../controller/metadata/archives.ts'
+import { archivedBelow, EMPTY_ARCHIVE } from '../../controller/metadata/archives.ts'
 import { EMPTY_IMAGE, type MetadataImage, type TopicMetadata } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { withoutAborted } from '../../log/committed-reads.ts'
 import { readBaseOffset } from '../../protocol/batch-header.ts'
 import { readPlainRecords, splitBatches } from '../../protocol/batch-reader.ts'
-import { type Extent, Manifest, ManifestPage } from '../../protocol/gen/tidemark/v1/archive_records.ts'
+import { type Extent, Manifest, ManifestPage, type PointPartition } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import type { SimCluster } from './cluster.ts'
 import type { Life } from './node.ts'
 import { Broken, must } from './oracles.ts'
 import { HEAL_MS } from './peace.ts'
+import { HEADER_BYTES, PointChecks } from './point-checks.ts'
 import type { LedgerRecord, PartitionLedger, TransactionLedger } from './transaction-ledger.ts'
-
-/** The size of the header of a manifest or page. */
-const HEADER_BYTES = 10
 
 /** The text of a tombstone's value in the ledger. */
 const TOMBSTONE = String(null)
 
 type PlainRecord = Pick<LedgerRecord, 'offset' | 'key' | 'value'>
 
+interface VerifiedManifest {
+  /** The objects that the manifest needs, including itself. */
+  readonly keys: readonly string[]
+  readonly endOffset: number
+}
+
 export class ArchiveChecks {
+  readonly points: PointChecks
   readonly #cluster: SimCluster
   readonly #ledger: TransactionLedger | undefined
   #image: MetadataImage = EMPTY_IMAGE
@@ -41,8 +47,8 @@ export class ArchiveChecks {
   readonly #checked = new WeakMap<Life, number>()
   /** The highest log start offset of any leader, by partition folder. */
   readonly #starts = new Map<string, number>()
-  /** The objects that each verified manifest needs, including itself, and its end offset. By key. */
-  readonly #manifests = new Map<string, { readonly keys: readonly string[]; readonly endOffset: number }>()
+  /** By key. */
+  readonly #manifests = new Map<string, VerifiedManifest>()
   /** The read-committed records of each verified object, by key. */
   readonly #records = new Map<string, readonly PlainRecord[]>()
 
@@ -50,8 +56,11 @@ export class ArchiveChecks {
     this.#cluster = cluster
     this.#ledger = ledger
     cluster.oracles.also(() => this.#check())
-    cluster.bucket.onRequest = ({ host, method, key }) => {
+    this.points = new PointChecks(cluster, (key, cut) => this.#verify(key, topicById(cluster.image, cut.topicId), cut.partition, cut).keys)
+    cluster.bucket.onRequest = (request) => {
+      const { host, method, key } = request
       cluster.trace.mix(`${host} ${method} ${key}`)
+      cluster.oracles.attempt(() => this.points.changed(request))
       const [, kind, topicId = '', partition] = key.split('/')
       if (kind !== 'topics' || method === 'get' || method === 'list') return
       const topic = topicById(this.#image, topicId)
@@ -88,10 +97,12 @@ export class ArchiveChecks {
     })
   }
 
-  /** The objects of partitions that no committed manifest lists, including those of deleted topics if `withDeleted` is true. */
+  /** The objects of partitions that neither a committed manifest nor a restore point needs, including those of deleted topics if `withDeleted` is true. */
   garbage(withDeleted = true): string[] {
     const image = this.#image
+    const points = this.points.all
     return this.#cluster.bucket.keysIn(`${image.clusterId}/topics/`).filter((key) => {
+      if (points.some(({ needs }) => needs.has(key))) return false
       const [, , topicId = '', partition] = key.split('/')
       const topic = topicById(image, topicId)
       if (topic === undefined) return withDeleted
@@ -100,15 +111,29 @@ export class ArchiveChecks {
     })
   }
 
-  /** Checks that the topics get archived completely, and that the objects which are then unlisted get deleted. */
-  async checkFinal(topics: readonly string[], withDeleted = true): Promise<void> {
+  /**
+   * Checks that the topics get archived completely and get a restore point, and that the older points and the objects which are then
+   * unlisted get deleted. A clock that was ahead delays the expiry of points and deleted topics by as much.
+   */
+  async checkFinal(topics: readonly string[], hasClockSkew = false): Promise<void> {
     const cluster = this.#cluster
     const { bucket, time } = cluster
     await cluster.advance(Math.max(0, bucket.settledAtMs - time.nowMs))
     await this.#until('not archived', () => topics.filter((topic) => !this.isArchived(topic)))
-    // Internal topics may still be written, so later garbage does not count.
-    const garbage = new Set(this.garbage(withDeleted))
+    await this.#until('not in a restore point', () => topics.filter((topic) => !this.#isInPoint(topic)))
+    // Internal topics may still be written, so later points and garbage do not count.
+    const older = hasClockSkew ? [] : this.points.all.slice(0, -1).map(({ key }) => key)
+    await this.#until('expired points remain', () => older.filter((key) => bucket.objects.has(key)))
+    const garbage = new Set(this.garbage(!hasClockSkew))
     await this.#until('unlisted objects remain', () => this.garbage().filter((key) => garbage.has(key)))
+  }
+
+  #isInPoint(topic: string): boolean {
+    const { partitions = [], archives } = this.#cluster.image.topics.get(topic) ?? {}
+    const point = this.points.all.at(-1)
+    return partitions.every(
+      (_, partition) => point?.offsetOf(topic, partition) === archivedBelow(archives?.get(partition) ?? EMPTY_ARCHIVE),
+    )
   }
 
   async #until(problem: string, remaining: () => readonly string[]): Promise<void> {
@@ -181,12 +206,13 @@ export class ArchiveChecks {
     return endOffset
   }
 
-  #verify(key: string, topic: TopicMetadata, partition: number): { readonly keys: readonly string[]; readonly endOffset: number } {
+  /** `cut` is given for the manifest of a restore point, whose topic may have been deleted. */
+  #verify(key: string, topic: TopicMetadata | undefined, partition: number, cut?: PointPartition): VerifiedManifest {
     const { pages, objects: last, purgedOffset, startOffset, endOffset } = Manifest.decode(this.#content(key).subarray(HEADER_BYTES))
     const paged = pages.flatMap((page) => ManifestPage.decode(this.#content(page.key).subarray(HEADER_BYTES)).objects)
     const objects = [...paged, ...last].filter((object) => object.endOffset > purgedOffset)
     const retained = objects.filter((object) => object.endOffset > startOffset)
-    const isSparse = isCompacted(topic.config)
+    const isSparse = topic === undefined || isCompacted(topic.config)
     let next = startOffset
     for (const [at, object] of retained.entries()) {
       must(isSparse || object.baseOffset <= next, `the manifest ${key} has no object for offset ${next}`)
@@ -194,9 +220,15 @@ export class ArchiveChecks {
       next = object.endOffset
     }
     must(next >= endOffset, `the manifest ${key} ends at ${endOffset}, but its objects end at ${next}`)
-    const ledger = this.#ledger?.partitionOf(topic.name, partition)
-    const records = ledger && retained.flatMap((object) => this.#recordsOf(object, ledger, isSparse))
-    if (ledger !== undefined && isSparse) checkLatestValues(key, records ?? [], committedIn(ledger, startOffset, endOffset))
+    must(isSparse || next >= (cut?.endOffset ?? 0), `the objects of ${key} end at ${next}, but its point ends at ${cut?.endOffset}`)
+    // The objects after a point's last stable offset can have open transactions. Only `restored-cluster.ts` reads them.
+    const stableOffset = cut?.stableOffset ?? endOffset
+    const ledger = topic && this.#ledger?.partitionOf(topic.name, partition)
+    const stable = retained.filter(({ baseOffset }) => baseOffset < stableOffset)
+    const records = (ledger && stable.flatMap((object) => this.#recordsOf(object, ledger, isSparse)))?.filter(
+      ({ offset }) => offset < stableOffset,
+    )
+    if (ledger !== undefined && isSparse) checkLatestValues(key, records ?? [], committedIn(ledger, startOffset, stableOffset))
     const verified = { keys: [key, ...[...pages, ...objects].map((extent) => extent.key)], endOffset }
     this.#manifests.set(key, verified)
     return verified

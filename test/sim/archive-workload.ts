@@ -9,6 +9,12 @@
  */
 // Preload the archive, because loading a module from the real disk during a run takes real time.
 import '../../broker/archive/archive.ts'
+import '../../broker/archive/operations/create-point.ts'
+import '../../broker/archive/operations/restore-cluster.ts'
+import '../../broker/transport/grpc/archive-services.ts'
+import '../../client/admin/archive-calls.ts'
+import '../../protocol/gen/tidemark/v1/archive.ts'
+import '../../protocol/gen/tidemark/v1/archive_reports.ts'
 import type { NodeConfig } from '../../broker/config/node-config.ts'
 import type { Transaction } from '../../client/transactions/types.ts'
 import { levelOf } from '../../controller/metadata/feature-levels.ts'
@@ -20,6 +26,7 @@ import type { SimClient, SimCluster } from './cluster.ts'
 import type { StoreFault } from './object-store.ts'
 import { Broken, must } from './oracles.ts'
 import { HEAL_MS, untilConverged } from './peace.ts'
+import type { PointChecks } from './point-checks.ts'
 import { type LedgerRecord, type PartitionLedger, TransactionLedger } from './transaction-ledger.ts'
 import './transaction-modules.ts'
 
@@ -76,6 +83,10 @@ export class ArchiveWorkload {
     })
   }
 
+  get points(): PointChecks {
+    return this.#checks.points
+  }
+
   /** `slower` multiplies the intervals between requests and between faults. */
   async start(slower: number): Promise<void> {
     const cluster = this.#cluster
@@ -110,8 +121,7 @@ export class ArchiveWorkload {
     const isIdle = (): boolean => this.#pendingCount === 0 && this.#ledger.partitions.every(({ open }) => open.size === 0)
     if (!(await cluster.until(isIdle, 2 * HEAL_MS * cluster.pace))) throw new Broken('the requests of the archive workload do not end')
     await untilConverged(cluster, TOPICS)
-    // A clock that was ahead delays the purge of a deleted topic by as much.
-    await this.#checks.checkFinal([...TOPICS, ...others], !this.#hasClockSkew)
+    await this.#checks.checkFinal([...TOPICS, ...others], this.#hasClockSkew)
     const lost = this.#acknowledged.find((value) => !this.#committed.has(value))
     must(lost === undefined, `${lost} was acknowledged, but is not committed`)
     const reader = cluster.openClient('final-historian')

@@ -47,6 +47,7 @@ interface Totals {
   seedCount: number
   /** Seeds with transactions, queues and the archive together. */
   combinedCount: number
+  restoredCount: number
   failedCount: number
   virtualSeconds: number
   events: number
@@ -90,12 +91,13 @@ const totals = jobCount > 1 ? await runInParallel() : await runAll()
 const seconds = (performance.now() - startedMs) / 1000
 console.log(values.json ? JSON.stringify(totals) : summary(totals))
 if (!values.json) {
-  const { seedCount, combinedCount, failedCount, virtualSeconds, events, faults, acknowledged, read } = totals
+  const { seedCount, combinedCount, restoredCount, failedCount, virtualSeconds, events, faults, acknowledged, read } = totals
   const counted = { events, faults, 'records acknowledged': acknowledged, 'records read': read }
   const kind = values.shipped ? '-shipped' : calm === undefined ? '' : '-calm'
   noteFigures(`simulation${kind}`, {
     seeds: seedCount,
     'combined seeds': combinedCount,
+    restores: restoredCount,
     failed: failedCount,
     'cluster seconds': Math.round(virtualSeconds),
     ...counted,
@@ -105,11 +107,22 @@ if (!values.json) {
 process.exitCode = totals.failedCount === 0 ? 0 : 1
 
 async function runAll(): Promise<Totals> {
-  const sum: Totals = { seedCount: 0, combinedCount: 0, failedCount: 0, virtualSeconds: 0, events: 0, faults: 0, acknowledged: 0, read: 0 }
+  const sum: Totals = {
+    seedCount: 0,
+    combinedCount: 0,
+    restoredCount: 0,
+    failedCount: 0,
+    virtualSeconds: 0,
+    events: 0,
+    faults: 0,
+    acknowledged: 0,
+    read: 0,
+  }
   for (let seed = first; seed < first + count; seed++) {
     const result = await runOne(seed)
     sum.seedCount++
     if (result.isCombined) sum.combinedCount++
+    if (result.isRestored) sum.restoredCount++
     sum.virtualSeconds += result.virtualMs / 1000
     sum.events += result.eventCount
     sum.faults += result.faultCount
@@ -183,9 +196,19 @@ async function runInChild(from: number, seeds: number): Promise<Totals> {
   return JSON.parse(line) as Totals
 }
 
-function summary({ seedCount, combinedCount, failedCount, virtualSeconds, events, faults, acknowledged, read }: Totals): string {
+function summary({
+  seedCount,
+  combinedCount,
+  restoredCount,
+  failedCount,
+  virtualSeconds,
+  events,
+  faults,
+  acknowledged,
+  read,
+}: Totals): string {
   return (
-    `simulation: ${seedCount} seeds (${combinedCount} with transactions, queues and the archive)${isOnce ? '' : again > 1 ? `, every ${again}th run twice` : ', each run twice'}, ${failedCount} failed; ${virtualSeconds.toFixed(0)} s of cluster time, ` +
+    `simulation: ${seedCount} seeds (${combinedCount} with transactions, queues and the archive, ${restoredCount} restored)${isOnce ? '' : again > 1 ? `, every ${again}th run twice` : ', each run twice'}, ${failedCount} failed; ${virtualSeconds.toFixed(0)} s of cluster time, ` +
     `${events} events, ${faults} faults, ${acknowledged} records acknowledged, ${read} read, in ${seconds.toFixed(1)} s`
   )
 }

@@ -55,6 +55,9 @@ export class Oracles {
   readonly #seen = new WeakMap<Life, MetadataImage>()
   /** Highest high watermark seen, by topic id and partition number. */
   readonly #committed = new Map<string, number>()
+  /** Each increase of `#committed`, with the number of the check that has found it. */
+  readonly #commits = new Map<string, { readonly offset: number; readonly check: number }[]>()
+  #checkCount = 0
   readonly #replicas = new WeakMap<Partition, Replica>()
   #newest: MetadataImage | undefined
   /**
@@ -78,6 +81,12 @@ export class Oracles {
   /** The highest high watermark that the partition has ever had. */
   committed(topicId: string, partition: number): number {
     return this.#committed.get(`${topicId}-${partition}`) ?? 0
+  }
+
+  /** The number of the event after which the partition had committed all records below `offset`. Infinite if it has not yet. */
+  whenCommitted(topicId: string, partition: number, offset: number): number {
+    if (offset === 0) return 0
+    return this.#commits.get(`${topicId}-${partition}`)?.find((commit) => commit.offset >= offset)?.check ?? Number.POSITIVE_INFINITY
   }
 
   /** Records an invariant violation from a callback that cannot throw. The next call to `check` throws it. */
@@ -110,6 +119,7 @@ export class Oracles {
   }
 
   check(): void {
+    this.#checkCount++
     for (const check of this.#others) check()
     if (this.#failure !== undefined) throw this.#failure
     for (const node of this.#cluster.nodes) {
@@ -189,6 +199,8 @@ export class Oracles {
     before.highWatermark = highWatermark
     if (highWatermark <= (this.#committed.get(before.name) ?? 0)) return
     this.#committed.set(before.name, highWatermark)
+    if (!this.#commits.has(before.name)) this.#commits.set(before.name, [])
+    this.#commits.get(before.name)?.push({ offset: highWatermark, check: this.#checkCount })
     this.#knowledge++
   }
 

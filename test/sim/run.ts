@@ -13,6 +13,7 @@ import { checkLiveness } from './liveness.ts'
 import { Operator } from './operator.ts'
 import { checkGroupPeace, checkPeace, checkQueuePeace } from './peace.ts'
 import { QueueWorkload } from './queue-workload.ts'
+import { checkRestore } from './restored-cluster.ts'
 import { between, streamOf } from '../support/random.ts'
 import { TRANSACTION_CONFIG, TransactionWorkload } from './transaction-workload.ts'
 import { SimProducer, SimReader, watchEnds } from './workload.ts'
@@ -38,6 +39,8 @@ export interface RunResult {
   readonly seed: number
   /** Whether the run had transactions, queues and the archive together. */
   readonly isCombined: boolean
+  /** Whether a copy of the archive was restored and resumed. */
+  readonly isRestored: boolean
   readonly traceHash: number
   readonly virtualMs: number
   readonly eventCount: number
@@ -76,14 +79,16 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
   const history = new History()
   const faults = new Faults(cluster, streamOf(seed, 'faults'))
   let failure: Error | undefined
+  let isRestored = false
   try {
-    await play(cluster, history, faults, { faultMs, slower: calm * cluster.pace, hasTransactions, hasQueue, hasArchive })
+    isRestored = await play(cluster, history, faults, { faultMs, slower: calm * cluster.pace, hasTransactions, hasQueue, hasArchive })
   } catch (error) {
     failure = error instanceof Error ? error : new Error(String(error))
   }
   return {
     seed,
     isCombined: hasTransactions && hasQueue && hasArchive,
+    isRestored,
     traceHash: cluster.trace.hash,
     virtualMs: Math.round(cluster.time.elapsedMs),
     eventCount: cluster.time.eventCount,
@@ -108,12 +113,13 @@ function workloadsOf({ seed, ...options }: RunOptions): Pick<Plan, 'hasTransacti
   }
 }
 
+/** Returns whether a copy of the archive was restored. */
 async function play(
   cluster: SimCluster,
   history: History,
   faults: Faults,
   { faultMs, slower, hasTransactions, hasQueue, hasArchive }: Plan,
-): Promise<void> {
+): Promise<boolean> {
   const { seed } = cluster
   const chance = streamOf(seed, 'workload')
   await cluster.begin()
@@ -141,6 +147,7 @@ async function play(
   const transactions = hasTransactions ? new TransactionWorkload(cluster) : undefined
   await transactions?.start(slower)
   const archive = hasArchive ? new ArchiveWorkload(cluster) : undefined
+  const copied = transactions && archive?.points.copyAtRandom((point) => point.offsetOf('results', 0) > 0)
   await archive?.start(slower)
   const until = cluster.time.nowMs + faultMs
   while (cluster.time.nowMs < until) {
@@ -162,6 +169,9 @@ async function play(
   await transactions?.checkFinal()
   await archive?.checkFinal(TOPICS)
   await checkLiveness(cluster)
+  const copy = copied?.()
+  if (transactions !== undefined && copy !== undefined) await checkRestore(cluster, transactions.ledger, copy)
+  return copy !== undefined
 }
 
 /**

@@ -17,6 +17,9 @@ import type { LedgerRecord } from './transaction-ledger.ts'
 export const CHAIN_TOPICS = ['inputs', 'tasks', 'results'] as const
 const [INPUTS, TASKS, RESULTS] = CHAIN_TOPICS
 
+export const CHAIN_GROUP = 'splitters'
+export const CHAIN_QUEUE = 'finishers'
+
 const STAGES = ['consumer', 'consumer', 'worker', 'worker'] as const
 type Stage = (typeof STAGES)[number]
 
@@ -102,7 +105,7 @@ export class TransactionChain {
 
   async #consume(client: SimClient): Promise<void> {
     const { pace } = this.#cluster
-    const options = { group: 'splitters', start: 'earliest', delivery: 'effectively-once', sessionTimeout: 2000 * pace } as const
+    const options = { group: CHAIN_GROUP, start: 'earliest', delivery: 'effectively-once', sessionTimeout: 2000 * pace } as const
     await client.tm
       .consumer(INPUTS, options)
       .run((message, { tx }) => this.#copy(client, tx, TASKS, message), { concurrency: 3, ordering: 'key' })
@@ -111,7 +114,7 @@ export class TransactionChain {
   async #work(client: SimClient): Promise<void> {
     const options = { concurrency: 3, lease: 1000 * this.#cluster.pace, retry: { attempts: 100, backoff: '20ms' } }
     await client.tm
-      .queue(TASKS, { group: 'finishers', start: 'earliest' })
+      .queue(TASKS, { group: CHAIN_QUEUE, start: 'earliest' })
       .work((job, { tx }) => this.#copy(client, tx, RESULTS, job), { ...options, delivery: 'effectively-once' })
   }
 

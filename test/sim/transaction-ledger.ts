@@ -31,6 +31,8 @@ export interface LedgerRecord {
   /** The producer id and epoch of the record's batch. */
   readonly producer: string
   outcome: 'open' | 'committed' | 'aborted'
+  /** The offset of the marker, or the last offset of a plain batch. Infinite while the outcome is open. */
+  decidedOffset: number
 }
 
 export class PartitionLedger {
@@ -85,7 +87,8 @@ export class PartitionLedger {
     const { topic, partition } = this
     const producer = `${producerId}/${readProducerEpoch(batch)}`
     const records = readPlainRecords(batch).map(({ offset, key, value }): LedgerRecord => {
-      return { place: `${topic}-${partition}@${offset}`, topic, offset, key: String(key), value: String(value), producer, outcome: 'open' }
+      const undecided = { outcome: 'open', decidedOffset: Number.POSITIVE_INFINITY } as const
+      return { place: `${topic}-${partition}@${offset}`, topic, offset, key: String(key), value: String(value), producer, ...undecided }
     })
     this.records.push(...records)
     if (isTransactionalBatch(batch)) this.open.set(producerId, [...(this.open.get(producerId) ?? []), ...records])
@@ -94,6 +97,7 @@ export class PartitionLedger {
 
   #decide(record: LedgerRecord, isCommitted: boolean): void {
     record.outcome = isCommitted ? 'committed' : 'aborted'
+    record.decidedOffset = this.endOffset - 1
     this.#decided(record)
   }
 }

@@ -34,8 +34,8 @@ const PARTITION_COUNTS: Readonly<Record<string, number>> = {
 const COMPACTED = { 'cleanup.policy': 'compact', 'min.cleanable.dirty.ratio': '0' }
 
 export class TransactionWorkload {
+  readonly ledger: TransactionLedger
   readonly #cluster: SimCluster
-  readonly #ledger: TransactionLedger
   readonly #transfers: Transfers
   readonly #clients: TransferClients
   readonly #kafkaClient: KafkaTransferClient
@@ -52,7 +52,7 @@ export class TransactionWorkload {
     const chance = streamOf(cluster.seed, 'kafka transfers')
     this.#kafkaClient = new KafkaTransferClient(cluster, this.#transfers, chance, chance() < 0.5 ? 'classic' : 'v2')
     this.#chain = new TransactionChain(cluster, streamOf(cluster.seed, 'chain'))
-    this.#ledger = new TransactionLedger(cluster, PARTITION_COUNTS, (record) =>
+    this.ledger = new TransactionLedger(cluster, PARTITION_COUNTS, (record) =>
       (record.topic in TRANSFER_PARTITIONS ? this.#transfers : this.#chain).decided(record),
     )
   }
@@ -92,7 +92,7 @@ export class TransactionWorkload {
       await cluster.advance(200)
     }
     this.#transfers.checkFinal(this.#read)
-    const checks = this.#ledger.partitions.flatMap((ledger) =>
+    const checks = this.ledger.partitions.flatMap((ledger) =>
       cluster.nodes.flatMap((node) => {
         const replica = cluster.partitionOf(node, ledger.topic, ledger.partition)
         return replica === undefined ? [] : [checkReplica(`${replica.name} on node ${node.nodeId}`, replica, ledger)]
@@ -107,7 +107,7 @@ export class TransactionWorkload {
     const { unfinished } = this.#clients
     if (unfinished.length > 0) return `no outcome for the transfers ${unfinished.join(', ')}`
     if (!this.#kafkaClient.isDone) return 'a request of the Kafka client does not succeed'
-    for (const ledger of this.#ledger.partitions) {
+    for (const ledger of this.ledger.partitions) {
       const [open] = ledger.open.values().next().value ?? []
       if (open !== undefined) return `the transaction of producer ${open.producer} at ${open.place} is still open`
       const unread = ledger.topic in TRANSFER_PARTITIONS ? ledger.records.slice(this.#positions.get(ledger)).find(isCommitted) : undefined
@@ -121,7 +121,7 @@ export class TransactionWorkload {
     const consumer = this.#cluster.openClient('auditor').tm.consumer([ACCOUNTS, ACTIVITY], { start: 'earliest', stallTimeout: false })
     try {
       for await (const { topic, partition, offset, value } of consumer) {
-        const ledger = this.#ledger.partitionOf(topic, partition) as PartitionLedger
+        const ledger = this.ledger.partitionOf(topic, partition) as PartitionLedger
         oracles.attempt(() => {
           this.#positions.set(ledger, checkRead('the consumer', ledger, this.#positions.get(ledger) ?? 0, Number(offset), String(value)))
         })

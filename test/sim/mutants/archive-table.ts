@@ -105,6 +105,14 @@ const CHANGES: readonly Mutant[] = [
     find: '[...local, ...archived].map(',
     replace: 'local.map(',
   },
+  {
+    id: 'A15',
+    what: 'a restore point does not hold the high watermarks',
+    file: 'broker/archive/points/point-participant.ts',
+    find: 'return this.#hold?.deferred.add(partition) !== undefined',
+    replace: 'return false',
+    tests: ['test/sim/scenarios/restore-points.test.ts'],
+  },
 ]
 
-export const ARCHIVE_MUTANTS: readonly Mutant[] = CHANGES.map((mutant) => ({ ...mutant, tests: ['test/sim/scenarios/archive.test.ts'] }))
+export const ARCHIVE_MUTANTS: readonly Mutant[] = CHANGES.map((mutant) => ({ tests: ['test/sim/scenarios/archive.test.ts'], ...mutant }))
