@@ -1,4 +1,4 @@
-/** The last step of a run with `--all-features`: verifies the archive, kills the cluster, and restores it into an empty node. */
+/** The last step of a run with `--all-features`: verifies the archive, kills the cluster, and restores its newest point into an empty node. */
 import { createHash, type Hash } from 'node:crypto'
 import { join } from 'node:path'
 import { connect, type Tidemark } from '../../../client/index.ts'
@@ -26,6 +26,7 @@ export async function verifyAndRestore(world: World, store: S3Server, patienceMs
   const verify = async (): Promise<Happened[]> => {
     const archived = await waitUntilArchived(world.admin, patienceMs)
     originals = await withRetries(() => digestsOf(world.admin, archived, world.groups), patienceMs)
+    await withRetries(() => world.admin.admin.archive.createPoint(), patienceMs)
     ends = archived
     const { verifiedBytes, problems } = await withRetries(() => world.admin.admin.archive.verify(), patienceMs)
     return [{ op: 'verified', bytes: verifiedBytes, problems: problems.map((one) => `${one.topic}-${one.partition}: ${one.message}`) }]
@@ -82,7 +83,8 @@ async function restoreDigests(world: World, store: S3Server, ends: Ends, patienc
   try {
     await node.start()
     await using tm = await connect(node.address)
-    await tm.admin.archive.restoreCluster({ replicas: 1 })
+    const { asOf } = await tm.admin.archive.restoreCluster({ replicas: 1 })
+    if (asOf === undefined) throw new Error('the restore has found no restore point')
     return await withRetries(() => digestsOf(tm, ends, world.groups), patienceMs)
   } finally {
     await node.stop('SIGKILL')
