@@ -17,7 +17,7 @@ it.each(CASES)('$title, stored in $folder', async ({ folder, name, nodeId }) => 
   const archive = { url: pathToFileURL(join(stored.directory, 'archive')).href }
   const { port } = await start(stored, nodeId, { listen: [{ host: '127.0.0.1', port: 0 }], archive })
   const tm = await client(`127.0.0.1:${port}`)
-  if (nodeId === 2) await tm.admin.archive.restoreCluster()
+  if (nodeId === 2) expect((await tm.admin.archive.restoreCluster()).asOf).toBeUndefined()
   expect(await valuesIn(tm, 'orders')).toEqual(ORDERS.slice(2))
   expect(await valuesIn(tm, 'flags')).toEqual(['on'])
   expect(await tm.admin.groups.offsets('billing')).toMatchObject([{ offset: 5n }])
