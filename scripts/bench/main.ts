@@ -25,6 +25,7 @@ import { queue } from './queues.ts'
 import { recovery } from './recovery.ts'
 import { idlePartitions, replication } from './replication.ts'
 import { beginReport, line, publish, publishPart, table, writeReport } from './report.ts'
+import { restorePoint } from './restore-points.ts'
 import { routes } from './routes.ts'
 import { tableLoad } from './tables.ts'
 import { tracing } from './tracing.ts'
@@ -55,6 +56,7 @@ const CASES: readonly Case[] = [
   transactions,
   archiveProduce,
   archiveReads,
+  restorePoint,
   deadLetters,
   delays,
   parkedConsumers,
