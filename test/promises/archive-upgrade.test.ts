@@ -54,7 +54,8 @@ async function transfer(tm: Tidemark, value: string): Promise<void> {
       },
       { bufferBytes: 1 },
     )
-    await (one === value ? outcome : expect(outcome).rejects.toBe(declined))
+    if (one === value) await outcome
+    else await expect(outcome).rejects.toBe(declined)
   }
 }
 

@@ -68,7 +68,8 @@ async function abortedIn(pieces: AsyncIterable<Piece>, endOffset: number, wasCom
     for (const batch of batches.filter((one) => isTransactional(readAttributes(one)))) {
       const [producerId, offset, marker] = [readProducerId(batch), readBaseOffset(batch), readMarker(batch)]
       const begun = open.get(producerId)
-      if (marker === undefined) open.set(producerId, { epoch: readProducerEpoch(batch), firstOffset: offset, ...begun, lastOffset: readLastOffset(batch) })
+      if (marker === undefined)
+        open.set(producerId, { epoch: readProducerEpoch(batch), firstOffset: offset, ...begun, lastOffset: readLastOffset(batch) })
       else open.delete(producerId)
       if (marker?.committed === false && begun !== undefined && !byMarker.has(offset))
         byMarker.set(offset, { producerId, firstOffset: begun.firstOffset, markerOffset: offset })

@@ -97,6 +97,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const cluster = await deploy(new Bucket().options(ON_REQUEST, { settings: { compactionCheckMs: 50 } }))
     const { tm } = cluster
     const { archive } = tm.admin
+    // Otherwise the first point could be taken after the topic is created.
+    await untilArchived(cluster)
     await cluster.createTopic('prices', { partitions: 1, configs: COMPACTED })
     await overwrite(tm, 'prices', 'oldest')
     const beforePoints = new Date()

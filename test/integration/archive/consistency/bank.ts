@@ -121,7 +121,10 @@ export async function processTransfers(tm: Tidemark, signal: AbortSignal): Promi
     )
   const keepRunning = async (run: () => Promise<void>): Promise<void> => {
     while (!signal.aborted)
-      await run().catch((error: unknown) => (TidemarkError.from(error).retriable ? sleep(PAUSE_MAX_MS) : Promise.reject(error)))
+      await run().catch((error: unknown) => {
+        if (!TidemarkError.from(error).retriable) throw error
+        return sleep(PAUSE_MAX_MS)
+      })
   }
   await Promise.all([keepRunning(dispatch), keepRunning(pay)])
 }

@@ -8,6 +8,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
+import { inspect } from 'node:util'
 import { expect, it } from 'vitest'
 import type { OpenStore } from '../../../../broker/archive/store/object-store.ts'
 import { openStore } from '../../../../broker/archive/store/open-store.ts'
@@ -71,7 +72,7 @@ it(`${COPIES} copies of the archive each restore one moment`, { timeout: 120_000
         resumedCount += unfinishedCount
       } catch (error) {
         const { stack, actual } = error as Error & { actual?: unknown }
-        failures.push(`copy ${copy.number}: ${stack}\n${String(actual ?? '').slice(0, 1000)}`)
+        failures.push(`copy ${copy.number}: ${stack}\n${inspect(actual).slice(0, 1000)}`)
       }
       if (failures.length > 0) return
     }
@@ -162,9 +163,10 @@ async function takeCopies({ tm, nodes }: SecuredProcesses, store: string, direct
 
 /** Whether compaction has removed a record of the topic. */
 async function isCompacted(tm: Tidemark, topic: string): Promise<boolean> {
-  const records = await contentOf(tm, topic).catch((error: unknown) =>
-    TidemarkError.from(error).code === 'UNKNOWN_TOPIC' ? [] : Promise.reject(error),
-  )
+  const records = await contentOf(tm, topic).catch((error: unknown) => {
+    if (TidemarkError.from(error).code !== 'UNKNOWN_TOPIC') throw error
+    return []
+  })
   return Map.groupBy(records, ({ partition }) => partition)
     .values()
     .some((own) => own.some(({ offset }, at) => offset !== at))
