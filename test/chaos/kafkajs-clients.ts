@@ -56,6 +56,26 @@ interface RequestQueue {
   scheduleCheckPendingRequests(this: RequestQueue): void
 }
 
+/**
+ * Works around a third kafkajs bug. If it replaces its seed connection during a metadata request, it uses the new one for the old one's node.
+ * It then sends Produce requests without records, and reports success. Here the refresh sees no seed, so each node gets its own connection.
+ */
+const { prototype: brokerPool } = createRequire(import.meta.url)('kafkajs/src/cluster/brokerPool.js') as { prototype: BrokerPool }
+const { refreshMetadata } = brokerPool
+brokerPool.refreshMetadata = function (topics) {
+  const withoutSeed = new Proxy(this, {
+    get(pool, name) {
+      const value: unknown = name === 'seedBroker' ? { connectionPool: {} } : Reflect.get(pool, name)
+      return typeof value === 'function' ? value.bind(pool) : value
+    },
+  })
+  return refreshMetadata.call(withoutSeed, topics)
+}
+
+interface BrokerPool {
+  refreshMetadata(this: BrokerPool, topics: readonly string[]): Promise<void>
+}
+
 export const REACH = { connectionTimeout: 3000, requestTimeout: 5000, retry: { retries: 8, initialRetryTime: 100, maxRetryTime: 1000 } }
 const COMMIT_TRIES = 5
 const COMMIT_AGAIN_MS = 300
