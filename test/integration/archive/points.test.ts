@@ -98,7 +98,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const { tm } = cluster
     const { archive } = tm.admin
     // Otherwise the first point could be taken after the topic is created.
-    await untilArchived(cluster)
+    await archive.createPoint()
     await cluster.createTopic('prices', { partitions: 1, configs: COMPACTED })
     await overwrite(tm, 'prices', 'oldest')
     const beforePoints = new Date()
