@@ -176,7 +176,7 @@ it('every result, event and error of the public API works with JSON.stringify', 
   await useTransactions(tm)
   await useDeliveries(tm)
   await untilArchived(cluster)
-  await Promise.all([tm.admin.archive.list(), tm.admin.archive.verify()])
+  await Promise.all([tm.admin.archive.list(), tm.admin.archive.verify(), tm.admin.archive.createPoint()])
   await tm.admin.archive.restoreTopic('orders', { as: 'restored' })
   await untilArchived(cluster)
   await cluster.close()
