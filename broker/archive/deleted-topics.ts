@@ -2,6 +2,7 @@
  * Purges the objects of topics that were deleted or have left the archive. The first pass writes a marker with the time, and a pass after
  * `archive.kept` deletes the objects. A topic that is unknown because the metadata was rolled back is kept (`diverged.ts`).
  */
+import { isReleased } from '../../controller/metadata/archives.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { removedVersion } from '../../controller/metadata/removed-topics.ts'
 import { RestorePoint } from '../../protocol/gen/tidemark/v1/archive_records.ts'
@@ -39,7 +40,7 @@ export async function purgeDeletedTopics(services: ArchiveServices): Promise<voi
 
 function isAbandoned(services: ArchiveServices, topicId: string): boolean {
   const topic = topicById(services.node.view.image, topicId)
-  return topic === undefined || (!topic.config.isArchived && topic.archives === undefined)
+  return topic === undefined || (!topic.config.isArchived && (topic.archives?.values().every(isReleased) ?? true))
 }
 
 /** Keeps a topic whose last manifest is not followed by a deletion in this cluster's metadata. */

@@ -2,6 +2,7 @@
 import { type ArchiveState, EMPTY_ARCHIVE } from '../../controller/metadata/archives.ts'
 import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { EpochStart } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { countOffsets } from '../../protocol/offset-gaps.ts'
 import { topicIdOfKey } from './layout.ts'
 
 /** The number of leader epochs for which readers can detect a truncation below the start of the local log. */
@@ -95,11 +96,11 @@ export function isBorrowed({ key, url }: Extent, folder: string): boolean {
 
 /** Returns the archive state for a manifest. Its sizes are estimates for the page or object that contains the start offset. */
 export function summarize(manifest: Manifest, name: string, folder: string): ArchiveState {
-  const { startOffset, endOffset, epochs, hasTransactions, restoredOffset } = manifest
+  const { startOffset, endOffset, epochs, hasTransactions, restoredOffset, gaps } = manifest
   const extents = [...manifest.pages, ...manifest.objects]
   const borrowed = extents.filter((extent) => isBorrowed(extent, folder))
   const retained = ({ baseOffset, endOffset: end, sizeBytes }: Extent): number =>
-    Math.ceil(sizeBytes * Math.min(1, Math.max(0, end - startOffset) / (end - baseOffset)))
+    Math.ceil(sizeBytes * Math.min(1, countOffsets(gaps, startOffset, end) / Math.max(1, countOffsets(gaps, baseOffset, end))))
   return {
     ...EMPTY_ARCHIVE,
     manifest: name,
@@ -108,6 +109,7 @@ export function summarize(manifest: Manifest, name: string, folder: string): Arc
     epochs,
     hasTransactions,
     restoredOffset,
+    ...(gaps && { gaps }),
     sizeBytes: extents.reduce((sum, extent) => sum + retained(extent), 0),
     borrowedBytes: sizeOf(borrowed),
     lenderIds: [...new Set(borrowed.map(({ key }) => topicIdOfKey(key)))],

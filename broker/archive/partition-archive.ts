@@ -1,5 +1,5 @@
 /** The archive of one partition during one leader epoch. Decides which work is due, and runs one step of it at a time. */
-import { archivedBelow } from '../../controller/metadata/archives.ts'
+import { archivedBelow, isReleased } from '../../controller/metadata/archives.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { cancelled } from '../../protocol/retry.ts'
@@ -105,7 +105,7 @@ export class PartitionArchive implements LedArchive {
   get progress(): PartitionProgress | undefined {
     const { partition, services } = this.#writer
     const isCopied = isCopying(this.#writer)
-    if (!isCopied && partition.archiveState === undefined) return undefined
+    if (!isCopied && isReleased(partition.archiveState)) return undefined
     const nowMs = services.node.runtime.clock.monotonic()
     const hasPending = isCopied && partition.isLeader && this.#pendingBelow > this.#archivedBelow
     const sinceMs = Math.min(this.#pendingSinceMs ?? nowMs, this.#blockedSinceMs(nowMs) ?? nowMs)
@@ -270,7 +270,7 @@ export class PartitionArchive implements LedArchive {
       return [this.#isReconciled ? 'download' : 'reconcile']
     }
     if (!partition.isLeader) return []
-    if (!partition.config.isArchived && !partition.isTiered) return state === undefined ? [] : ['release']
+    if (!partition.config.isArchived && !partition.isTiered) return isReleased(state) ? [] : ['release']
     if (!services.isActive()) return []
     const steps: Step[] = this.#isUploadDue(nowMs) ? ['upload'] : []
     if (!this.#isReconciled && (state !== undefined || isCopying(this.#writer))) return ['reconcile']

@@ -10,7 +10,7 @@ import { sizeOf } from './manifest.ts'
 /** Rejects with `ARCHIVE_CORRUPT` if the manifest is missing or invalid. */
 export async function readManifest(store: DocumentStore, key: string, signal: AbortSignal): Promise<Manifest> {
   const manifest = await readDocument(store, key, Manifest, signal)
-  const problem = problemOf(manifest.pages, manifest.objects)
+  const problem = problemOf(manifest.pages, manifest.objects) ?? problemOfGaps(manifest)
   if (problem !== undefined) throw corruptObject(store, key, problem)
   return manifest
 }
@@ -27,6 +27,11 @@ function problemOf(pages: readonly Extent[], objects: readonly Extent[]): string
   const invalid = pages.find(isEmpty) ?? objects.find((object) => !matchesChunks(object))
   if (invalid !== undefined) return `has inconsistent offsets or sizes in its entry for offset ${invalid.baseOffset}`
   return Number.isSafeInteger(sizeOf(pages) + sizeOf(objects)) ? undefined : 'has a total size that is out of range'
+}
+
+function problemOfGaps({ gaps }: Manifest): string | undefined {
+  const invalid = gaps?.ranges.find((gap, at, all) => gap.endOffset <= gap.startOffset || gap.startOffset <= (all[at - 1]?.endOffset ?? -1))
+  return invalid && `has an invalid range of skipped offsets at offset ${invalid.startOffset}`
 }
 
 /** Whether the chunks cover exactly the offsets and bytes of the object. Readers would skip the offsets that no chunk covers. */

@@ -110,6 +110,11 @@ export class Partition implements LogListener, ParkingPlace {
     return this.#archiveState
   }
 
+  /** The offsets that restores have skipped. */
+  get gaps(): ArchiveState['gaps'] {
+    return this.#archiveState?.gaps
+  }
+
   /** True if some retained records are only in the archive, or are about to be. */
   get isTiered(): boolean {
     const state = this.#archiveState

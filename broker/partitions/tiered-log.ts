@@ -12,6 +12,9 @@ import type { TransactionalLog } from '../../log/committed-reads.ts'
 import { checkOffsetIn, type PartitionLog } from '../../log/partition-log.ts'
 import type { TimedOffset } from '../../log/time-lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { NO_LEADER_EPOCH } from '../../protocol/ids.ts'
+import { gapAt, skipGap } from '../../protocol/offset-gaps.ts'
+import { emptyBatch } from './gap-batches.ts'
 
 /** What readers and retention use of a partition. Without an archive, it is the local log itself. */
 export type PartitionRecords = TransactionalLog &
@@ -94,8 +97,11 @@ export class TieredLog implements PartitionRecords {
     return { aborted: { dropCount, findInMemory: (from, endOffset) => (local === undefined ? [] : local.findInMemory(from, endOffset)) } }
   }
 
+  /** An offset in a gap stays valid until a record after the gap is deleted, because its reader has missed nothing before that. */
   checkOffset(offset: number): void {
-    checkOffsetIn(this.#replica.log, offset, this.logStartOffset)
+    const { log, archiveState } = this.#replica
+    const start = this.logStartOffset
+    checkOffsetIn(log, offset < start && skipGap(archiveState?.gaps, offset) >= start ? start : offset, start)
   }
 
   /** For an epoch older than those that the metadata lists, the end offset is an upper bound. */
@@ -111,18 +117,20 @@ export class TieredLog implements PartitionRecords {
   /** Resolves when the archived batch at `offset` can be read without waiting for the store. */
   async download(offset: number): Promise<void> {
     this.checkOffset(offset)
-    await (await this.#archive()).reader.download(offset)
+    if (gapAt(this.#replica.archiveState?.gaps, offset) === undefined) await (await this.#archive()).reader.download(offset)
   }
 
   readCached(offset: number, maxBytes: number, endOffset: number): Buffer[] | undefined {
     const { log } = this.#replica
     this.checkOffset(offset)
-    return offset < log.logStartOffset ? undefined : log.readCached(offset, maxBytes, endOffset)
+    return this.#readGap(offset, endOffset) ?? (offset < log.logStartOffset ? undefined : log.readCached(offset, maxBytes, endOffset))
   }
 
   async read(offset: number, maxBytes: number, endOffset: number, isSuspect = false): Promise<Buffer[]> {
     const { log } = this.#replica
     this.checkOffset(offset)
+    const filler = this.#readGap(offset, endOffset)
+    if (filler !== undefined) return filler
     if (offset >= log.logStartOffset) {
       try {
         return await log.read(offset, maxBytes, endOffset, isSuspect)
@@ -175,6 +183,12 @@ export class TieredLog implements PartitionRecords {
 
   async deleteRecordsBefore(offset: number): Promise<number> {
     return (await this.#archive()).retention.deleteRecordsBefore(offset)
+  }
+
+  /** For an offset in a gap, returns an empty batch at the gap's end. The stored one may be deleted, or only in the archive. */
+  #readGap(offset: number, endOffset: number): Buffer[] | undefined {
+    const gap = gapAt(this.#replica.archiveState?.gaps, offset)
+    return gap && (gap.endOffset <= endOffset ? [emptyBatch(gap.endOffset - 1, NO_LEADER_EPOCH)] : [])
   }
 
   /** Runs a lookup in both tiers. Repeats it if a start offset has moved past records that it should have found or omitted. */

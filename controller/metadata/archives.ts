@@ -40,6 +40,16 @@ export function isTiered({ startOffset, localStartOffset }: ArchiveState): boole
   return localStartOffset > startOffset
 }
 
+/** Whether the partition has no archive state, or one that only remains for its gaps. */
+export function isReleased(state: ArchiveState | undefined): boolean {
+  return state === undefined || (state.manifest === '' && state.gaps !== undefined)
+}
+
+/** The offsets that restores have skipped in a partition. */
+export function gapsOf(topic: TopicMetadata | undefined, partition: number): ArchiveState['gaps'] {
+  return topic?.archives?.get(partition)?.gaps
+}
+
 export function archiveRecord(topicId: string, partition: number, state: ArchiveState | undefined): MetadataRecord {
   return { record: { $case: 'archive', value: { topicId, partition, state } } }
 }
@@ -89,17 +99,19 @@ function epochRecord(topic: TopicMetadata, partition: number, epoch: number): Me
 function nextState(topic: TopicMetadata, current: ArchiveState | undefined, commit: ArchiveCommit): ArchiveState | undefined {
   const { state, replacedManifest, partition } = commit
   const before = current ?? EMPTY_ARCHIVE
+  const { startOffset, restoredOffset, gaps } = before
   const conflict = (why: string): TidemarkError =>
     new TidemarkError('INVALID_UPDATE_VERSION', `cannot change the archive of ${topic.name}-${partition}: ${why}`)
   if (state === undefined) {
     if (isTiered(before)) throw conflict('it has records that are not on the disks')
-    return undefined
+    return gaps && { ...EMPTY_ARCHIVE, startOffset, restoredOffset, gaps }
   }
   // A retry finds its own manifest.
   if (replacedManifest !== undefined && before.manifest !== replacedManifest && before.manifest !== state.manifest)
     throw conflict(`its manifest is ${before.manifest || 'missing'}`)
   const after = {
     ...(replacedManifest === undefined ? before : state),
+    ...(gaps && { gaps }),
     startOffset: Math.max(before.startOffset, state.startOffset),
     localStartOffset: Math.max(before.localStartOffset, state.localStartOffset),
   }

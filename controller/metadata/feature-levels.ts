@@ -45,6 +45,7 @@ const FEATURES = {
   'log-reports': { level: 7, title: 'the comparison of logs before an election' },
   'archive-epochs': { level: 7, title: 'continuing an archive that is newer than the metadata' },
   'restore-points': { level: 7, title: 'restore points' },
+  'offset-gaps': { level: 7, title: 'skipping offsets in a restore' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

@@ -13,7 +13,7 @@ import { topicById, undrainedBrokers } from '../../../controller/metadata/lookup
 import { imageToSnapshot } from '../../../controller/metadata/snapshot.ts'
 import type { RequestOf } from '../../../controller/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { AUDIT_TOPIC, isInternalTopic, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { AUDIT_TOPIC, isInternalTopic, SCHEDULED_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
@@ -39,10 +39,14 @@ const PRODUCER_ID_MARGIN = 1_000_000_000
 const NOT_ONE_MOMENT =
   'the newest records are not from one moment, so transactions can be torn, and groups, queues and routes can repeat or omit work'
 
+const OFFSETS_REUSED =
+  'offsets are reused: if the old cluster had later records, new records get their webhook ids, route origins and job ids, and consumers with offsets outside the cluster skip new records'
+
 export interface RestoreClusterRequest extends PointChoice {
   readonly source: ArchiveSource | undefined
   /** The highest replication factor to use, or 0 to keep each topic's own. */
   readonly replicas: number
+  readonly reuseOffsets?: boolean | undefined
 }
 
 export interface RestoreClusterResponse {
@@ -68,6 +72,7 @@ interface Restore {
   /** The metadata that is restored. */
   readonly archived: MetadataImage
   readonly replicasMax: number
+  readonly reusesOffsets: boolean
 }
 
 export async function restoreCluster(
@@ -81,7 +86,8 @@ export async function restoreCluster(
   if (catalog.clusterId === image.clusterId) throw refusal(catalog, 'it is this cluster; restore its topics one at a time')
   const point = await clusterPoint(services, catalog, request, context.signal)
   const archived = point?.image ?? catalog.image
-  const restore = { context, services, catalog, point, archived, replicasMax: request.replicas || Number.POSITIVE_INFINITY }
+  const reusesOffsets = request.reuseOffsets === true
+  const restore = { context, services, catalog, point, archived, reusesOffsets, replicasMax: request.replicas || Number.POSITIVE_INFINITY }
   // The newest state of the transactions would not match the other topics. Without it, the open ones are aborted.
   const topics = point?.topics() ?? (await catalog.topics()).filter(({ isDeleted, name }) => !isDeleted && name !== TRANSACTION_STATE_TOPIC)
   checkTarget(restore, image, topics)
@@ -108,6 +114,7 @@ export async function restoreCluster(
     ),
     ...(done && archived.version === 0 ? ['the archive has no metadata snapshot, so users, ACLs and settings are missing'] : []),
     ...(done && point === undefined ? [request.latest ? NOT_ONE_MOMENT : `the archive has no restore point; ${NOT_ONE_MOMENT}`] : []),
+    ...(done && reusesOffsets ? [OFFSETS_REUSED] : []),
     ...(done ? await laterTopicWarnings(restore) : []),
     ...(done ? await divergedWarnings(restore) : []),
     ...(done && keepsAudit
@@ -181,7 +188,15 @@ async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[])
     const configs = { ...(topicById(archived, topicId)?.configs ?? source.configs) }
     const target = { name, topicId, replicas: Math.min(source.replicas, replicasMax), configs }
     const correction = correctionFor(name, { image: services.node.view.image, point, nowMs: Math.floor(services.node.time.atMost()) })
-    return prepareTopic(services, { catalog, source, target, point, correction, signal: context.signal })
+    // The id of a delayed record contains its offset. The offsets of the other internal topics identify nothing.
+    const skipsOffsets = !restore.reusesOffsets && (!isInternalTopic(name) || name === SCHEDULED_TOPIC)
+    const one = await prepareTopic(services, { catalog, source, target, point, correction, skipsOffsets, signal: context.signal })
+    const laterPartitions = Math.max(stored.partitions, topicById(catalog.image, topicId)?.partitions.length ?? 0)
+    if (laterPartitions > source.partitions)
+      one.warnings.push(
+        `topic ${name} grew from ${source.partitions} to ${laterPartitions} partitions after the restore point; if you add them again, they start at offset 0, and their records get the ids of lost ones`,
+      )
+    return one
   })
   if (prepared.length > 0) await send(restore, { topics: prepared.map((one) => one.topic) })
   return prepared.filter(({ info }) => visibleTo(context.access)(info.name))

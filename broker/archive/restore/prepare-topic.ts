@@ -2,11 +2,14 @@
  * Prepares the restore of a topic. Each partition gets a first manifest in its own folder that lists the source's pages and objects. No
  * records are copied yet, so the time does not depend on the topic's size.
  */
+import { enableFeature } from '../../../controller/enable-feature.ts'
+import { type ArchiveState, EMPTY_ARCHIVE } from '../../../controller/metadata/archives.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import type { BatchesWithAborted } from '../../../log/committed-reads.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { RestoredPartition, RestoredTopic } from '../../../protocol/gen/tidemark/v1/controller.ts'
+import { countOffsets, skipGap } from '../../../protocol/offset-gaps.ts'
 import { isCompacted, parseTopicConfig } from '../../../protocol/topic-config.ts'
 import { type ArchivedTopic, type Catalog, type NewestManifest, newestEpoch } from '../catalog.ts'
 import { ObjectBuilder } from '../chunks.ts'
@@ -20,6 +23,7 @@ import { type Correction, correctingBatches } from './corrections.ts'
 import { cutAt, type WriteObject } from '../cut.ts'
 import { cutAtPoint } from './cut-at-point.ts'
 import type { PartitionAtPoint, PointSource } from './point-source.ts'
+import { extendTo, firstNewOffset, restoredGaps } from './skip-offsets.ts'
 
 /**
  * A restored partition's leader epoch is this much above the last one in the archive. Groups, queues and clients may know later epochs of
@@ -36,6 +40,8 @@ export interface TopicRestore {
   readonly point?: PointSource | undefined
   readonly untilMs?: number | undefined
   readonly includeDeleted?: boolean
+  /** Set if records may have been lost. New records then start after a gap, so that they do not get the lost records' offsets. */
+  readonly skipsOffsets?: boolean
   readonly correction?: Correction | undefined
   readonly signal: AbortSignal
 }
@@ -46,6 +52,10 @@ export interface RestoredRange {
   readonly startOffset: number
   readonly endOffset: number
   readonly sizeBytes: number
+  /** The offset of the first new record, if the restore has skipped offsets. */
+  readonly nextOffset?: number
+  /** How many offsets of the range earlier restores have skipped, if any. */
+  readonly skippedOffsets?: number
 }
 
 export interface RestoredTopicInfo {
@@ -78,9 +88,11 @@ interface PreparedPartition {
 }
 
 export async function prepareTopic(services: ArchiveServices, restore: TopicRestore): Promise<PreparedTopic> {
+  if (restore.skipsOffsets) await enableFeature(services.node, 'offset-gaps', restore.signal)
+  const nowMs = Math.ceil(services.node.time.atMost())
   const numbers = Array.from({ length: restore.source.partitions }, (_, partition) => partition)
   const partitions = await inParallel(numbers, (partition) =>
-    preparePartition(services, restore, partition).catch((error: unknown) => rethrow(error, restore, partition)),
+    preparePartition(services, restore, partition, nowMs).catch((error: unknown) => rethrow(error, restore, partition)),
   )
   const cuts = partitions.flatMap(({ cutMs }) => cutMs ?? [])
   const isGone =
@@ -155,7 +167,12 @@ async function checkBorrowed({ stores }: ArchiveServices, manifest: Manifest, fo
   }
 }
 
-async function preparePartition(services: ArchiveServices, restore: TopicRestore, partition: number): Promise<PreparedPartition> {
+async function preparePartition(
+  services: ArchiveServices,
+  restore: TopicRestore,
+  partition: number,
+  nowMs: number,
+): Promise<PreparedPartition> {
   const { node, stores } = services
   const { catalog, source, target, point, signal } = restore
   const store = await stores.at()
@@ -165,8 +182,8 @@ async function preparePartition(services: ArchiveServices, restore: TopicRestore
   // The folder has manifests if the same cluster was restored here before.
   const lastEpochs = [newest?.leaderEpoch ?? 0, known?.partitions[partition]?.leaderEpoch ?? 0, await newestEpoch(store, folder, signal)]
   const leaderEpoch = Math.max(...lastEpochs) + EPOCH_MARGIN
-  const laterCount = point === undefined ? 0 : Math.max(0, (newest?.manifest.endOffset ?? 0) - (atPoint?.endOffset ?? 0))
-  if (archived === undefined) {
+  const laterCount = point === undefined ? 0 : countOffsets(newest?.manifest.gaps, atPoint?.endOffset ?? 0, newest?.manifest.endOffset ?? 0)
+  if (archived === undefined && !restore.skipsOffsets) {
     const range = { partition, startOffset: 0, endOffset: 0, sizeBytes: 0 }
     return { restored: { leaderEpoch, archive: undefined }, range, laterCount, newestMs: 0, warning }
   }
@@ -178,7 +195,8 @@ async function preparePartition(services: ArchiveServices, restore: TopicRestore
     await store.put(extent.key, builder.parts, signal)
     return extent
   }
-  let whole = borrow(services, restore, archived, known?.archives?.get(partition)?.startOffset ?? 0)
+  let whole =
+    archived === undefined ? emptyManifest(0) : borrow(services, restore, archived, known?.archives?.get(partition)?.startOffset ?? 0)
   if (point !== undefined && atPoint !== undefined) {
     const participant = { kind: 'partition', topic: source.name, topicId: source.topicId, partition } as const
     await checkBorrowed(services, whole, partitionFolder(catalog.clusterId, source.topicId, partition), signal)
@@ -190,17 +208,39 @@ async function preparePartition(services: ArchiveServices, restore: TopicRestore
   const cut = later === undefined ? whole : await cutAt(whole, later.offset, stores, write)
   const corrected = await withCorrections(services, cut, restore.correction, write)
   const restoredOffset = Math.max(corrected.startOffset, corrected.endOffset)
+  const archivedEnd = Math.max(restoredOffset, newest?.manifest.startOffset ?? 0, newest?.manifest.endOffset ?? 0)
+  const nextOffset = restore.skipsOffsets ? firstNewOffset(nowMs, archivedEnd) : restoredOffset
+  if (!Number.isSafeInteger(nextOffset))
+    throw new TidemarkError('ARCHIVE_CORRUPT', `its manifest ends at offset ${archivedEnd}, which is out of range`)
+  const extended = restore.skipsOffsets ? await extendTo(corrected, nextOffset, write) : corrected
+  const gaps = restoredGaps(archived?.gaps, restoredOffset, nextOffset)
   const { name: topicName, replicas, configs } = target
   const topic = { name: topicName, partitions: source.partitions, replicas, configs, metadataVersion: node.view.image.version }
-  const manifest = { ...corrected, topic, restoredOffset, restoredMs: Math.ceil(node.time.atMost()) }
+  const manifest = { ...extended, topic, gaps, restoredOffset, restoredMs: nowMs }
   const name = manifestName(leaderEpoch, RESTORE_MANIFEST_NUMBER)
   await store.put(manifestFolder(folder) + name, encodeDocument(Manifest, manifest), signal)
 
   const isDownloaded = isCompacted(parseTopicConfig({ 'cleanup.policy': policyOf(restore) }))
-  const archive = { ...summarize(manifest, name, folder), localStartOffset: isDownloaded ? 0 : restoredOffset }
-  const range = { partition, startOffset: manifest.startOffset, endOffset: restoredOffset, sizeBytes: archive.sizeBytes }
+  const archive = { ...summarize(manifest, name, folder), localStartOffset: isDownloaded ? 0 : nextOffset }
+  const range = restoredRange(partition, archive)
   const newestMs = [...cut.pages, ...cut.objects].reduce((max, { maxTimestamp }) => Math.max(max, maxTimestamp), 0)
-  return { restored: { leaderEpoch, archive }, range, cutMs: later?.timestampMs, laterCount, newestMs }
+  return { restored: { leaderEpoch, archive }, range, cutMs: later?.timestampMs, laterCount, newestMs, warning }
+}
+
+/** Describes what a partition was restored with. */
+export function restoredRange(partition: number, state: ArchiveState = EMPTY_ARCHIVE): RestoredRange {
+  const { restoredOffset: endOffset, sizeBytes, gaps } = state
+  const startOffset = Math.min(state.startOffset, endOffset)
+  const nextOffset = skipGap(gaps, endOffset)
+  const skippedOffsets = endOffset - startOffset - countOffsets(gaps, startOffset, endOffset)
+  return {
+    partition,
+    startOffset,
+    endOffset,
+    sizeBytes,
+    ...(nextOffset > endOffset && { nextOffset }),
+    ...(skippedOffsets > 0 && { skippedOffsets }),
+  }
 }
 
 function policyOf({ source, target }: TopicRestore): string {

@@ -21,9 +21,11 @@ import {
 import { readBatchSize, readLastOffset } from '../../../protocol/batch-header.ts'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { gapAt } from '../../../protocol/offset-gaps.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
+import { markerIfEmpty } from '../../partitions/gap-batches.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { leadershipUnknown, replicaCorrupt } from '../../partitions/partition-errors.ts'
 import type { ParkedFetch, ParkingPlace } from '../../partitions/purgatory.ts'
@@ -346,7 +348,8 @@ class FetchOperation implements PendingFetch {
     const { isolation = 'committed' } = this.#request
     const isFiltered = isolation === 'committed' && partition.records.transactions !== undefined
     const batches = withinBudget(isFiltered ? withoutAborted(read) : read.batches, budgetBytes, isFirst)
-    const result = resultOf(partition, this.#endOffsetOf(partition), batches)
+    const mayNeedMarker = isolation !== 'committed' && partition.gaps !== undefined
+    const result = resultOf(partition, this.#endOffsetOf(partition), mayNeedMarker ? markerIfEmpty(batches) : batches)
     return isolation === 'client-filtered' && read.aborted.length > 0 ? { ...result, aborted: read.aborted } : result
   }
 
@@ -414,10 +417,12 @@ function isBeyondEnd({ log }: Partition, { offset }: FetchPartition): boolean {
 }
 
 /** Throws `LOG_TRUNCATED` if the log has diverged from what the consumer read, which happens when it is truncated and then grows again. */
-function checkNotTruncated({ records: log, name }: Partition, { offset, lastEpoch }: FetchPartition): void {
+function checkNotTruncated({ records: log, name, gaps }: Partition, { offset, lastEpoch }: FetchPartition): void {
   if (lastEpoch === undefined || offset <= log.logStartOffset) return
   const { endOffset } = log.epochEnd(lastEpoch)
   if (endOffset >= offset && lastEpoch <= log.latestEpoch) return
+  // The consumer has read records that a restore has lost, but no other records have taken their offsets.
+  if (gapAt(gaps, offset - 1) !== undefined) return
   throw new TidemarkError(
     'LOG_TRUNCATED',
     `the records read from ${name} up to offset ${offset} in leader epoch ${lastEpoch} were truncated: the log diverges at offset ${Math.min(endOffset, offset)}`,

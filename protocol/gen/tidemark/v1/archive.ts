@@ -250,6 +250,12 @@ export interface RestoredRange {
   startOffset: number;
   endOffset: number;
   sizeBytes: number;
+  /** The offset of the first new record. Set if the restore has skipped the offsets from `end_offset` to there. */
+  nextOffset?:
+    | number
+    | undefined;
+  /** How many offsets of the range earlier restores have skipped. Absent if there are none. */
+  skippedOffsets?: number | undefined;
 }
 
 /** The cluster to restore. */
@@ -266,6 +272,8 @@ export interface RestoreClusterRequest {
     | undefined;
   /** Restores the newest archived records of each partition instead of a restore point. They are not from one moment. */
   latest: boolean;
+  /** New records continue at the restored end offsets, so they get the ids of any lost records. For planned migrations. */
+  reuseOffsets?: boolean | undefined;
 }
 
 /** The progress of a cluster restore. */
@@ -2272,7 +2280,7 @@ export const RestoredTopicInfo: MessageFns<RestoredTopicInfo> = {
 };
 
 function createBaseRestoredRange(): RestoredRange {
-  return { partition: 0, startOffset: 0, endOffset: 0, sizeBytes: 0 };
+  return { partition: 0, startOffset: 0, endOffset: 0, sizeBytes: 0, nextOffset: undefined, skippedOffsets: undefined };
 }
 
 export const RestoredRange: MessageFns<RestoredRange> = {
@@ -2288,6 +2296,12 @@ export const RestoredRange: MessageFns<RestoredRange> = {
     }
     if (message.sizeBytes !== 0) {
       writer.uint32(32).uint64(message.sizeBytes);
+    }
+    if (message.nextOffset !== undefined) {
+      writer.uint32(40).uint64(message.nextOffset);
+    }
+    if (message.skippedOffsets !== undefined) {
+      writer.uint32(48).uint64(message.skippedOffsets);
     }
     return writer;
   },
@@ -2337,6 +2351,22 @@ export const RestoredRange: MessageFns<RestoredRange> = {
             message.sizeBytes = longToNumber(reader.uint64());
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.nextOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.skippedOffsets = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2358,12 +2388,14 @@ export const RestoredRange: MessageFns<RestoredRange> = {
     message.startOffset = object.startOffset ?? 0;
     message.endOffset = object.endOffset ?? 0;
     message.sizeBytes = object.sizeBytes ?? 0;
+    message.nextOffset = object.nextOffset ?? undefined;
+    message.skippedOffsets = object.skippedOffsets ?? undefined;
     return message;
   },
 };
 
 function createBaseRestoreClusterRequest(): RestoreClusterRequest {
-  return { source: undefined, replicas: 0, untilMs: undefined, latest: false };
+  return { source: undefined, replicas: 0, untilMs: undefined, latest: false, reuseOffsets: undefined };
 }
 
 export const RestoreClusterRequest: MessageFns<RestoreClusterRequest> = {
@@ -2379,6 +2411,9 @@ export const RestoreClusterRequest: MessageFns<RestoreClusterRequest> = {
     }
     if (message.latest !== false) {
       writer.uint32(32).bool(message.latest);
+    }
+    if (message.reuseOffsets !== undefined) {
+      writer.uint32(40).bool(message.reuseOffsets);
     }
     return writer;
   },
@@ -2428,6 +2463,14 @@ export const RestoreClusterRequest: MessageFns<RestoreClusterRequest> = {
             message.latest = reader.bool();
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.reuseOffsets = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2451,6 +2494,7 @@ export const RestoreClusterRequest: MessageFns<RestoreClusterRequest> = {
     message.replicas = object.replicas ?? 0;
     message.untilMs = object.untilMs ?? undefined;
     message.latest = object.latest ?? false;
+    message.reuseOffsets = object.reuseOffsets ?? undefined;
     return message;
   },
 };

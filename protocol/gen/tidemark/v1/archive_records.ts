@@ -3,6 +3,7 @@
 
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
+import { OffsetGaps } from "./log.ts";
 import { EpochStart, MetadataSnapshot } from "./metadata.ts";
 
 export const protobufPackage = "tidemark.v1";
@@ -34,6 +35,8 @@ export interface Manifest {
   /** For a restored partition: when it was restored, in milliseconds since the Unix epoch, and its end offset at that time. */
   restoredMs: number;
   restoredOffset: number;
+  /** The offsets that restores have skipped. */
+  gaps?: OffsetGaps | undefined;
 }
 
 /** Describes the topic, so that it can be restored without a metadata snapshot that includes it. */
@@ -124,6 +127,7 @@ function createBaseManifest(): Manifest {
     compactedOffset: 0,
     restoredMs: 0,
     restoredOffset: 0,
+    gaps: undefined,
   };
 }
 
@@ -164,6 +168,9 @@ export const Manifest: MessageFns<Manifest> = {
     }
     if (message.restoredOffset !== 0) {
       writer.uint32(96).uint64(message.restoredOffset);
+    }
+    if (message.gaps !== undefined) {
+      OffsetGaps.encode(message.gaps, writer.uint32(106).fork()).join();
     }
     return writer;
   },
@@ -277,6 +284,14 @@ export const Manifest: MessageFns<Manifest> = {
             message.restoredOffset = longToNumber(reader.uint64());
             continue;
           }
+          case 13: {
+            if (tag !== 106) {
+              break;
+            }
+
+            message.gaps = OffsetGaps.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -308,6 +323,9 @@ export const Manifest: MessageFns<Manifest> = {
     message.compactedOffset = object.compactedOffset ?? 0;
     message.restoredMs = object.restoredMs ?? 0;
     message.restoredOffset = object.restoredOffset ?? 0;
+    message.gaps = (object.gaps !== undefined && object.gaps !== null)
+      ? OffsetGaps.fromPartial(object.gaps)
+      : undefined;
     return message;
   },
 };

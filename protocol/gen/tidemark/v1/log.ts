@@ -277,7 +277,25 @@ export interface PartitionOffset {
    * For `at_offset` in a partition that has had transactions: the number of readable records from that offset on. It is exact for at least
    * the first 256 KiB. Beyond them, markers and aborted records are counted too.
    */
-  recordCount?: number | undefined;
+  recordCount?:
+    | number
+    | undefined;
+  /** Set for the latest offset of a partition in which a restore has skipped offsets. */
+  gaps?: OffsetGaps | undefined;
+}
+
+/** The offsets that restores have skipped in a partition. They have no records, so subtract them when counting records. */
+export interface OffsetGaps {
+  /** In ascending order, and never adjacent. They can be below the log start offset. */
+  ranges: OffsetGap[];
+}
+
+/** A range of skipped offsets. */
+export interface OffsetGap {
+  /** One past the last restored record. */
+  startOffset: number;
+  /** The offset of the first record after the restore. */
+  endOffset: number;
 }
 
 /** Partitions to delete the oldest records from. Each succeeds or fails independently. */
@@ -369,7 +387,11 @@ export interface PartitionLogDescription {
   sizeBytes: number;
   segmentCount: number;
   /** One past the last record that read-committed consumers may read. If absent, it equals the high watermark. */
-  lastStableOffset?: number | undefined;
+  lastStableOffset?:
+    | number
+    | undefined;
+  /** Set if a restore has skipped offsets. */
+  gaps?: OffsetGaps | undefined;
 }
 
 function createBaseOpenStream(): OpenStream {
@@ -1863,6 +1885,7 @@ function createBasePartitionOffset(): PartitionOffset {
     leaderEpoch: 0,
     highWatermark: undefined,
     recordCount: undefined,
+    gaps: undefined,
   };
 }
 
@@ -1894,6 +1917,9 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
     }
     if (message.recordCount !== undefined) {
       writer.uint32(72).uint64(message.recordCount);
+    }
+    if (message.gaps !== undefined) {
+      OffsetGaps.encode(message.gaps, writer.uint32(82).fork()).join();
     }
     return writer;
   },
@@ -1983,6 +2009,14 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
             message.recordCount = longToNumber(reader.uint64());
             continue;
           }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.gaps = OffsetGaps.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2011,6 +2045,131 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
     message.leaderEpoch = object.leaderEpoch ?? 0;
     message.highWatermark = object.highWatermark ?? undefined;
     message.recordCount = object.recordCount ?? undefined;
+    message.gaps = (object.gaps !== undefined && object.gaps !== null)
+      ? OffsetGaps.fromPartial(object.gaps)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseOffsetGaps(): OffsetGaps {
+  return { ranges: [] };
+}
+
+export const OffsetGaps: MessageFns<OffsetGaps> = {
+  encode(message: OffsetGaps, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.ranges) {
+      OffsetGap.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): OffsetGaps {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseOffsetGaps();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.ranges.push(OffsetGap.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<OffsetGaps>, I>>(base?: I): OffsetGaps {
+    return OffsetGaps.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<OffsetGaps>, I>>(object: I): OffsetGaps {
+    const message = createBaseOffsetGaps();
+    message.ranges = object.ranges?.map((e) => OffsetGap.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseOffsetGap(): OffsetGap {
+  return { startOffset: 0, endOffset: 0 };
+}
+
+export const OffsetGap: MessageFns<OffsetGap> = {
+  encode(message: OffsetGap, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.startOffset !== 0) {
+      writer.uint32(8).uint64(message.startOffset);
+    }
+    if (message.endOffset !== 0) {
+      writer.uint32(16).uint64(message.endOffset);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): OffsetGap {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseOffsetGap();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.startOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.endOffset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<OffsetGap>, I>>(base?: I): OffsetGap {
+    return OffsetGap.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<OffsetGap>, I>>(object: I): OffsetGap {
+    const message = createBaseOffsetGap();
+    message.startOffset = object.startOffset ?? 0;
+    message.endOffset = object.endOffset ?? 0;
     return message;
   },
 };
@@ -2562,6 +2721,7 @@ function createBasePartitionLogDescription(): PartitionLogDescription {
     sizeBytes: 0,
     segmentCount: 0,
     lastStableOffset: undefined,
+    gaps: undefined,
   };
 }
 
@@ -2596,6 +2756,9 @@ export const PartitionLogDescription: MessageFns<PartitionLogDescription> = {
     }
     if (message.lastStableOffset !== undefined) {
       writer.uint32(80).uint64(message.lastStableOffset);
+    }
+    if (message.gaps !== undefined) {
+      OffsetGaps.encode(message.gaps, writer.uint32(90).fork()).join();
     }
     return writer;
   },
@@ -2693,6 +2856,14 @@ export const PartitionLogDescription: MessageFns<PartitionLogDescription> = {
             message.lastStableOffset = longToNumber(reader.uint64());
             continue;
           }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.gaps = OffsetGaps.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2722,6 +2893,9 @@ export const PartitionLogDescription: MessageFns<PartitionLogDescription> = {
     message.sizeBytes = object.sizeBytes ?? 0;
     message.segmentCount = object.segmentCount ?? 0;
     message.lastStableOffset = object.lastStableOffset ?? undefined;
+    message.gaps = (object.gaps !== undefined && object.gaps !== null)
+      ? OffsetGaps.fromPartial(object.gaps)
+      : undefined;
     return message;
   },
 };

@@ -3,6 +3,7 @@
 
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
+import { OffsetGaps } from "./log.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -324,6 +325,8 @@ export interface ArchiveState {
   lenderIds: string[];
   /** For a restored partition: its end offset when it was restored. */
   restoredOffset: number;
+  /** The offsets that restores have skipped. They are kept for as long as the partition exists. */
+  gaps?: OffsetGaps | undefined;
 }
 
 /** The offset of the first record of a leader epoch. */
@@ -3024,6 +3027,7 @@ function createBaseArchiveState(): ArchiveState {
     borrowedBytes: 0,
     lenderIds: [],
     restoredOffset: 0,
+    gaps: undefined,
   };
 }
 
@@ -3058,6 +3062,9 @@ export const ArchiveState: MessageFns<ArchiveState> = {
     }
     if (message.restoredOffset !== 0) {
       writer.uint32(80).uint64(message.restoredOffset);
+    }
+    if (message.gaps !== undefined) {
+      OffsetGaps.encode(message.gaps, writer.uint32(90).fork()).join();
     }
     return writer;
   },
@@ -3155,6 +3162,14 @@ export const ArchiveState: MessageFns<ArchiveState> = {
             message.restoredOffset = longToNumber(reader.uint64());
             continue;
           }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.gaps = OffsetGaps.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3182,6 +3197,9 @@ export const ArchiveState: MessageFns<ArchiveState> = {
     message.borrowedBytes = object.borrowedBytes ?? 0;
     message.lenderIds = object.lenderIds?.map((e) => e) || [];
     message.restoredOffset = object.restoredOffset ?? 0;
+    message.gaps = (object.gaps !== undefined && object.gaps !== null)
+      ? OffsetGaps.fromPartial(object.gaps)
+      : undefined;
     return message;
   },
 };

@@ -1,0 +1,32 @@
+/** The batches that move a reader across the offsets that a restore has skipped. Pure. */
+import { BatchBuilder } from '../../protocol/batch-builder.ts'
+import { patchBatch, readBatchSize, readLastOffset, readLeaderEpoch, readRecordCount } from '../../protocol/batch-header.ts'
+import { withoutRecords } from '../../protocol/batch-rewrite.ts'
+import { buildMarker } from '../../protocol/control-batch.ts'
+
+/** Returns a batch without records that occupies one offset. */
+export function emptyBatch(offset: number, leaderEpoch: number): Buffer {
+  const builder = new BatchBuilder()
+  builder.append(null, null, 0)
+  const batch = withoutRecords(builder.buildSync())
+  patchBatch(batch, 0, offset, leaderEpoch)
+  return batch
+}
+
+/**
+ * Replaces a read that has only empty batches with a commit marker at its last offset. kafkajs advances past a marker, but would repeat
+ * such a read forever. Clients ignore commit markers when they filter aborted records.
+ */
+export function markerIfEmpty(batches: Buffer[]): Buffer[] {
+  let last: Buffer | undefined
+  for (const buffer of batches) {
+    for (let at = 0; at < buffer.length; at += readBatchSize(buffer, at)) {
+      if (readRecordCount(buffer, at) > 0) return batches
+      last = buffer.subarray(at)
+    }
+  }
+  if (last === undefined) return batches
+  const marker = buildMarker({ producerId: 0, epoch: 0, committed: true, number: 0 }, 0)
+  patchBatch(marker, 0, readLastOffset(last), readLeaderEpoch(last))
+  return [marker]
+}
