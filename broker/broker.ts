@@ -6,6 +6,7 @@ import type { ActiveController } from '../controller/active-controller.ts'
 import type { AccessChange } from '../controller/metadata/access.ts'
 import { levelOf } from '../controller/metadata/feature-levels.ts'
 import type { MetadataView } from '../controller/metadata-view.ts'
+import type { DeleteTopicsRequest, TopicResults } from '../controller/requests.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC, SCHEDULED_TOPIC } from '../protocol/internal-topics.ts'
 import type { Runtime } from '../runtime/runtime.ts'
@@ -13,7 +14,9 @@ import { type Access, FULL_ACCESS } from './access/access.ts'
 import type { Audit } from './access/audit/audit.ts'
 import type { Guard } from './access/guard.ts'
 import { Quotas } from './access/quotas.ts'
+import type { RequestContext } from './access/request-context.ts'
 import type { Archive } from './archive/archive.ts'
+import type { RemoteSeals } from './archive/operations/delete-topics.ts'
 import type { RemoteArchive } from './archive/operations/describe.ts'
 import type { RemotePoints } from './archive/points/steps.ts'
 import type { OpenStore } from './archive/store/object-store.ts'
@@ -73,6 +76,7 @@ export type RemoteBroker = RemoteNode &
   RemoteRoutes &
   RemoteArchive &
   RemotePoints &
+  RemoteSeals &
   RemoteSchedules &
   RemoteWebhooks
 
@@ -239,6 +243,10 @@ export class Broker implements PartitionServices {
   /** The transaction subsystem. Throws if `lazyTransactions` has not been loaded yet. */
   get transactions(): Transactions {
     return this.lazyTransactions.loaded
+  }
+
+  async deleteArchivedTopics(context: RequestContext, request: DeleteTopicsRequest): Promise<TopicResults> {
+    return (await import('./archive/operations/delete-topics.ts')).deleteArchivedTopics(context, this, request)
   }
 
   /** Loads the feature that owns a participant of a transaction. */

@@ -141,7 +141,7 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
     }),
   },
   deleteTopics: {
-    encodeRequest: ({ names, asOfVersion = 0 }) => ({ names: same(names), asOfVersion }),
+    encodeRequest: ({ names, asOfVersion = 0, finalUploads }) => ({ names: same(names), asOfVersion, finalUploads }),
     decodeRequest: same,
     encodeResponse: encodeTopicResults,
     decodeResponse: decodeTopicResults,

@@ -5,6 +5,7 @@
  * response. Responses list entries in request order.
  */
 import type { TidemarkError } from '../protocol/errors.ts'
+import type { FinalUploads } from '../protocol/gen/tidemark/v1/cluster.ts'
 import type { ArchiveCommit, LogReport, RestoreMetadataRequest } from '../protocol/gen/tidemark/v1/controller.ts'
 import type { AccessRecord, PartitionRecord, StoredRoute, StoredSubscription } from '../protocol/gen/tidemark/v1/metadata.ts'
 
@@ -275,6 +276,7 @@ export interface CreateTopicResult extends Outcome {
 
 export interface DeleteTopicsRequest extends AsOf {
   readonly names: readonly string[]
+  readonly finalUploads?: FinalUploads | undefined
 }
 
 export interface GrowTopicsRequest extends MayValidate, AsOf {
@@ -295,6 +297,7 @@ export interface TopicResults {
 
 export interface TopicResult extends Outcome {
   readonly name: string
+  readonly warning?: string | undefined
 }
 
 /** The resource that settings belong to. `name` is a topic name, a group name, or a node id in decimal. */

@@ -1,5 +1,6 @@
 /** Finds clusters, topics and manifests in a store, without using the metadata of the cluster that wrote them. */
 import { EMPTY_IMAGE, type MetadataImage } from '../../controller/metadata/image.ts'
+import { topicById } from '../../controller/metadata/lookup.ts'
 import { imageFromSnapshot } from '../../controller/metadata/snapshot.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Manifest, ManifestTopic } from '../../protocol/gen/tidemark/v1/archive_records.ts'
@@ -126,12 +127,16 @@ export class Catalog {
   }
 
   /** Returns undefined if the partition has no manifest. */
-  manifest(topicId: string, partition: number): Promise<NewestManifest | undefined> {
+  async manifest(topicId: string, partition: number): Promise<NewestManifest | undefined> {
     const read = async (key: string): Promise<NewestManifest> => ({
       manifest: await readManifest(this.store, key, this.#signal),
       leaderEpoch: epochOfKey(key),
     })
-    return readNewest(this.store, manifestFolder(partitionFolder(this.clusterId, topicId, partition)), isManifestKey, read, this.#signal)
+    const folder = manifestFolder(partitionFolder(this.clusterId, topicId, partition))
+    // A restore that has failed, or has lost against a concurrent one, leaves a manifest behind.
+    const committed = folder + (topicById(this.image, topicId)?.archives?.get(partition)?.manifest ?? '')
+    const valid = await readNewest(this.store, folder, (key) => isLeaderManifest(key) || key === committed, read, this.#signal)
+    return valid ?? readNewest(this.store, folder, isManifestKey, read, this.#signal)
   }
 
   async #storedPartitions(topicId: string): Promise<number[]> {
@@ -143,9 +148,8 @@ export class Catalog {
     let topic: ManifestTopic | undefined
     for (const partition of await this.#storedPartitions(topicId)) {
       const folder = manifestFolder(partitionFolder(this.clusterId, topicId, partition))
-      const key = await newestKey(this.store, folder, isManifestKey, this.#signal)
-      // The manifest of a restore does not prove that the topic was created.
-      if (key !== undefined && !isRestoreManifest(key)) topic = (await this.manifest(topicId, partition))?.manifest.topic
+      const key = await newestKey(this.store, folder, isLeaderManifest, this.#signal)
+      if (key !== undefined) topic = (await this.manifest(topicId, partition))?.manifest.topic
       if (topic !== undefined) break
     }
     return topic && { ...topic, topicId, isDeleted: topic.metadataVersion <= this.image.version, storedPartitions: new Set() }
@@ -154,6 +158,11 @@ export class Catalog {
 
 function isManifestKey(key: string): boolean {
   return epochOfKey(key) >= 0
+}
+
+/** The manifest of a restore does not prove that the topic was created. */
+function isLeaderManifest(key: string): boolean {
+  return isManifestKey(key) && !isRestoreManifest(key)
 }
 
 function epochOfKey(key: string): number {

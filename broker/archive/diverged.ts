@@ -70,16 +70,26 @@ export class DivergedEntries {
 /** Copies the records of a manifest, starting at `from`, to a topic with another id. It can be restored like a deleted topic. */
 export async function keepPartition(writer: ManifestWriter, stored: Manifest, name: string, from: number): Promise<void> {
   const { services, partition, signal } = writer
-  const { stores } = services
-  const store = await stores.at()
   const { topicId, folder, keys } = await findTarget(writer, name)
   const restore = `tidemark archive restore ${partition.topic} --topic-id ${topicId} --include-deleted --as NEW_NAME`
   await services.diverged.add(topicId, `Records of topic ${partition.topic} that the cluster no longer has. To read them: ${restore}`)
+  await copyPartition(services.stores, stored, from, { folder, name, keys }, signal)
+}
+
+/** Copies the records from `from` on, and writes a manifest for them. `keys` are the objects that the folder already has. */
+export async function copyPartition(
+  stores: ArchiveServices['stores'],
+  stored: Manifest,
+  from: number,
+  { folder, name, keys }: { readonly folder: string; readonly name: string; readonly keys?: ReadonlySet<string> },
+  signal: AbortSignal,
+): Promise<void> {
+  const store = await stores.at()
   const extents = await Array.fromAsync(new ManifestIndex(stored, stores).objects(from))
   // A missing object stays listed, so that its offsets are reported and not skipped.
   const objects = await inParallel(extents, async (object) => {
     const key = folder + object.key.slice(object.key.lastIndexOf('/') + 1)
-    if (!keys.has(key) && isRecordsKey(object.key)) await store.copy(await stores.at(object.url), object.key, key, signal)
+    if (!keys?.has(key) && isRecordsKey(object.key)) await store.copy(await stores.at(object.url), object.key, key, signal)
     return { ...object, key, url: '' }
   })
   const { endOffset, epochs, hasTransactions } = stored

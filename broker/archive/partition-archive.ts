@@ -4,12 +4,14 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { observeAbort, unobserveAbort } from '../../runtime/abort.ts'
+import type { Timer } from '../../runtime/runtime.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { LedArchive } from '../partitions/tiered-log.ts'
 import { adoptSome } from './adopt.ts'
 import { ArchiveReader } from './archive-reader.ts'
 import { cutBefore } from './cut.ts'
 import { corruptObject, ifCorrupt } from './documents.ts'
+import { isRestoreManifest } from './layout.ts'
 import { loadLog, needsDownload } from './load-log.ts'
 import { emptyManifest, withoutExpired } from './manifest.ts'
 import { ManifestWriter } from './manifest-writer.ts'
@@ -23,6 +25,9 @@ import { needsRewrite, OBJECT_BYTES, upload, uploadableBelow } from './upload.ts
 
 const BACKOFF_MIN_MS = 250
 const BACKOFF_MAX_MS = 30_000
+
+/** A sealed partition starts a new leader epoch, and accepts writes again, if its topic still exists after this time. */
+const SEAL_MS = 15_000
 
 /**
  * - `reconcile`: looks for a newer manifest than the committed one. It precedes every step that uses the store.
@@ -60,6 +65,9 @@ export class PartitionArchive implements LedArchive {
   #hasNewRequest = false
   #sweepAtMs: number
   #isReconciled = false
+  #unsealTimer: Timer | undefined
+  /** A manifest that must be replaced even if there are no new records. */
+  #outdatedName: string | undefined
   /** The steps whose last run has failed. Each backs off on its own, so that it does not block the others. */
   readonly #failures = new Map<Step, { readonly error: TidemarkError; readonly backoffMs: number; readonly retryAtMs: number }>()
 
@@ -74,10 +82,12 @@ export class PartitionArchive implements LedArchive {
       manifest: () => this.#manifestForReader(),
       localStartOffset: () => partition.log.logStartOffset,
     })
-    this.retention = new ArchiveRetention(writer, this.reader)
+    this.retention = new ArchiveRetention(writer, this.reader, (offset, signal) => this.uploadUpTo(offset, signal))
     this.points = new PointManifests(writer)
     this.#sweeper = new Sweeper(writer, this.points)
-    this.#hasBacklog = partition.log.logEndOffset > this.#archivedBelow
+    // Only a leader's manifest shows that a restore has succeeded. Without borrowed objects, `adopt` writes none.
+    if (isRestoreManifest(writer.name) && partition.archiveState?.borrowedBytes === 0) this.#outdatedName = writer.name
+    this.#hasBacklog = partition.log.logEndOffset > this.#archivedBelow || this.#needsManifest
     // The previous leader may have left work. The random delay spreads the requests after a failover.
     const firstSweepMs = runtime.random.float() * Math.min(config.archive.everyMs, sweepPeriodMs(config))
     this.#sweepAtMs = runtime.clock.monotonic() + (writer.name === '' ? sweepPeriodMs(config) : firstSweepMs)
@@ -128,6 +138,19 @@ export class PartitionArchive implements LedArchive {
     return this.#request(offset, undefined, signal)
   }
 
+  /** Refuses further records, and uploads the stable ones with a new manifest. Returns true if those are all. Rejects like `uploadUpTo`. */
+  async seal(signal: AbortSignal): Promise<boolean> {
+    const { partition, services, name } = this.#writer
+    partition.seal()
+    // The manifest may lack the topic's current settings, partition count or start offset.
+    if (this.#unsealTimer === undefined && partition.log.logEndOffset > 0) this.#outdatedName = name
+    this.#unsealTimer?.cancel()
+    const unseal = (): void => void this.#writer.startEpoch(this.leaderEpoch + 1).catch(() => {})
+    this.#unsealTimer = services.node.runtime.timers.after(SEAL_MS, unseal)
+    await this.uploadUpTo(partition.stableOffset, signal)
+    return this.#archivedBelow >= partition.log.logEndOffset
+  }
+
   /** Uploads the records of a restore point and its manifest, and returns the manifest's name. Rejects like `uploadUpTo`. */
   async writePoint(number: number, cut: Cut, signal: AbortSignal): Promise<string> {
     let name = this.points.nameFor(cut) ?? ''
@@ -171,6 +194,7 @@ export class PartitionArchive implements LedArchive {
 
   end(reason: TidemarkError): void {
     this.#ended.abort(reason)
+    this.#unsealTimer?.cancel()
     for (const { reject } of this.#requests) reject(reason)
   }
 
@@ -194,11 +218,19 @@ export class PartitionArchive implements LedArchive {
 
   #completeRequests(): void {
     for (const request of this.#requests) {
-      if (isCopying(this.#writer) && (request.offset > this.#archivedBelow || request.writePoint !== undefined)) continue
+      if (isCopying(this.#writer) && (this.#needsUpload(request) || request.writePoint !== undefined)) continue
       this.#requests.delete(request)
       if (request.writePoint === undefined) request.resolve()
       else request.reject(new TidemarkError('CANCELLED', `${this.partition.name} is no longer archived`))
     }
+  }
+
+  #needsUpload({ offset }: UploadRequest): boolean {
+    return offset > this.#archivedBelow || this.#needsManifest
+  }
+
+  get #needsManifest(): boolean {
+    return this.#outdatedName === this.#writer.name
   }
 
   get #duePoint(): UploadRequest | undefined {
@@ -286,9 +318,9 @@ export class PartitionArchive implements LedArchive {
     const hasRecords = isCopied && uploadableBelow(partition) > this.#archivedBelow
     const isOutdated =
       loaded !== undefined && (partition.records.logStartOffset > loaded.startOffset || (isCopied && needsRewrite(partition, loaded)))
-    this.#pendingSinceMs = hasRecords || isOutdated ? (this.#pendingSinceMs ?? nowMs) : undefined
+    this.#pendingSinceMs = hasRecords || isOutdated || this.#needsManifest ? (this.#pendingSinceMs ?? nowMs) : undefined
     if (this.#pendingSinceMs === undefined) return false
-    if (this.#requests.values().some(({ offset }) => offset > this.#archivedBelow)) return true
+    if (this.#requests.values().some((request) => this.#needsUpload(request))) return true
     if (this.#hasBacklog || this.#failures.has('upload') || nowMs - this.#pendingSinceMs >= services.node.config.archive.everyMs)
       return true
     return hasRecords && (this.retention.wantedOffset > this.#archivedBelow || this.#bytesBelow(uploadableBelow(partition)) >= OBJECT_BYTES)
@@ -317,7 +349,7 @@ export class PartitionArchive implements LedArchive {
     const writer = this.#writer
     const startedMs = writer.services.node.runtime.clock.monotonic()
     const before = await this.#currentManifest()
-    const isWanted = before !== writer.loaded || writer.partition.records.logStartOffset > before.startOffset
+    const isWanted = before !== writer.loaded || this.#needsManifest || writer.partition.records.logStartOffset > before.startOffset
     const { manifest, isComplete } = isCopying(writer) ? await upload(writer, before) : { manifest: before, isComplete: true }
     if (manifest !== before || isWanted) await writer.publish(manifest)
     this.#hasBacklog = !isComplete && manifest !== before

@@ -15,7 +15,7 @@ import { isCompacted } from '../../protocol/topic-config.ts'
 import { cutAt } from './cut.ts'
 import { keepPartition, wasSkipped } from './diverged.ts'
 import { ifCorrupt } from './documents.ts'
-import { epochOfManifest } from './layout.ts'
+import { epochOfManifest, isRestoreManifest } from './layout.ts'
 import { emptyManifest } from './manifest.ts'
 import { ManifestIndex } from './manifest-index.ts'
 import type { ManifestWriter } from './manifest-writer.ts'
@@ -29,7 +29,9 @@ export async function reconcile(writer: ManifestWriter): Promise<void> {
   const store = await services.stores.at()
   const folder = writer.keyOf('')
   const names = await Array.fromAsync(store.list(folder, signal), ({ key }) => key.slice(folder.length))
-  const newer = names.filter((name) => (epochOfManifest(name) ?? EPOCH_MAX) < EPOCH_MAX && name > writer.name).sort()
+  const newer = names
+    .filter((name) => (epochOfManifest(name) ?? EPOCH_MAX) < EPOCH_MAX && name > writer.name && !isRestoreManifest(name))
+    .sort()
   const newest = newer.at(-1)
   if (newest === undefined) return
   // A deposed leader sees the manifests of its successor.

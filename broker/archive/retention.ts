@@ -6,10 +6,16 @@ import { archivedBelow, EMPTY_ARCHIVE } from '../../controller/metadata/archives
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Extent } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { isCompacted, isRetentionLimited } from '../../protocol/topic-config.ts'
+import { linkAbort } from '../../runtime/abort.ts'
 import type { ArchiveReader } from './archive-reader.ts'
 import { retentionStartMs } from './manifest.ts'
 import type { ManifestWriter } from './manifest-writer.ts'
 import { isArchivedTopic } from './progress.ts'
+
+/** How long DeleteRecords waits for the upload of its records. */
+const UPLOAD_WAIT_MS = 3000
+
+type UploadUpTo = (offset: number, signal: AbortSignal) => Promise<void>
 
 /** Whether new records of the partition are uploaded. */
 export function isCopying({ services, partition }: ManifestWriter): boolean {
@@ -29,8 +35,10 @@ export class ArchiveRetention {
   wantedOffset = 0
   readonly #writer: ManifestWriter
   readonly #reader: ArchiveReader
+  readonly #uploadUpTo: UploadUpTo
 
-  constructor(writer: ManifestWriter, reader: ArchiveReader) {
+  constructor(writer: ManifestWriter, reader: ArchiveReader, uploadUpTo: UploadUpTo) {
+    this.#uploadUpTo = uploadUpTo
     this.#writer = writer
     this.#reader = reader
   }
@@ -67,9 +75,26 @@ export class ArchiveRetention {
 
   async deleteRecordsBefore(offset: number): Promise<number> {
     const { log, records } = this.#writer.partition
+    if (isCopying(this.#writer) && this.#writer.services.node.config.archive.keptMs > 0) await this.#uploadBeforeDeletion(offset)
     if (this.#hasArchive && offset > records.logStartOffset) await this.#writer.commitOffsets(offset, 0)
     await log.deleteRecordsBefore(offset)
     return this.#hasArchive ? Math.max(offset, records.logStartOffset) : log.logStartOffset
+  }
+
+  /** Makes the records below `offset` restorable, or logs that they are not. */
+  async #uploadBeforeDeletion(offset: number): Promise<void> {
+    const { partition, services } = this.#writer
+    const { timers, log } = services.node.runtime
+    const archived = (): number => Math.max(partition.records.logStartOffset, archivedBelow(partition.archiveState ?? EMPTY_ARCHIVE))
+    if (archived() >= offset) return
+    const { signal, abort } = linkAbort()
+    const timer = timers.after(UPLOAD_WAIT_MS, abort)
+    // The archive's status and the event `archive.failed` report the cause.
+    await this.#uploadUpTo(offset, signal).catch(() => {})
+    timer.cancel()
+    this.#writer.signal.throwIfAborted()
+    const fields = { topic: partition.topic, partition: partition.partition, startOffset: archived(), endOffset: offset }
+    if (archived() < offset) log.warn('archive.deleted-before-upload', fields)
   }
 
   get #hasArchive(): boolean {

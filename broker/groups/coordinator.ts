@@ -27,7 +27,7 @@ import { GROUPS, type LiveGroup } from './live-group.ts'
 import { rebalanceForTopics } from './member-changes.ts'
 import { expireOffsets } from './offsets.ts'
 import { TopicPatterns } from './topic-patterns.ts'
-import type { TopicView } from './topic-view.ts'
+import { liveOffsets, type TopicView } from './topic-view.ts'
 
 /** How long lag results are cached. Computing lag requires requests to the partition leaders. */
 const LAG_CACHE_TTL_MS = 1000
@@ -114,6 +114,8 @@ export class GroupCoordinator {
   readonly #dirtyTopics = new Set<string>()
   /** Whether ACLs have changed since `#appliedImage`. */
   #haveAclsChanged = false
+  /** The number of each shard's offsets whose topic may be undeleted, as of the last check for expired offsets. */
+  readonly #keptCounts = new WeakMap<GroupShard, number>()
   #isUpdateScheduled = false
   #isExpiring = false
   #isClosed = false
@@ -128,8 +130,11 @@ export class GroupCoordinator {
       kind: GROUPS,
       openLog: (partition) => new PartitionShardLog(partition, runtime, time),
       prepare: (groups) => this.#prepare([...groups]),
-      // Recompute all assignments, because topics may have changed while the groups had no coordinator.
-      activated: (shard) => this.#rebalanceAll(shard, () => true),
+      activated: (shard) => {
+        // Recompute all assignments, because topics may have changed while the groups had no coordinator.
+        this.#rebalanceAll(shard, () => true)
+        this.#keptCounts.set(shard, this.#countKept([...shard.entities.values()]))
+      },
       tick: (shard) => this.#onTick(shard),
     })
     this.#unsubscribe = view.subscribe((_image, { changedTopics, removedTopics, changedGroups, changedAccess }) => {
@@ -151,9 +156,9 @@ export class GroupCoordinator {
     return this.#shards.entityCount
   }
 
-  /** The number of committed offsets in all groups. */
+  /** The number of committed offsets in all groups, without those that are kept for the undeletion of their topic. */
   get offsetCount(): number {
-    return this.shards().reduce((sum, { itemCount }) => sum + itemCount, 0)
+    return this.shards().reduce((sum, shard) => sum + Math.max(0, shard.itemCount - (this.#keptCounts.get(shard) ?? 0)), 0)
   }
 
   /** The shards that have finished loading. */
@@ -291,17 +296,26 @@ export class GroupCoordinator {
     try {
       for (const shard of this.shards()) {
         const groups = [...shard.entities.values()]
+        let keptCount = 0
         for (let at = 0; at < groups.length && shard.isActive; at += EXPIRY_GROUPS_PER_TURN) {
-          const expiring = groups.slice(at, at + EXPIRY_GROUPS_PER_TURN).filter((group) => decide(group).length > 0)
+          const some = groups.slice(at, at + EXPIRY_GROUPS_PER_TURN)
+          const expiring = some.filter((group) => decide(group).length > 0)
           await Promise.all(expiring.map(({ state }) => shard.changeInPieces(state.group, decide)))
+          keptCount += this.#countKept(some)
           await new Promise<void>((resolve) => timers.nextTurn(resolve))
         }
+        this.#keptCounts.set(shard, keptCount)
       }
     } catch (error) {
       log.warn('offsets.expiry-failed', { error: TidemarkError.from(error).message })
     } finally {
       this.#isExpiring = false
     }
+  }
+
+  #countKept(groups: readonly LiveGroup[]): number {
+    if (this.#parts.view.image.restorableTopics.size === 0) return 0
+    return groups.reduce((sum, { state }) => sum + state.offsets.size - liveOffsets(state, this.topics).length, 0)
   }
 
   async #write(shard: GroupShard, group: LiveGroup, decide: () => Decision<GroupRecord, void>): Promise<void> {

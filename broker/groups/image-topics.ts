@@ -36,6 +36,10 @@ export class ImageTopics implements TopicView {
     return name === undefined ? undefined : this.byName(name)
   }
 
+  restorableUntilMs(topicId: string): number | undefined {
+    return this.#image.restorableTopics.get(topicId)?.untilMs
+  }
+
   matching(pattern: string, member: MemberIdentity = {}): readonly KnownTopic[] {
     const key = JSON.stringify([pattern, member.principal, member.host])
     const topics = this.#matches.get(key) ?? this.#allMatching(pattern).filter(({ name }) => this.#mayConsume(member, name))

@@ -165,6 +165,8 @@ export function expireOffsets(
   // If a classic group's protocol type is not `consumer`, its subscriptions cannot be decoded, so the members may be reading any topic.
   const hasOpaqueSubscription = readers.some((reader) => reader.topics === undefined)
   const expired = [...state.offsets].filter(([key, stored]) => {
+    const untilMs = topics.restorableUntilMs(topicIdOf(key))
+    if (untilMs !== undefined) return untilMs <= nowMs
     if (isTopicDeleted(key, stored, topics)) return true
     if (hasOpaqueSubscription || read.has(topicIdOf(key)) || held.has(key) || hasPendingOffset(state, key)) return false
     return nowMs - Math.max(stored.commitTimeMs, state.emptySinceMs) >= retentionMs
@@ -176,11 +178,12 @@ export function expireOffsets(
 }
 
 /**
- * Whether the topic of an offset was deleted. A missing topic counts as deleted only if this node's metadata is at least as new as the
- * offset. Otherwise the node may not have received the topic yet.
+ * Whether the topic of an offset was deleted for good. A missing topic counts as deleted only if this node's metadata is at least as new as
+ * the offset. Otherwise the node may not have received the topic yet.
  */
 export function isTopicDeleted(key: PartitionKey, { metadataVersion }: Pick<StoredOffset, 'metadataVersion'>, topics: TopicView): boolean {
-  return topics.byId(topicIdOf(key)) === undefined && topics.version >= metadataVersion
+  const topicId = topicIdOf(key)
+  return topics.byId(topicId) === undefined && topics.version >= metadataVersion && topics.restorableUntilMs(topicId) === undefined
 }
 
 /** Returns the tombstones that delete a group with its committed and pending offsets. Throws `NON_EMPTY_GROUP` if it has members. */

@@ -1,5 +1,6 @@
 /** The topic metadata that the group coordinator needs, at one metadata version. */
-import type { Member, MemberIdentity } from './group-state.ts'
+import type { GroupState, Member, MemberIdentity, StoredOffset } from './group-state.ts'
+import { type PartitionKey, topicIdOf } from './partition-keys.ts'
 
 export interface KnownTopic {
   readonly name: string
@@ -11,6 +12,8 @@ export interface TopicView {
   readonly version: number
   byName(name: string): KnownTopic | undefined
   byId(topicId: string): KnownTopic | undefined
+  /** For a deleted topic: the time until which it can be undeleted. Its offsets are kept until then, but are not shown. */
+  restorableUntilMs(topicId: string): number | undefined
   /**
    * Returns the topics whose whole name matches the pattern. Omits internal topics, and topics that the member is not authorized to
    * consume.
@@ -25,6 +28,7 @@ export function filteredTopics(view: TopicView, isIncluded: (topic: string) => b
     version: view.version,
     byName: (name) => included(view.byName(name)),
     byId: (topicId) => included(view.byId(topicId)),
+    restorableUntilMs: (topicId) => view.restorableUntilMs(topicId),
     matching: (pattern, member) => view.matching(pattern, member).filter(included),
   }
 }
@@ -39,4 +43,9 @@ export function subscribedTopics(member: Pick<Member, 'topics' | 'topicPattern'>
   }
   if (topicPattern !== '') for (const topic of view.matching(topicPattern, member)) found.set(topic.name, topic)
   return [...found.values()]
+}
+
+/** The group's committed offsets, without those that are only kept for the undeletion of their topic. */
+export function liveOffsets({ offsets }: GroupState, view: TopicView): [PartitionKey, StoredOffset][] {
+  return [...offsets].filter(([key]) => view.restorableUntilMs(topicIdOf(key)) === undefined)
 }

@@ -144,3 +144,7 @@ export function loadingFromArchive(name: string): TidemarkError {
   const message = `${name} is being loaded from the archive; \`tidemark archive status\` shows the progress`
   return new TidemarkError('LEADER_NOT_AVAILABLE', message, { retryAfterMs: 50, outcome: 'failed' })
 }
+
+export function sealed(name: string): TidemarkError {
+  return new TidemarkError('LEADER_NOT_AVAILABLE', `${name} accepts no records, because its topic is being deleted`, { outcome: 'failed' })
+}

@@ -68,6 +68,7 @@ export class Partition implements LogListener, ParkingPlace {
   #highWatermark: number
   #isChanging = false
   #resignedEpoch = -1
+  #sealedEpoch = -1
   readonly #acks = new Acknowledgements()
   #retired: TidemarkError | undefined
   readonly #archive: ArchiveLink | undefined
@@ -235,6 +236,11 @@ export class Partition implements LogListener, ParkingPlace {
     this.reviewRole()
   }
 
+  /** Refuses records, but not transaction markers, until the current leader epoch ends. */
+  seal(): void {
+    this.#sealedEpoch = this.leaderEpoch
+  }
+
   /** Applies new partition metadata from the controller. Stale metadata is ignored. */
   applyMetadata(metadata: PartitionMetadata): void {
     if (metadata.partitionEpoch <= this.#metadata.partitionEpoch) return
@@ -269,6 +275,7 @@ export class Partition implements LogListener, ParkingPlace {
 
   /** Appends one batch, and the log takes ownership of the buffer. If this throws a `TidemarkError`, nothing was appended. */
   append(batch: Buffer): Appended {
+    if (this.#sealedEpoch === this.leaderEpoch) throw errors.sealed(this.name)
     const appended = this.#log.append(batch, { leaderEpoch: this.leaderEpoch })
     if (!appended.duplicate) {
       this.#acks.appended(appended.lastOffset + 1, batch.length)

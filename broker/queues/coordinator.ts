@@ -137,6 +137,8 @@ export class QueueCoordinator {
   #copyingCount = 0
   /** The difference between each shard's clock and the monotonic clock. */
   readonly #clockOffsetMs = new WeakMap<QueueShard, number>()
+  /** The number of each shard's queues whose topic may be undeleted, and when the first of them expires. */
+  readonly #kept = new WeakMap<QueueShard, { readonly count: number; readonly untilMs: number }>()
 
   constructor(parts: CoordinatorParts) {
     const { runtime, view, time } = parts
@@ -155,13 +157,15 @@ export class QueueCoordinator {
       },
       tick: (shard) => this.#onTick(shard),
     })
-    this.#unsubscribe = view.subscribe((_image, { removedTopics }) => {
-      if (removedTopics.length > 0) for (const shard of this.shards()) this.#removeOrphanedQueues(shard)
+    this.#unsubscribe = view.subscribe((_image, { removedTopics, createdTopics }) => {
+      const isAffected = removedTopics.length > 0 || createdTopics.some(({ restoreId }) => restoreId !== undefined)
+      if (isAffected) for (const shard of this.shards()) this.#removeOrphanedQueues(shard)
     })
   }
 
+  /** Excludes the queues that are kept for the undeletion of their topic, so that deleting a topic frees its share of `queues.max`. */
   get queueCount(): number {
-    return this.#shards.entityCount
+    return this.shards().reduce((count, shard) => count - (this.#kept.get(shard)?.count ?? 0), this.#shards.entityCount)
   }
 
   /** The shards that this node leads and has loaded. */
@@ -237,7 +241,7 @@ export class QueueCoordinator {
       [...shard.entities.values()].flatMap((queue): QueueSummary[] => {
         const { queueId, counts, progress } = queue.state
         const isMatch = (group ?? queueId.group) === queueId.group && (topicId ?? queueId.topicId) === queueId.topicId
-        if (!isMatch || progress === undefined) return []
+        if (!isMatch || progress === undefined || view.image.restorableTopics.has(queueId.topicId)) return []
         const { startOffset, nextOffset, initialPartitionCount, fromEnd, isProvisional, totals, backlogs, shared } = progress
         if (shared !== undefined) {
           filters.push({ ...queueId, conditions: shared.filter })
@@ -422,10 +426,13 @@ export class QueueCoordinator {
 
   #onTick(shard: QueueShard): void {
     const nowMs = this.#nowMs(shard)
-    const monotonicMs = this.#parts.runtime.clock.monotonic()
+    const { runtime, time, view } = this.#parts
+    const monotonicMs = runtime.clock.monotonic()
+    const kept = this.#kept.get(shard)
+    if (kept !== undefined && kept.untilMs <= (time.atLeast() ?? 0)) this.#removeOrphanedQueues(shard)
     this.#archiver.tick(shard)
     for (const [key, queue] of shard.entities) {
-      if (monotonicMs < queue.retryAtMs) continue
+      if (monotonicMs < queue.retryAtMs || view.image.restorableTopics.has(queue.state.queueId.topicId)) continue
       if (queue.state.pendingAcks !== undefined) this.#transactions.inquireOverdue(shard, key, queue.state)
       if (queue.state.dead.size > 0) void this.#copyDeadLetters(shard, key, queue)
       if ((queue.state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) continue
@@ -461,10 +468,19 @@ export class QueueCoordinator {
   }
 
   #removeOrphanedQueues(shard: QueueShard): void {
-    const { topicNamesById } = this.#parts.view.image
-    for (const [key, queue] of shard.entities)
-      if (!topicNamesById.has(queue.state.queueId.topicId))
+    const { topicNamesById, restorableTopics } = this.#parts.view.image
+    const nowMs = this.#parts.time.atLeast() ?? 0
+    const kept = { count: 0, untilMs: Number.POSITIVE_INFINITY }
+    for (const [key, queue] of shard.entities) {
+      const { topicId } = queue.state.queueId
+      const untilMs = restorableTopics.get(topicId)?.untilMs ?? 0
+      if (untilMs > nowMs) {
+        kept.count++
+        kept.untilMs = Math.min(kept.untilMs, untilMs)
+      } else if (!topicNamesById.has(topicId))
         shard.changeInPieces(key, ({ state }) => deleteState(state)).catch((error: unknown) => this.#onWriteFailed(queue, error))
+    }
+    this.#kept.set(shard, kept)
   }
 
   /** Backs off after a failed write. A later tick retries it. */

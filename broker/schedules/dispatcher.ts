@@ -3,6 +3,7 @@
  * `PartitionMover` that writes to its target partition.
  */
 import { topicById } from '../../controller/metadata/lookup.ts'
+import { isRestorable } from '../../controller/metadata/removed-topics.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { partitionOf, pickAvailablePartition } from '../records/new-records.ts'
 import { Alarm } from './alarm.ts'
@@ -43,10 +44,10 @@ export class Dispatcher {
   readonly #movers = new Map<string, PartitionMover>()
   #rejected: Retry | undefined
   /**
-   * Records that are held back because their topic could not be looked up. Until the retry, later records of these topics are held too,
-   * even if the topic has become known, so that they are not delivered out of order.
+   * Records that are held back because their topic could not be looked up, or may be undeleted. Until the retry, later records of these
+   * topics are held too, even if the topic has become known, so that they are not delivered out of order.
    */
-  #held: (Retry & { readonly topicIds: Set<string> }) | undefined
+  #held: { readonly atMs: number; readonly byTopicId: Map<string, number[]> } | undefined
   /** The offsets of records whose retry is due. They are dispatched before any others. */
   #retrying: number[] = []
   #isDispatching = false
@@ -110,8 +111,9 @@ export class Dispatcher {
   #nextOffsets(): number[] {
     const nowMs = this.#host.nowMs()
     if (this.#held !== undefined && this.#held.atMs <= nowMs) {
-      this.#retrying = this.#held.offsets.concat(this.#retrying)
-      this.#held = undefined
+      const { kept, released = [] } = Object.groupBy(this.#held.byTopicId, ([id]) => (this.#isRestorable(id) ? 'kept' : 'released'))
+      this.#retrying = released.flatMap(([, offsets]) => offsets).concat(this.#retrying)
+      this.#held = kept && { atMs: nowMs + UNKNOWN_TOPIC_RETRY_MS, byTopicId: new Map(kept) }
     }
     if (this.#rejected !== undefined && this.#rejected.atMs <= nowMs) {
       this.#retrying = this.#retrying.concat(this.#rejected.offsets)
@@ -137,7 +139,7 @@ export class Dispatcher {
     for (const record of records) {
       const { topicId, offset } = record
       const topic = topicById(view.image, topicId)
-      if ((topic === undefined && !isCurrent) || this.#held?.topicIds.has(topicId) === true) {
+      if ((topic === undefined && (!isCurrent || this.#isRestorable(topicId))) || this.#held?.byTopicId.has(topicId) === true) {
         this.#hold(record)
         continue
       }
@@ -151,9 +153,14 @@ export class Dispatcher {
   }
 
   #hold({ topicId, offset }: DueRecord): void {
-    this.#held ??= { atMs: this.#host.nowMs() + UNKNOWN_TOPIC_RETRY_MS, offsets: [], topicIds: new Set() }
-    this.#held.offsets.push(offset)
-    this.#held.topicIds.add(topicId)
+    this.#held ??= { atMs: this.#host.nowMs() + UNKNOWN_TOPIC_RETRY_MS, byTopicId: new Map() }
+    const offsets = this.#held.byTopicId.get(topicId) ?? []
+    offsets.push(offset)
+    this.#held.byTopicId.set(topicId, offsets)
+  }
+
+  #isRestorable(topicId: string): boolean {
+    return isRestorable(this.#broker.view.image, topicId, this.#broker.time.atLeast())
   }
 
   #retryRejected(offset: number): void {

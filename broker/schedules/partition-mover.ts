@@ -11,6 +11,7 @@
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
+import { isRestorable } from '../../controller/metadata/removed-topics.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { BATCH_HEADER_BYTES, sequenceAfter } from '../../protocol/batch-header.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
@@ -213,14 +214,16 @@ export class PartitionMover {
     this.#broker.runtime.log.warn('schedule.refused', { topicId: this.#topicId, partition: this.#partition, code, error: message })
   }
 
-  /** Returns the target topic, or undefined if it was deleted. Rejects if this node cannot confirm the deletion with the controller. */
+  /** Returns the target topic, or undefined if it was deleted. Rejects unless the controller confirms that the deletion is final. */
   async #topic(): Promise<TopicMetadata | undefined> {
-    const { view, catchUp } = this.#broker
+    const { view, catchUp, time } = this.#broker
     const find = (): TopicMetadata | undefined => topicById(view.image, this.#topicId)
     const known = find()
     if (known !== undefined) return known
     if (!(await catchUp.sync()))
       throw new TidemarkError('UNAVAILABLE', `cannot reach the controller to check whether topic ${this.#topicId} still exists`)
+    if (isRestorable(view.image, this.#topicId, time.atLeast()))
+      throw new TidemarkError('UNAVAILABLE', `topic ${this.#topicId} is deleted, but may be undeleted`)
     return find()
   }
 

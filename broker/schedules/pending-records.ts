@@ -64,9 +64,11 @@ export class PendingRecords {
     return this.#waiting.firstMs
   }
 
-  /** The earliest due time of all pending records. Infinity if there is none. */
-  get earliestDueMs(): number {
-    return Math.min(this.#due.firstMs ?? Number.POSITIVE_INFINITY, this.#waiting.firstMs ?? Number.POSITIVE_INFINITY)
+  /** The earliest due time of the pending records, except the due records of deleted topics. Infinity if there is none. */
+  earliestDueMs(isDeleted: (topicId: string) => boolean): number {
+    const slots = new Set(this.#topics.values().flatMap(({ topicId, slot, due }) => (due > 0 && !isDeleted(topicId) ? [slot] : [])))
+    const [due] = slots.size === 0 ? [] : this.#due.find(WHOLE_INDEX, 1, (tag) => slots.has(Math.floor(tag / KEY_HASHES)))
+    return Math.min(due?.dueMs ?? Number.POSITIVE_INFINITY, this.#waiting.firstMs ?? Number.POSITIVE_INFINITY)
   }
 
   /** The number of pending records of each topic, by topic id. */

@@ -86,7 +86,8 @@ export class ScheduleShard implements MoverHost, RunnerHost {
 
   /** The earliest due time of the undelivered records. Infinity if there is none. */
   get earliestDueMs(): number {
-    return this.#active?.pending.earliestDueMs ?? Number.POSITIVE_INFINITY
+    const { restorableTopics } = this.#broker.view.image
+    return this.#active?.pending.earliestDueMs((topicId) => restorableTopics.has(topicId)) ?? Number.POSITIVE_INFINITY
   }
 
   /** When the next delayed record or schedule is due. Infinity if there is none. */

@@ -88,7 +88,11 @@ export class MarkerSender {
   /** Drops the participants whose topic was deleted. The controller must confirm that, because this node may not know a new topic yet. */
   async #withoutDeleted(participants: Participant[]): Promise<Participant[]> {
     const { view, catchUp } = this.#broker
-    const exists = (one: Participant): boolean => one.kind === 'group' || topicById(view.image, one.topicId) !== undefined
+    // The queues of a restorable topic are kept, and still need the outcome.
+    const exists = (one: Participant): boolean =>
+      one.kind === 'group' ||
+      topicById(view.image, one.topicId) !== undefined ||
+      (one.kind === 'queue' && view.image.restorableTopics.has(one.topicId))
     return participants.every(exists) || !(await catchUp.sync()) ? participants : participants.filter(exists)
   }
 }

@@ -118,7 +118,9 @@ function indeterminateCreateError(
 export async function deleteTopic(client: ClusterClient, name: string, options: ChangeOptions): Promise<void> {
   const attempts = new Attempts(options)
   const error = await changeTopic(client, name, attempts, async (asOfVersion) => {
-    return (await client.call('deleteTopics', { names: [name], asOfVersion }, attempts)).topics[0]?.error
+    const [result] = (await client.call('deleteTopics', { names: [name], asOfVersion }, attempts)).topics
+    if (result?.warning !== undefined) client.warnings.warn('TIDEMARK_NOT_ARCHIVED', `topic ${name}`, result.warning)
+    return result?.error
   })
   if (!attempts.mayHaveCaused(error, 'UNKNOWN_TOPIC')) attempts.throwIf(error)
 }

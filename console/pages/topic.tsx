@@ -90,14 +90,16 @@ interface ChangeProps {
 
 function DeleteDialog({ topic: { about, records, sizeBytes, partitions }, onClose }: ChangeProps) {
   const remove = async (): Promise<void> => {
-    checked((await call('Cluster', 'deleteTopics', { names: [about.name] })).topics[0])
+    const [result] = (await call('Cluster', 'deleteTopics', { names: [about.name] })).topics
+    checked(result)
+    if (result?.warning) alert(`Topic ${about.name}: ${result.warning}`)
     go(hrefOf(['topics']))
   }
   return (
     <Dialog title={`Delete ${about.name}`} action="Delete" onAction={remove} onClose={onClose} isDangerous confirmName={about.name}>
       <p>
-        {plural(records, 'record')} in {plural(partitions.length, 'partition')} ({bytes(sizeBytes)}) will be deleted from every node. This
-        cannot be undone.
+        {plural(records, 'record')} in {plural(partitions.length, 'partition')} ({bytes(sizeBytes)}) will be deleted from every node.
+        Without an archive, this cannot be undone.
       </p>
     </Dialog>
   )

@@ -20,6 +20,7 @@ import type {
   PushRecord,
   RegisterNodeRecord,
   RemoveTopicRecord,
+  RestorableTopic,
   RouteRecord,
   StoredRoute,
   StoredSubscription,
@@ -29,7 +30,7 @@ import type {
 import { invariant, unreachable } from '../../runtime/invariant.ts'
 import { type AccessEntry, accessKey } from './access.ts'
 import type { MetadataDelta, MetadataImage, NodeMetadata, TopicMetadata } from './image.ts'
-import { withRemoved } from './removed-topics.ts'
+import { setRestorable, withRemoved } from './removed-topics.ts'
 import { TopicDraft } from './topic-draft.ts'
 
 export interface Applied {
@@ -68,6 +69,8 @@ class ImageDraft {
   readonly #removed = new Map<string, TopicMetadata>()
   /** The version in which each topic was deleted, by name, oldest first. */
   readonly #removedVersions = new Map<string, number>()
+  /** A modified copy of the restorable topics. Undefined until a record changes them. */
+  #restorable: Map<string, RestorableTopic> | undefined
   /** Changed access entries, by key. Undefined marks a removed entry. */
   readonly #access = new Map<string, AccessEntry | undefined>()
   /** A modified copy of the webhook definitions, by name. Undefined until a record changes a webhook. */
@@ -163,6 +166,7 @@ class ImageDraft {
       ),
       removedTopics:
         this.#removedVersions.size === 0 ? this.#base.removedTopics : withRemoved(this.#base.removedTopics, this.#removedVersions),
+      restorableTopics: this.#restorable ?? this.#base.restorableTopics,
       partitionCount:
         this.#base.partitionCount + partitionsOf(changedTopics) - partitionsOf(this.#replaced(changedTopics)) - partitionsOf(removedTopics),
       nextProducerId: this.#nextProducerId,
@@ -253,6 +257,7 @@ class ImageDraft {
     invariant(!exists, `topic ${name} is created once`)
     invariant(!this.#names.has(topicId) && !this.#base.topicNamesById.has(topicId), `topic id ${topicId} is unique`)
     this.#names.set(topicId, name)
+    if (this.#base.restorableTopics.has(topicId)) this.#setRestorable(topicId, undefined)
     this.#topics.set(name, TopicDraft.create({ ...record, changedVersion: Math.max(record.changedVersion, version) }))
   }
 
@@ -273,7 +278,7 @@ class ImageDraft {
     this.#topicOfId(record.topicId).setPartition(record, version)
   }
 
-  #removeTopic({ topicId }: RemoveTopicRecord, version: number): void {
+  #removeTopic({ topicId, restorable }: RemoveTopicRecord, version: number): void {
     const { name } = this.#topicOfId(topicId)
     const before = this.#base.topics.get(name)
     if (before?.topicId === topicId) this.#removed.set(name, before)
@@ -281,6 +286,12 @@ class ImageDraft {
     this.#names.set(topicId, undefined)
     this.#removedVersions.delete(name)
     this.#removedVersions.set(name, version)
+    if (restorable !== undefined) this.#setRestorable(topicId, restorable)
+  }
+
+  #setRestorable(topicId: string, topic: RestorableTopic | undefined): void {
+    this.#restorable ??= new Map(this.#base.restorableTopics)
+    setRestorable(this.#restorable, topicId, topic)
   }
 
   #takeProducerIds({ firstProducerId, nextProducerId }: ProducerIdBlockRecord): void {

@@ -7,7 +7,7 @@
 import type { ArchiveState, PartitionRecord, StoredRoute, StoredSubscription } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import type { AccessChange, AccessEntry } from './access-entry.ts'
-import { NOTHING_REMOVED, type RemovedTopics } from './removed-topics.ts'
+import { NOTHING_REMOVED, type RemovedTopics, type RestorableTopics } from './removed-topics.ts'
 import { SharedMap } from './shared-map.ts'
 
 export interface NodeMetadata {
@@ -90,6 +90,8 @@ export interface TopicMetadata {
   readonly partitions: readonly PartitionMetadata[]
   /** The archive states, by partition number. Absent if no partition has one. */
   readonly archives?: ReadonlyMap<number, ArchiveState>
+  /** Identifies the request that has restored the topic. */
+  readonly restoreId?: string | undefined
 }
 
 export interface MetadataImage {
@@ -107,6 +109,7 @@ export interface MetadataImage {
   readonly topics: SharedMap<TopicMetadata>
   readonly topicNamesById: SharedMap<string>
   readonly removedTopics: RemovedTopics
+  readonly restorableTopics: RestorableTopics
   /** The number of partitions across all topics. */
   readonly partitionCount: number
   /** The first producer id that has not been allocated. */
@@ -163,6 +166,7 @@ export const EMPTY_IMAGE: MetadataImage = Object.freeze({
   topics: SharedMap.empty<TopicMetadata>(),
   topicNamesById: SharedMap.empty<string>(),
   removedTopics: NOTHING_REMOVED,
+  restorableTopics: new Map(),
   partitionCount: 0,
   nextProducerId: 0,
   access: SharedMap.empty<AccessEntry>(),

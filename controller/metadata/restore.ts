@@ -19,9 +19,21 @@ export function restoreMetadata(image: MetadataImage, request: RestoreMetadataRe
     ...producerIdRecords(image, request.nextProducerId),
     ...request.records.flatMap((record) => missingRecords(image, record)),
     ...topics.flatMap(({ name }) => replacedTopicRecords(image, name)),
+    ...topics.flatMap((topic) => pausedByRestore(image, topic)).map(pauseRecord),
   ]
   const draft = applyBatch(image, image.version, { records: first }).image
   return { records: [...first, ...topicRecords(draft, topics)], response: {} }
+}
+
+/** The webhooks and routes that would process the topic from its start, because it does not return with their positions. */
+export function pausedByRestore(image: MetadataImage, { name, topicId }: Pick<RestoredTopic, 'name' | 'topicId'>): string[] {
+  if (image.restorableTopics.has(topicId)) return []
+  const webhooks = image.pushes.values().filter(({ topic }) => topic === name)
+  return [...webhooks, ...image.routes.values().filter(({ source }) => source === name)].map((reader) => reader.name)
+}
+
+function pauseRecord(group: string): MetadataRecord {
+  return { record: { $case: 'groupConfig', value: { group, key: 'paused', value: 'true' } } }
 }
 
 function producerIdRecords({ nextProducerId: firstProducerId }: MetadataImage, nextProducerId: number): MetadataRecord[] {
@@ -49,7 +61,7 @@ function missingRecords(image: MetadataImage, restored: MetadataRecord): Metadat
     case 'push':
     case 'route': {
       const { name: group } = record.value
-      return isDefined(group) ? [] : [{ record: { $case: 'groupConfig', value: { group, key: 'paused', value: 'true' } } }, restored]
+      return isDefined(group) ? [] : [pauseRecord(group), restored]
     }
     default:
       throw new TidemarkError('INVALID_REQUEST', `a metadata record of the type ${record?.$case ?? 'unknown'} cannot be restored`)
@@ -73,6 +85,8 @@ function topicRecords(image: MetadataImage, topics: readonly RestoredTopic[]): M
     throw new TidemarkError(failed.error.code, `cannot restore ${failed.name}: ${failed.error.message}`, { outcome: 'failed' })
   const byId = new Map(topics.map((topic) => [topic.topicId, topic]))
   return records.flatMap(({ record }): MetadataRecord[] => {
+    if (record?.$case === 'topic')
+      return [{ record: { ...record, value: { ...record.value, restoreId: byId.get(record.value.topicId)?.restoreId } } }]
     if (record?.$case !== 'partition') return [{ record }]
     const { topicId, partition } = record.value
     const { leaderEpoch = 0, archive } = byId.get(topicId)?.partitions[partition] ?? {}

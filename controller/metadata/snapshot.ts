@@ -25,7 +25,8 @@ export function imageToSnapshot(image: MetadataImage): MetadataSnapshot {
   records.push(...webhookRecords(image.pushes), ...routeRecords(image.routes), ...nodeConfigRecords(image))
   const { forgottenVersion, versions } = image.removedTopics
   const topics = [...versions].map(([name, removed]) => ({ name, version: removed }))
-  return { version, records, removedTopics: { forgottenVersion, topics }, clusterConfigsVersion: image.clusterConfigsVersion || undefined }
+  const removedTopics = { forgottenVersion, topics, restorable: [...image.restorableTopics.values()] }
+  return { version, records, removedTopics, clusterConfigsVersion: image.clusterConfigsVersion || undefined }
 }
 
 export function imageFromSnapshot({
@@ -37,19 +38,22 @@ export function imageFromSnapshot({
   const { forgottenVersion, topics } = removed ?? { forgottenVersion: version, topics: [] }
   const removedTopics = { forgottenVersion, versions: new Map(topics.map((topic) => [topic.name, topic.version])) }
   const image = records.length === 0 ? EMPTY_IMAGE : applyBatch(EMPTY_IMAGE, 0, { records: [...records] }).image
-  return { ...image, version, removedTopics, clusterConfigsVersion }
+  const restorableTopics = new Map(removed?.restorable.map((topic) => [topic.topicId, topic]))
+  return { ...image, version, removedTopics, restorableTopics, clusterConfigsVersion }
 }
 
 /** Computes the delta between two images of the same log, for when a snapshot replaces the records in between. */
 export function compareImages(before: MetadataImage, after: MetadataImage): MetadataDelta {
-  const isSame = (topic: TopicMetadata): boolean => before.topics.get(topic.name)?.topicId === topic.topicId
+  // A topic that was deleted and undeleted in between has its old id, but new logs.
+  const isSame = ({ name }: TopicMetadata): boolean =>
+    before.topics.get(name)?.topicId === after.topics.get(name)?.topicId && (after.removedTopics.versions.get(name) ?? 0) <= before.version
   const topics = [...after.topics.values()]
   const createdTopics = topics.filter((topic) => !isSame(topic))
   return {
     // Unchanged topics are included too, which is harmless for subscribers.
     changedTopics: topics,
     createdTopics,
-    removedTopics: [...before.topics.values()].filter(({ name, topicId }) => after.topics.get(name)?.topicId !== topicId),
+    removedTopics: [...before.topics.values()].filter((topic) => !isSame(topic)),
     changedPartitions: topics.flatMap((topic) => topic.partitions.map((_, partition) => ({ topic, partition }))),
     changedNodes: [...after.nodes.values()],
     removedNodes: [...before.nodes.keys()].filter((nodeId) => !after.nodes.has(nodeId)),
@@ -94,9 +98,10 @@ function topicRecords({
   hasImplicitMinIsr,
   partitions,
   archives,
+  restoreId,
 }: TopicMetadata): MetadataRecord[] {
   return [
-    { record: { $case: 'topic', value: { name, topicId, internal, changedVersion } } },
+    { record: { $case: 'topic', value: { name, topicId, internal, changedVersion, restoreId } } },
     ...Object.entries(configs)
       .sort(([a], [b]) => (a < b ? -1 : 1))
       .map(([key, value]) => configRecord(topicId, key, value)),

@@ -24,10 +24,10 @@ export class TopicDraft {
     return new TopicDraft(topic)
   }
 
-  static create(identity: Pick<TopicMetadata, 'name' | 'topicId' | 'internal' | 'changedVersion'>): TopicDraft {
-    const { name, topicId, internal, changedVersion } = identity
+  static create(identity: Pick<TopicMetadata, 'name' | 'topicId' | 'internal' | 'changedVersion' | 'restoreId'>): TopicDraft {
+    const { name, topicId, internal, changedVersion, restoreId } = identity
     const settings = { configs: {}, hasImplicitMinIsr: false, config: DEFAULT_TOPIC_CONFIG }
-    return new TopicDraft({ name, topicId, internal, changedVersion, ...settings, partitions: [] })
+    return new TopicDraft({ name, topicId, internal, changedVersion, ...(restoreId && { restoreId }), ...settings, partitions: [] })
   }
 
   get name(): string {

@@ -67,9 +67,14 @@ export function createTopics(image: MetadataImage, request: CreateTopicsRequest,
 
 export function deleteTopics(image: MetadataImage, request: DeleteTopicsRequest): Decision<TopicResults> {
   const records: MetadataRecord[] = []
+  const { untilMs = 0, topics: uploads = [] } = request.finalUploads ?? {}
+  const sealedEpochs = new Map(uploads.map(({ topicId, leaderEpochs }) => [topicId, leaderEpochs]))
   const topics = decideByName(request.names, (name) => {
-    const { topicId } = existingTopic(image, name, request.asOfVersion)
-    records.push({ record: { $case: 'removeTopic', value: { topicId } } })
+    const { topicId, partitions } = existingTopic(image, name, request.asOfVersion)
+    const epochs = sealedEpochs.get(topicId)
+    // A seal lasts until its leader epoch ends, so an unchanged epoch proves that nothing was written after the upload.
+    const restorable = epochs && { topicId, untilMs, complete: partitions.every(({ leaderEpoch }, at) => leaderEpoch === epochs[at]) }
+    records.push({ record: { $case: 'removeTopic', value: { topicId, restorable } } })
   })
   return { records, response: { topics } }
 }

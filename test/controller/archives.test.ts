@@ -4,9 +4,10 @@ import { type ArchiveState, commitArchives, EMPTY_ARCHIVE } from '../../controll
 import { alterConfigs } from '../../controller/metadata/configs.ts'
 import { levelOf, versionWithLevel } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
+import { REMOVED_MAX } from '../../controller/metadata/removed-topics.ts'
 import { restoreMetadata } from '../../controller/metadata/restore.ts'
-import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
-import { createTopics } from '../../controller/metadata/topics.ts'
+import { compareImages, imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
+import { createTopics, deleteTopics } from '../../controller/metadata/topics.ts'
 import type { ArchiveCommit } from '../../protocol/gen/tidemark/v1/controller.ts'
 import { clusterOf, commit, createContext, createRequest, enter, idOf } from './fixtures.ts'
 
@@ -66,4 +67,42 @@ it('a restored topic keeps the built-in partitioner in a cluster with another de
   })
   expect([stateOf(restored), restored.nextProducerId]).toEqual([FIRST.state, 5000])
   expect(restoreMetadata(restored, request).records).toEqual([])
+})
+
+function deleteSealed(image: MetadataImage, leaderEpochs: number[]): MetadataImage {
+  const topics = [{ topicId: image.topics.get('orders')?.topicId as string, leaderEpochs }]
+  return commit(image, deleteTopics(image, { names: ['orders'], finalUploads: { untilMs: 5000, topics } }))
+}
+
+function restoreAs(image: MetadataImage, topicId: string): MetadataImage {
+  const topic = {
+    name: 'orders',
+    topicId,
+    restoreId: 'request',
+    replicas: 1,
+    configs: {},
+    partitions: [{ leaderEpoch: 9, archive: undefined }],
+  }
+  return commit(image, restoreMetadata(image, { topics: [topic], records: [], nextProducerId: 0 }))
+}
+
+it('a deleted topic is complete only if every partition still has the epoch of its seal', () => {
+  const image = restoreAs(ONE_NODE, idOf(7))
+  expect([[9], [8], []].map((epochs) => deleteSealed(image, epochs).restorableTopics.get(idOf(7))?.complete)).toEqual([true, false, false])
+})
+
+it('a snapshot that spans a deletion and an undeletion replaces the topic', () => {
+  const before = restoreAs(ONE_NODE, idOf(7))
+  const deleted = deleteSealed(before, [9])
+  expect(imageFromSnapshot(imageToSnapshot(deleted)).restorableTopics).toEqual(deleted.restorableTopics)
+  const after = imageFromSnapshot(imageToSnapshot(restoreAs(deleted, idOf(7))))
+  expect([after.restorableTopics.size, after.topics.get('orders')?.restoreId]).toEqual([0, 'request'])
+  expect(compareImages(before, after)).toMatchObject({ removedTopics: [{ name: 'orders' }], createdTopics: [{ name: 'orders' }] })
+  expect(compareImages(after, after)).toMatchObject({ removedTopics: [], createdTopics: [] })
+})
+
+it('only the most recent deletions stay restorable', () => {
+  let image = ONE_NODE
+  for (let number = 1; number <= REMOVED_MAX + 1; number++) image = deleteSealed(restoreAs(image, idOf(number)), [9])
+  expect([image.restorableTopics.size, image.restorableTopics.keys().next().value]).toEqual([REMOVED_MAX, idOf(2)])
 })

@@ -1,7 +1,9 @@
 /** Restores one topic, under its own name or a new one. */
 import { createHash } from 'node:crypto'
 import { enableFeature } from '../../../controller/enable-feature.ts'
-import { topicById } from '../../../controller/metadata/lookup.ts'
+import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import type { MetadataImage } from '../../../controller/metadata/image.ts'
+import { pausedByRestore } from '../../../controller/metadata/restore.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { encodeUuid } from '../../../protocol/ids.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
@@ -10,10 +12,13 @@ import { authorize } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
 import { timeText } from '../restore/point-source.ts'
-import { prepareTopic, type RestoredTopicInfo } from '../restore/prepare-topic.ts'
+import { type PreparedTopic, prepareTopic, type RestoredTopicInfo, restoredRange, type TopicRestore } from '../restore/prepare-topic.ts'
 import { tableSource } from '../restore/select-point.ts'
+import { findRestorable, keepLaterRecords } from '../restore/undeletion.ts'
 import type { ArchiveServices } from '../services.ts'
 import { type ArchiveOperationDeps, type ArchiveSource, beginOperation, findSource, notInArchive, openCatalog } from './source.ts'
+
+const DAY_MS = 86_400_000
 
 /** `RestoreTopicRequest` in archive.proto describes the fields. */
 export interface RestoreTopicRequest {
@@ -49,28 +54,53 @@ export async function restoreTopic(
   authorize(access, permissions)
   if (isInternalTopic(name))
     throw new TidemarkError('INVALID_REQUEST', `topic ${name} is internal: restore it under another name, or restore the whole cluster`)
-  const topicId = newTopicId(services, request)
-  const created = topicById(broker.view.image, topicId)
-  if (created !== undefined) {
-    const partitions = created.partitions.map((_, partition) => {
-      const { startOffset = 0, restoredOffset = 0, sizeBytes = 0 } = created.archives?.get(partition) ?? {}
-      return { partition, startOffset, endOffset: restoredOffset, sizeBytes }
-    })
+  const restoreId = newTopicId(services, request)
+  const created = broker.view.image.topics.get(name)
+  if (created !== undefined && (created.restoreId ?? created.topicId) === restoreId) {
+    const partitions = created.partitions.map((_, partition) => restoredRange(partition, created.archives?.get(partition)))
     return { topic: { name, partitions }, warnings: [], momentMs: 0 }
   }
   const found = await findSource(services, request.source ?? {}, !request.source?.url, signal)
   const hasOnlyOwn = found.clusters.length === 1 && found.clusters[0]?.clusterId === broker.view.image.clusterId
   const catalog = await openCatalog(services, hasOnlyOwn ? { ...found, clusterId: broker.view.image.clusterId } : found, signal)
   const source = await findTopic(catalog, request)
+  const restorable = name === source.name ? findRestorable(services, catalog, source) : undefined
   const { 'remote.storage.enable': _enabled, 'remote.log.delete.on.disable': _deleted, ...configs } = source.configs
-  const target = { name, topicId, replicas: request.replicas || source.replicas, configs: { ...configs, ...request.configs } }
+  const relaxed = request.includeDeleted ? relaxedRetention({ ...broker.view.image.clusterConfigs, ...configs }, request.configs) : {}
+  const ids = { topicId: restorable?.topicId ?? restoreId, restoreId }
+  const target = { name, ...ids, replicas: request.replicas || source.replicas, configs: { ...configs, ...relaxed, ...request.configs } }
   await enableFeature(broker, 'archive', signal)
   await checkCreatable(context, broker, { ...target, partitions: source.partitions })
   const { untilMs, includeDeleted } = request
+  // Job ids and route origins contain the topic's name, so only a copy under another name may use the offsets of missing records.
+  const mayLackRecords = restorable?.complete !== true || untilMs !== undefined
+  const skipsOffsets = name === source.name && mayLackRecords && allNodesSupport(broker.view.image, 'offset-gaps')
+  const restore = { catalog, source, target, untilMs, includeDeleted, isUndeletion: restorable !== undefined, skipsOffsets, signal }
+  const { topic, response } = await prepare(services, restore, restoreId)
+  // A permission may have been revoked while the manifests were written.
+  await beginOperation(context, broker)
+  authorize(access, permissions)
+  if (restorable !== undefined && findRestorable(services, catalog, source)?.untilMs !== restorable.untilMs)
+    throw new TidemarkError('UNAVAILABLE', `another request has restored ${name}, or its positions have expired`, { outcome: 'failed' })
+  for (const [key, value] of Object.entries(relaxed))
+    response.warnings.push(`${name} has ${key}=${value}, because the earlier limit would soon delete the restored records again`)
+  response.warnings.push(...continuityWarnings(context, broker.view.image, restore))
+  await broker.controller.send('restoreMetadata', { topics: [topic], records: [], nextProducerId: 0 }, context)
+  if (restorable !== undefined && (broker.view.image.topics.get(name)?.restoreId ?? restoreId) !== restoreId)
+    throw new TidemarkError('TOPIC_ALREADY_EXISTS', `another request has restored ${name}`, { outcome: 'failed' })
+  return response
+}
+
+/** Writes the manifests of the topic as it was at `untilMs`. `spareId` is for the records that an undeletion leaves out. */
+async function prepare(
+  services: ArchiveServices,
+  restore: TopicRestore,
+  spareId: string,
+): Promise<{ readonly topic: PreparedTopic['topic']; readonly response: RestoreTopicResponse }> {
+  const { catalog, source, untilMs, includeDeleted, signal } = restore
   const isTable = isCompacted(parseTopicConfig({ 'cleanup.policy': source.configs['cleanup.policy'] ?? 'delete' }))
   const { point, isExact = true } = isTable && untilMs !== undefined ? await tableSource(services, catalog, source, untilMs, signal) : {}
-  const restore = { catalog, source, target, point, untilMs, includeDeleted, signal }
-  const { topic, info, cutCount, newestMs, keptFromMs, warnings } = await prepareTopic(services, restore)
+  const { topic, info, cutCount, newestMs, keptFromMs, warnings } = await prepareTopic(services, { ...restore, point })
   if (keptFromMs !== undefined) {
     const hint = includeDeleted ? '' : '; --include-deleted also restores the records that were deleted within archive.kept'
     throw notInArchive(
@@ -82,13 +112,46 @@ export async function restoreTopic(
     warnings.push(
       `compaction has removed earlier values of ${source.name}, so it is restored as of the restore point of ${timeText(pointMs)}`,
     )
-  // A permission may have been revoked while the manifests were written.
-  await beginOperation(context, broker)
-  authorize(access, permissions)
-  await broker.controller.send('restoreMetadata', { topics: [topic], records: [], nextProducerId: 0 }, context)
-  const isLive = broker.view.image.topicNamesById.has(source.topicId) && point === undefined && cutCount < topic.partitions.length
+  const isLive = services.node.view.image.topicNamesById.has(source.topicId) && point === undefined && cutCount < topic.partitions.length
   if (isLive) warnings.push(`${source.name} still exists; any of its records that are not archived yet are not included`)
-  return { topic: info, warnings, momentMs: pointMs ?? (cutCount > 0 || point !== undefined ? (untilMs ?? 0) : newestMs) }
+  const isCut = cutCount > 0 || point !== undefined
+  if (restore.isUndeletion && isCut) {
+    await keepLaterRecords(
+      services,
+      restore,
+      spareId,
+      info.partitions.map(({ endOffset }) => endOffset),
+    )
+    const command = `tidemark archive restore ${source.name} --topic-id=${spareId} --as NEW_NAME`
+    warnings.push(`the later records of ${source.name} stay in the archive for archive.kept; to read them, run \`${command}\``)
+  }
+  return { topic, response: { topic: info, warnings, momentMs: pointMs ?? (isCut ? (untilMs ?? 0) : newestMs) } }
+}
+
+/** Replaces the inherited limits that may have deleted the records, unless the request sets them. */
+function relaxedRetention(inherited: RestoreTopicRequest['configs'], requested: RestoreTopicRequest['configs']): Record<string, string> {
+  const limits = Object.entries(inherited).filter(([key]) => (key === 'retention.ms' || key === 'retention.bytes') && !(key in requested))
+  const { retentionMs, retentionBytes } = parseTopicConfig(Object.fromEntries(limits))
+  return {
+    ...(retentionMs < DAY_MS && { 'retention.ms': '1d' }),
+    ...(Number.isFinite(retentionBytes) && { 'retention.bytes': 'unlimited' }),
+  }
+}
+
+/** Says what does not continue where the source has ended. */
+function continuityWarnings({ access }: RequestContext, image: MetadataImage, { source, target, isUndeletion }: TopicRestore): string[] {
+  const isReplacement = target.name === source.name && !isUndeletion
+  const warnings: string[] = []
+  if (!(image.restorableTopics.get(source.topicId)?.complete ?? !isReplacement))
+    warnings.push(`the archive may lack the last records of ${source.name}`)
+  if (isReplacement)
+    warnings.push(
+      `${target.name} has a new topic id: its groups, queues and offset stores have no positions, and its records have new webhook ids`,
+    )
+  const paused = pausedByRestore(image, target).map((reader) => (access.allows('describe', 'group', reader) ? reader : '(hidden)'))
+  if (paused.length > 0)
+    warnings.push(`these webhooks and routes are paused, because they would process ${target.name} from its start: ${paused.join(', ')}`)
+  return warnings
 }
 
 /** A retry gets the same id, by which it finds the topic that the first attempt has created. */

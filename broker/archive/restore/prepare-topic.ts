@@ -26,7 +26,7 @@ import type { PartitionAtPoint, PointSource } from './point-source.ts'
 import { extendTo, firstNewOffset, restoredGaps } from './skip-offsets.ts'
 
 /**
- * A restored partition's leader epoch is this much above the last one in the archive. Groups, queues and clients may know later epochs of
+ * A restored partition's leader epoch is at least this much above the last one in the archive. Groups, queues and clients may know later epochs of
  * the source than the archive does, and would reject a leader with a lower one.
  */
 const EPOCH_MARGIN = 10_000
@@ -40,6 +40,8 @@ export interface TopicRestore {
   readonly point?: PointSource | undefined
   readonly untilMs?: number | undefined
   readonly includeDeleted?: boolean
+  /** Set if the target continues the source in its own folder. */
+  readonly isUndeletion?: boolean
   /** Set if records may have been lost. New records then start after a gap, so that they do not get the lost records' offsets. */
   readonly skipsOffsets?: boolean
   readonly correction?: Correction | undefined
@@ -181,7 +183,8 @@ async function preparePartition(
   const known = topicById(point?.image ?? catalog.image, source.topicId)
   // The folder has manifests if the same cluster was restored here before.
   const lastEpochs = [newest?.leaderEpoch ?? 0, known?.partitions[partition]?.leaderEpoch ?? 0, await newestEpoch(store, folder, signal)]
-  const leaderEpoch = Math.max(...lastEpochs) + EPOCH_MARGIN
+  // Concurrent restores into one folder can have different contents, so they must not overwrite each other's manifests.
+  const leaderEpoch = Math.max(...lastEpochs) + Math.floor(EPOCH_MARGIN * (1 + node.runtime.random.float()))
   const laterCount = point === undefined ? 0 : countOffsets(newest?.manifest.gaps, atPoint?.endOffset ?? 0, newest?.manifest.endOffset ?? 0)
   if (archived === undefined && !restore.skipsOffsets) {
     const range = { partition, startOffset: 0, endOffset: 0, sizeBytes: 0 }
@@ -224,7 +227,28 @@ async function preparePartition(
   const archive = { ...summarize(manifest, name, folder), localStartOffset: isDownloaded ? 0 : nextOffset }
   const range = restoredRange(partition, archive)
   const newestMs = [...cut.pages, ...cut.objects].reduce((max, { maxTimestamp }) => Math.max(max, maxTimestamp), 0)
-  return { restored: { leaderEpoch, archive }, range, cutMs: later?.timestampMs, laterCount, newestMs, warning }
+  const missing =
+    warning ?? (restore.includeDeleted && archived ? await missingDeletedWarning(services, restore, partition, archived) : undefined)
+  return { restored: { leaderEpoch, archive }, range, cutMs: later?.timestampMs, laterCount, newestMs, warning: missing }
+}
+
+/** Records that were deleted while the store was down are missing between the objects. */
+async function missingDeletedWarning(
+  { stores }: ArchiveServices,
+  { catalog, source }: TopicRestore,
+  partition: number,
+  archived: Manifest,
+): Promise<string | undefined> {
+  const { purgedOffset, startOffset, compactedOffset, gaps } = archived
+  if (compactedOffset > 0) return undefined
+  let missingCount = countOffsets(gaps, purgedOffset, startOffset)
+  for await (const { baseOffset, endOffset } of new ManifestIndex(stores.locate(archived, catalog.store.url), stores).objects(
+    purgedOffset,
+  )) {
+    if (baseOffset >= startOffset) break
+    missingCount -= countOffsets(gaps, Math.max(baseOffset, purgedOffset), Math.min(endOffset, startOffset))
+  }
+  return missingCount > 0 ? `${missingCount} offsets of ${source.name}-${partition} were deleted before they could be archived` : undefined
 }
 
 /** Describes what a partition was restored with. */
@@ -248,7 +272,10 @@ function policyOf({ source, target }: TopicRestore): string {
 }
 
 /** Returns a manifest with the source's records that are to be restored. The source may have deleted those below `deletedBelow` since. */
-function borrow({ stores }: ArchiveServices, { catalog, includeDeleted }: TopicRestore, source: Manifest, deletedBelow: number): Manifest {
+function borrow({ stores }: ArchiveServices, restore: TopicRestore, source: Manifest, deletedBelow: number): Manifest {
+  const { catalog, includeDeleted, isUndeletion } = restore
+  // The deleted records stay restorable.
+  if (isUndeletion && !includeDeleted) return stores.locate(source, catalog.store.url)
   const first = source.pages[0] ?? source.objects[0]
   const startOffset =
     includeDeleted && first !== undefined ? Math.max(source.purgedOffset, first.baseOffset) : Math.max(source.startOffset, deletedBelow)

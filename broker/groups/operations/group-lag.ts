@@ -12,7 +12,7 @@ import { type GroupLag, lagOf, type PartitionLag } from '../lag.ts'
 import type { LiveGroup } from '../live-group.ts'
 import { type PartitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
 import { holdersOf } from '../readers.ts'
-import type { TopicView } from '../topic-view.ts'
+import { liveOffsets, type TopicView } from '../topic-view.ts'
 
 export type GroupLagDeps = Pick<NodeServices, 'time' | 'view'> & LogPositionsDeps & { readonly groups: GroupCoordinator }
 
@@ -119,5 +119,5 @@ async function groupLags(
 
 /** The partitions that have a committed offset or an owner. */
 export function partitionsOf(state: GroupState, topics: TopicView): PartitionKey[] {
-  return [...new Set([...state.offsets.keys(), ...holdersOf(state, topics).keys()])]
+  return [...new Set([...liveOffsets(state, topics).map(([key]) => key), ...holdersOf(state, topics).keys()])]
 }

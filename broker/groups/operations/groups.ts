@@ -35,7 +35,7 @@ import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../part
 import { dropPendingOffsets, hasPendingOffset, unstableOffsetError } from '../pending-offsets.ts'
 import { readersOf } from '../readers.ts'
 import { checkNotRouteGroup } from '../route-groups.ts'
-import type { TopicView } from '../topic-view.ts'
+import { liveOffsets, type TopicView } from '../topic-view.ts'
 import { checkGroupLimit, nodeOffsetLimit } from './group-limit.ts'
 import type { HeartbeatDeps } from './heartbeat.ts'
 
@@ -487,7 +487,7 @@ export function stateNameOf({ state: { members }, classic }: LiveGroup): GroupSt
 }
 
 function allOffsets(state: GroupState, topics: TopicView): FetchOffsetsResult[] {
-  return [...state.offsets]
+  return liveOffsets(state, topics)
     .map(([key, stored]) => offsetResult(topics.byId(topicIdOf(key))?.name ?? stored.topic, key, stored))
     .sort((a, b) => (a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1))
 }
@@ -535,7 +535,9 @@ function summaryOf(live: LiveGroup, topics: TopicView, image: MetadataImage, isV
   const { state, classic } = live
   const readers = readersOf(state, topics)
   const read = readers.flatMap((reader) => (reader.topics ?? []).map(({ name }) => name))
-  const committed = [...state.offsets].map(([key, stored]) => topics.byId(topicIdOf(key))?.name ?? stored.topic).filter(isVisible)
+  const committed = liveOffsets(state, topics)
+    .map(([key, stored]) => topics.byId(topicIdOf(key))?.name ?? stored.topic)
+    .filter(isVisible)
   return {
     group: state.group,
     state: stateNameOf(live),

@@ -78,7 +78,7 @@ export class Archiver {
     let bytes = 0
     for (const [key, queue] of shard.entities) {
       const { location, unarchivedBytes, pages } = queue.state.results
-      if (location === undefined) continue
+      if (location === undefined || this.#parts.view.image.restorableTopics.has(queue.state.queueId.topicId)) continue
       bytes += unarchivedBytes
       const schedule = this.#schedules.get(queue) ?? { isRunning: false, archiveAtMs: 0, expireAtMs: 0 }
       this.#schedules.set(queue, schedule)

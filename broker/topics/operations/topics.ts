@@ -28,6 +28,11 @@ export type TopicsDeps = Pick<
   'catchUp' | 'checkServing' | 'config' | 'controller' | 'controllerId' | 'partitions' | 'view'
 >
 
+export interface DeletionDeps extends TopicsDeps {
+  /** Deletes topics once the archive, which is a higher layer, has their last records. */
+  deleteArchivedTopics(context: RequestContext, request: DeleteTopicsRequest): Promise<TopicResults>
+}
+
 /** Maximum duration of a metadata long poll. */
 const METADATA_WAIT_MAX_MS = 300_000
 
@@ -147,19 +152,26 @@ function withoutHiddenCollision(result: CreateTopicResult, access: Access, image
   return { ...result, error: new TidemarkError(error.code, `topic name ${name} differs from an existing one only in dots and underscores`) }
 }
 
-export async function deleteTopics(context: RequestContext, broker: TopicsDeps, request: DeleteTopicsRequest): Promise<TopicResults> {
+export async function deleteTopics(context: RequestContext, broker: DeletionDeps, request: DeleteTopicsRequest): Promise<TopicResults> {
   broker.checkServing()
+  const { asOfVersion } = request
+  const { url, keptMs } = broker.config.archive
+  const remove = (names: readonly string[]): Promise<TopicResults> => {
+    if (context.isForwarded) return broker.controller.send('deleteTopics', { ...request, names }, context)
+    if (url !== '' && keptMs > 0) return broker.deleteArchivedTopics(context, { names, asOfVersion })
+    return broker.controller.send('deleteTopics', { names, asOfVersion }, context)
+  }
   const topics = await onlyAllowed(
     request.names,
     (name) => context.access.refusal('delete', 'topic', name),
-    async (names) => (await broker.controller.send('deleteTopics', { ...request, names }, context)).topics,
+    async (names) => (await remove(names)).topics,
     (name, error) => ({ name, error }),
   )
   return { topics }
 }
 
 /** Deletes by topic id, so a topic recreated under the same name is unaffected. Returns one result per id, in order. */
-export async function deleteTopicsById(context: RequestContext, broker: TopicsDeps, topicIds: readonly string[]): Promise<TopicResult[]> {
+export async function deleteTopicsById(context: RequestContext, broker: DeletionDeps, topicIds: readonly string[]): Promise<TopicResult[]> {
   broker.checkServing()
   return withCurrentImage(broker, topicIds, async (requestedIds, image) => {
     const names = requestedIds.map((topicId) => nameForDeletion(context, image, topicId))

@@ -5,7 +5,7 @@ import { audited } from '../../access/audit/audited.ts'
 import { describeArchive, reportArchive } from '../../archive/operations/describe.ts'
 import type { Broker } from '../../broker.ts'
 import { encodeDescription, encodeReport } from './archive-codec.ts'
-import { handlersFor, same, unary } from './calls.ts'
+import { handlersFor, same, signalOf, unary } from './calls.ts'
 import { withStoreWatchdog } from './store-watchdog.ts'
 
 /** The operations that use the store are loaded on demand, so that a status request to a node without an archive does not load them. */
@@ -36,6 +36,10 @@ export function createArchiveReportsService(broker: Broker): ArchiveReportsServe
     advancePoint: unary(async (request) => {
       broker.checkServing()
       return (await broker.lazyArchive.load()).points.advance(request)
+    }),
+    sealPartitions: unary(async (request, call) => {
+      const signal = signalOf(call)
+      return (await import('../../archive/operations/delete-topics.ts')).sealPartitions(broker, request, signal)
     }),
   }
 }

@@ -15,7 +15,7 @@ export const ARCHIVE: LazyService = {
 
 export const ARCHIVE_REPORTS: LazyService = {
   name: 'tidemark.v1.ArchiveReports',
-  calls: ['ReportArchive', 'AdvancePoint'],
+  calls: ['ReportArchive', 'AdvancePoint', 'SealPartitions'],
   async load(broker) {
     const [{ ArchiveReportsService }, { createArchiveReportsService }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/archive_reports.ts'),

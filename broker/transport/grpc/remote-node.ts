@@ -3,6 +3,7 @@ import type { MethodDefinition } from '@grpc/grpc-js'
 import type { PeerAddress, PeerChannels } from '../../../controller/peer-channels.ts'
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { SealPartitionsRequest, SealPartitionsResponse } from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
 import type { ReportRequest } from '../../archive/operations/describe.ts'
 import type { PointRequest, PointResponse } from '../../archive/points/steps.ts'
 import type { NodeProgress } from '../../archive/progress.ts'
@@ -167,6 +168,11 @@ export class GrpcRemoteNode implements RemoteBroker {
   async advancePoint(request: PointRequest): Promise<PointResponse> {
     const { ArchiveReportsService } = await import('../../../protocol/gen/tidemark/v1/archive_reports.ts')
     return this.#call(ArchiveReportsService.advancePoint, request)
+  }
+
+  async sealPartitions(request: SealPartitionsRequest): Promise<SealPartitionsResponse> {
+    const { ArchiveReportsService } = await import('../../../protocol/gen/tidemark/v1/archive_reports.ts')
+    return this.#call(ArchiveReportsService.sealPartitions, request)
   }
 
   async listSchedules(): Promise<readonly ScheduleDescription[]> {

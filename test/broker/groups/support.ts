@@ -47,6 +47,8 @@ export class TestTopics implements TopicView {
     return [...this.#topics.values()].find((topic) => topic.topicId === topicId)
   }
 
+  restorableUntilMs(): undefined {}
+
   matching(pattern: string): KnownTopic[] {
     return [...this.#topics.values()].filter(({ name }) => new RegExp(`^(?:${pattern})$`).test(name))
   }

@@ -87,6 +87,32 @@ export interface AdvancePointResponse {
   timeMs: number;
 }
 
+/** Selects the partitions to seal. */
+export interface SealPartitionsRequest {
+  topicId: string;
+  partitions: number[];
+}
+
+/** The partitions, in the order of the request. */
+export interface SealPartitionsResponse {
+  partitions: SealedPartition[];
+}
+
+/** A partition whose stable records are archived. */
+export interface SealedPartition {
+  partition: number;
+  leaderEpoch: number;
+  /** False if it has further records, which are not committed yet or are behind an open transaction. */
+  complete: boolean;
+  transactions: BlockingTransaction[];
+}
+
+/** A transaction that is open in a sealed partition. */
+export interface BlockingTransaction {
+  producerId: number;
+  epoch: number;
+}
+
 function createBaseReportArchiveRequest(): ReportArchiveRequest {
   return { topics: [], metadataVersion: 0 };
 }
@@ -640,6 +666,300 @@ export const AdvancePointResponse: MessageFns<AdvancePointResponse> = {
   },
 };
 
+function createBaseSealPartitionsRequest(): SealPartitionsRequest {
+  return { topicId: "", partitions: [] };
+}
+
+export const SealPartitionsRequest: MessageFns<SealPartitionsRequest> = {
+  encode(message: SealPartitionsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.partitions.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.partitions) {
+        writer.int32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SealPartitionsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSealPartitionsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag === 16) {
+              message.partitions.push(reader.int32());
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.partitions.push(reader.int32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<SealPartitionsRequest>, I>>(base?: I): SealPartitionsRequest {
+    return SealPartitionsRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<SealPartitionsRequest>, I>>(object: I): SealPartitionsRequest {
+    const message = createBaseSealPartitionsRequest();
+    message.topicId = object.topicId ?? "";
+    message.partitions = object.partitions?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseSealPartitionsResponse(): SealPartitionsResponse {
+  return { partitions: [] };
+}
+
+export const SealPartitionsResponse: MessageFns<SealPartitionsResponse> = {
+  encode(message: SealPartitionsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.partitions) {
+      SealedPartition.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SealPartitionsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSealPartitionsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.partitions.push(SealedPartition.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<SealPartitionsResponse>, I>>(base?: I): SealPartitionsResponse {
+    return SealPartitionsResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<SealPartitionsResponse>, I>>(object: I): SealPartitionsResponse {
+    const message = createBaseSealPartitionsResponse();
+    message.partitions = object.partitions?.map((e) => SealedPartition.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseSealedPartition(): SealedPartition {
+  return { partition: 0, leaderEpoch: 0, complete: false, transactions: [] };
+}
+
+export const SealedPartition: MessageFns<SealedPartition> = {
+  encode(message: SealedPartition, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.partition !== 0) {
+      writer.uint32(8).int32(message.partition);
+    }
+    if (message.leaderEpoch !== 0) {
+      writer.uint32(16).int32(message.leaderEpoch);
+    }
+    if (message.complete !== false) {
+      writer.uint32(24).bool(message.complete);
+    }
+    for (const v of message.transactions) {
+      BlockingTransaction.encode(v!, writer.uint32(34).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SealedPartition {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSealedPartition();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.leaderEpoch = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.complete = reader.bool();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.transactions.push(BlockingTransaction.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<SealedPartition>, I>>(base?: I): SealedPartition {
+    return SealedPartition.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<SealedPartition>, I>>(object: I): SealedPartition {
+    const message = createBaseSealedPartition();
+    message.partition = object.partition ?? 0;
+    message.leaderEpoch = object.leaderEpoch ?? 0;
+    message.complete = object.complete ?? false;
+    message.transactions = object.transactions?.map((e) => BlockingTransaction.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseBlockingTransaction(): BlockingTransaction {
+  return { producerId: 0, epoch: 0 };
+}
+
+export const BlockingTransaction: MessageFns<BlockingTransaction> = {
+  encode(message: BlockingTransaction, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.producerId !== 0) {
+      writer.uint32(8).uint64(message.producerId);
+    }
+    if (message.epoch !== 0) {
+      writer.uint32(16).uint32(message.epoch);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): BlockingTransaction {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseBlockingTransaction();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.producerId = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.epoch = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<BlockingTransaction>, I>>(base?: I): BlockingTransaction {
+    return BlockingTransaction.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<BlockingTransaction>, I>>(object: I): BlockingTransaction {
+    const message = createBaseBlockingTransaction();
+    message.producerId = object.producerId ?? 0;
+    message.epoch = object.epoch ?? 0;
+    return message;
+  },
+};
+
 /** Inter-node service through which DescribeArchive collects what only each node knows, and through which restore points are taken. */
 export type ArchiveReportsService = typeof ArchiveReportsService;
 export const ArchiveReportsService = {
@@ -665,6 +985,18 @@ export const ArchiveReportsService = {
       Buffer.from(AdvancePointResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AdvancePointResponse => AdvancePointResponse.decode(value),
   },
+  /** Makes partitions that the node leads refuse writes, and uploads their records. It precedes the deletion of a topic. */
+  sealPartitions: {
+    path: "/tidemark.v1.ArchiveReports/SealPartitions" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: SealPartitionsRequest): Buffer =>
+      Buffer.from(SealPartitionsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): SealPartitionsRequest => SealPartitionsRequest.decode(value),
+    responseSerialize: (value: SealPartitionsResponse): Buffer =>
+      Buffer.from(SealPartitionsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): SealPartitionsResponse => SealPartitionsResponse.decode(value),
+  },
 } as const;
 
 export interface ArchiveReportsServer extends UntypedServiceImplementation {
@@ -672,6 +1004,8 @@ export interface ArchiveReportsServer extends UntypedServiceImplementation {
   reportArchive: handleUnaryCall<ReportArchiveRequest, ReportArchiveResponse>;
   /** Runs one step of a restore point on the node. */
   advancePoint: handleUnaryCall<AdvancePointRequest, AdvancePointResponse>;
+  /** Makes partitions that the node leads refuse writes, and uploads their records. It precedes the deletion of a topic. */
+  sealPartitions: handleUnaryCall<SealPartitionsRequest, SealPartitionsResponse>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;

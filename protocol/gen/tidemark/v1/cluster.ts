@@ -271,6 +271,22 @@ export interface DeleteTopicsRequest {
    * request that arrives late has no effect.
    */
   asOfVersion: number;
+  /** Set by a node that forwards the request to the controller, and ignored otherwise. */
+  finalUploads?: FinalUploads | undefined;
+}
+
+/** The uploads to the archive that have preceded a deletion. */
+export interface FinalUploads {
+  /** The topics can be undeleted until this time, in milliseconds since the Unix epoch. */
+  untilMs: number;
+  topics: FinalUpload[];
+}
+
+/** The last upload of a topic. */
+export interface FinalUpload {
+  topicId: string;
+  /** For each partition, the leader epoch in which it was sealed and uploaded. Empty if the upload has failed. */
+  leaderEpochs: number[];
 }
 
 /** One result per topic, in the order of the request. */
@@ -282,7 +298,11 @@ export interface DeleteTopicsResponse {
 export interface TopicResult {
   name: string;
   /** Absent on success. */
-  error: ErrorDetail | undefined;
+  error:
+    | ErrorDetail
+    | undefined;
+  /** Set if the topic was deleted although the archive may lack its last records. */
+  warning?: string | undefined;
 }
 
 /** Topics to add partitions to. Each succeeds or fails independently. */
@@ -2121,7 +2141,7 @@ export const CreateTopicResult: MessageFns<CreateTopicResult> = {
 };
 
 function createBaseDeleteTopicsRequest(): DeleteTopicsRequest {
-  return { names: [], asOfVersion: 0 };
+  return { names: [], asOfVersion: 0, finalUploads: undefined };
 }
 
 export const DeleteTopicsRequest: MessageFns<DeleteTopicsRequest> = {
@@ -2131,6 +2151,9 @@ export const DeleteTopicsRequest: MessageFns<DeleteTopicsRequest> = {
     }
     if (message.asOfVersion !== 0) {
       writer.uint32(16).uint64(message.asOfVersion);
+    }
+    if (message.finalUploads !== undefined) {
+      FinalUploads.encode(message.finalUploads, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -2164,6 +2187,14 @@ export const DeleteTopicsRequest: MessageFns<DeleteTopicsRequest> = {
             message.asOfVersion = longToNumber(reader.uint64());
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.finalUploads = FinalUploads.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2183,6 +2214,157 @@ export const DeleteTopicsRequest: MessageFns<DeleteTopicsRequest> = {
     const message = createBaseDeleteTopicsRequest();
     message.names = object.names?.map((e) => e) || [];
     message.asOfVersion = object.asOfVersion ?? 0;
+    message.finalUploads = (object.finalUploads !== undefined && object.finalUploads !== null)
+      ? FinalUploads.fromPartial(object.finalUploads)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseFinalUploads(): FinalUploads {
+  return { untilMs: 0, topics: [] };
+}
+
+export const FinalUploads: MessageFns<FinalUploads> = {
+  encode(message: FinalUploads, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.untilMs !== 0) {
+      writer.uint32(8).uint64(message.untilMs);
+    }
+    for (const v of message.topics) {
+      FinalUpload.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FinalUploads {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFinalUploads();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.untilMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topics.push(FinalUpload.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<FinalUploads>, I>>(base?: I): FinalUploads {
+    return FinalUploads.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<FinalUploads>, I>>(object: I): FinalUploads {
+    const message = createBaseFinalUploads();
+    message.untilMs = object.untilMs ?? 0;
+    message.topics = object.topics?.map((e) => FinalUpload.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseFinalUpload(): FinalUpload {
+  return { topicId: "", leaderEpochs: [] };
+}
+
+export const FinalUpload: MessageFns<FinalUpload> = {
+  encode(message: FinalUpload, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.leaderEpochs.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.leaderEpochs) {
+        writer.int32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FinalUpload {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFinalUpload();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag === 16) {
+              message.leaderEpochs.push(reader.int32());
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.leaderEpochs.push(reader.int32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<FinalUpload>, I>>(base?: I): FinalUpload {
+    return FinalUpload.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<FinalUpload>, I>>(object: I): FinalUpload {
+    const message = createBaseFinalUpload();
+    message.topicId = object.topicId ?? "";
+    message.leaderEpochs = object.leaderEpochs?.map((e) => e) || [];
     return message;
   },
 };
@@ -2243,7 +2425,7 @@ export const DeleteTopicsResponse: MessageFns<DeleteTopicsResponse> = {
 };
 
 function createBaseTopicResult(): TopicResult {
-  return { name: "", error: undefined };
+  return { name: "", error: undefined, warning: undefined };
 }
 
 export const TopicResult: MessageFns<TopicResult> = {
@@ -2253,6 +2435,9 @@ export const TopicResult: MessageFns<TopicResult> = {
     }
     if (message.error !== undefined) {
       ErrorDetail.encode(message.error, writer.uint32(18).fork()).join();
+    }
+    if (message.warning !== undefined) {
+      writer.uint32(26).string(message.warning);
     }
     return writer;
   },
@@ -2286,6 +2471,14 @@ export const TopicResult: MessageFns<TopicResult> = {
             message.error = ErrorDetail.decode(reader, reader.uint32());
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.warning = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2307,6 +2500,7 @@ export const TopicResult: MessageFns<TopicResult> = {
     message.error = (object.error !== undefined && object.error !== null)
       ? ErrorDetail.fromPartial(object.error)
       : undefined;
+    message.warning = object.warning ?? undefined;
     return message;
   },
 };

@@ -378,6 +378,8 @@ export interface RestoredTopic {
   configs: { [key: string]: string };
   /** Indexed by partition number. */
   partitions: RestoredPartition[];
+  /** Identifies the request, so that its retry finds the topic. */
+  restoreId?: string | undefined;
 }
 
 export interface RestoredTopic_ConfigsEntry {
@@ -3364,7 +3366,7 @@ export const RestoreMetadataRequest: MessageFns<RestoreMetadataRequest> = {
 };
 
 function createBaseRestoredTopic(): RestoredTopic {
-  return { name: "", topicId: "", replicas: 0, configs: {}, partitions: [] };
+  return { name: "", topicId: "", replicas: 0, configs: {}, partitions: [], restoreId: undefined };
 }
 
 export const RestoredTopic: MessageFns<RestoredTopic> = {
@@ -3383,6 +3385,9 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
     });
     for (const v of message.partitions) {
       RestoredPartition.encode(v!, writer.uint32(42).fork()).join();
+    }
+    if (message.restoreId !== undefined) {
+      writer.uint32(50).string(message.restoreId);
     }
     return writer;
   },
@@ -3443,6 +3448,14 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
             message.partitions.push(RestoredPartition.decode(reader, reader.uint32()));
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.restoreId = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3473,6 +3486,7 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
       {},
     );
     message.partitions = object.partitions?.map((e) => RestoredPartition.fromPartial(e)) || [];
+    message.restoreId = object.restoreId ?? undefined;
     return message;
   },
 };

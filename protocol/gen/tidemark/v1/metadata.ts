@@ -58,6 +58,8 @@ export interface RemovedTopics {
   forgottenVersion: number;
   /** Oldest first. */
   topics: RemovedTopic[];
+  /** Oldest first. */
+  restorable: RestorableTopic[];
 }
 
 /** A deleted topic and the metadata version of its deletion. */
@@ -145,6 +147,8 @@ export interface TopicRecord {
   internal: boolean;
   /** The metadata version of the last change to the topic's settings or partition count. Set only in snapshots; 0 in the log. */
   changedVersion: number;
+  /** Identifies the request that has restored the topic, so that its retry succeeds. */
+  restoreId?: string | undefined;
 }
 
 /** The complete state of a created or changed partition. */
@@ -183,6 +187,17 @@ export interface PartitionRecord {
 /** Deletes a topic with all its partitions and settings. */
 export interface RemoveTopicRecord {
   topicId: string;
+  /** Set if the topic can be undeleted. */
+  restorable?: RestorableTopic | undefined;
+}
+
+/** A deleted topic that can return from the archive with its id. Until then, coordinators keep its offsets, queues and delayed records. */
+export interface RestorableTopic {
+  topicId: string;
+  /** In milliseconds since the Unix epoch. */
+  untilMs: number;
+  /** True if the archive has all its acknowledged records. */
+  complete: boolean;
 }
 
 /** Sets a topic setting, or resets it to its default if there is no value. */
@@ -883,7 +898,7 @@ export const MetadataSnapshot: MessageFns<MetadataSnapshot> = {
 };
 
 function createBaseRemovedTopics(): RemovedTopics {
-  return { forgottenVersion: 0, topics: [] };
+  return { forgottenVersion: 0, topics: [], restorable: [] };
 }
 
 export const RemovedTopics: MessageFns<RemovedTopics> = {
@@ -893,6 +908,9 @@ export const RemovedTopics: MessageFns<RemovedTopics> = {
     }
     for (const v of message.topics) {
       RemovedTopic.encode(v!, writer.uint32(18).fork()).join();
+    }
+    for (const v of message.restorable) {
+      RestorableTopic.encode(v!, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -926,6 +944,14 @@ export const RemovedTopics: MessageFns<RemovedTopics> = {
             message.topics.push(RemovedTopic.decode(reader, reader.uint32()));
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.restorable.push(RestorableTopic.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -945,6 +971,7 @@ export const RemovedTopics: MessageFns<RemovedTopics> = {
     const message = createBaseRemovedTopics();
     message.forgottenVersion = object.forgottenVersion ?? 0;
     message.topics = object.topics?.map((e) => RemovedTopic.fromPartial(e)) || [];
+    message.restorable = object.restorable?.map((e) => RestorableTopic.fromPartial(e)) || [];
     return message;
   },
 };
@@ -1529,7 +1556,7 @@ export const RemoveNodeRecord: MessageFns<RemoveNodeRecord> = {
 };
 
 function createBaseTopicRecord(): TopicRecord {
-  return { name: "", topicId: "", internal: false, changedVersion: 0 };
+  return { name: "", topicId: "", internal: false, changedVersion: 0, restoreId: undefined };
 }
 
 export const TopicRecord: MessageFns<TopicRecord> = {
@@ -1545,6 +1572,9 @@ export const TopicRecord: MessageFns<TopicRecord> = {
     }
     if (message.changedVersion !== 0) {
       writer.uint32(32).uint64(message.changedVersion);
+    }
+    if (message.restoreId !== undefined) {
+      writer.uint32(42).string(message.restoreId);
     }
     return writer;
   },
@@ -1594,6 +1624,14 @@ export const TopicRecord: MessageFns<TopicRecord> = {
             message.changedVersion = longToNumber(reader.uint64());
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.restoreId = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1615,6 +1653,7 @@ export const TopicRecord: MessageFns<TopicRecord> = {
     message.topicId = object.topicId ?? "";
     message.internal = object.internal ?? false;
     message.changedVersion = object.changedVersion ?? 0;
+    message.restoreId = object.restoreId ?? undefined;
     return message;
   },
 };
@@ -1916,13 +1955,16 @@ export const PartitionRecord: MessageFns<PartitionRecord> = {
 };
 
 function createBaseRemoveTopicRecord(): RemoveTopicRecord {
-  return { topicId: "" };
+  return { topicId: "", restorable: undefined };
 }
 
 export const RemoveTopicRecord: MessageFns<RemoveTopicRecord> = {
   encode(message: RemoveTopicRecord, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.topicId !== "") {
       writer.uint32(10).string(message.topicId);
+    }
+    if (message.restorable !== undefined) {
+      RestorableTopic.encode(message.restorable, writer.uint32(18).fork()).join();
     }
     return writer;
   },
@@ -1948,6 +1990,14 @@ export const RemoveTopicRecord: MessageFns<RemoveTopicRecord> = {
             message.topicId = reader.string();
             continue;
           }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.restorable = RestorableTopic.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1966,6 +2016,88 @@ export const RemoveTopicRecord: MessageFns<RemoveTopicRecord> = {
   fromPartial<I extends Exact<DeepPartial<RemoveTopicRecord>, I>>(object: I): RemoveTopicRecord {
     const message = createBaseRemoveTopicRecord();
     message.topicId = object.topicId ?? "";
+    message.restorable = (object.restorable !== undefined && object.restorable !== null)
+      ? RestorableTopic.fromPartial(object.restorable)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseRestorableTopic(): RestorableTopic {
+  return { topicId: "", untilMs: 0, complete: false };
+}
+
+export const RestorableTopic: MessageFns<RestorableTopic> = {
+  encode(message: RestorableTopic, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.untilMs !== 0) {
+      writer.uint32(16).uint64(message.untilMs);
+    }
+    if (message.complete !== false) {
+      writer.uint32(24).bool(message.complete);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RestorableTopic {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRestorableTopic();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.untilMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.complete = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RestorableTopic>, I>>(base?: I): RestorableTopic {
+    return RestorableTopic.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RestorableTopic>, I>>(object: I): RestorableTopic {
+    const message = createBaseRestorableTopic();
+    message.topicId = object.topicId ?? "";
+    message.untilMs = object.untilMs ?? 0;
+    message.complete = object.complete ?? false;
     return message;
   },
 };
