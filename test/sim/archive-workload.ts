@@ -10,6 +10,7 @@
 // Preload the archive, because loading a module from the real disk during a run takes real time.
 import '../../broker/archive/archive.ts'
 import '../../broker/archive/operations/create-point.ts'
+import '../../broker/archive/operations/delete-topics.ts'
 import '../../broker/archive/operations/restore-cluster.ts'
 import '../../broker/transport/grpc/archive-services.ts'
 import '../../client/admin/archive-calls.ts'

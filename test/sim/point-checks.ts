@@ -50,8 +50,7 @@ export class PointChecks {
 
   /** The points in the store, oldest first. */
   get all(): Point[] {
-    const { bucket, image } = this.#cluster
-    return bucket.keysIn(pointFolder(image.clusterId)).map((key) => this.#points.get(key) ?? this.#add(key))
+    return this.#pointsOf(this.#cluster.image.clusterId)
   }
 
   /** Called after a request has taken effect. */
@@ -68,8 +67,10 @@ export class PointChecks {
     const { bucket, time } = this.#cluster
     let copy: StoreCopy | undefined
     let count = 0
+    // There is no image while all nodes are down.
+    const { clusterId } = this.#cluster.image
     const take = (): void => {
-      copy = { objects: new Map(bucket.objects), point: this.all.at(-1) as Point }
+      copy = { objects: new Map(bucket.objects), point: this.#pointsOf(clusterId).at(-1) as Point }
     }
     this.#onPoint = (point) => {
       if (!accepts(point) || this.#chance() * ++count >= 1) return
@@ -79,13 +80,17 @@ export class PointChecks {
     return () => copy
   }
 
+  #pointsOf(clusterId: string): Point[] {
+    return this.#cluster.bucket.keysIn(pointFolder(clusterId)).map((key) => this.#points.get(key) ?? this.#add(key))
+  }
+
   #add(key: string): Point {
     const cluster = this.#cluster
     const { objects } = cluster.bucket
     const { partitions } = RestorePoint.decode(objects.get(key)?.content.subarray(HEADER_BYTES) ?? Buffer.alloc(0))
     if (!cluster.oracles.acceptsLoss) this.#checkInstant(key, partitions)
     const needs = partitions.flatMap((one) => {
-      const folder = pointManifestFolder(partitionFolder(cluster.image.clusterId, one.topicId, one.partition))
+      const folder = pointManifestFolder(partitionFolder(key.slice(0, key.indexOf('/')), one.topicId, one.partition))
       return one.endOffset === 0 ? [] : this.#verify(folder + one.manifest, one)
     })
     const missing = needs.find((one) => !objects.has(one))
