@@ -23,7 +23,7 @@ export function isFinalState(state: JobStateName): boolean {
 }
 
 const NO_RESULT: Partial<Record<JobStateName, readonly [code: ErrorCode, summary: string]>> = {
-  unknown: ['UNKNOWN_JOB', 'does not exist: the partition ends before it'],
+  unknown: ['UNKNOWN_JOB', 'does not exist'],
   failed: ['JOB_FAILED', 'has failed'],
   cancelled: ['JOB_CANCELLED', 'was cancelled'],
   superseded: ['JOB_SUPERSEDED', 'was replaced by a newer job with the same key'],
@@ -37,7 +37,8 @@ export function missingResultError(
   { state, reason }: { readonly state: JobStateName; readonly reason: string },
 ): TidemarkError | undefined {
   const [code, summary] = NO_RESULT[state] ?? []
+  const why = state === 'unknown' && reason === '' ? 'the partition ends before it' : reason
   return (
-    code && new TidemarkError(code, `the job ${topic}-${partition} at offset ${offset} ${summary}${reason === '' ? '' : `: ${reason}`}`)
+    code && new TidemarkError(code, `the job ${topic}-${partition} at offset ${offset} ${summary}${why === '' ? '' : `: ${why}`}`)
   )
 }

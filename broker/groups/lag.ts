@@ -5,6 +5,7 @@
  * behind such a transaction is reported separately.
  */
 import type { TidemarkError } from '../../protocol/errors.ts'
+import { countOffsets } from '../../protocol/offset-gaps.ts'
 import type { LogPosition } from '../records/log-position.ts'
 import type { StoredOffset } from './group-state.ts'
 import type { PartitionKey } from './partition-keys.ts'
@@ -31,11 +32,11 @@ export type GroupLag = ReadonlyMap<PartitionKey, PartitionLag | TidemarkError>
  */
 export function lagOf(
   stored: StoredOffset | undefined,
-  { logStartOffset, stableOffset, highWatermark, found, recordCount, archiveError }: LogPosition,
+  { logStartOffset, stableOffset, highWatermark, found, recordCount, archiveError, gaps }: LogPosition,
   nowMs: number,
 ): PartitionLag {
   const from = Math.max(stored?.offset ?? 0, logStartOffset)
-  const lagRecords = recordCount ?? Math.max(0, stableOffset - from)
+  const lagRecords = recordCount ?? countOffsets(gaps, from, stableOffset)
   const knownMs = archiveError === undefined ? found?.timestampMs : stored?.progressTimeMs
   const oldestMs = lagRecords > 0 ? (knownMs ?? nowMs) : nowMs
   return {

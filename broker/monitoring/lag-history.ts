@@ -6,6 +6,7 @@
  * requires a log read, so it is cached until that record may have changed. A stalled group therefore causes no reads.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { countOffsets } from '../../protocol/offset-gaps.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import type { GroupCoordinator } from '../groups/coordinator.ts'
@@ -212,7 +213,7 @@ function lagOf({ version, places }: Reader, ends: Ends, unreadCounts: readonly n
     const end = ends.get(`${topic}/${partition}`)
     if (end === undefined || TidemarkError.is(end)) records = Number.NaN
     else {
-      lost += Math.max(0, end.logStartOffset - startOffset)
+      lost += countOffsets(end.gaps, startOffset, end.logStartOffset)
       const unreadCount = unreadCounts[at] as number
       records += waiting + unreadCount
       if (unreadCount > 0 || Math.max(startOffset, end.logStartOffset) < Math.min(nextOffset, end.stableOffset))

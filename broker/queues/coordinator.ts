@@ -5,10 +5,12 @@
  * The state is stored in the shards of `__queue_state` (`../coordinator/shards.ts`). Workers send their requests to the partition leader
  * (`partition-queue.ts`), which calls the coordinator.
  */
+import { gapsOf } from '../../controller/metadata/archives.ts'
 import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { Gaps } from '../../protocol/offset-gaps.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
@@ -188,6 +190,7 @@ export class QueueCoordinator {
       unfinishedMax: settings.unfinished,
       allowsBacklogs: allNodesSupport(view.image, 'key-backlogs'),
       isCompacted: config !== undefined && isCompacted(config),
+      gaps: this.#gapsOf(queueId),
     }
     const partitionCount = this.#partitionCount(topic)
     const calls = request.calls.map(withLeaseGrace)
@@ -312,7 +315,7 @@ export class QueueCoordinator {
   /** Discards the waiting jobs of a queue, and resolves with their number. */
   purge(topic: string, queueId: QueueId, range: { readonly from: number; readonly upTo: number }): Promise<number> {
     return this.change(topic, queueId, (state, nowMs) => {
-      const { records, purged } = purge(state, range, nowMs)
+      const { records, purged } = purge(state, range, nowMs, this.#gapsOf(queueId))
       return { records, respond: () => purged }
     })
   }
@@ -340,7 +343,7 @@ export class QueueCoordinator {
     const key = queueKey(queueId)
     await this.#change(await this.#shards.shardOf(key), key, (queue, nowMs) => {
       queue.retentionRisk = { offset: atRiskOffset, untilMs: nowMs + validMs }
-      return { records: expireJobs(queue.state, logStartOffset, createAtOffset, nowMs), respond: () => undefined }
+      return { records: expireJobs(queue.state, logStartOffset, createAtOffset, nowMs, this.#gapsOf(queueId)), respond: () => undefined }
     })
   }
 
@@ -369,6 +372,10 @@ export class QueueCoordinator {
       }
       return { records, respond: logged, isProgress: true }
     })
+  }
+
+  #gapsOf({ topicId, partition }: QueueId): Gaps {
+    return gapsOf(topicById(this.#parts.view.image, topicId), partition)
   }
 
   #partitionCount(topic: string): number {

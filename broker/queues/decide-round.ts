@@ -3,6 +3,7 @@
  * jobs. Pure: returns the state records to write.
  */
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import { gapAt, type Gaps } from '../../protocol/offset-gaps.ts'
 import { Draft } from './draft.ts'
 import { admit, expire, type IntakeLimits, refill } from './intake.ts'
 import { type GrantedLease, grantedLeaseOf, type LeaseContext, leaseJobs } from './lease-jobs.ts'
@@ -43,7 +44,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
     { offset: request.scanned.from, partitionCount: context.partitionCount, fromEnd: request.fromEnd },
     leader?.epoch,
   )
-  const isLogContinuous = leader === undefined || acceptLeader(draft, leader)
+  const isLogContinuous = leader === undefined || acceptLeader(draft, leader, context.gaps)
   draft.keepsResults ||= request.calls.some(({ reportsResults }) => reportsResults)
   expireDueJobs(state, draft, context.nowMs)
   const errors = request.calls.map(({ worker, settlements }) =>
@@ -63,7 +64,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
 
 /** Updates the jobs from the records that the leader has scanned. */
 function takeIn(draft: Draft, { scanned, rescanned, logStartOffset }: RoundRequest, context: RoundContext): void {
-  expire(draft, logStartOffset, context.nowMs)
+  expire(draft, logStartOffset, context.nowMs, context.gaps)
   if (draft.recheck !== undefined) {
     if (rescanned !== undefined) recheck(draft, rescanned, logStartOffset)
     return
@@ -131,7 +132,7 @@ function replayRound(state: QueueState, calls: readonly WorkerCall[], { answers 
  * Reconciles the queue state with the log of a new partition leader. Returns false if the leader has not yet reported the offset at which
  * the stored leader epoch ends in its log.
  */
-function acceptLeader(draft: Draft, { epoch, inherited }: LeaderInfo): boolean {
+function acceptLeader(draft: Draft, { epoch, inherited }: LeaderInfo, gaps: Gaps): boolean {
   const { leaderEpoch } = draft
   if (leaderEpoch === undefined || leaderEpoch === epoch) return true
   if (leaderEpoch > epoch)
@@ -139,7 +140,11 @@ function acceptLeader(draft: Draft, { epoch, inherited }: LeaderInfo): boolean {
       outcome: 'failed',
     })
   if (inherited?.epoch !== leaderEpoch) return false
-  if (inherited.upTo < draft.nextOffset) restoreSuperseded(draft, inherited.upTo)
-  draft.truncate(inherited.upTo, epoch)
+  // A queue that was restored from a later moment than its topic has scanned records that are lost.
+  const gap = gapAt(gaps, draft.nextOffset)
+  const upTo = Math.min(inherited.upTo, gap?.startOffset ?? inherited.upTo)
+  if (upTo < draft.nextOffset) restoreSuperseded(draft, upTo)
+  draft.truncate(upTo, epoch)
+  if (gap !== undefined) for (const [offset] of draft.jobs(gap.startOffset, gap.endOffset)) draft.set(offset, undefined)
   return true
 }

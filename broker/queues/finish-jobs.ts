@@ -1,10 +1,12 @@
 /** Decisions that finish or discard jobs without a worker. Pure. */
+import { countOffsets, type Gaps, skipGap } from '../../protocol/offset-gaps.ts'
 import { Draft } from './draft.ts'
 import { expire } from './intake.ts'
 import { FINISHED_JOB, type Job, NO_TOTALS, type QueueRecord, type QueueState } from './queue-state.ts'
 
 export interface FinishRequest {
   readonly logStartOffset: number
+  readonly gaps?: Gaps
   /** The offsets of the jobs to finish, in any order. They must be committed records, and may be far ahead of the queue's `nextOffset`. */
   readonly offsets: readonly number[]
   /** The new value of `QueueProgress.intent`, which is stored in the same atomic change. */
@@ -12,7 +14,7 @@ export interface FinishRequest {
 }
 
 /** Marks jobs as completed, even if they have not been scanned or leased yet. Creates the queue if necessary. */
-export function finishJobs(state: QueueState, { logStartOffset, offsets, intent }: FinishRequest): readonly QueueRecord[] {
+export function finishJobs(state: QueueState, { logStartOffset, gaps, offsets, intent }: FinishRequest): readonly QueueRecord[] {
   const draft = new Draft(state, { offset: logStartOffset })
   draft.intent = intent
   for (const offset of new Set(offsets)) {
@@ -20,8 +22,8 @@ export function finishJobs(state: QueueState, { logStartOffset, offsets, intent 
     draft.set(offset, offset < draft.nextOffset ? undefined : FINISHED_JOB)
     draft.totals.completed++
   }
-  expire(draft, logStartOffset, draft.totals.lastExpiredMs)
-  for (let next = draft.nextOffset; draft.job(next)?.state === 'finished'; next++) {
+  expire(draft, logStartOffset, draft.totals.lastExpiredMs, gaps)
+  for (let next = skipGap(gaps, draft.nextOffset); draft.job(next)?.state === 'finished'; next = skipGap(gaps, next + 1)) {
     draft.set(next, undefined)
     draft.advanceTo(next + 1)
   }
@@ -65,10 +67,11 @@ export function expireJobs(
   logStartOffset: number,
   createAtOffset: number | undefined,
   nowMs: number,
+  gaps?: Gaps,
 ): readonly QueueRecord[] {
   if (state.isGone && createAtOffset === undefined) return []
   const draft = new Draft(state, { offset: createAtOffset ?? 0 })
-  expire(draft, logStartOffset, nowMs)
+  expire(draft, logStartOffset, nowMs, gaps)
   return draft.records()
 }
 
@@ -77,10 +80,11 @@ export function purge(
   state: QueueState,
   { from, upTo }: { readonly from: number; readonly upTo: number },
   nowMs: number,
+  gaps?: Gaps,
 ): { readonly records: readonly QueueRecord[]; readonly purged: number } {
   const draft = new Draft(state, { offset: from })
-  expire(draft, from, nowMs)
-  let purged = Math.max(0, upTo - draft.nextOffset)
+  expire(draft, from, nowMs, gaps)
+  let purged = countOffsets(gaps, draft.nextOffset, upTo)
   for (const [offset, job] of draft.jobs()) {
     const isPassed = job.state === 'finished' && offset < upTo
     if (job.state !== 'ready' && !isPassed) continue

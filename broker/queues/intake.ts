@@ -6,6 +6,7 @@
  * many go into the key's *backlog*. A backlog stores only an offset and a count. When the key needs more jobs, the leader scans the log
  * again from that offset.
  */
+import { countOffsets, type Gaps } from '../../protocol/offset-gaps.ts'
 import type { Draft } from './draft.ts'
 import { latestKeyOf, replacesJob, SUPERSEDING_BLOCKS_MAX, supersede } from './policies/latest.ts'
 import { type KeyBacklog, NEW_JOB, type QueueState } from './queue-state.ts'
@@ -40,6 +41,8 @@ export interface IntakeLimits {
   readonly allowsBacklogs: boolean
   /** Whether the topic is compacted. If not, offsets without a record belong to transaction markers or aborted records, and are not counted. */
   readonly isCompacted: boolean
+  /** The offsets that restores have skipped. They are never counted. */
+  readonly gaps?: Gaps
 }
 
 /** Turns the records that follow `nextOffset` into jobs, as far as the limit allows. */
@@ -49,7 +52,7 @@ export function admit(draft: Draft, { from, upTo, jobs, filtered = [] }: Scanned
   let next = start
   if (from > next || upTo <= next) return
   let end = upTo
-  let missingCount = 0
+  let admittedCount = 0
   for (const job of jobs) {
     const { offset } = job
     if (offset < next) continue
@@ -57,10 +60,10 @@ export function admit(draft: Draft, { from, upTo, jobs, filtered = [] }: Scanned
       end = offset
       break
     }
-    missingCount += offset - next
+    admittedCount++
     next = offset + 1
   }
-  const absentCount = missingCount + end - next - skipFiltered(draft, filtered, start, end)
+  const absentCount = countOffsets(limits.gaps, start, end) - admittedCount - skipFiltered(draft, filtered, start, end)
   if (limits.isCompacted && absentCount > 0) draft.totals.compacted += absentCount - countAbsentMarkers(draft, jobs, start, end)
   draft.advanceTo(end)
 }
@@ -196,7 +199,7 @@ function moveBacklog(draft: Draft, backlog: KeyBacklog): void {
  * Counts the waiting jobs below the log start offset as expired. A leased job is kept, because its worker has the record and may still
  * acknowledge it. A dead job is kept, because its copy to the dead-letter topic may be in progress.
  */
-export function expire(draft: Draft, logStartOffset: number, nowMs: number): void {
+export function expire(draft: Draft, logStartOffset: number, nowMs: number, gaps: Gaps): void {
   // A restored job may be below the log start offset until the recheck has moved it.
   if (logStartOffset <= draft.startOffset || draft.recheck?.isAfterLoss === true) return
   const before = draft.totals.expired
@@ -208,7 +211,7 @@ export function expire(draft: Draft, logStartOffset: number, nowMs: number): voi
     if (job.state === 'ready' || job.state === 'finished') draft.set(offset, undefined)
   }
   if (logStartOffset > draft.nextOffset) {
-    draft.totals.expired += logStartOffset - draft.nextOffset
+    draft.totals.expired += countOffsets(gaps, draft.nextOffset, logStartOffset)
     draft.advanceTo(logStartOffset)
   }
   for (const backlog of draft.backlogs.values())

@@ -5,6 +5,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
+import { gapAt } from '../../protocol/offset-gaps.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { THIS_NODE } from '../records/router.ts'
@@ -55,9 +56,11 @@ export class RetentionGuard {
   /** Applies retention to one partition, taking its unfinished jobs into account. Returns how many segments were deleted. */
   async applyRetention(partition: Partition): Promise<number> {
     const { log, records, highWatermark } = partition
-    const atRiskOffset = await records.retentionOffset(highWatermark, RISK_SHARE)
+    const expiringOffset = await records.retentionOffset(highWatermark, RISK_SHARE)
     const isUnchanged = records.logStartOffset === (this.#reportedStart.get(partition) ?? 0)
-    if (atRiskOffset <= records.logStartOffset && isUnchanged) return records.applyRetention(records.logStartOffset)
+    if (expiringOffset <= records.logStartOffset && isUnchanged) return records.applyRetention(records.logStartOffset)
+    // A queue that waits at a gap has no jobs in it.
+    const atRiskOffset = gapAt(partition.gaps, expiringOffset - 1)?.startOffset ?? expiringOffset
     const isHeld = log.config.holdsUnfinished
     this.#listed ??= this.#list()
     const listed = await this.#listed

@@ -1,5 +1,6 @@
 /** The result of an offset lookup. */
 import type { TidemarkError } from '../../protocol/errors.ts'
+import type { OffsetGaps } from '../../protocol/gen/tidemark/v1/log.ts'
 
 /** A leader's response to an offset lookup. */
 export interface LogPosition {
@@ -9,6 +10,8 @@ export interface LogPosition {
   readonly highWatermark: number
   /** True if the partition has had transactions. Markers and aborted records then occupy offsets. */
   readonly hasTransactions?: boolean
+  /** The offsets that restores have skipped. */
+  readonly gaps?: OffsetGaps | undefined
   /** The record that was looked up, or undefined if there is none. */
   readonly found: { readonly offset: number; readonly timestampMs: number } | undefined
   /** Set if a lookup by offset has failed because the archive cannot return the record. `found` is then undefined. */

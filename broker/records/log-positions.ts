@@ -1,5 +1,6 @@
 /** Queries partition leaders for the offset ranges of logs, record timestamps and record counts. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { countOffsets } from '../../protocol/offset-gaps.ts'
 import type { LogPosition } from './log-position.ts'
 import type { LogsDeps } from './operations/logs.ts'
 import { findOffsets, type ListOffsetsPartition, type ListOffsetsResult, type OffsetTarget } from './operations/logs.ts'
@@ -64,7 +65,7 @@ export async function countRecords(broker: LogPositionsDeps, ranges: readonly Un
   const queries: (PositionQuery & { readonly index: number })[] = []
   const counts = ranges.map(({ topic, partition, from, end }, index) => {
     if (end === undefined || TidemarkError.is(end)) return Number.NaN
-    const offsetCount = Math.max(0, end.stableOffset - Math.max(from, end.logStartOffset))
+    const offsetCount = countOffsets(end.gaps, Math.max(from, end.logStartOffset), end.stableOffset)
     if (offsetCount > 0 && end.hasTransactions === true) queries.push({ topic, partition, target: { kind: 'offset', offset: from }, index })
     return offsetCount
   })
@@ -114,6 +115,7 @@ function positionOf(target: OffsetTarget, results: readonly ListOffsetsResult[])
     stableOffset: latest.found.offset,
     highWatermark: latest.highWatermark ?? latest.found.offset,
     hasTransactions: latest.highWatermark !== undefined,
+    gaps: latest.gaps,
     archiveError,
     recordCount: atTarget.recordCount,
     found: atTarget.found && { offset: atTarget.found.offset, timestampMs: Math.max(0, atTarget.found.timestampMs ?? 0) },

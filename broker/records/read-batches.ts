@@ -4,6 +4,7 @@
 import { isChecksumValid } from '../../protocol/batch-header.ts'
 import { type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import type { Gaps } from '../../protocol/offset-gaps.ts'
 import { ReadLease, type ReadMemory } from '../limits/read-memory.ts'
 import { READ_STEP_BYTES, readLog } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
@@ -24,6 +25,7 @@ export interface LogRange {
   readonly logStartOffset: number
   readonly stableOffset: number
   readonly highWatermark: number
+  readonly gaps?: Gaps
 }
 
 export async function logRangeOf(broker: LogPositionsDeps, { topic, partition }: Target): Promise<LogRange> {

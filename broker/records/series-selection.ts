@@ -5,6 +5,7 @@
  * group gets a second one. The selection reads no records: it needs one end offset per partition, however many groups read it.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { countOffsets } from '../../protocol/offset-gaps.ts'
 import { type LogPositionsDeps, lookUpPositions, type PositionQuery } from './log-positions.ts'
 
 export interface Candidate {
@@ -51,7 +52,7 @@ async function backlogsOf(broker: LogPositionsDeps, items: readonly Candidate[])
   const ends = (await lookUpPositions(broker, queries)).map((end) => (TidemarkError.is(end) ? undefined : end))
   return items.map(({ startOffset }, at) => {
     const end = ends[queryIndexes[at] as number]
-    return end === undefined ? 0 : Math.max(0, end.stableOffset - Math.max(startOffset, end.logStartOffset))
+    return end === undefined ? 0 : countOffsets(end.gaps, Math.max(startOffset, end.logStartOffset), end.stableOffset)
   })
 }
 

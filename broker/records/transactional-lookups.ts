@@ -17,6 +17,7 @@ import {
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import { totalBytes } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { countOffsets, stepBack } from '../../protocol/offset-gaps.ts'
 import { scanBatch } from '../../protocol/record-scanner.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
@@ -99,7 +100,7 @@ export class TransactionalLookups {
     this.#tallies.set(key, tally)
     if (this.#tallies.size > TALLIES_MAX) this.#tallies.delete(this.#tallies.keys().next().value as string)
     const { found, recordCount, nextOffset } = await tally
-    return { found, recordCount: recordCount + Math.max(0, endOffset - nextOffset) }
+    return { found, recordCount: recordCount + countOffsets(partition.gaps, nextOffset, endOffset) }
   }
 
   /** The first record whose timestamp is `timestampMs` or later. */
@@ -137,12 +138,12 @@ export class TransactionalLookups {
 
   /** The offset at which the last `count` records before `beforeOffset` start, or the log start offset if there are fewer. */
   startOfLast(view: LogView, count: number, beforeOffset: number): Promise<number> {
-    const { records: log } = view.partition
+    const { records: log, gaps } = view.partition
     return this.#runLimited(async () => {
       let [upTo, missingCount, countedBytes] = [Math.min(beforeOffset, view.endOffset), count, 0]
       let windowOffsets = WINDOW_OFFSETS_MIN
-      while (missingCount > 0 && missingCount < upTo - log.logStartOffset && countedBytes < LAST_BYTES) {
-        const from = upTo - windowOffsets
+      while (missingCount > 0 && missingCount < countOffsets(gaps, log.logStartOffset, upTo) && countedBytes < LAST_BYTES) {
+        const from = stepBack(gaps, upTo, windowOffsets)
         const { spans, stepCount } = await spansOf(view, from, upTo)
         for (const span of spans.toReversed()) {
           if (span.recordCount >= missingCount) return Math.max(log.logStartOffset, span.upTo - missingCount)
@@ -152,7 +153,7 @@ export class TransactionalLookups {
         upTo = Math.min(from, spans[0]?.from ?? from)
         if (stepCount <= 1) windowOffsets = Math.min(2 * windowOffsets, WINDOW_OFFSETS_MAX)
       }
-      return Math.max(log.logStartOffset, upTo - missingCount)
+      return Math.max(log.logStartOffset, stepBack(gaps, upTo, missingCount))
     })
   }
 

@@ -4,6 +4,7 @@ import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Filter } from '../../protocol/filter.ts'
 import { totalBytes } from '../../protocol/buffers.ts'
+import { countOffsets } from '../../protocol/offset-gaps.ts'
 import type { ReadLease } from '../limits/read-memory.ts'
 import { READ_STEP_BYTES, verifyRead } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
@@ -98,7 +99,7 @@ export class Cursor {
   /** Moves past the records that retention or a deletion has removed, and counts them as lost. */
   #skipDeleted(): void {
     const { logStartOffset } = this.partition.records
-    this.#advance(logStartOffset, { lost: this.position.lost + logStartOffset - this.position.offset })
+    this.#advance(logStartOffset, { lost: this.position.lost + countOffsets(this.partition.gaps, this.position.offset, logStartOffset) })
   }
 
   async #decode(round: Round): Promise<Pick<Decoded, 'records' | 'nextOffset'>> {

@@ -15,6 +15,7 @@ export interface RestoreFlags {
   readonly replicas?: string
   readonly everything?: boolean
   readonly latest?: boolean
+  readonly reuseOffsets?: boolean
   readonly as?: string
   readonly until?: string
   readonly includeDeleted?: boolean
@@ -28,6 +29,7 @@ export function restore(topic: string | undefined, flags: RestoreFlags, options:
   if (flags.everything && topic !== undefined) throw new TidemarkError('USAGE', 'pass either a topic or --everything, not both')
   if (flags.latest && !flags.everything)
     throw new TidemarkError('USAGE', '--latest applies to --everything; a single topic is restored from its newest records anyway')
+  if (flags.reuseOffsets && !flags.everything) throw new TidemarkError('USAGE', '--reuse-offsets applies to --everything')
   if (flags.latest && flags.until !== undefined) throw new TidemarkError('USAGE', 'pass either --until or --latest, not both')
   if (topic !== undefined) return restoreTopic(topic, flags, options)
   if (!flags.everything)
@@ -54,12 +56,13 @@ function restoreTopic(name: string, flags: RestoreFlags, options: GlobalOptions)
     await printResult({ ...restored }, rows, restored.warnings, options)
     const status = await waitUntilReadable(() => archive.status({ topics: [restored.name] }), `topic ${restored.name}`)
     note(`topic ${restored.name} is restored and readable${restored.asOf === undefined ? '' : `, as of ${restored.asOf.toISOString()}`}`)
+    noteSkipped([restored])
     noteBorrowed(status, ` ${restored.name}`)
   })
 }
 
 function restoreCluster(flags: RestoreFlags, options: GlobalOptions): Promise<void> {
-  const request = { ...commonOptions(flags), latest: flags.latest ?? false }
+  const request = { ...commonOptions(flags), latest: flags.latest ?? false, reuseOffsets: flags.reuseOffsets ?? false }
   return withClient(options, async ({ admin }) => {
     const line = startStatusLine()
     line.update('reading the archive')
@@ -74,6 +77,7 @@ function restoreCluster(flags: RestoreFlags, options: GlobalOptions): Promise<vo
     const status = await waitUntilReadable(() => admin.archive.status(), `cluster ${restored.clusterId}`)
     const moment = restored.asOf === undefined ? "from each partition's newest records" : `as of ${restored.asOf.toISOString()}`
     note(`cluster ${restored.clusterId} is restored and readable, ${moment}`)
+    noteSkipped(restored.topics)
     note('webhooks, routes and schedules are paused, because they may repeat work, or the original cluster may still be running')
     for (const kind of ['webhook', 'route', 'schedule'])
       note(`  to resume a ${kind}: \`tidemark ${kind} list\`, then \`tidemark ${kind} resume <name>\``)
@@ -81,7 +85,7 @@ function restoreCluster(flags: RestoreFlags, options: GlobalOptions): Promise<vo
   })
 }
 
-function commonOptions({ url, cluster, replicas, until }: RestoreFlags): Omit<RestoreClusterOptions, 'onProgress' | 'latest'> {
+function commonOptions({ url, cluster, replicas, until }: RestoreFlags): Omit<RestoreClusterOptions, 'onProgress' | 'latest' | 'reuseOffsets'> {
   return {
     ...(until !== undefined && { until: new Date(asUsage(() => parseTime(until, Date.now()), '--until: ')) }),
     ...(url !== undefined && { url }),
@@ -109,6 +113,13 @@ async function waitUntilReadable(read: () => Promise<ArchiveStatus>, subject: st
     const advice = 'the nodes keep loading it, and `tidemark archive status` shows the progress'
     throw new TidemarkError(code, `${subject} was restored, but may not be readable yet: ${message}; ${advice}`, { cause: caught })
   }
+}
+
+function noteSkipped(topics: readonly RestoredTopic[]): void {
+  const offsets = topics.flatMap(({ partitions }) => partitions.flatMap(({ nextOffset }) => nextOffset ?? []))
+  if (offsets.length === 0) return
+  const lowest = offsets.reduce((a, b) => (a < b ? a : b))
+  note(`new records start at offset ${lowest} or above, so that they do not get the ids of lost records`)
 }
 
 function noteBorrowed({ topics }: ArchiveStatus, argument: string): void {

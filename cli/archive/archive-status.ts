@@ -56,7 +56,7 @@ async function printTables(
     topic: topic.name,
     ...(perPartition ? { partition: partitions[0]?.partition } : { partitions: partitions.length }),
     archivedOffsets: rangesText(partitions),
-    onlyInArchive: rangesText(partitions.map(({ startOffset, localStartOffset }) => ({ startOffset, endOffset: localStartOffset }))),
+    onlyInArchive: rangesText(partitions.map((one) => ({ ...one, endOffset: one.localStartOffset }))),
     size: sizeText(sumOf(partitions, ({ sizeBytes }) => sizeBytes)),
     ...(borrowedBytes > 0 && { borrowed: sizeText(sumOf(partitions, (one) => one.borrowedBytes)) }),
     waiting: waitingText(partitions),

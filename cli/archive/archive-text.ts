@@ -1,4 +1,6 @@
 /** Formats the numbers of the archive commands. */
+import { gapsIn, type WithGaps } from '../../client/admin/offset-gaps.ts'
+import { countOffsets } from '../../protocol/offset-gaps.ts'
 
 const SIZE_UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB']
 
@@ -23,10 +25,10 @@ export function offsetsText({ startOffset, endOffset }: { readonly startOffset: 
 }
 
 /** The offsets of a single partition, or the number of offsets in several. */
-export function rangesText(ranges: readonly { readonly startOffset: bigint; readonly endOffset: bigint }[]): string {
+export function rangesText(ranges: readonly (WithGaps & { readonly startOffset: bigint; readonly endOffset: bigint })[]): string {
   const [only] = ranges
   if (only !== undefined && ranges.length === 1) return offsetsText(only)
-  const count = sumOf(ranges, ({ startOffset, endOffset }) => Number(endOffset - startOffset))
+  const count = sumOf(ranges, (range) => countOffsets(gapsIn(range), Number(range.startOffset), Number(range.endOffset)))
   return count === 0 ? 'none' : `${count} in total`
 }
 

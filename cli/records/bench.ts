@@ -2,8 +2,10 @@
 import { randomBytes } from 'node:crypto'
 import { type Command, Option } from 'commander'
 import type { Histogram } from 'hdr-histogram-js'
+import { gapsIn } from '../../client/admin/offset-gaps.ts'
 import type { CompressionName, Durability, Producer, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { countOffsets } from '../../protocol/offset-gaps.ts'
 import { COMPRESSIONS, DURABILITIES, durationOf, sizeOf, wholeNumber } from '../terminal/arguments.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
 import { printOne, type Row } from '../terminal/output.ts'
@@ -123,7 +125,8 @@ function recordCount(flags: BenchFlags): number {
 async function consume(tm: Tidemark, flags: BenchFlags, signal: AbortSignal, { isPresent }: BenchTopic): Promise<Row> {
   if (!isPresent) await produce(tm, flags, signal)
   const offsets = await tm.admin.offsets(flags.topic, { signal })
-  const total = offsets.reduce((sum, { earliest, highWatermark }) => sum + Number(highWatermark - earliest), 0)
+  const gaps = new Map(offsets.map((log) => [log.partition, gapsIn(log)]))
+  const total = offsets.reduce((sum, log) => sum + countOffsets(gapsIn(log), Number(log.earliest), Number(log.highWatermark)), 0)
   const progress = await startProgress('consume', total)
   // Progress is measured in offsets, because compaction and transactions leave offsets without records.
   const positions = new Map(offsets.map(({ partition, earliest }) => [partition, earliest]))
@@ -135,7 +138,7 @@ async function consume(tm: Tidemark, flags: BenchFlags, signal: AbortSignal, { i
     count += messages.length
     bytes += messages.reduce((sum, { raw }) => sum + (raw?.length ?? 0), 0)
     const position = (messages.at(-1)?.offset ?? 0n) + 1n
-    passedCount += Number(position - (positions.get(partition) ?? 0n))
+    passedCount += countOffsets(gaps.get(partition), Number(positions.get(partition) ?? 0n), Number(position))
     positions.set(partition, position)
     progress.update(passedCount)
   }

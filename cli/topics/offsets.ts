@@ -1,6 +1,8 @@
 /** `tidemark offsets`: shows the start and end offsets of a topic's partitions, and the transactions that block consumers. */
 import type { Command } from 'commander'
 import type { Admin } from '../../client/admin/admin.ts'
+import { gapsIn } from '../../client/admin/offset-gaps.ts'
+import { countOffsets } from '../../protocol/offset-gaps.ts'
 import { durationOf } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { type OutputFormat, printRows, type Row } from '../terminal/output.ts'
@@ -23,12 +25,12 @@ function offsets(topic: string, options: GlobalOptions): Promise<void> {
     const isBlocked = known.some(({ highWatermark, lastStableOffset = highWatermark }) => lastStableOffset < highWatermark)
     const blockers = isBlocked ? await blockersOf(admin, topic, options.output) : undefined
     const rows: (Row & { readonly partition: number })[] = [
-      ...known.map(({ partition, earliest, highWatermark, lastStableOffset = highWatermark, logEnd, sizeBytes, segmentCount }) => ({
+      ...known.map(({ partition, earliest, highWatermark, lastStableOffset = highWatermark, logEnd, sizeBytes, segmentCount, ...log }) => ({
         partition,
         earliest,
         latest: logEnd,
         highWatermark,
-        records: highWatermark - earliest,
+        records: BigInt(countOffsets(gapsIn(log), Number(earliest), Number(highWatermark))),
         bytes: sizeBytes,
         segments: segmentCount,
         ...(blockers && { lastStableOffset, ...blockers.get(partition) }),

@@ -20,6 +20,7 @@ import { DelayedAdmin } from './delayed-admin.ts'
 import { GroupAdmin } from './group-admin.ts'
 import { QueueAdmin } from '../queue/queue-admin.ts'
 import { deleteRecords, describeLogs } from '../leader-calls.ts'
+import { type WithGaps, withGaps } from './offset-gaps.ts'
 import { PushAdmin } from './webhook-admin.ts'
 import { QuotaAdmin } from './quota-admin.ts'
 import { untilAborted } from '../../protocol/retry.ts'
@@ -79,7 +80,7 @@ export interface TopicDescription {
 }
 
 /** The offset range of a partition and its size on the leader. */
-export interface PartitionOffsets {
+export interface PartitionOffsets extends WithGaps {
   readonly topic: string
   readonly partition: number
   /** The log start offset. */
@@ -383,6 +384,7 @@ function offsetsOf(log: PartitionLogDescription): PartitionOffsets {
     earliest: BigInt(log.logStartOffset),
     highWatermark: BigInt(log.highWatermark),
     ...(log.lastStableOffset !== undefined && { lastStableOffset: BigInt(log.lastStableOffset) }),
+    ...withGaps(log.gaps),
     logEnd: BigInt(log.logEndOffset),
     sizeBytes: log.sizeBytes,
     segmentCount: log.segmentCount,

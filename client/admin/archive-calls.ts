@@ -26,6 +26,7 @@ import type {
   VerifyArchiveOptions,
 } from './archive-types.ts'
 import { Attempts } from './changes.ts'
+import { withGaps } from './offset-gaps.ts'
 import { checkCount } from './topic-changes.ts'
 import { withJson } from '../json-form.ts'
 
@@ -43,7 +44,7 @@ const LATEST_HINT = 'to read them, restore their topics under new names with --c
 const KNOWN_STATUS: KnownOptions<ArchiveStatusOptions> = { topics: true, signal: true }
 const KNOWN_SOURCE: KnownOptions<ArchiveSourceOptions> = { url: true, cluster: true, signal: true }
 const KNOWN_VERIFY: KnownOptions<VerifyArchiveOptions> = { ...KNOWN_STATUS, onProgress: true }
-const KNOWN_CLUSTER: KnownOptions<RestoreClusterOptions> = { ...KNOWN_SOURCE, replicas: true, until: true, latest: true, onProgress: true }
+const KNOWN_CLUSTER: KnownOptions<RestoreClusterOptions> = { ...KNOWN_SOURCE, replicas: true, until: true, latest: true, reuseOffsets: true, onProgress: true }
 const KNOWN_TOPIC: KnownOptions<RestoreTopicOptions> = {
   ...KNOWN_SOURCE,
   as: true,
@@ -166,7 +167,8 @@ export async function restoreTopic(client: ClusterClient, name: TopicName, optio
 
 export async function restoreCluster(client: ClusterClient, options: RestoreClusterOptions): Promise<RestoredCluster> {
   checkKnown(options, KNOWN_CLUSTER, 'a cluster restore')
-  const request = { replicas: replicasOf(options), untilMs: untilOf(client, options), latest: options.latest ?? false }
+  const { latest = false, reuseOffsets } = options
+  const request = { replicas: replicasOf(options), untilMs: untilOf(client, options), latest, reuseOffsets }
   const topics: RestoredTopic[] = []
   const warnings = new Set<string>()
   let source = sourceOf(options)
@@ -224,10 +226,11 @@ function replicasOf({ replicas }: { readonly replicas?: number }): number {
   return replicas ?? 0
 }
 
-function partitionStatusOf({ progress, ...status }: wire.PartitionArchiveStatus): PartitionArchiveStatus {
+function partitionStatusOf({ progress, gaps, ...status }: wire.PartitionArchiveStatus): PartitionArchiveStatus {
   return withJson({
     ...status,
     ...rangeOf(status),
+    ...withGaps(gaps),
     localStartOffset: BigInt(status.localStartOffset),
     progress:
       progress &&
@@ -241,7 +244,7 @@ function partitionStatusOf({ progress, ...status }: wire.PartitionArchiveStatus)
 }
 
 function restoredTopicOf({ name, partitions }: wire.RestoredTopicInfo): RestoredTopic {
-  return { name, partitions: partitions.map((partition) => withJson({ ...partition, ...rangeOf(partition) })) }
+  return { name, partitions: partitions.map(({ nextOffset, gaps, ...range }) => withJson({ ...range, ...rangeOf(range), ...withGaps(gaps), ...(nextOffset !== undefined && { nextOffset: BigInt(nextOffset) }) })) }
 }
 
 function rangeOf(range: Record<'startOffset' | 'endOffset', number>): Record<'startOffset' | 'endOffset', bigint> {

@@ -3,6 +3,7 @@ import type { TidemarkError } from '../../protocol/errors.ts'
 import type { Time } from '../../protocol/times.ts'
 import type { TopicName } from '../topic.ts'
 import type { AdminCall } from './admin-call.ts'
+import type { WithGaps } from './offset-gaps.ts'
 
 export interface ArchiveStatusOptions extends AdminCall {
   /** Default: all topics that the caller may describe, including internal ones. */
@@ -63,7 +64,7 @@ export interface TopicArchiveStatus {
 }
 
 /** The archive of one partition. */
-export interface PartitionArchiveStatus {
+export interface PartitionArchiveStatus extends WithGaps {
   readonly partition: number
   /** The first archived offset. */
   readonly startOffset: bigint
@@ -179,10 +180,12 @@ export interface RestoreTopicResult extends RestoredTopic {
 }
 
 /** The offsets of a restored partition: from `startOffset` up to, but excluding, `endOffset`. */
-export interface RestoredPartition {
+export interface RestoredPartition extends WithGaps {
   readonly partition: number
   readonly startOffset: bigint
   readonly endOffset: bigint
+  /** The offset of the first new record. Present if this restore has skipped the offsets from `endOffset` to there. */
+  readonly nextOffset?: bigint
   readonly sizeBytes: number
 }
 
@@ -193,6 +196,8 @@ export interface RestoreClusterOptions extends ArchiveSourceOptions {
   readonly until?: Time
   /** Restores each partition's newest archived records instead of a point. They are not from one moment. Default false. */
   readonly latest?: boolean
+  /** New records continue at the restored end offsets, so they get the ids of any lost records. For planned migrations. Default false. */
+  readonly reuseOffsets?: boolean
   /** Called after each step with the numbers of topics. */
   readonly onProgress?: (progress: { readonly restoredTopics: number; readonly remainingTopics: number }) => void
 }

@@ -2,6 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type ListOffsetsPartition, OffsetPosition, type PartitionOffset } from '../../protocol/gen/tidemark/v1/log.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
+import { countOffsets, stepBack } from '../../protocol/offset-gaps.ts'
 import { parseTime } from '../../protocol/times.ts'
 import { leaderAddress, leaderEpochPlusOne } from '../topic-metadata.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
@@ -97,7 +98,7 @@ async function startsOfLast(
     return hasTransactions(end) ? { ...entry, target: { $case: 'lastRecords', value: { count, beforeOffset: end.offset } } } : entry
   })
   const starts = withDefaultZero(await listOffsets(client, lookups, EARLIEST, signal))
-  return ends.map((end, index) => Math.max(starts[index] as number, hasTransactions(end) ? 0 : end.offset - count))
+  return ends.map((end, index) => Math.max(starts[index] as number, hasTransactions(end) ? 0 : stepBack(end.gaps, end.offset, count)))
 }
 
 /** Returns the end offset of each partition, and the number of records from `position` to there. */
@@ -113,7 +114,7 @@ export async function unreadCounts(
   const counted = (lookups.length === 0 ? [] : await listPartitionOffsets(client, lookups, LATEST, signal)).values()
   return partitions.map(({ position }, index) => {
     const end = ends[index] as PartitionOffset
-    const offsetCount = Math.max(0, end.offset - position)
+    const offsetCount = countOffsets(end.gaps, position, end.offset)
     const recordCount = hasTransactions(end) ? counted.next().value?.recordCount : undefined
     return { end: end.offset, count: Math.min(offsetCount, recordCount ?? offsetCount) }
   })

@@ -4,6 +4,7 @@
  */
 import { numberOf, plural } from '../parts/format.ts'
 import { backoffMs, isOutOfRange, type Retries, sleep, withRetries } from './failures.ts'
+import { countOffsets } from './offsets.ts'
 import { type Message, readPage } from './records.ts'
 import { type Topic, topicNamed } from './topics.ts'
 
@@ -82,7 +83,7 @@ function moveIntoRange({ cursor, followsGrowth }: LiveSource, { partitions }: To
     hasMoved = true
     onSkip(
       valid > offset
-        ? `The live view missed ${plural(valid - offset, 'deleted message')} of partition ${partition}.`
+        ? `The live view missed ${plural(countOffsets(log.gaps, offset, valid), 'deleted message')} of partition ${partition}.`
         : `Partition ${partition} was truncated to offset ${valid}.`,
     )
   }

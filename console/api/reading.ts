@@ -4,6 +4,7 @@
  */
 import { call, checked } from './call.ts'
 import { isOutOfRange, type Retries, withRetries } from './failures.ts'
+import { type Gaps, usedSpans } from './offsets.ts'
 import { type Message, offsetsAt, readPage, readRecords } from './records.ts'
 
 /** The offsets to read from a partition: `from` is inclusive, `to` is exclusive. */
@@ -11,6 +12,7 @@ export interface Range {
   readonly partition: number
   readonly from: number
   readonly to: number
+  readonly gaps?: Gaps
 }
 
 export interface ReadingOptions {
@@ -40,6 +42,7 @@ interface Source {
   readonly partition: number
   from: number
   to: number
+  readonly gaps?: Gaps
   /** Messages that were read but not yet returned, in list order. */
   buffered: readonly (Message | ScanMark)[]
   chunkOffsets: number
@@ -101,8 +104,13 @@ export class Reading {
   /** Reads chunks of a partition until a message is buffered or its offset range ends. In a compacted topic, a whole chunk may be empty. */
   async #fill(source: Source): Promise<void> {
     while (source.buffered.length === 0 && source.from < source.to) {
-      const from = this.#isBackwards ? Math.max(source.from, source.to - source.chunkOffsets) : source.from
-      const to = Math.min(source.to, from + source.chunkOffsets)
+      const span = usedSpans(source.gaps, source.from, source.to).at(this.#isBackwards ? -1 : 0)
+      if (span === undefined) {
+        source.from = source.to
+        return
+      }
+      const from = this.#isBackwards ? Math.max(span.from, span.to - source.chunkOffsets) : span.from
+      const to = Math.min(span.to, from + source.chunkOffsets)
       const chunk = this.#filter.length === 0 ? this.#read(source.partition, from, to) : this.#scan(source, from, to)
       const messages = await chunk.catch((error: unknown) => this.#skipDeleted(source, from, error))
       if (messages === undefined) continue

@@ -5,6 +5,7 @@ import { call, type Json } from './call.ts'
 import { clusterNow } from './clock.ts'
 import { reportGap } from './gaps.ts'
 import { queryAllNodes } from './nodes.ts'
+import { countOffsets } from './offsets.ts'
 
 /** How long a dead letter counts as new. */
 export const RECENT_MS = 3_600_000
@@ -66,7 +67,7 @@ export async function recentDeadLetters(
         const [first, end] = [offsets[at], offsets[at + 1]]
         if (first === undefined || end === undefined || first.error || end.error) continue
         checked++
-        if (first.found) counts.set(first.topic, (counts.get(first.topic) ?? 0) + numberOf(end.offset) - numberOf(first.offset))
+        if (first.found) counts.set(first.topic, (counts.get(first.topic) ?? 0) + countOffsets(end.gaps, numberOf(first.offset), numberOf(end.offset)))
       }
     }
   })

@@ -4,6 +4,7 @@ import { numberOf, partitionList } from '../parts/format.ts'
 import { call, checked, type Json } from './call.ts'
 import { reportGap } from './gaps.ts'
 import { logsOf, type PartitionLog } from './nodes.ts'
+import { countOffsets } from './offsets.ts'
 
 export interface Topic {
   readonly about: Json<TopicDescription>
@@ -54,7 +55,7 @@ function topicWith(about: Json<TopicDescription>, logs: readonly PartitionLog[])
 
 /** Returns the number of records in a partition, computed from its offset range. A compacted topic may hold fewer. */
 export function recordsOf(log: PartitionLog | undefined): number {
-  return log === undefined ? 0 : numberOf(log.highWatermark) - numberOf(log.logStartOffset)
+  return log === undefined ? 0 : countOffsets(log.gaps, numberOf(log.logStartOffset), numberOf(log.highWatermark))
 }
 
 /** A short description of leaderless or under-replicated partitions. Undefined if there are none. */

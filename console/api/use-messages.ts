@@ -6,6 +6,7 @@ import { useEffect, useRef, useState } from 'preact/hooks'
 import { numberOf } from '../parts/format.ts'
 import { isDenied, type Retries, withRetries } from './failures.ts'
 import { followRecords } from './live.ts'
+import { countOffsets } from './offsets.ts'
 import { type Range, Reading } from './reading.ts'
 import { type Message, offsetsAt, readPage } from './records.ts'
 import { type Partition, type Topic, topicNamed } from './topics.ts'
@@ -162,9 +163,10 @@ function rangesIn(partitions: readonly Partition[]): readonly Range[] {
             partition: numberOf(about.partition),
             from: numberOf(log.logStartOffset),
             to: numberOf(log.lastStableOffset ?? log.highWatermark),
+            gaps: log.gaps,
           },
     )
-    .sort((a, b) => b.to - b.from - (a.to - a.from))
+    .sort((a, b) => countOffsets(b.gaps, b.from, b.to) - countOffsets(a.gaps, a.from, a.to))
     .slice(0, PARTITIONS_MAX)
 }
 

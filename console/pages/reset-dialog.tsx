@@ -3,6 +3,7 @@ import { useState } from 'preact/hooks'
 import type { ResetOffsetsRequest, ResetPartitionResult } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { call, CallError, type Json } from '../api/call.ts'
 import { coordinatorOf } from '../api/nodes.ts'
+import { countOffsets } from '../api/offsets.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { count, numberOf, plural, timeZone } from '../parts/format.ts'
@@ -32,8 +33,9 @@ const COLUMNS: readonly Column<Result>[] = [
 ]
 
 /** The number of records that the reset skips. Negative if records will be consumed again. */
-function distanceOf({ previousOffset, offset, error }: Result): number {
-  return error ? 0 : numberOf(offset) - numberOf(previousOffset)
+function distanceOf({ previousOffset, offset, error, gaps }: Result): number {
+  const [from, to] = [numberOf(previousOffset), numberOf(offset)]
+  return error ? 0 : countOffsets(gaps, from, to) - countOffsets(gaps, to, from)
 }
 
 function signed(distance: number): string {

@@ -40,7 +40,7 @@ interface TopicArchiveStatus {
 }
 
 interface PartitionArchiveStatus
-  extends Pick<ArchiveState, 'startOffset' | 'endOffset' | 'localStartOffset' | 'sizeBytes' | 'borrowedBytes'> {
+  extends Pick<ArchiveState, 'startOffset' | 'endOffset' | 'localStartOffset' | 'sizeBytes' | 'borrowedBytes' | 'gaps'> {
   readonly partition: number
   readonly progress: PartitionProgress | undefined
   readonly behind: boolean
@@ -177,7 +177,7 @@ function topicStatus(
   const partitions = topic.partitions.map(({ leader }, partition) => {
     const report = byLeader.get(keyOf(leader, { topic: name, partition }))
     const state = archives?.get(partition) ?? { ...EMPTY_ARCHIVE, startOffset: report?.logStartOffset ?? 0 }
-    const { startOffset, sizeBytes, borrowedBytes } = state
+    const { startOffset, sizeBytes, borrowedBytes, gaps } = state
     return {
       partition,
       startOffset,
@@ -185,6 +185,7 @@ function topicStatus(
       localStartOffset: Math.max(startOffset, state.localStartOffset),
       sizeBytes,
       borrowedBytes,
+      gaps,
       progress: report?.progress && (seesStore ? report.progress : redacted(report.progress)),
       behind: isBehind(report?.progress, everyMs),
     }

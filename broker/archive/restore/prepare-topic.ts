@@ -56,8 +56,8 @@ export interface RestoredRange {
   readonly sizeBytes: number
   /** The offset of the first new record, if the restore has skipped offsets. */
   readonly nextOffset?: number
-  /** How many offsets of the range earlier restores have skipped, if any. */
-  readonly skippedOffsets?: number
+  /** The offsets below `endOffset` that earlier restores have skipped. */
+  readonly gaps?: Manifest['gaps']
 }
 
 export interface RestoredTopicInfo {
@@ -256,14 +256,13 @@ export function restoredRange(partition: number, state: ArchiveState = EMPTY_ARC
   const { restoredOffset: endOffset, sizeBytes, gaps } = state
   const startOffset = Math.min(state.startOffset, endOffset)
   const nextOffset = skipGap(gaps, endOffset)
-  const skippedOffsets = endOffset - startOffset - countOffsets(gaps, startOffset, endOffset)
   return {
     partition,
     startOffset,
     endOffset,
     sizeBytes,
     ...(nextOffset > endOffset && { nextOffset }),
-    ...(skippedOffsets > 0 && { skippedOffsets }),
+    gaps: restoredGaps(gaps, endOffset, endOffset),
   }
 }
 

@@ -4,6 +4,7 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
+import { skipGap, stepBack, stepForward } from '../../../protocol/offset-gaps.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount } from '../../limits/request-checks.ts'
 import type { LogPosition } from '../../records/log-position.ts'
@@ -68,6 +69,7 @@ export interface ResetOffsetsResult {
   readonly isClamped: boolean
   /** The member that owns the partition, if any. The reset fences its earlier commits. */
   readonly memberId: string | undefined
+  readonly gaps?: LogPosition['gaps']
 }
 
 interface PartitionToReset {
@@ -243,10 +245,11 @@ function resultOf(
     }
   const unclamped = explicit ?? resolveTarget(target, position, previousOffset)
   const offset = Math.min(Math.max(unclamped, position.logStartOffset), position.highWatermark)
-  return { ...partitionInfo, error: undefined, offset, isClamped: offset !== unclamped }
+  const { gaps } = position
+  return { ...partitionInfo, error: undefined, offset, gaps, isClamped: skipGap(gaps, offset) !== skipGap(gaps, unclamped) }
 }
 
-function resolveTarget(target: ResetTarget, { logStartOffset, stableOffset, found }: LogPosition, previous: number | undefined): number {
+function resolveTarget(target: ResetTarget, { logStartOffset, stableOffset, found, gaps }: LogPosition, previous: number | undefined): number {
   switch (target.kind) {
     case 'earliest':
       return logStartOffset
@@ -255,7 +258,7 @@ function resolveTarget(target: ResetTarget, { logStartOffset, stableOffset, foun
     case 'timestamp':
       return found?.offset ?? stableOffset
     case 'shift':
-      return (previous ?? logStartOffset) + target.by
+      return (target.by < 0 ? stepBack : stepForward)(gaps, previous ?? logStartOffset, Math.abs(target.by))
     case 'offsets':
     case 'group':
       throw new TidemarkError('INTERNAL', 'an explicit reset target has no offset')

@@ -10,6 +10,7 @@
  */
 import { KeyOffsets } from '../../../log/key-offsets.ts'
 import { readLastOffset } from '../../../protocol/batch-header.ts'
+import { countOffsets, stepBack } from '../../../protocol/offset-gaps.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
 import type { ReadMemory } from '../../limits/read-memory.ts'
 import { READ_STEP_BYTES } from '../../partitions/log-reads.ts'
@@ -55,9 +56,9 @@ export class KeyIndex {
     this.#runtime = runtime
     this.#partition = partition
     this.#leaderEpoch = partition.leaderEpoch
-    this.#from = Math.max(0, offset - Math.floor(windowKeys / 2))
+    this.#from = Math.max(0, stepBack(partition.gaps, offset, Math.floor(windowKeys / 2)))
     this.#next = this.#from
-    const keyCount = Math.min(windowKeys, partition.log.logEndOffset - this.#from + 1000)
+    const keyCount = Math.min(windowKeys, countOffsets(partition.gaps, this.#from, partition.log.logEndOffset) + 1000)
     this.#keys = new KeyOffsets(keyCount, Number.POSITIVE_INFINITY, runtime.random)
   }
 

@@ -12,6 +12,7 @@ import { asBuffer } from '../../../protocol/buffers.ts'
 import { deadLetterTopics, originOf } from '../../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { RedriveJournal } from '../../../protocol/gen/tidemark/v1/redrive.ts'
+import { skipGap, stepForward } from '../../../protocol/offset-gaps.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { decodablePortions, type LogRange, logRangeOf, readBatches } from '../../records/read-batches.ts'
@@ -99,7 +100,7 @@ export class LetterQueue {
 
   async scan({ isWanted, maxLetters, maxBytes, ...range }: ScanRequest): Promise<Scan> {
     const from = Math.max(range.from, this.log.logStartOffset, this.#state.progress?.startOffset ?? 0)
-    const endOffset = Math.min(range.upTo, this.log.stableOffset, from + SCANNED_OFFSETS_MAX)
+    const endOffset = Math.min(range.upTo, this.log.stableOffset, stepForward(this.log.gaps, from, SCANNED_OFFSETS_MAX))
     const letters: Letter[] = []
     const own = new Set<number>()
     let [next, scannedBytes, letterBytes] = [from, 0, 0]
@@ -134,11 +135,11 @@ export class LetterQueue {
    * to abort.
    */
   async commit(decide: (journal: RedriveJournal, isUnresolved: (offset: number) => boolean) => Resolution): Promise<void> {
-    const { logStartOffset } = this.log
+    const { logStartOffset, gaps } = this.log
     this.#state = await this.#broker.queues.coordinator.change(this.name.deadTopic.name, queueIdOf(this.name), (state) => {
       const { offsets, journal } = decide(journalOf(state), (offset) => state.isUnfinished(offset))
       const intent = asBuffer(RedriveJournal.encode(journal).finish())
-      return { records: finishJobs(state, { logStartOffset, offsets, intent }), respond: () => state }
+      return { records: finishJobs(state, { logStartOffset, gaps, offsets, intent }), respond: () => state }
     })
   }
 
@@ -151,11 +152,12 @@ export class LetterQueue {
    */
   strayOffsets({ own, from, upTo }: Scan, resolved: readonly number[]): number[] {
     const state = this.#state
-    const nextOffset = Math.max(state.progress?.nextOffset ?? 0, this.log.logStartOffset)
+    const { logStartOffset, gaps } = this.log
+    const nextOffset = skipGap(gaps, Math.max(state.progress?.nextOffset ?? 0, logStartOffset))
     if (from > nextOffset) return []
     const isResolved = new Set(resolved)
     const strays: number[] = []
-    for (let offset = from; offset < upTo; offset++) {
+    for (let offset = skipGap(gaps, from); offset < upTo; offset = skipGap(gaps, offset + 1)) {
       if (!state.isUnfinished(offset) || isResolved.has(offset)) continue
       if (!own.has(offset)) strays.push(offset)
       else if (offset >= nextOffset) break

@@ -6,6 +6,7 @@ import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/filter.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
+import { skipGap } from '../../../protocol/offset-gaps.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { NodeServices } from '../../membership/services.ts'
@@ -216,8 +217,8 @@ export async function resolveTargets(
     const position = positions.get(wanted)
     if (position === undefined)
       return new TidemarkError('UNKNOWN_PARTITION', `topic ${topic} has no partition ${partition}`, { outcome: 'failed' })
-    const { logStartOffset, stableOffset, highWatermark, found } = position
-    const offset = target.kind === 'offset' ? target.offset : (found?.offset ?? stableOffset)
+    const { logStartOffset, stableOffset, highWatermark, found, gaps } = position
+    const offset = target.kind === 'offset' ? skipGap(gaps, target.offset) : (found?.offset ?? stableOffset)
     if (offset >= logStartOffset && offset <= highWatermark) return { partition, offset }
     const message = `cannot reset to offset ${offset}: ${topic}-${partition} starts at ${logStartOffset} and ends at ${highWatermark}`
     return new TidemarkError('OFFSET_OUT_OF_RANGE', message, { outcome: 'failed' })

@@ -1,6 +1,8 @@
 /** Describes and cancels individual jobs on the coordinator of their queue. Each call makes one attempt; the caller retries. */
+import { gapsOf } from '../../../controller/metadata/archives.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { gapAt } from '../../../protocol/offset-gaps.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { logRangeOf, recordPortions } from '../../records/read-batches.ts'
 import { readLastOffset } from '../../../protocol/batch-header.ts'
@@ -9,7 +11,7 @@ import type { QueueCoordinator } from '../coordinator.ts'
 import { hashOf } from '../job-reader.ts'
 import type { LiveQueue } from '../live-queue.ts'
 import type { QueueId } from '../queue-state.ts'
-import { cancelJob, isFinal, type JobLookup, type JobStatus, lookUpJob, plainStatus, statusOfOutcome } from './job-status.ts'
+import { cancelJob, isFinal, type JobLookup, type JobStatus, lookUpJob, lostStatus, plainStatus, statusOfOutcome } from './job-status.ts'
 import type { JobWaiter } from './job-watch.ts'
 import type { ResultsLocation } from './result-state.ts'
 import type { ResultsTopic, ResultsTopicDeps } from './results-topic.ts'
@@ -41,6 +43,10 @@ interface Snapshot {
   readonly queue: LiveQueue
   readonly location: ResultsLocation | undefined
   readonly jobs: readonly JobLookup[]
+}
+
+function isLost({ source, queueId }: JobQuery, offset: number): boolean {
+  return gapAt(gapsOf(source, queueId.partition), offset) !== undefined
 }
 
 export class JobRequests {
@@ -78,10 +84,14 @@ export class JobRequests {
     }
   }
 
-  /** Resolves with the job's status once its cancellation is committed. Rejects with `UNKNOWN_JOB` beyond the end of the partition. */
+  /** Resolves with the job's status once its cancellation is committed. Rejects with `UNKNOWN_JOB` in a gap or beyond the log end. */
   async cancel(query: JobQuery & { readonly offsets: readonly [number] }): Promise<JobStatus> {
     const { source, queueId } = query
     const [offset] = query.offsets
+    if (isLost(query, offset)) {
+      const message = `${source.name}-${queueId.partition} has no job ${offset}: ${lostStatus(offset).reason}`
+      throw new TidemarkError('UNKNOWN_JOB', message, { outcome: 'failed' })
+    }
     const { logStartOffset, highWatermark } = await this.#rangeOf(query)
     if (offset >= highWatermark)
       throw new TidemarkError(
@@ -115,7 +125,7 @@ export class JobRequests {
         queue,
         location: queue.state.results.location,
         jobs: query.offsets.map((offset) => {
-          const job = lookUpJob(queue.state, offset, keys)
+          const job = isLost(query, offset) ? lostStatus(offset) : lookUpJob(queue.state, offset, keys)
           return job.state === 'running' ? { ...job, progress: queue.watch.progressOf(offset) } : job
         }),
       }))

@@ -8,7 +8,7 @@ import type { JobOutcome } from './result-state.ts'
 
 export interface JobStatus {
   readonly offset: number
-  /** `unknown`: the partition has no record at this offset yet. The others are described in `jobs.proto`. */
+  /** `unknown`: the partition has no record at this offset yet, or a restore has skipped it. The others are described in `jobs.proto`. */
   readonly state: JobStateName
   readonly attempts: number
   /** JSON text, or empty. */
@@ -40,6 +40,11 @@ export function isFinal({ state }: JobLookup): boolean {
 export function plainStatus(offset: number, state: JobStatus['state']): JobStatus {
   const reason = state === 'expired' ? 'retention has deleted its outcome from the results topic' : state === 'finished' ? NOT_RECORDED : ''
   return { ...NO_DETAILS, offset, state, reason }
+}
+
+/** The status of a job whose offset a restore has skipped. */
+export function lostStatus(offset: number): JobStatus {
+  return { ...NO_DETAILS, offset, state: 'unknown', reason: 'it was lost in a restore from the archive' }
 }
 
 export function statusOfOutcome({ state, ...outcome }: JobOutcome): JobStatus {

@@ -2,6 +2,7 @@
 import type { LogDescription } from '../../../log/partition-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { stepBack } from '../../../protocol/offset-gaps.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import { createDeferred } from '../../../runtime/deferred.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
@@ -75,6 +76,8 @@ export interface ListOffsetsResult {
   readonly highWatermark?: number | undefined
   /** For a lookup by offset in a partition that has had transactions: the number of readable records from that offset on. */
   readonly recordCount?: number | undefined
+  /** For `latest`: the offsets that restores have skipped. */
+  readonly gaps?: Partition['gaps']
 }
 
 export interface DeleteRecordsPartition {
@@ -102,6 +105,7 @@ export interface PartitionLogDescription extends LogDescription {
   readonly highWatermark: number
   /** Set only if the partition has had transactions. */
   readonly lastStableOffset?: number
+  readonly gaps?: Partition['gaps']
 }
 
 /**
@@ -142,21 +146,21 @@ export async function findOffsets(broker: LogsDeps, partitions: readonly ListOff
   )
 }
 
-type Found = Pick<ListOffsetsResult, 'found' | 'highWatermark' | 'recordCount'>
+type Found = Pick<ListOffsetsResult, 'found' | 'highWatermark' | 'recordCount' | 'gaps'>
 
 async function findOffset({ offsetLookups }: LogsDeps, partition: Partition, target: OffsetTarget, isUncommitted: boolean): Promise<Found> {
-  const { records: log, highWatermark } = partition
+  const { records: log, highWatermark, gaps } = partition
   if (target.kind === 'earliest') return atOffset(log.logStartOffset)
   partition.checkWatermarkKnown()
   if (target.kind === 'unknown') throw new TidemarkError('INVALID_REQUEST', `unknown offset position ${target.name}`)
   if (log.transactions !== undefined) {
     const view = { partition, isUncommitted, endOffset: isUncommitted ? highWatermark : partition.stableOffset }
-    if (target.kind === 'latest') return { highWatermark, ...atOffset(view.endOffset) }
+    if (target.kind === 'latest') return { highWatermark, gaps, ...atOffset(view.endOffset) }
     return { highWatermark, ...(await findAmongTransactions(await offsetLookups.transactional.load(), view, target)) }
   }
   switch (target.kind) {
     case 'latest':
-      return atOffset(highWatermark)
+      return { gaps, ...atOffset(highWatermark) }
     case 'max-timestamp':
       return { found: await offsetLookups.runLimited(() => log.offsetOfMaxTimestamp(highWatermark)) }
     case 'timestamp':
@@ -164,7 +168,7 @@ async function findOffset({ offsetLookups }: LogsDeps, partition: Partition, tar
     case 'offset':
       return { found: await offsetLookups.recordAt(partition, target.offset) }
     case 'last':
-      return atOffset(Math.max(log.logStartOffset, Math.min(target.beforeOffset ?? highWatermark, highWatermark) - target.count))
+      return atOffset(Math.max(log.logStartOffset, stepBack(gaps, Math.min(target.beforeOffset ?? highWatermark, highWatermark), target.count)))
   }
 }
 
@@ -348,6 +352,7 @@ export function describePartition(partition: Partition): PartitionLogDescription
     error: highWatermarkError(partition),
     highWatermark: partition.highWatermark,
     ...(partition.records.transactions !== undefined && { lastStableOffset: partition.stableOffset }),
+    gaps: partition.gaps,
     ...partition.log.describe(),
     logStartOffset: partition.records.logStartOffset,
   }

@@ -1,6 +1,7 @@
 /** Lists routes with their positions, lag and errors. */
 import type { StoredRoute } from '../../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { countOffsets } from '../../../protocol/offset-gaps.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
@@ -91,5 +92,6 @@ function progressOf(position: Position, log: LogPosition | TidemarkError | undef
   if (log === undefined || TidemarkError.is(log)) return { offset, lag: undefined, copied, filtered, lost }
   // A paused or blocked route has not counted the records that were deleted since it stopped.
   const from = Math.max(offset, log.logStartOffset)
-  return { offset, lag: log.recordCount ?? Math.max(0, log.stableOffset - from), copied, filtered, lost: lost + from - offset }
+  const lag = log.recordCount ?? countOffsets(log.gaps, from, log.stableOffset)
+  return { offset, lag, copied, filtered, lost: lost + countOffsets(log.gaps, offset, from) }
 }

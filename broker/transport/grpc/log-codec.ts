@@ -182,7 +182,7 @@ function encodeTarget(target: OffsetTarget): TargetMessage {
 
 export function encodeListOffsetsResults(results: readonly ListOffsetsResult[]): ListOffsetsResponse {
   return {
-    partitions: results.map(({ topic, partition, error, found, leaderEpoch, highWatermark, recordCount }) => ({
+    partitions: results.map(({ topic, partition, error, found, leaderEpoch, highWatermark, recordCount, gaps }) => ({
       topic,
       partition,
       error: toErrorDetail(error),
@@ -192,12 +192,13 @@ export function encodeListOffsetsResults(results: readonly ListOffsetsResult[]):
       leaderEpoch: leaderEpoch ?? 0,
       highWatermark,
       recordCount,
+      gaps,
     })),
   }
 }
 
 export function decodeListOffsetsResults({ partitions }: ListOffsetsResponse): ListOffsetsResult[] {
-  return partitions.map(({ topic, partition, error, found, offset, timestampMs, leaderEpoch, highWatermark, recordCount }) => ({
+  return partitions.map(({ topic, partition, error, found, offset, timestampMs, leaderEpoch, highWatermark, recordCount, gaps }) => ({
     topic,
     partition,
     error: fromErrorDetail(error),
@@ -205,6 +206,7 @@ export function decodeListOffsetsResults({ partitions }: ListOffsetsResponse): L
     leaderEpoch,
     highWatermark,
     recordCount,
+    gaps,
   }))
 }
 

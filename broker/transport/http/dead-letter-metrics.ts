@@ -3,6 +3,7 @@
  * groups alike, and keep their values across restarts and failovers.
  */
 import { deadLetterSources, truncatedDeadLetterSource } from '../../../protocol/dead-letters.ts'
+import { countOffsets, type Gaps } from '../../../protocol/offset-gaps.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
@@ -16,6 +17,7 @@ interface DeadLetters {
   readonly topic: string
   readonly partition: number
   readonly highWatermark: number
+  readonly gaps: Gaps
   readonly newestMs: number
 }
 
@@ -24,7 +26,7 @@ const FAMILIES: readonly Family<DeadLetters>[] = [
     name: 'tidemark_dead_letters_total',
     help: 'Dead letters written to a partition of a dead-letter topic, as its high watermark',
     type: 'counter',
-    read: ({ highWatermark }) => highWatermark,
+    read: ({ gaps, highWatermark }) => countOffsets(gaps, 0, highWatermark),
   },
   {
     name: 'tidemark_dead_letter_last_timestamp_seconds',
@@ -73,12 +75,12 @@ async function refresh(partition: Partition): Promise<void> {
 }
 
 async function readLog(replica: Partition): Promise<void> {
-  const { topic, partition, highWatermark, log } = replica
+  const { topic, partition, highWatermark, gaps, log } = replica
   try {
     // A new leader's high watermark may be too low at first, which would look like a counter reset.
     replica.checkWatermarkKnown()
     const newest = await log.offsetOfMaxTimestamp(highWatermark)
-    results.set(replica, { topic, partition, highWatermark, newestMs: newest?.timestampMs ?? 0 })
+    results.set(replica, { topic, partition, highWatermark, gaps, newestMs: newest?.timestampMs ?? 0 })
   } catch {
     // The next scrape tries again. Storage errors are reported by the health metrics.
     results.delete(replica)

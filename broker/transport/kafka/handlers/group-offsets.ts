@@ -1,5 +1,7 @@
 /** Committed offsets of groups: OffsetCommit, OffsetFetch and OffsetDelete. */
+import { gapsOf } from '../../../../controller/metadata/archives.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
+import { type Gaps, skipGap } from '../../../../protocol/offset-gaps.ts'
 import {
   commitOffsets,
   deleteOffsets,
@@ -123,7 +125,7 @@ async function fetchGroup(
     const byTopic = Map.groupBy(results, ({ topic }) => topic)
     return {
       groupId,
-      topics: [...byTopic].map(([name, found]) => ({ name, partitions: found.map(committedOf) })),
+      topics: [...byTopic].map(([name, found]) => ({ name, partitions: found.map((one) => committedOf(one, gapsOf(broker.view.image.topics.get(name), one.partition))) })),
       errorCode: KAFKA_CODE.none,
     }
   } catch (error) {
@@ -133,13 +135,15 @@ async function fetchGroup(
 
 /**
  * Converts one partition for the OffsetFetch response. A partition that does not exist is reported as having no committed offset, without
- * an error.
+ * an error. An offset that a restore has skipped is reported as the end of its gap, because Kafka's tools subtract it to compute the lag.
  */
-function committedOf({ partition, committed, error }: FetchOffsetsResult): Fetched['topics'][number]['partitions'][number] {
+function committedOf({ partition, committed, error }: FetchOffsetsResult, gaps: Gaps): Fetched['topics'][number]['partitions'][number] {
   if (error !== undefined && error.code !== 'UNKNOWN_TOPIC' && error.code !== 'UNKNOWN_PARTITION')
     return { ...NO_OFFSET, partitionIndex: partition, errorCode: groupCodeOf(error) }
   if (committed === undefined) return { ...NO_OFFSET, partitionIndex: partition }
-  const { offset, leaderEpoch, metadata } = committed
+  const { metadata } = committed
+  const offset = skipGap(gaps, committed.offset)
+  const leaderEpoch = offset === committed.offset ? committed.leaderEpoch : NO_OFFSET.committedLeaderEpoch
   return { partitionIndex: partition, committedOffset: offset, committedLeaderEpoch: leaderEpoch, metadata, errorCode: KAFKA_CODE.none }
 }
 

@@ -5,6 +5,7 @@
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
 import { ErrorDetail } from "./errors.ts";
+import { OffsetGaps } from "./log.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -90,6 +91,8 @@ export interface PartitionArchiveStatus {
     | undefined;
   /** True if the leader reports an error, or records have waited much longer than `archive.every`. */
   behind: boolean;
+  /** Set if a restore has skipped offsets. */
+  gaps?: OffsetGaps | undefined;
 }
 
 /** The leader's progress in archiving one partition. */
@@ -254,8 +257,8 @@ export interface RestoredRange {
   nextOffset?:
     | number
     | undefined;
-  /** How many offsets of the range earlier restores have skipped. Absent if there are none. */
-  skippedOffsets?: number | undefined;
+  /** Set if earlier restores have skipped offsets below `end_offset`. */
+  gaps?: OffsetGaps | undefined;
 }
 
 /** The cluster to restore. */
@@ -816,6 +819,7 @@ function createBasePartitionArchiveStatus(): PartitionArchiveStatus {
     borrowedBytes: 0,
     progress: undefined,
     behind: false,
+    gaps: undefined,
   };
 }
 
@@ -844,6 +848,9 @@ export const PartitionArchiveStatus: MessageFns<PartitionArchiveStatus> = {
     }
     if (message.behind !== false) {
       writer.uint32(64).bool(message.behind);
+    }
+    if (message.gaps !== undefined) {
+      OffsetGaps.encode(message.gaps, writer.uint32(74).fork()).join();
     }
     return writer;
   },
@@ -925,6 +932,14 @@ export const PartitionArchiveStatus: MessageFns<PartitionArchiveStatus> = {
             message.behind = reader.bool();
             continue;
           }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.gaps = OffsetGaps.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -952,6 +967,9 @@ export const PartitionArchiveStatus: MessageFns<PartitionArchiveStatus> = {
       ? PartitionArchiveProgress.fromPartial(object.progress)
       : undefined;
     message.behind = object.behind ?? false;
+    message.gaps = (object.gaps !== undefined && object.gaps !== null)
+      ? OffsetGaps.fromPartial(object.gaps)
+      : undefined;
     return message;
   },
 };
@@ -2280,7 +2298,7 @@ export const RestoredTopicInfo: MessageFns<RestoredTopicInfo> = {
 };
 
 function createBaseRestoredRange(): RestoredRange {
-  return { partition: 0, startOffset: 0, endOffset: 0, sizeBytes: 0, nextOffset: undefined, skippedOffsets: undefined };
+  return { partition: 0, startOffset: 0, endOffset: 0, sizeBytes: 0, nextOffset: undefined, gaps: undefined };
 }
 
 export const RestoredRange: MessageFns<RestoredRange> = {
@@ -2300,8 +2318,8 @@ export const RestoredRange: MessageFns<RestoredRange> = {
     if (message.nextOffset !== undefined) {
       writer.uint32(40).uint64(message.nextOffset);
     }
-    if (message.skippedOffsets !== undefined) {
-      writer.uint32(48).uint64(message.skippedOffsets);
+    if (message.gaps !== undefined) {
+      OffsetGaps.encode(message.gaps, writer.uint32(50).fork()).join();
     }
     return writer;
   },
@@ -2360,11 +2378,11 @@ export const RestoredRange: MessageFns<RestoredRange> = {
             continue;
           }
           case 6: {
-            if (tag !== 48) {
+            if (tag !== 50) {
               break;
             }
 
-            message.skippedOffsets = longToNumber(reader.uint64());
+            message.gaps = OffsetGaps.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -2389,7 +2407,9 @@ export const RestoredRange: MessageFns<RestoredRange> = {
     message.endOffset = object.endOffset ?? 0;
     message.sizeBytes = object.sizeBytes ?? 0;
     message.nextOffset = object.nextOffset ?? undefined;
-    message.skippedOffsets = object.skippedOffsets ?? undefined;
+    message.gaps = (object.gaps !== undefined && object.gaps !== null)
+      ? OffsetGaps.fromPartial(object.gaps)
+      : undefined;
     return message;
   },
 };

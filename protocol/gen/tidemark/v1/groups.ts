@@ -5,7 +5,7 @@
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
 import { ErrorDetail } from "./errors.ts";
-import { OffsetPosition } from "./log.ts";
+import { OffsetGaps, OffsetPosition } from "./log.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -556,6 +556,8 @@ export interface ResetPartitionResult {
   clamped: boolean;
   /** The member that owned the partition and was fenced by the reset. Empty if the partition was unassigned. */
   memberId: string;
+  /** Set if a restore has skipped offsets in the partition. */
+  gaps?: OffsetGaps | undefined;
 }
 
 /** The groups to delete. */
@@ -3832,6 +3834,7 @@ function createBaseResetPartitionResult(): ResetPartitionResult {
     offset: 0,
     clamped: false,
     memberId: "",
+    gaps: undefined,
   };
 }
 
@@ -3860,6 +3863,9 @@ export const ResetPartitionResult: MessageFns<ResetPartitionResult> = {
     }
     if (message.memberId !== "") {
       writer.uint32(66).string(message.memberId);
+    }
+    if (message.gaps !== undefined) {
+      OffsetGaps.encode(message.gaps, writer.uint32(74).fork()).join();
     }
     return writer;
   },
@@ -3941,6 +3947,14 @@ export const ResetPartitionResult: MessageFns<ResetPartitionResult> = {
             message.memberId = reader.string();
             continue;
           }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.gaps = OffsetGaps.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3968,6 +3982,9 @@ export const ResetPartitionResult: MessageFns<ResetPartitionResult> = {
     message.offset = object.offset ?? 0;
     message.clamped = object.clamped ?? false;
     message.memberId = object.memberId ?? "";
+    message.gaps = (object.gaps !== undefined && object.gaps !== null)
+      ? OffsetGaps.fromPartial(object.gaps)
+      : undefined;
     return message;
   },
 };
