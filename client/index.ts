@@ -108,6 +108,7 @@ export type {
   TopicArchiveStatus,
   VerifyArchiveOptions,
 } from './admin/archive-types.ts'
+export type { OffsetGap } from './admin/offset-gaps.ts'
 export type {
   CreateRouteOptions,
   RouteAdmin,

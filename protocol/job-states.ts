@@ -38,7 +38,5 @@ export function missingResultError(
 ): TidemarkError | undefined {
   const [code, summary] = NO_RESULT[state] ?? []
   const why = state === 'unknown' && reason === '' ? 'the partition ends before it' : reason
-  return (
-    code && new TidemarkError(code, `the job ${topic}-${partition} at offset ${offset} ${summary}${why === '' ? '' : `: ${why}`}`)
-  )
+  return code && new TidemarkError(code, `the job ${topic}-${partition} at offset ${offset} ${summary}${why === '' ? '' : `: ${why}`}`)
 }

@@ -1,6 +1,13 @@
 /** The batches that move a reader across the offsets that a restore has skipped. Pure. */
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { patchBatch, readBatchSize, readLastOffset, readLeaderEpoch, readRecordCount } from '../../protocol/batch-header.ts'
+import {
+  isChecksumValid,
+  patchBatch,
+  readBatchSize,
+  readLastOffset,
+  readLeaderEpoch,
+  readRecordCount,
+} from '../../protocol/batch-header.ts'
 import { withoutRecords } from '../../protocol/batch-rewrite.ts'
 import { buildMarker } from '../../protocol/control-batch.ts'
 
@@ -21,7 +28,8 @@ export function markerIfEmpty(batches: Buffer[]): Buffer[] {
   let last: Buffer | undefined
   for (const buffer of batches) {
     for (let at = 0; at < buffer.length; at += readBatchSize(buffer, at)) {
-      if (readRecordCount(buffer, at) > 0) return batches
+      // A corrupt batch can look empty. The reader must get it, to detect the corruption.
+      if (readRecordCount(buffer, at) > 0 || !isChecksumValid(buffer, at)) return batches
       last = buffer.subarray(at)
     }
   }

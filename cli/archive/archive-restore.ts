@@ -85,7 +85,12 @@ function restoreCluster(flags: RestoreFlags, options: GlobalOptions): Promise<vo
   })
 }
 
-function commonOptions({ url, cluster, replicas, until }: RestoreFlags): Omit<RestoreClusterOptions, 'onProgress' | 'latest' | 'reuseOffsets'> {
+function commonOptions({
+  url,
+  cluster,
+  replicas,
+  until,
+}: RestoreFlags): Omit<RestoreClusterOptions, 'onProgress' | 'latest' | 'reuseOffsets'> {
   return {
     ...(until !== undefined && { until: new Date(asUsage(() => parseTime(until, Date.now()), '--until: ')) }),
     ...(url !== undefined && { url }),

@@ -45,6 +45,7 @@ export function addArchive(program: Command): void {
     .option('-c, --config <key=value>', 'a topic setting that replaces the archived one; may be repeated', collect)
     .option('--everything', 'restore all topics, groups, queues, users and schedules of another cluster into this empty one')
     .option('--latest', "with --everything: restore each partition's newest records instead of a restore point; transactions can be torn")
+    .option('--reuse-offsets', 'with --everything: do not skip offsets; only for a planned migration in which no record is lost')
     .action((topic: string | undefined, flags: RestoreFlags, command: Command) => restore(topic, flags, command.optsWithGlobals()))
 }
 

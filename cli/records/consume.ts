@@ -1,8 +1,10 @@
 /** `tidemark consume`: prints records. */
 import type { Command } from 'commander'
+import { gapsIn } from '../../client/admin/offset-gaps.ts'
 import type { Consumer, ConsumerOptions, Message, PartitionOffsets, StartPosition, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
+import { stepForward } from '../../protocol/offset-gaps.ts'
 import { collect, wholeNumber } from '../terminal/arguments.ts'
 import { consumeAsMember } from './consume-group.ts'
 import { parseConsumeFormat } from './consume-format.ts'
@@ -222,8 +224,9 @@ async function resolve(tm: Tidemark, target: ReadTarget, bound: OffsetBound, isW
     const start =
       bound.kind === 'time' ? { at: new Date(bound.timestampMs) } : bound.kind === 'beforeEnd' ? { last: bound.count } : undefined
     const resolved = start === undefined ? ends : await offsetsAt(tm, topic, target, start)
-    for (const { partition, earliest } of ranges) {
-      const offset = offsetOf(bound, earliest) ?? resolved.get(partition) ?? 0n
+    for (const range of ranges) {
+      const { partition } = range
+      const offset = offsetOf(bound, range) ?? resolved.get(partition) ?? 0n
       const end = ends.get(partition) ?? offset
       found.set(`${partition} ${topic}`, isWithinLog && offset > end ? end : offset)
     }
@@ -252,8 +255,9 @@ async function offsetsAt(tm: Tidemark, topic: string, target: ReadTarget, start:
 }
 
 /** Resolves the bounds that depend only on the log start offset. */
-function offsetOf(bound: OffsetBound, earliest: bigint): bigint | undefined {
+function offsetOf(bound: OffsetBound, range: PartitionOffsets): bigint | undefined {
+  const { earliest } = range
   if (bound.kind === 'start') return earliest
   if (bound.kind === 'absolute') return bound.offset < earliest ? earliest : bound.offset
-  return bound.kind === 'afterStart' ? earliest + BigInt(bound.count) : undefined
+  return bound.kind === 'afterStart' ? BigInt(stepForward(gapsIn(range), Number(earliest), bound.count)) : undefined
 }

@@ -44,7 +44,14 @@ const LATEST_HINT = 'to read them, restore their topics under new names with --c
 const KNOWN_STATUS: KnownOptions<ArchiveStatusOptions> = { topics: true, signal: true }
 const KNOWN_SOURCE: KnownOptions<ArchiveSourceOptions> = { url: true, cluster: true, signal: true }
 const KNOWN_VERIFY: KnownOptions<VerifyArchiveOptions> = { ...KNOWN_STATUS, onProgress: true }
-const KNOWN_CLUSTER: KnownOptions<RestoreClusterOptions> = { ...KNOWN_SOURCE, replicas: true, until: true, latest: true, reuseOffsets: true, onProgress: true }
+const KNOWN_CLUSTER: KnownOptions<RestoreClusterOptions> = {
+  ...KNOWN_SOURCE,
+  replicas: true,
+  until: true,
+  latest: true,
+  reuseOffsets: true,
+  onProgress: true,
+}
 const KNOWN_TOPIC: KnownOptions<RestoreTopicOptions> = {
   ...KNOWN_SOURCE,
   as: true,
@@ -244,7 +251,12 @@ function partitionStatusOf({ progress, gaps, ...status }: wire.PartitionArchiveS
 }
 
 function restoredTopicOf({ name, partitions }: wire.RestoredTopicInfo): RestoredTopic {
-  return { name, partitions: partitions.map(({ nextOffset, gaps, ...range }) => withJson({ ...range, ...rangeOf(range), ...withGaps(gaps), ...(nextOffset !== undefined && { nextOffset: BigInt(nextOffset) }) })) }
+  return {
+    name,
+    partitions: partitions.map(({ nextOffset, gaps, ...range }) =>
+      withJson({ ...range, ...rangeOf(range), ...withGaps(gaps), ...(nextOffset !== undefined && { nextOffset: BigInt(nextOffset) }) }),
+    ),
+  }
 }
 
 function rangeOf(range: Record<'startOffset' | 'endOffset', number>): Record<'startOffset' | 'endOffset', bigint> {

@@ -67,7 +67,8 @@ export async function recentDeadLetters(
         const [first, end] = [offsets[at], offsets[at + 1]]
         if (first === undefined || end === undefined || first.error || end.error) continue
         checked++
-        if (first.found) counts.set(first.topic, (counts.get(first.topic) ?? 0) + countOffsets(end.gaps, numberOf(first.offset), numberOf(end.offset)))
+        if (first.found)
+          counts.set(first.topic, (counts.get(first.topic) ?? 0) + countOffsets(end.gaps, numberOf(first.offset), numberOf(end.offset)))
       }
     }
   })

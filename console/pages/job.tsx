@@ -68,7 +68,10 @@ function Job({ job, canCancel }: { readonly job: JobName; readonly canCancel: bo
   const [isCancelling, setCancelling] = useState(false)
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const state = STATES[value.state]
-  if (state === undefined) return <p class="hint">This partition has no record at this offset yet.</p>
+  if (state === undefined)
+    return (
+      <p class="hint">{value.reason ? `This job does not exist: ${value.reason}.` : 'This partition has no record at this offset yet.'}</p>
+    )
   const [tone, label, isFinal] = state
   const cancel = async (): Promise<void> => {
     await call('Jobs', 'cancelJob', job)

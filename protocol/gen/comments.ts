@@ -1118,7 +1118,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.JobStatus.attempts": "How many times the job has been delivered.",
  "tidemark.v1.JobStatus.progress": "RUNNING: the JSON text of the last progress report. Empty if there is none.",
  "tidemark.v1.JobStatus.result": "COMPLETED: the result. Absent if the handler returned none.",
- "tidemark.v1.JobStatus.reason": "Why the job has no result. Empty unless it has finished without completing.",
+ "tidemark.v1.JobStatus.reason": "Why the job has no result. Empty unless it has finished without completing, or was lost in a restore.",
  "tidemark.v1.JobStatus.finished_ms": "When the job finished, in milliseconds since 1970. 0 if it has not finished or the time is unknown.",
  "tidemark.v1.Push": "Manages webhooks, which this API calls subscriptions. A webhook sends the records of a topic to a URL by HTTP POST. Any node accepts these calls. A webhook is a queue whose workers are the nodes. Its name is the queue's group, so `Queues` reports its backlog, and its dead letters are those of the group. Requests are signed as specified by https://www.standardwebhooks.com.",
  "tidemark.v1.Push.CreateSubscription": "Creates a webhook, which delivers the records that are produced after the response. Succeeds if an identical webhook exists.",

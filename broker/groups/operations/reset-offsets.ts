@@ -249,7 +249,11 @@ function resultOf(
   return { ...partitionInfo, error: undefined, offset, gaps, isClamped: skipGap(gaps, offset) !== skipGap(gaps, unclamped) }
 }
 
-function resolveTarget(target: ResetTarget, { logStartOffset, stableOffset, found, gaps }: LogPosition, previous: number | undefined): number {
+function resolveTarget(
+  target: ResetTarget,
+  { logStartOffset, stableOffset, found, gaps }: LogPosition,
+  previous: number | undefined,
+): number {
   switch (target.kind) {
     case 'earliest':
       return logStartOffset

@@ -168,7 +168,9 @@ async function findOffset({ offsetLookups }: LogsDeps, partition: Partition, tar
     case 'offset':
       return { found: await offsetLookups.recordAt(partition, target.offset) }
     case 'last':
-      return atOffset(Math.max(log.logStartOffset, stepBack(gaps, Math.min(target.beforeOffset ?? highWatermark, highWatermark), target.count)))
+      return atOffset(
+        Math.max(log.logStartOffset, stepBack(gaps, Math.min(target.beforeOffset ?? highWatermark, highWatermark), target.count)),
+      )
   }
 }
 

@@ -125,7 +125,10 @@ async function fetchGroup(
     const byTopic = Map.groupBy(results, ({ topic }) => topic)
     return {
       groupId,
-      topics: [...byTopic].map(([name, found]) => ({ name, partitions: found.map((one) => committedOf(one, gapsOf(broker.view.image.topics.get(name), one.partition))) })),
+      topics: [...byTopic].map(([name, found]) => ({
+        name,
+        partitions: found.map((one) => committedOf(one, gapsOf(broker.view.image.topics.get(name), one.partition))),
+      })),
       errorCode: KAFKA_CODE.none,
     }
   } catch (error) {

@@ -11,7 +11,7 @@ export const protobufFileName = "tidemark/v1/jobs.proto";
 
 /** The state of a job. All states from COMPLETED on are final. */
 export const JobState = {
-  /** UNSPECIFIED - The partition has no record at this offset yet. */
+  /** UNSPECIFIED - The partition has no record at this offset yet, or the record was lost in a restore. */
   UNSPECIFIED: 0,
   /** WAITING - Waiting for a worker, or for an earlier job with the same key. */
   WAITING: 1,
@@ -92,7 +92,7 @@ export interface JobStatus {
   result?:
     | Buffer
     | undefined;
-  /** Why the job has no result. Empty unless it has finished without completing. */
+  /** Why the job has no result. Empty unless it has finished without completing, or was lost in a restore. */
   reason: string;
   /** When the job finished, in milliseconds since 1970. 0 if it has not finished or the time is unknown. */
   finishedMs: number;
