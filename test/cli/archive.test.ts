@@ -35,6 +35,9 @@ it('`tidemark archive` waits through an outage, restores a topic and a cluster, 
   expect(everything.stderr).toContain(`is restored and readable, as of ${takenAt}`)
   expect(everything).toMatchObject({ ...failure(0, 'tidemark schedule resume <name>'), stdout: expect.stringMatching(/orders +1 +0-2/) })
   expect(await contentOf(empty.tm, 'orders')).toHaveLength(3)
+  const { offset } = await empty.tm.producer().send('orders', { key: 'new', value: 'x' })
+  expect(everything.stderr).toContain(`new records start at offset ${offset} or above`)
+  expect((await runCli(['offsets', 'orders', '-o', 'json'], envOf(empty))).stdout).toMatch(/"records": ?4\b/)
 
   const { topicId } = await cluster.tm.admin.describeTopic('orders')
   const restored = await archive(cluster, 'restore', 'orders', '--as', 'old', '--until', '-1h', '--topic-id', topicId, '-o', 'json')
@@ -50,10 +53,16 @@ it('`tidemark archive` waits through an outage, restores a topic and a cluster, 
 it('`tidemark archive` explains that the archive is off, and rejects invalid arguments', async () => {
   const [off, on] = await Promise.all([OPEN_NODE.deploy(), OPEN_NODE.deploy(new Bucket().options())])
   const id = `-V${'a'.repeat(20)}`
-  const results = [archive(off, 'status'), archive(on, 'list', '--cluster', id), archive(on, 'restore', '--everything', '--as', 'x')]
+  const results = [
+    archive(off, 'status'),
+    archive(on, 'list', '--cluster', id),
+    archive(on, 'restore', '--everything', '--as', 'x'),
+    archive(on, 'restore', 'orders', '--reuse-offsets'),
+  ]
   expect(await Promise.all(results)).toMatchObject([
     failure(0, 'the archive is off'),
     failure(3, `has no cluster "${id}"`),
     failure(2, '--as applies to a single topic'),
+    failure(2, '--reuse-offsets applies to --everything'),
   ])
 })

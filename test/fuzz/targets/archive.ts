@@ -47,6 +47,7 @@ function sampleObject(chance: Chance, baseOffset: number): Extent {
 function sampleManifest(chance: Chance): Buffer {
   const manifest: Manifest = {
     ...emptyManifest(mostly(chance, pick(chance, [0, 50, 250]))),
+    gaps: pick(chance, [undefined, { ranges: [{ startOffset: mostly(chance, 120), endOffset: mostly(chance, 200) }] }]),
     topic: { name: 'orders', partitions: 3, replicas: 3, configs: { 'retention.ms': '1d' }, metadataVersion: 9 },
     endOffset: mostly(chance, 300),
     epochs: [{ epoch: 2, startOffset: 0 }],

@@ -28,3 +28,21 @@ it('shows the lag and the error of a failing archive, and the archived offsets o
   expect(await page.getByRole('row').filter({ hasText: 'failing' }).textContent()).toContain('0 – 20 – 2')
   expect(await faultsOf(page)).toEqual([])
 })
+
+it('lists messages across the offsets that a restore has skipped', async (context) => {
+  const options = new Bucket().options()
+  const lost = await OPEN_NODE.deploy(options)
+  await lost.createTopic('orders', { partitions: 1 })
+  await produce(lost.tm, 'orders', ['a', 'b'])
+  await lost.tm.admin.archive.createPoint()
+  const cluster = await OPEN_NODE.deploy({ ...options, start: { ...options.start, openConsole } })
+  await cluster.tm.admin.archive.restoreCluster()
+  await produce(cluster.tm, 'orders', ['c'])
+
+  const page = await open(context, cluster, '#/topics/orders')
+  const values = (): Promise<string[]> => page.locator('.messages .value').allTextContents()
+  await expect.poll(values).toEqual(['c', 'b', 'a'])
+  await page.getByLabel('Order').selectOption('earliest')
+  await expect.poll(values).toEqual(['a', 'b', 'c'])
+  expect(await faultsOf(page)).toEqual([])
+})

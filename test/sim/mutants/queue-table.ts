@@ -83,7 +83,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'Q11',
     what: 'records written at the offsets of lost records are skipped',
     file: 'broker/queues/decide-round.ts',
-    find: '  draft.truncate(inherited.upTo, epoch)\n',
+    find: '  draft.truncate(upTo, epoch)\n',
     replace: '  draft.truncate(Number.POSITIVE_INFINITY, epoch)\n',
     tests: ['test/sim/scenarios/queues.test.ts'],
   },
