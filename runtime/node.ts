@@ -54,5 +54,5 @@ export const silentLog: Log = {
 }
 
 export function nodeRuntime(log: Log = silentLog): Runtime {
-  return { clock: nodeClock, timers: nodeTimers, random: nodeRandom, files: nodeFiles, log }
+  return { clock: nodeClock, timers: nodeTimers, random: nodeRandom, files: nodeFiles, log, environmentVariable }
 }

@@ -147,4 +147,6 @@ export interface Runtime {
   readonly random: Random
   readonly files: Files
   readonly log: Log
+  /** Returns undefined if the variable is unset or empty. Absent in a simulated runtime. */
+  readonly environmentVariable?: (name: string) => string | undefined
 }

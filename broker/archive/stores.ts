@@ -43,8 +43,8 @@ export class Stores implements ArchiveLoader {
   /** Returns the store at `url`, by default the node's own. Rejects with `ARCHIVE_MISCONFIGURED` if the node has no `archive.url`. */
   async at(url = ''): Promise<ObjectStore> {
     const ownUrl = this.#ownUrl()
-    const { endpoint, region } = this.#config.archive
-    const options = { url: url || ownUrl, endpoint: endpoint || undefined, region: region || undefined }
+    const { endpoint, region, addressing, kmsKey, storageClass } = this.#config.archive
+    const options = { url: url || ownUrl, endpoint: endpoint || undefined, region: region || undefined, addressing, kmsKey, storageClass }
     const store = this.#stores.get(url) ?? new Lazy(() => this.#open(options))
     this.#stores.delete(url)
     this.#stores.set(url, store)

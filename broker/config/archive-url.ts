@@ -1,4 +1,4 @@
-/** Parses the location of the archive. Error messages never repeat a whole URL, because it may contain a secret. */
+/** Parses the settings of the object store. Error messages never repeat a whole URL, because it may contain a secret. */
 import { TidemarkError } from '../../protocol/errors.ts'
 
 export interface S3Location {
@@ -54,6 +54,19 @@ export function parseArchiveEndpoint(text: string, name = 'archive.endpoint'): s
 export function parseArchiveRegion(text: string, name = 'archive.region'): string {
   if (!/^[\w-]{1,63}$/.test(text)) throw invalid(name, `must be a region name such as eu-central-1, not ${JSON.stringify(text)}`)
   return text
+}
+
+/** Throws `INVALID_CONFIG` unless the key can be sent in a header. */
+export function checkKmsKey(text: string): void {
+  if (!/^[!-~]*$/.test(text)) throw invalid('archive.kms_key', 'must be the id, ARN or alias of a key, without whitespace')
+}
+
+/** Throws `INVALID_CONFIG`. Accepts unknown names, because compatible servers define their own classes. */
+export function checkStorageClass(text: string): void {
+  const name = 'archive.storage_class'
+  if (!/^[\w.-]*$/.test(text)) throw invalid(name, `must be a storage class such as STANDARD_IA, not ${JSON.stringify(text)}`)
+  if (/^(GLACIER|DEEP_ARCHIVE)$/i.test(text))
+    throw invalid(name, `cannot be ${text}, whose objects need a retrieval request before they can be read; use GLACIER_IR or STANDARD_IA`)
 }
 
 function parseS3(name: string, bucket: string, path: string): S3Location {

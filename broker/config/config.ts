@@ -6,7 +6,7 @@
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nearestName } from '../../protocol/nearest-name.ts'
-import { parseArchiveEndpoint, parseArchiveRegion, parseArchiveUrl } from './archive-url.ts'
+import { checkKmsKey, checkStorageClass, parseArchiveEndpoint, parseArchiveRegion, parseArchiveUrl } from './archive-url.ts'
 import type { GroupSettings, Limits, NodeConfig, OidcSettings, QueueSettings, TlsSettings } from './node-config.ts'
 import { NODE_SETTINGS, type Section } from './node-settings.ts'
 import { isLoopback, isSafeUrl, isWildcard, parseValue } from './setting-values.ts'
@@ -94,10 +94,12 @@ function checkTls(values: Readonly<Record<string, unknown>>, entries: readonly C
     throw invalid(`tls.client_auth=${String(values['tls.client_auth'])} requires tls.ca, the CAs to trust for client certificates`)
 }
 
-function checkArchive({ archive: { url, endpoint, region } }: NodeConfig): void {
+function checkArchive({ archive: { url, endpoint, region, kmsKey, storageClass } }: NodeConfig): void {
   if (url !== '') parseArchiveUrl(url)
   if (endpoint !== '') parseArchiveEndpoint(endpoint)
   if (region !== '') parseArchiveRegion(region)
+  checkKmsKey(kmsKey)
+  checkStorageClass(storageClass)
 }
 
 /** Rejects addresses that other nodes and clients could not connect to. */

@@ -77,10 +77,16 @@ export interface TransactionSettings {
 export interface ArchiveSettings {
   /** The object store. Empty if archiving is off. */
   readonly url: string
-  /** The URL of an S3-compatible server. Empty for Amazon S3. */
+  /** The URL of an S3-compatible server. Empty for that of the environment or the profile, or else Amazon S3. */
   readonly endpoint: string
   /** Empty to take the region from the environment or the profile. */
   readonly region: string
+  /** Whether the bucket is named in the path or in the host name. `auto` uses the path if there is an endpoint. */
+  readonly addressing: 'auto' | 'path' | 'virtual'
+  /** The KMS key that encrypts new objects. Empty for the bucket's default encryption. */
+  readonly kmsKey: string
+  /** The storage class of new objects. Empty for the store's default. */
+  readonly storageClass: string
   /** The longest time that a record waits for its upload to start. */
   readonly everyMs: number
   /** How long deleted records and topics remain restorable. */

@@ -197,13 +197,31 @@ const ROWS = {
     field: 'archive.endpoint',
     type: { kind: 'string' },
     defaultText: '',
-    text: 'The URL of an S3-compatible server. If empty, Amazon S3 is used.',
+    text: 'The URL of an S3-compatible server. If empty, it is taken from `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL` or the AWS profile, and otherwise Amazon S3 is used.',
   },
   'archive.region': {
     field: 'archive.region',
     type: { kind: 'string' },
     defaultText: '',
     text: 'The region of the bucket. If empty, it is taken from `AWS_REGION` or the AWS profile.',
+  },
+  'archive.addressing': {
+    field: 'archive.addressing',
+    type: { kind: 'choice', values: ['auto', 'path', 'virtual'] },
+    defaultText: 'auto',
+    text: 'Whether S3 requests are path-style (`host/bucket`) or virtual-hosted (`bucket.host`). `auto` is virtual-hosted for Amazon S3, and path-style if an endpoint is set.',
+  },
+  'archive.kms_key': {
+    field: 'archive.kmsKey',
+    type: { kind: 'string' },
+    defaultText: '',
+    text: 'The id, ARN or alias of the KMS key with which S3 encrypts new objects (SSE-KMS). If empty, the default encryption of the bucket applies.',
+  },
+  'archive.storage_class': {
+    field: 'archive.storageClass',
+    type: { kind: 'string' },
+    defaultText: '',
+    text: 'The S3 storage class of new objects, such as `INTELLIGENT_TIERING`. `GLACIER` and `DEEP_ARCHIVE` are refused, because they need a retrieval request. If empty, the default of the store applies.',
   },
   'archive.every': {
     field: 'archive.everyMs',

@@ -20,9 +20,8 @@ const BUNDLED = [
   '@js-sdsl/ordered-map',
   // The client needs only this small part of the package.
   '@bufbuild/protobuf/wire',
-  // These have no CommonJS build, so Jest cannot load them.
+  // This has no CommonJS build, so Jest cannot load it.
   'jose',
-  '@rgrove/parse-xml',
 ]
 
 const PORTABLE_REQUIRES: Plugin = {

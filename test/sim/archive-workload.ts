@@ -33,7 +33,16 @@ import './transaction-modules.ts'
 
 /** Node settings for this workload. The URL is never opened, because the simulation replaces the store. */
 export const ARCHIVE_CONFIG = {
-  archive: { url: 'file:///simulated', endpoint: '', region: '', everyMs: 400, keptMs: 800 },
+  archive: {
+    url: 'file:///simulated',
+    endpoint: '',
+    region: '',
+    addressing: 'auto',
+    kmsKey: '',
+    storageClass: '',
+    everyMs: 400,
+    keptMs: 800,
+  },
   retentionCheckMs: 300,
   compactionCheckMs: 300,
 } as const satisfies Partial<NodeConfig>

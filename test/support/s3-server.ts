@@ -12,7 +12,7 @@ import { reservePorts } from './ports.ts'
 export const S3_SERVER_MISSING = 'SeaweedFS is not installed; run .ci/install-seaweedfs, or put weed on the PATH'
 
 const BUCKET = 'tidemark-test'
-const START_TIMEOUT_MS = 120_000
+export const START_TIMEOUT_MS = 120_000
 const SERVICES = ['s3', 'master', 'volume', 'filer']
 const PORT_FLAGS = SERVICES.flatMap((service) => [`${service}.port`, `${service}.port.grpc`])
 
@@ -32,7 +32,7 @@ export interface S3Server {
   close(): Promise<void>
 }
 
-/** Environment variables with which the AWS libraries find no credentials, and contact no metadata service. */
+/** Environment variables with which the AWS libraries find no credentials, and contact no metadata service or proxy. */
 export const NO_AWS_CREDENTIALS: Readonly<Record<string, string>> = {
   AWS_EC2_METADATA_DISABLED: 'true',
   AWS_CONFIG_FILE: '/nonexistent/aws-config',
@@ -49,6 +49,14 @@ export const NO_AWS_CREDENTIALS: Readonly<Record<string, string>> = {
   AWS_CONTAINER_CREDENTIALS_RELATIVE_URI: '',
   AWS_CONTAINER_AUTHORIZATION_TOKEN: '',
   AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE: '',
+  AWS_ENDPOINT_URL: '',
+  AWS_ENDPOINT_URL_S3: '',
+  HTTP_PROXY: '',
+  HTTPS_PROXY: '',
+  NO_PROXY: '',
+  http_proxy: '',
+  https_proxy: '',
+  no_proxy: '',
 }
 
 /** Starts a server with an empty bucket. If SeaweedFS is not installed, throws in CI and returns undefined elsewhere. */
@@ -171,7 +179,7 @@ class SeaweedServer implements S3Server {
 }
 
 /** A conflict counts as success: after a restart, the bucket already exists. */
-async function succeeds(method: string, url: string): Promise<boolean> {
+export async function succeeds(method: string, url: string): Promise<boolean> {
   try {
     const response = await fetch(url, { method, signal: AbortSignal.timeout(10_000) })
     await response.arrayBuffer()

@@ -1,8 +1,11 @@
-/** Sends HTTP requests to one origin over a bounded pool of keep-alive connections. A request times out only if it makes no progress. */
+/** Sends HTTP requests over bounded pools of keep-alive connections. A request times out only if it makes no progress. */
 import http, { type ClientRequest, type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import https from 'node:https'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { untilAborted } from '../../../protocol/retry.ts'
 import { type AbortObserver, observeAbort, unobserveAbort } from '../../../runtime/abort.ts'
-import type { Timer, Timers } from '../../../runtime/runtime.ts'
+import type { Runtime, Timer, Timers } from '../../../runtime/runtime.ts'
+import { Semaphore } from '../../../runtime/semaphore.ts'
 import { slicesOf } from './body-slices.ts'
 import type { BodyReader } from './response-body.ts'
 
@@ -24,6 +27,8 @@ export interface HttpResponse extends ResponseHead {
 }
 
 export interface HttpRequest {
+  /** The scheme, host and port. */
+  readonly origin: string
   readonly method: string
   /** The encoded path and query. */
   readonly path: string
@@ -34,23 +39,45 @@ export interface HttpRequest {
 }
 
 export class HttpPool {
-  readonly #origin: URL
   readonly #timers: Timers
-  readonly #protocol: typeof http | typeof https
-  readonly #agent: http.Agent
+  readonly #variable: (name: string) => string | undefined
+  readonly #agents = new Map<string, http.Agent>()
+  /** An agent's `maxSockets` does not count the connections for which a proxy is still opening a tunnel. */
+  readonly #sockets = new Semaphore(SOCKETS_MAX)
 
-  constructor(origin: string, timers: Timers) {
-    this.#origin = new URL(origin)
+  constructor({ timers, environmentVariable = () => undefined }: Runtime) {
+    this.#variable = environmentVariable
     this.#timers = timers
-    this.#protocol = this.#origin.protocol === 'https:' ? https : http
-    this.#agent = new this.#protocol.Agent({ keepAlive: true, maxSockets: SOCKETS_MAX, timeout: IDLE_SOCKET_MS })
   }
 
   /** Sends one request. Network failures reject with an error that has a Node.js `code`. */
-  async send(request: HttpRequest, signal: AbortSignal): Promise<HttpResponse> {
+  send(request: HttpRequest, signal: AbortSignal): Promise<HttpResponse> {
+    const response = this.#sockets
+      .acquire()
+      .then(() => this.#exchange(request, signal))
+      .finally(() => this.#sockets.release())
+    return untilAborted(response, signal)
+  }
+
+  /** The name of the environment variable that sets a proxy for the scheme of `origin`, if any does. */
+  proxyVariableOf(origin: string): string | undefined {
+    const name = origin.startsWith('https:') ? 'https_proxy' : 'http_proxy'
+    return [name, name.toUpperCase()].find((one) => this.#variable(one) !== undefined)
+  }
+
+  close(): void {
+    for (const agent of this.#agents.values()) agent.destroy()
+  }
+
+  async #exchange(request: HttpRequest, signal: AbortSignal): Promise<HttpResponse> {
     signal.throwIfAborted()
-    const { method, path, headers } = request
-    const outgoing = this.#protocol.request(this.#origin, { method, path, headers, agent: this.#agent })
+    const { origin, method, path, headers } = request
+    const protocol = origin.startsWith('https:') ? https : http
+    const agent =
+      this.#agents.get(origin) ??
+      new protocol.Agent({ keepAlive: true, maxSockets: SOCKETS_MAX, timeout: IDLE_SOCKET_MS, proxyEnv: this.#proxyEnvOf(origin) })
+    this.#agents.set(origin, agent)
+    const outgoing = protocol.request(origin, { method, path, headers, agent })
     const exchange = new Exchange(request, outgoing, this.#timers)
     observeAbort(signal, exchange)
     try {
@@ -60,8 +87,14 @@ export class HttpPool {
     }
   }
 
-  close(): void {
-    this.#agent.destroy()
+  /** Node.js would ignore a proxy without a scheme, which the AWS CLI accepts, and would quote a malformed URL with its password. */
+  #proxyEnvOf(origin: string): http.ProxyEnv | undefined {
+    const name = this.proxyVariableOf(origin)
+    if (name === undefined) return undefined
+    const text = this.#variable(name) ?? ''
+    const url = URL.parse(text.includes('://') ? text : `http://${text}`)
+    if (url === null) throw new TidemarkError('ARCHIVE_MISCONFIGURED', `${name} must be a URL such as http://proxy.example.com:3128`)
+    return { [name]: url.href, no_proxy: this.#variable('no_proxy') ?? this.#variable('NO_PROXY') }
   }
 }
 

@@ -1,4 +1,5 @@
 /** The operations that the archive needs from an object store. Keys are relative to the store's URL and use `/` as the separator. */
+import type { ArchiveSettings } from '../../config/node-config.ts'
 
 export interface ObjectInfo {
   readonly key: string
@@ -42,10 +43,10 @@ export interface ObjectStore {
   close(): void
 }
 
-export interface StoreOptions {
+export interface StoreOptions extends Partial<Pick<ArchiveSettings, 'addressing' | 'kmsKey' | 'storageClass'>> {
   /** `s3://bucket/prefix` or `file:///directory`. */
   readonly url: string
-  /** The URL of an S3-compatible server. Undefined for Amazon S3. */
+  /** The URL of an S3-compatible server. Undefined for that of the environment or the profile, or else Amazon S3. */
   readonly endpoint: string | undefined
   /** Undefined to take the region from the environment or the profile. */
   readonly region: string | undefined

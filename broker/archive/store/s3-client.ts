@@ -1,16 +1,15 @@
-/** Sends signed requests to one bucket, and retries transient failures. */
+/** Sends commands through the AWS SDK, and retries transient failures. */
+import type { S3Client as Sdk } from '@aws-sdk/client-s3'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { backoffMs, sleep } from '../../../protocol/retry.ts'
 import { type AbortObserver, observeAbort, unobserveAbort } from '../../../runtime/abort.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
-import { BodyHasher } from './body-slices.ts'
-import { HttpPool, type HttpResponse, type ResponseHead } from './http-pool.ts'
-import { type BodyReader, boundedReader } from './response-body.ts'
-import { type BucketAddress, bucketAddress, encodeQuery, pathOf } from './s3-address.ts'
-import { EXPIRED_TOKEN_CODES, networkError, responseError } from './s3-errors.ts'
-import { type Credentials, S3Signer } from './s3-signer.ts'
-import { parseError } from './s3-xml.ts'
+import { HttpPool, type HttpRequest, type HttpResponse, type ResponseHead } from './http-pool.ts'
+import type { BodyReader } from './response-body.ts'
+import { CredentialSource } from './s3-credentials.ts'
+import { type ErrorDocument, errorDocumentOf, EXPIRED_TOKEN_CODES, networkError, responseError } from './s3-errors.ts'
+import { type Credentials, createSdk, type RequestHandler, requestHandlerOf, type SdkSettings, type SendOptions } from './s3-sdk.ts'
 
 /** The backoffs add up to less than a second, unless the store is throttling. Callers have their own retry loop for outages. */
 export const ATTEMPTS_MAX = 5
@@ -18,46 +17,46 @@ export const ATTEMPTS_MAX = 5
 const RETRY_WINDOW_MS = 45_000
 /** A larger body waits for `100 Continue`, so that a server which rejects the request does not reset the connection during the upload. */
 const IMMEDIATE_BODY_BYTES_MAX = 64 * 1024
-/** A listing of 1,000 percent-encoded keys of the maximum length has less than 4 MiB. */
-const DOCUMENT_BYTES_MAX = 16 * 1024 * 1024
 
-export interface S3Request<T> {
+export interface S3Response<Output = unknown> extends HttpResponse {
+  readonly origin: string
+  /** Undefined if the SDK has rejected the response. */
+  readonly output: Output | undefined
+  readonly document: ErrorDocument | undefined
+}
+
+export interface S3Request<T, Output = unknown> {
   /** The operation and its object, for error messages. */
   readonly description: string
-  readonly method: 'GET' | 'PUT' | 'DELETE'
-  /** The key relative to the bucket. Undefined for a request to the bucket itself. */
-  readonly key: string | undefined
-  readonly query?: Readonly<Record<string, string>>
-  readonly headers?: Readonly<Record<string, string>>
+  readonly command: (sdk: Sdk, options: SendOptions) => Promise<Output>
+  /** The content of an upload. It bypasses the SDK, so that it is not copied. */
   readonly body?: readonly Buffer[]
   /** Reads the body of a successful response as object data. Without it, the body is read as an XML document. */
-  readonly readerFor?: (head: ResponseHead) => BodyReader
+  readonly readerFor?: (head: ResponseHead, origin: string) => BodyReader
   /** Returns the result, or undefined if the response is an error. May throw a retriable error. */
-  readonly interpret: (response: HttpResponse) => { readonly result: T } | undefined
+  readonly interpret: (response: S3Response<Output>) => { readonly result: T } | undefined
 }
 
 export class S3Client {
-  readonly origin: string
-  readonly #address: BucketAddress
-  readonly #region: string
+  readonly #settings: SdkSettings
   readonly #runtime: Runtime
-  readonly #signer: S3Signer
-  readonly #hasher: BodyHasher
   readonly #pool: HttpPool
+  readonly #handler: RequestHandler
+  readonly #source: CredentialSource
+  /** An SDK client keeps credentials that the store has rejected, so each set of credentials gets its own. */
+  readonly #sdks = new WeakMap<Credentials, Sdk>()
   readonly #closed = new AbortController()
   #supportsContinue = true
 
-  constructor(bucket: string, endpoint: string | undefined, region: string, runtime: Runtime) {
-    this.#address = bucketAddress(bucket, endpoint, region)
-    this.origin = this.#address.origin
-    this.#region = region
+  constructor(settings: SdkSettings, runtime: Runtime) {
+    this.#settings = settings
     this.#runtime = runtime
-    this.#signer = new S3Signer(region, endpoint === undefined, runtime)
-    this.#hasher = new BodyHasher(runtime.timers)
-    this.#pool = new HttpPool(this.origin, runtime.timers)
+    this.#pool = new HttpPool(runtime)
+    this.#handler = requestHandlerOf(this.#pool, this.#closed.signal)
+    this.#source = new CredentialSource(settings, this.#handler, runtime)
   }
 
-  async send<T>(request: S3Request<T>, signal: AbortSignal): Promise<T> {
+  async send<T, Output>(request: S3Request<T, Output>, signal: AbortSignal): Promise<T> {
     const parents = [signal, this.#closed.signal]
     for (const parent of parents) parent.throwIfAborted()
     // `linkAbort` would add one listener per request to these long-lived signals.
@@ -80,13 +79,12 @@ export class S3Client {
     this.#pool.close()
   }
 
-  async #sendWithRetries<T>(request: S3Request<T>, signal: AbortSignal): Promise<T> {
+  async #sendWithRetries<T, Output>(request: S3Request<T, Output>, signal: AbortSignal): Promise<T> {
     const { clock, random, timers } = this.#runtime
-    const bodyHash = await this.#hasher.hash(request.body ?? [], signal)
     const deadlineMs = clock.monotonic() + RETRY_WINDOW_MS
     for (let attempt = 1; ; attempt++) {
       try {
-        return await this.#attempt(request, bodyHash, attempt, signal)
+        return await this.#attempt(request, attempt, signal)
       } catch (caught) {
         const error = TidemarkError.from(caught)
         const waitMs = backoffMs(attempt, random, error.retryAfterMs)
@@ -96,17 +94,17 @@ export class S3Client {
     }
   }
 
-  async #attempt<T>(request: S3Request<T>, bodyHash: string, attempt: number, signal: AbortSignal): Promise<T> {
-    const credentials = await this.#signer.credentials(signal)
-    const response = await this.#exchange(request, bodyHash, credentials, signal)
+  async #attempt<T, Output>(request: S3Request<T, Output>, attempt: number, signal: AbortSignal): Promise<T> {
+    const credentials = await this.#source.credentials(signal)
+    const response = await this.#exchange(request, credentials, signal)
     const outcome = request.interpret(response)
     if (outcome !== undefined) return outcome.result
-    const document = parseError(response.body)
+    const { origin, document } = response
     const secrets = [credentials.sessionToken, credentials.secretAccessKey, credentials.accessKeyId]
-    const context = { origin: this.origin, region: this.#region, nowMs: this.#runtime.clock.now(), secrets }
+    const context = { origin, region: this.#settings.region, nowMs: this.#runtime.clock.now(), secrets }
     const error = responseError(response, document, context)
     const isExpired = EXPIRED_TOKEN_CODES.has(document?.code)
-    if (isExpired || document?.code === 'InvalidToken' || response.status === 403) this.#signer.forgetCredentials()
+    if (isExpired || document?.code === 'InvalidToken' || response.status === 403) this.#source.forgetCredentials()
     if (response.status === 417) this.#supportsContinue = false
     // The next attempt differs in these two cases, so it may succeed.
     if ((isExpired || response.status === 417) && attempt < ATTEMPTS_MAX)
@@ -114,25 +112,46 @@ export class S3Client {
     throw error
   }
 
-  async #exchange(request: S3Request<unknown>, bodyHash: string, credentials: Credentials, signal: AbortSignal): Promise<HttpResponse> {
-    const { method, query = {}, body = [] } = request
-    const path = pathOf(this.#address, request.key)
-    const sizeBytes = totalBytes(body)
-    const signed = { ...request.headers, host: new URL(this.origin).host, 'x-amz-content-sha256': bodyHash }
+  /** Returns the response even if it is an error. */
+  async #exchange<Output>(request: S3Request<unknown, Output>, credentials: Credentials, signal: AbortSignal): Promise<S3Response<Output>> {
+    const sdk = this.#sdks.get(credentials) ?? createSdk(this.#settings, credentials, this.#handler)
+    this.#sdks.set(credentials, sdk)
+    let sent: { readonly origin: string; readonly response: Promise<HttpResponse> } | undefined
+    const transfer = (signed: HttpRequest): Promise<HttpResponse> => {
+      sent = { origin: signed.origin, response: this.#transfer(request, signed, signal) }
+      return sent.response
+    }
+    const { output, error } = await request.command(sdk, { abortSignal: signal, transfer }).then(
+      (result) => ({ output: result, error: undefined }),
+      (caught: unknown) => ({ output: undefined, error: caught }),
+    )
+    if (sent === undefined)
+      throw new TidemarkError(
+        'ARCHIVE_MISCONFIGURED',
+        `cannot build the request (${TidemarkError.from(error).message}); check AWS_ENDPOINT_URL, the other AWS_ variables and the profile`,
+      )
+    return { ...(await sent.response), origin: sent.origin, output, document: errorDocumentOf(error) }
+  }
+
+  async #transfer(
+    request: Pick<S3Request<unknown>, 'body' | 'readerFor'>,
+    signed: HttpRequest,
+    signal: AbortSignal,
+  ): Promise<HttpResponse> {
+    const { body = signed.body } = request
     // Proxies may rewrite the headers that are added here, so they are not signed.
     const headers = {
-      ...(await this.#signer.sign({ method, path, query, headers: signed }, credentials)),
-      'user-agent': 'tidemark',
+      ...signed.headers,
       'accept-encoding': 'identity',
-      ...(method === 'PUT' && { 'content-length': String(sizeBytes) }),
-      ...(sizeBytes > IMMEDIATE_BODY_BYTES_MAX && this.#supportsContinue && { expect: '100-continue' }),
+      ...(signed.method === 'PUT' && { 'content-length': String(totalBytes(body)) }),
+      ...(totalBytes(body) > IMMEDIATE_BODY_BYTES_MAX && this.#supportsContinue && { expect: '100-continue' }),
     }
     const readerFor = (head: ResponseHead): BodyReader =>
-      request.readerFor !== undefined && isSuccess(head) ? request.readerFor(head) : boundedReader(DOCUMENT_BYTES_MAX)
+      request.readerFor !== undefined && isSuccess(head) ? request.readerFor(head, signed.origin) : signed.readerFor(head)
     try {
-      return await this.#pool.send({ method, path: path + encodeQuery(query), headers, body, readerFor }, signal)
+      return await this.#pool.send({ ...signed, headers, body, readerFor }, signal)
     } catch (error) {
-      throw networkError(error, this.origin)
+      throw networkError(error, signed.origin, this.#pool.proxyVariableOf(signed.origin))
     }
   }
 }

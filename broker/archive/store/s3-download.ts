@@ -1,22 +1,21 @@
 /** Builds GetObject requests, and verifies that a response contains exactly the requested bytes. */
+import { GetObjectCommand } from '@aws-sdk/client-s3'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { HttpResponse, ResponseHead } from './http-pool.ts'
+import type { ResponseHead } from './http-pool.ts'
 import type { ByteRange } from './object-store.ts'
 import { type BodyReader, boundedReader, rangeReader } from './response-body.ts'
-import { isSuccess, type S3Request } from './s3-client.ts'
+import { isSuccess, type S3Request, type S3Response } from './s3-client.ts'
 import { notS3 } from './s3-errors.ts'
-import { parseError } from './s3-xml.ts'
 import { checkSize, OBJECT_BYTES_MAX, truncatedObject } from './store-rules.ts'
 
 /** The request's result is undefined if the object does not exist. `range` must not be empty. */
-export function getObject(origin: string, bucket: string, key: string, range: ByteRange | undefined): S3Request<Buffer | undefined> {
+export function getObject(bucket: string, key: string, range: ByteRange | undefined): S3Request<Buffer | undefined> {
   const url = `s3://${bucket}/${key}`
+  const Range = range && `bytes=${range.start}-${range.start + range.length - 1}`
   return {
     description: `GetObject ${url}`,
-    method: 'GET',
-    key,
-    headers: range === undefined ? {} : { range: `bytes=${range.start}-${range.start + range.length - 1}` },
-    readerFor(head) {
+    command: (sdk, options) => sdk.send(new GetObjectCommand({ Bucket: bucket, Key: key, Range }), options),
+    readerFor(head, origin) {
       if (head.headers['content-type']?.startsWith('text/html') === true) throw notS3(origin, 'it returned a web page')
       return range === undefined ? wholeObjectReader(head) : partReader(head, range)
     },
@@ -33,8 +32,8 @@ export function getObject(origin: string, bucket: string, key: string, range: By
 }
 
 /** Other 404 responses come from a missing bucket or from a server that is not S3. */
-export function isMissingKey({ status, body }: HttpResponse): boolean {
-  return status === 404 && parseError(body)?.code === 'NoSuchKey'
+export function isMissingKey({ status, document }: S3Response): boolean {
+  return status === 404 && document?.code === 'NoSuchKey'
 }
 
 function wholeObjectReader(head: ResponseHead): BodyReader {

@@ -2,9 +2,15 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isError } from '../../../runtime/identity.ts'
 import type { HttpResponse } from './http-pool.ts'
-import type { ErrorDocument } from './s3-xml.ts'
 
-const THROTTLING_CODES = new Set(['SlowDown', 'Throttling', 'ThrottlingException', 'RequestLimitExceeded', 'TooManyRequests'])
+const THROTTLING_CODES = new Set([
+  'SlowDown',
+  'Throttling',
+  'ThrottlingException',
+  'RequestLimitExceeded',
+  'TooManyRequests',
+  'KMS.ThrottlingException',
+])
 
 /** Transient failures that can arrive with a status below 500. The last three mean that the body was damaged in transit. */
 const TRANSIENT_CODES = new Set([
@@ -32,6 +38,7 @@ const EXPLANATIONS = new Map([
   ['NoSuchBucket', 'the bucket does not exist; create it, or correct archive.url'],
   ['AccessDenied', ACCESS_DENIED],
   ['InvalidObjectState', 'the object is in an archival storage class; restore it, and exclude the prefix from lifecycle transitions'],
+  ['InvalidStorageClass', 'the store does not have this storage class; correct archive.storage_class'],
   ['EntityTooLarge', 'the object exceeds the size limit of the store; raise that limit'],
 ])
 
@@ -39,6 +46,19 @@ const EXPLANATIONS = new Map([
 const CLOCK_SKEW_MAX_MS = 15 * 60 * 1000
 const THROTTLED_BACKOFF_MS = 500
 const SERVER_TEXT_LENGTH_MAX = 300
+
+export interface ErrorDocument {
+  readonly code: string
+  readonly message: string
+  readonly region: string | undefined
+}
+
+/** Returns the S3 error document from which the SDK has created an exception, if there was one. */
+export function errorDocumentOf(error: unknown): ErrorDocument | undefined {
+  if (!isError(error) || !('Code' in error) || typeof error.Code !== 'string') return undefined
+  const region = 'Region' in error && typeof error.Region === 'string' && error.Region !== '' ? error.Region : undefined
+  return { code: error.Code, message: error.message === 'UnknownError' ? '' : error.message, region }
+}
 
 export interface RequestContext {
   readonly origin: string
@@ -68,6 +88,9 @@ function explain({ status, headers }: HttpResponse, document: ErrorDocument | un
   if (region !== context.region && /^[\w-]{1,63}$/.test(region) && (status === 301 || status === 307 || status === 400))
     return `the bucket is in the region ${region}, not ${context.region}; set archive.region=${region}`
   if (document?.code === 'PermanentRedirect') return 'the bucket is in another region; correct archive.region or archive.endpoint'
+  if (status === 407) return 'the proxy requires authentication; check the user and the password in HTTP_PROXY'
+  if (/^kms[.:]|\bkms:[A-Z]|\bKMS\b/.test(`${document?.code} ${document?.message}`))
+    return 'the KMS key cannot be used; check archive.kms_key, and grant kms:GenerateDataKey and kms:Decrypt to these credentials'
   if (status === 413) return 'the object exceeds the request size limit of the store or of a proxy; raise that limit'
   const skewMs = Math.abs(Date.parse(headers.date ?? '') - context.nowMs)
   if (document?.code === 'RequestTimeTooSkewed' || (status === 403 && skewMs > CLOCK_SKEW_MAX_MS)) {
@@ -84,7 +107,7 @@ export function notS3(origin: string, details: string): TidemarkError {
   )
 }
 
-export function networkError(error: unknown, origin: string): TidemarkError {
+export function networkError(error: unknown, origin: string, proxyVariable: string | undefined): TidemarkError {
   if (TidemarkError.is(error)) return error
   const code = isError(error) && 'code' in error ? String(error.code) : ''
   const { message } = TidemarkError.from(error)
@@ -96,9 +119,15 @@ export function networkError(error: unknown, origin: string): TidemarkError {
     )
   if (/wrong.version.number|packet.length.too.long/i.test(code + message)) return notS3(origin, 'it does not use TLS')
   if (code === 'HPE_INVALID_CONSTANT') return notS3(origin, 'it does not use HTTP')
-  const details = message.includes(code) ? message : `${code} ${message}`.trim()
-  const advice = 'check that the store is running and that archive.endpoint is correct'
-  return new TidemarkError('ARCHIVE_UNAVAILABLE', `the connection to ${origin} failed (${details}); ${advice}`, { cause: error })
+  // Some versions of Node.js quote the proxy's URL with its password.
+  const details = (message.includes(code) ? message : `${code} ${message}`.trim()).replace(/\/\/\S+@/, '//')
+  const proxyAdvice = proxyVariable === undefined ? '' : `; also check ${proxyVariable} and NO_PROXY, which need Node.js 22.21 or 24.5`
+  const advice = `check that the store is running and that archive.endpoint is correct${proxyAdvice}`
+  return new TidemarkError(
+    'ARCHIVE_UNAVAILABLE',
+    `the connection to ${origin} failed (${details}); ${advice}`,
+    code === 'ERR_PROXY_TUNNEL' ? {} : { cause: error },
+  )
 }
 
 /**

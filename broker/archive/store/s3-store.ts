@@ -1,24 +1,36 @@
 /** An object store in a bucket of Amazon S3 or a compatible server. */
+import {
+  CopyObjectCommand,
+  DeleteObjectCommand,
+  ListObjectsV2Command,
+  type ListObjectsV2Output,
+  type ListObjectsV2Request,
+  PutObjectCommand,
+  type PutObjectRequest,
+  type StorageClass,
+} from '@aws-sdk/client-s3'
+import { extendedEncodeURIComponent } from '@smithy/core/protocols'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import { parseArchiveEndpoint, type S3Location } from '../../config/archive-url.ts'
+import { BodyHasher } from './body-slices.ts'
 import type { ByteRange, ObjectInfo, ObjectStore, StoreOptions } from './object-store.ts'
-import { encodeKey } from './s3-address.ts'
 import { isSuccess, S3Client, type S3Request } from './s3-client.ts'
 import { getObject, isMissingKey } from './s3-download.ts'
 import { isAmbiguous, notS3 } from './s3-errors.ts'
-import { resolveRegion } from './s3-signer.ts'
-import { invalidListing, type ListPage, parseDocument, parseListPage } from './s3-xml.ts'
+import { resolveRegion } from './s3-credentials.ts'
+import { invalidListing, type ListPage, parseListPage } from './s3-listing.ts'
+import { signPayload } from './s3-sdk.ts'
 import { checkFolder, checkKey, checkRange, checkSize, copyThroughMemory, isValidKey } from './store-rules.ts'
 
-type Query = Readonly<Record<string, string>>
+type Query = Pick<ListObjectsV2Request, 'Delimiter' | 'ContinuationToken' | 'StartAfter'>
 
 const NO_BYTES: ByteRange = { start: 0, length: 0 }
 
 export async function openS3Store(location: S3Location, options: StoreOptions, runtime: Runtime): Promise<ObjectStore> {
   const endpoint = options.endpoint === undefined ? undefined : parseArchiveEndpoint(options.endpoint)
-  return new S3Store(location, endpoint, new S3Client(location.bucket, endpoint, await resolveRegion(options.region), runtime))
+  return new S3Store(location, { ...options, endpoint, region: await resolveRegion(options.region) }, runtime)
 }
 
 class S3Store implements ObjectStore {
@@ -27,22 +39,40 @@ class S3Store implements ObjectStore {
   readonly #prefix: string
   readonly #endpoint: string | undefined
   readonly #client: S3Client
+  readonly #hasher: BodyHasher
+  /** The attributes of new objects. A copy does not inherit them from its source. */
+  readonly #attributes: Pick<PutObjectRequest, 'ServerSideEncryption' | 'SSEKMSKeyId' | 'StorageClass'>
 
-  constructor(location: S3Location, endpoint: string | undefined, client: S3Client) {
+  constructor(location: S3Location, options: StoreOptions & { readonly region: string }, runtime: Runtime) {
+    const { endpoint, kmsKey = '', storageClass = '' } = options
     this.url = location.url
     this.#bucket = location.bucket
     this.#prefix = location.prefix
     this.#endpoint = endpoint
-    this.#client = client
+    this.#client = new S3Client(options, runtime)
+    this.#hasher = new BodyHasher(runtime.timers)
+    this.#attributes = {
+      ...(kmsKey !== '' && { ServerSideEncryption: 'aws:kms', SSEKMSKeyId: kmsKey }),
+      // Compatible servers have classes that the SDK does not list.
+      ...(storageClass !== '' && { StorageClass: storageClass as StorageClass }),
+    }
   }
 
   async put(key: string, parts: readonly Buffer[], signal: AbortSignal): Promise<void> {
     checkKey(key)
     checkSize(`${this.url}/${key}`, totalBytes(parts))
+    const sha256 = await this.#hasher.hash(parts, signal)
+    const input = { ...this.#target(key), ...this.#attributes, ContentType: 'application/octet-stream', ContentLength: totalBytes(parts) }
+    // Object Lock requires a checksum. SHA-256 costs nothing, because the signature needs it too.
+    const checksum = { ChecksumAlgorithm: 'SHA256', ChecksumSHA256: Buffer.from(sha256, 'hex').toString('base64') } as const
     const request: S3Request<void> = {
-      ...this.#target('PutObject', key),
-      method: 'PUT',
-      headers: { 'content-type': 'application/octet-stream' },
+      description: `PutObject ${this.url}/${key}`,
+      async command(sdk, options) {
+        const hasChecksum = (await sdk.config.requestChecksumCalculation()) !== 'WHEN_REQUIRED'
+        const command = new PutObjectCommand({ ...input, ...(hasChecksum && checksum) })
+        command.middlewareStack.add(signPayload(sha256), { step: 'build' })
+        return sdk.send(command, options)
+      },
       body: parts,
       // A server that responds 200 to every request must not be mistaken for one that has stored the object.
       interpret: (response) => (isSuccess(response) && response.headers.etag !== undefined ? { result: undefined } : undefined),
@@ -62,7 +92,7 @@ class S3Store implements ObjectStore {
   async get(key: string, range: ByteRange | undefined, signal: AbortSignal): Promise<Buffer | undefined> {
     checkKey(key)
     if (range !== undefined) checkRange(range)
-    if (range?.length !== 0) return await this.#client.send(getObject(this.#client.origin, this.#bucket, this.#prefix + key, range), signal)
+    if (range?.length !== 0) return await this.#client.send(getObject(this.#bucket, this.#prefix + key, range), signal)
     // HTTP has no empty range, so read one byte. HEAD would not distinguish a missing key from a missing bucket.
     try {
       return (await this.get(key, { start: Math.max(0, range.start - 1), length: 1 }, signal))?.subarray(0, 0)
@@ -83,7 +113,7 @@ class S3Store implements ObjectStore {
 
   async listFolders(folder: string, signal: AbortSignal): Promise<string[]> {
     const names = new Set<string>()
-    for await (const { prefixes } of this.#pages(folder, { delimiter: '/' }, signal))
+    for await (const { prefixes } of this.#pages(folder, { Delimiter: '/' }, signal))
       for (const prefix of prefixes) names.add(prefix.slice(this.#prefix.length + folder.length, -1))
     return [...names].filter(isValidKey).sort()
   }
@@ -91,8 +121,9 @@ class S3Store implements ObjectStore {
   async delete(key: string, signal: AbortSignal): Promise<void> {
     checkKey(key)
     const request: S3Request<void> = {
-      ...this.#target('DeleteObject', key),
-      method: 'DELETE',
+      description: `DeleteObject ${this.url}/${key}`,
+      // Without a version id, a versioned bucket adds a delete marker, which Object Lock permits.
+      command: (sdk, options) => sdk.send(new DeleteObjectCommand(this.#target(key)), options),
       interpret: (response) =>
         (isSuccess(response) && response.body.length === 0) || isMissingKey(response) ? { result: undefined } : undefined,
     }
@@ -119,18 +150,17 @@ class S3Store implements ObjectStore {
   }
 
   #copyObject(source: S3Store, sourceKey: string, key: string): S3Request<'copied' | 'missing' | 'unsupported'> {
+    const CopySource = `/${source.#bucket}/${source.#prefix}${sourceKey}`.split('/').map(extendedEncodeURIComponent).join('/')
     return {
-      ...this.#target(`CopyObject ${source.url}/${sourceKey} to`, key),
-      method: 'PUT',
-      headers: { 'x-amz-copy-source': encodeKey(`/${source.#bucket}/${source.#prefix}${sourceKey}`) },
+      description: `CopyObject ${source.url}/${sourceKey} to ${this.url}/${key}`,
+      command: (sdk, options) => sdk.send(new CopyObjectCommand({ ...this.#target(key), ...this.#attributes, CopySource }), options),
       interpret(response) {
         if (isMissingKey(response)) return { result: 'missing' }
         if (response.status === 501) return { result: 'unsupported' }
-        if (!isSuccess(response)) return undefined
-        // S3 sends the status 200 when the copy starts. Only the body tells whether it succeeded.
-        const root = parseDocument(response.body)
-        if (root === undefined) throw new TidemarkError('ARCHIVE_UNAVAILABLE', 'the response ended before the copy was confirmed')
-        return root.name === 'CopyObjectResult' ? { result: 'copied' } : undefined
+        if (!isSuccess(response) || response.document !== undefined) return undefined
+        // S3 sends the status 200 when the copy starts. Only the body tells whether it succeeded, and the SDK accepts a blank one.
+        if (response.output !== undefined && response.body.includes('<CopyObjectResult')) return { result: 'copied' }
+        throw new TidemarkError('ARCHIVE_UNAVAILABLE', 'the response ended before the copy was confirmed')
       },
     }
   }
@@ -145,30 +175,29 @@ class S3Store implements ObjectStore {
       yield page
       const pageEnd = page.prefixes.at(-1) ?? page.objects.at(-1)?.key
       lastKey = pageEnd ?? lastKey
-      if (page.nextToken !== undefined) position = { 'continuation-token': page.nextToken }
+      if (page.nextToken !== undefined) position = { ContinuationToken: page.nextToken }
       else if (pageEnd === undefined && lastKey !== undefined && lastKey !== resumedAfter) {
         // SeaweedFS 4.09 issues tokens that lead to an empty last page although more keys exist, so confirm the end without a token.
-        position = { 'start-after': lastKey }
+        position = { StartAfter: lastKey }
         resumedAfter = lastKey
       } else position = undefined
     }
   }
 
-  #listObjects(folder: string, options: Query): S3Request<ListPage> {
-    const token = options['continuation-token']
+  #listObjects(folder: string, query: Query): S3Request<ListPage, ListObjectsV2Output> {
+    const token = query.ContinuationToken
     const prefix = this.#prefix + folder
     return {
       description: `ListObjectsV2 ${this.url}/${folder}`,
-      method: 'GET',
-      key: undefined,
-      query: { 'list-type': '2', 'encoding-type': 'url', prefix, ...options },
+      command: (sdk, options) =>
+        sdk.send(new ListObjectsV2Command({ Bucket: this.#bucket, Prefix: prefix, EncodingType: 'url', ...query }), options),
       interpret: (response) => {
-        if (!isSuccess(response)) return undefined
-        const root = parseDocument(response.body)
-        if (root?.name !== 'ListBucketResult') throw notS3(this.#client.origin, 'the response is not a bucket listing')
-        const page = parseListPage(root)
+        if (!isSuccess(response) || response.document !== undefined) return undefined
+        if (response.output === undefined || !response.body.includes('</ListBucketResult>'))
+          throw notS3(response.origin, 'the response is not a bucket listing')
+        const page = parseListPage(response.output)
         if (token !== undefined && page.nextToken === token) throw invalidListing('the same continuation token as the previous page')
-        if (page.objects.some(({ key }) => key === options['start-after'])) throw invalidListing('a key that start-after excludes')
+        if (page.objects.some(({ key }) => key === query.StartAfter)) throw invalidListing('a key that start-after excludes')
         if (![...page.objects.map(({ key }) => key), ...page.prefixes].every((key) => key.startsWith(prefix)))
           throw invalidListing('a key outside the requested prefix')
         return { result: page }
@@ -176,7 +205,7 @@ class S3Store implements ObjectStore {
     }
   }
 
-  #target(operation: string, key: string): Pick<S3Request<unknown>, 'description' | 'key'> {
-    return { description: `${operation} ${this.url}/${key}`, key: this.#prefix + key }
+  #target(key: string): { readonly Bucket: string; readonly Key: string } {
+    return { Bucket: this.#bucket, Key: this.#prefix + key }
   }
 }

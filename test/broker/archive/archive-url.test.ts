@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { parseArchiveEndpoint, parseArchiveRegion, parseArchiveUrl } from '../../../broker/config/archive-url.ts'
+import { loadNodeConfig } from '../../../broker/config/config.ts'
 
 function expectRejected(parse: (text: string) => unknown, text: string, problem: string): void {
   expect(() => parse(text)).toThrow(expect.objectContaining({ code: 'INVALID_CONFIG', message: expect.stringContaining(problem) }))
@@ -59,3 +60,13 @@ describe('archive.endpoint and archive.region', () => {
     expectRejected(parseArchiveRegion, 'example.com/', 'must be a region name')
   })
 })
+
+it.each([
+  ['STORAGE_CLASS', 'GLACIER', 'need a retrieval request'],
+  ['STORAGE_CLASS', 'deep_archive', 'need a retrieval request'],
+  ['STORAGE_CLASS', 'Standard IA', 'must be a storage class'],
+  ['KMS_KEY', 'my key', 'without whitespace'],
+  ['ADDRESSING', 'host', 'virtual'],
+])('rejects TIDEMARK_ARCHIVE_%s=%s', (name, text, problem) =>
+  expectRejected((value) => loadNodeConfig({ environment: { [`TIDEMARK_ARCHIVE_${name}`]: value } }), text, problem),
+)

@@ -2,22 +2,8 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
 import { BodyHasher, slicesOf } from '../../../broker/archive/store/body-slices.ts'
-import { bucketAddress, pathOf } from '../../../broker/archive/store/s3-address.ts'
 import { nodeTimers } from '../../../runtime/node.ts'
 import { signal } from './store-contract.ts'
-
-describe('the URL of a request', () => {
-  it.each([
-    ['acme', undefined, 'eu-west-1', 'https://acme.s3.eu-west-1.amazonaws.com/'],
-    ['acme.eu', undefined, 'us-east-1', 'https://s3.us-east-1.amazonaws.com/acme.eu'],
-    ['acme', undefined, 'cn-north-1', 'https://acme.s3.cn-north-1.amazonaws.com.cn/'],
-    ['acme', 'http://127.0.0.1:9000', 'auto', 'http://127.0.0.1:9000/acme'],
-  ])('for the bucket %s at %s in %s is %s', (bucket, endpoint, region, url) => {
-    const address = bucketAddress(bucket, endpoint, region)
-    expect(address.origin + pathOf(address, undefined)).toBe(url)
-    expect(address.origin + pathOf(address, 'a b/(ü)+')).toBe(`${url.replace(/\/$/, '')}/a%20b/%28%C3%BC%29%2B`)
-  })
-})
 
 describe('the body of a request', () => {
   const body = randomBytes(2 * 1024 ** 2)

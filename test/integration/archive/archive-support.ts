@@ -3,6 +3,7 @@ import { expect } from 'vitest'
 import { FileStore } from '../../../broker/archive/store/file-store.ts'
 import type { ObjectStore, OpenStore } from '../../../broker/archive/store/object-store.ts'
 import { type FileLocation, parseArchiveUrl } from '../../../broker/config/archive-url.ts'
+import { loadNodeConfig } from '../../../broker/config/config.ts'
 import type { NodeConfig } from '../../../broker/config/node-config.ts'
 import type { PartitionArchiveStatus } from '../../../client/admin/archive-types.ts'
 import { type ProducerOptions, type Tidemark, topic } from '../../../client/index.ts'
@@ -33,7 +34,7 @@ export class Bucket {
 
   /** Deployment options for a cluster that archives to this bucket within milliseconds. */
   options(archive: Partial<NodeConfig['archive']> = {}, { settings, ...options }: DeployOptions = {}): DeployOptions {
-    const own = { url: ARCHIVE_URL, endpoint: '', region: '', everyMs: 100, keptMs: 3_600_000, ...archive }
+    const own = { ...loadNodeConfig({}).config.archive, url: ARCHIVE_URL, everyMs: 100, keptMs: 3_600_000, ...archive }
     const transactions = { timeoutMaxMs: 900_000, statePartitions: 1 }
     return {
       ...options,

@@ -1,7 +1,8 @@
 /** Scripted HTTP servers on loopback, for the responses that a real S3 server does not produce on demand. */
 import { once } from 'node:events'
 import http, { type IncomingMessage, type ServerResponse } from 'node:http'
-import type { AddressInfo, Server, Socket } from 'node:net'
+import { type AddressInfo, connect, type Server, type Socket } from 'node:net'
+import { pipeline } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { onTestFinished } from 'vitest'
 
@@ -56,4 +57,24 @@ export async function startTruncatingProxy(target: string): Promise<string> {
     })
   })
   return endpoint
+}
+
+/** Starts a forward proxy that sends all requests and tunnels to the port of `target` on loopback, whatever host they name. */
+export async function startProxy(target: string): Promise<FakeServer> {
+  const upstream = { host: '127.0.0.1', port: Number(new URL(target).port) }
+  const requests: IncomingMessage[] = []
+  const server = http.createServer((request, response) => {
+    requests.push(request)
+    const { method, url = '', headers } = request
+    const outgoing = http.request({ ...upstream, method, path: url.replace(/^http:\/\/[^/]+/, ''), headers, agent: false }, (incoming) =>
+      incoming.pipe(response.writeHead(incoming.statusCode ?? 502, incoming.headers)),
+    )
+    request.pipe(outgoing.on('error', () => response.destroy()))
+  })
+  server.on('connect', (request, socket) => {
+    requests.push(request)
+    socket.write('HTTP/1.1 200 OK\r\n\r\n')
+    pipeline(socket, connect(upstream), socket, () => {})
+  })
+  return { endpoint: `http://${await listen(server)}`, requests, server }
 }

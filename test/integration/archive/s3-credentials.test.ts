@@ -4,10 +4,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { inspect } from 'node:util'
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
-import { resolveRegion } from '../../../broker/archive/store/s3-signer.ts'
+import { resolveRegion } from '../../../broker/archive/store/s3-credentials.ts'
 import { getText } from '../../broker/archive/store-contract.ts'
 import { NO_AWS_CREDENTIALS } from '../../support/s3-server.ts'
-import { type Handler, respond, s3Error, startFake } from './fake-s3.ts'
+import { type Handler, respond, s3Error, startFake, startProxy } from './fake-s3.ts'
 import { openS3, setEnvironment } from './s3-support.ts'
 
 const ok = respond(200, 'content')
@@ -69,6 +69,26 @@ describe('credentials', () => {
     const roles = await startFake(role('expiring', 120_000), role('fresh', 3_600_000))
     setEnvironment({ AWS_CONTAINER_CREDENTIALS_FULL_URI: roles.endpoint })
     await expect.poll(await reader(ok)).toContain('fresh')
+  })
+
+  it('of a web identity are requested through the proxy', async () => {
+    const keys = '<AccessKeyId>pod</AccessKeyId><SecretAccessKey>hunter2</SecretAccessKey><SessionToken>token</SessionToken>'
+    const result = `<AssumeRoleWithWebIdentityResult><Credentials>${keys}</Credentials></AssumeRoleWithWebIdentityResult>`
+    const { endpoint, requests } = await startFake(
+      respond(200, `<AssumeRoleWithWebIdentityResponse>${result}</AssumeRoleWithWebIdentityResponse>`),
+      ok,
+    )
+    const proxy = await startProxy(endpoint)
+    setEnvironment({
+      AWS_REGION: 'eu-west-1',
+      AWS_ENDPOINT_URL_STS: endpoint,
+      HTTP_PROXY: proxy.endpoint,
+      AWS_ROLE_ARN: 'arn:aws:iam::123456789012:role/archive',
+      AWS_WEB_IDENTITY_TOKEN_FILE: temporaryFile('jwt'),
+    })
+    await getText(await openS3('s3://acme', endpoint), 'k')
+    expect(proxy.requests.map(({ method }) => method)).toEqual(['POST', 'GET'])
+    expect(requests[1]?.headers.authorization).toContain('Credential=pod/')
   })
 
   it.each([

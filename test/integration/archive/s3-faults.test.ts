@@ -212,10 +212,24 @@ describe('large uploads', () => {
     })
   })
 
+  it.each([
+    ['when_supported', createHash('sha256').update(LARGE).digest('base64')],
+    ['when_required', undefined],
+  ])('have the checksum that Object Lock requires, unless it is disabled (%s)', async (mode, checksum) => {
+    if (checksum === undefined) setEnvironment({ AWS_REQUEST_CHECKSUM_CALCULATION: mode })
+    const { store, requests } = await storeOn(receive)
+    await store.put('k', [LARGE], signal)
+    expect(requests.map(({ headers }) => headers['x-amz-checksum-sha256'])).toEqual([checksum])
+  })
+
   it('replace CopyObject if the server does not implement it', async () => {
     const { store, requests } = await storeOn(s3Error(501, 'NotImplemented'), respond(200, 'content'), stored)
     expect(await store.copy(store, 'a', 'b', signal)).toBe(true)
-    expect(requests.map(({ method, url }) => `${method} ${url}`)).toEqual(['PUT /acme/prod/b', 'GET /acme/prod/a', 'PUT /acme/prod/b'])
+    expect(requests.map(({ method, url }) => `${method} ${url?.split('?')[0]}`)).toEqual([
+      'PUT /acme/prod/b',
+      'GET /acme/prod/a',
+      'PUT /acme/prod/b',
+    ])
   })
 })
 
@@ -261,6 +275,7 @@ describe('misconfiguration', () => {
     ['set archive.region=garage', s3Error(400, 'AuthorizationHeaderMalformed', '<Region>garage</Region>')],
     ['the clocks of this node and the store differ by', s3Error(403, 'RequestTimeTooSkewed', '', { date: new Date(0).toUTCString() })],
     ['access is denied; grant s3:GetObject', s3Error(403, 'AccessDenied')],
+    ['grant kms:GenerateDataKey', s3Error(403, 'AccessDenied', '<Message>not authorized to perform: kms:Decrypt</Message>')],
     ['token [redacted] is bad', s3Error(400, 'InvalidToken', '<Message>token hunter3\nis bad</Message>')],
     ['did not respond like an S3 server (HTTP 404)', respond(404, 'Not Found')],
   ])('is reported without a retry: %s', async (text, handler) => {

@@ -1,6 +1,6 @@
 /** Opens S3 stores in a controlled environment. */
 import { onTestFinished } from 'vitest'
-import type { ObjectStore } from '../../../broker/archive/store/object-store.ts'
+import type { ObjectStore, StoreOptions } from '../../../broker/archive/store/object-store.ts'
 import { openStore } from '../../../broker/archive/store/open-store.ts'
 import { nodeRuntime, nodeTimers } from '../../../runtime/node.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
@@ -28,8 +28,13 @@ export function withoutBackoff(delays: number[] = []): Runtime {
 }
 
 /** Opens a store that is closed when the test ends. */
-export async function openS3(url: string, endpoint: string, runtime: Runtime = withoutBackoff()): Promise<ObjectStore> {
-  const store = await openStore({ url, endpoint, region: undefined }, runtime)
+export async function openS3(
+  url: string,
+  endpoint: string | undefined,
+  runtime: Runtime = withoutBackoff(),
+  options: Partial<StoreOptions> = {},
+): Promise<ObjectStore> {
+  const store = await openStore({ url, endpoint, region: undefined, ...options }, runtime)
   onTestFinished(() => store.close())
   return store
 }

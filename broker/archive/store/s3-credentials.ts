@@ -1,29 +1,19 @@
-/** Finds the region and the credentials where the AWS tools find them, and signs requests with Signature Version 4. */
+/** Finds the region and the credentials where the AWS tools find them. */
 import { defaultProvider } from '@aws-sdk/credential-provider-node'
-import { Sha256 } from '@smithy/core/checksum'
 import { loadConfig } from '@smithy/core/config'
-import { SignatureV4 } from '@smithy/signature-v4'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { untilAborted } from '../../../protocol/retry.ts'
 import { isError } from '../../../runtime/identity.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import { parseArchiveRegion } from '../../config/archive-url.ts'
+import type { Credentials, RequestHandler, SdkSettings } from './s3-sdk.ts'
 
 type CredentialProvider = ReturnType<typeof defaultProvider>
-export type Credentials = Awaited<ReturnType<CredentialProvider>>
 
 /** The region that S3-compatible servers accept by default. */
 const DEFAULT_REGION = 'us-east-1'
 const CREDENTIALS_TIMEOUT_MS = 30_000
-
-export interface UnsignedRequest {
-  readonly method: string
-  /** The encoded path. */
-  readonly path: string
-  readonly query: Readonly<Record<string, string>>
-  /** Includes `host` and `x-amz-content-sha256`. */
-  readonly headers: Readonly<Record<string, string>>
-}
+const NETWORK_CODES: ReadonlySet<unknown> = new Set(['ECONNRESET', 'ETIMEDOUT', 'ERR_PROXY_TUNNEL'])
 
 /** Returns the configured region, or else that of the environment or the profile. Makes no request. */
 export async function resolveRegion(configured: string | undefined): Promise<string> {
@@ -36,15 +26,16 @@ export async function resolveRegion(configured: string | undefined): Promise<str
   return parseArchiveRegion(await load(), 'the region in AWS_REGION or the AWS profile')
 }
 
-export class S3Signer {
-  readonly #region: string
-  readonly #isAmazon: boolean
+export class CredentialSource {
+  readonly #clientConfig: { readonly requestHandler: RequestHandler; readonly region?: string }
   readonly #runtime: Runtime
   #provider: CredentialProvider | undefined
 
-  constructor(region: string, isAmazon: boolean, runtime: Runtime) {
-    this.#region = region
-    this.#isAmazon = isAmazon
+  /** `requestHandler` carries the requests to the Security Token Service and to single sign-on, which may need the proxy too. */
+  constructor({ endpoint, region }: SdkSettings, requestHandler: RequestHandler, runtime: Runtime) {
+    // The region of another store, such as `auto`, has no AWS Security Token Service.
+    const isAmazon = endpoint === undefined && /^([a-z]+-){2,}\d+$/.test(region)
+    this.#clientConfig = { requestHandler, ...(isAmazon && { region }) }
     this.#runtime = runtime
   }
 
@@ -72,22 +63,13 @@ export class S3Signer {
     this.#provider = undefined
   }
 
-  /** Returns the request's headers with the signature added. */
-  async sign(request: UnsignedRequest, credentials: Credentials): Promise<Record<string, string>> {
-    const signer = new SignatureV4({ service: 's3', region: this.#region, credentials, sha256: Sha256, uriEscapePath: false })
-    // The signature covers the `host` header, not `protocol` and `hostname`.
-    const signed = await signer.sign({ ...request, protocol: '', hostname: '' }, { signingDate: new Date(this.#runtime.clock.now()) })
-    return signed.headers
-  }
-
   #createProvider(): CredentialProvider {
     const ignore = (): void => {}
     const warn = (message: unknown): void => this.#runtime.log.warn('archive.credentials-warned', { detail: safeMessage(String(message)) })
     return defaultProvider({
       ignoreCache: true,
       logger: { debug: ignore, info: ignore, error: ignore, warn },
-      // The region of another store, such as `auto`, has no AWS Security Token Service.
-      ...(this.#isAmazon && { clientConfig: { region: this.#region } }),
+      clientConfig: this.#clientConfig,
     })
   }
 }
@@ -111,7 +93,11 @@ function credentialsError(error: unknown): TidemarkError {
       'no credentials were found; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or AWS_PROFILE, or check that the node has a role and can reach its credential endpoint',
     )
   const isTransient =
-    isError(error) && ('syscall' in error || error.name === 'TimeoutError' || ('$fault' in error && error.$fault === 'server'))
+    isError(error) &&
+    ('syscall' in error ||
+      error.name === 'TimeoutError' ||
+      ('code' in error && NETWORK_CODES.has(error.code)) ||
+      ('$fault' in error && error.$fault === 'server'))
   return new TidemarkError(
     isTransient ? 'ARCHIVE_UNAVAILABLE' : 'ARCHIVE_MISCONFIGURED',
     `cannot load credentials: ${safeMessage(message)}`,
