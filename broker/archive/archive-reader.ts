@@ -33,6 +33,8 @@ export class ArchiveReader implements ArchivedRecords {
   readonly #parts: ReaderParts
   /** The offsets at which recent reads have ended, oldest first. */
   readonly #nextOffsets = new Set<number>()
+  /** The offsets of the chunks that readers have requested, by cache key. Finding them in the manifest could download a page. */
+  readonly #requested = new Map<string, Pick<ChunkRef, 'baseOffset' | 'endOffset'>>()
 
   constructor(parts: ReaderParts) {
     this.#parts = parts
@@ -50,6 +52,16 @@ export class ArchiveReader implements ArchivedRecords {
 
   async download(offset: number): Promise<void> {
     await this.#chunkAt(offset)
+  }
+
+  async downloadAhead(offset: number): Promise<boolean> {
+    const { cache } = this.#parts
+    const isCached = this.#requested
+      .entries()
+      .some(([key, { baseOffset, endOffset }]) => baseOffset <= offset && offset < endOffset && cache.has(key))
+    if (!isCached && !cache.hasSpareRoom()) return false
+    await this.#chunkAt(offset, true)
+    return true
   }
 
   /** Reads like `PartitionLog.read`, from one object. Waits only for the first chunk. */
@@ -97,11 +109,14 @@ export class ArchiveReader implements ArchivedRecords {
   }
 
   /** Returns the first chunk that ends after `offset`. */
-  async #chunkAt(offset: number): Promise<{ readonly ref: ChunkRef; readonly chunk: Chunk }> {
+  async #chunkAt(offset: number, isAhead = false): Promise<{ readonly ref: ChunkRef; readonly chunk: Chunk }> {
     const chunks = (await this.index()).chunks(offset, Number.POSITIVE_INFINITY)
     const first = await chunks.next()
     if (first.done) throw new TidemarkError('ARCHIVE_CORRUPT', `the manifest of ${this.#parts.name} has no object for offset ${offset}`)
-    const chunk = this.#parts.cache.get(this.#downloadOf(first.value))
+    const download = this.#downloadOf(first.value)
+    const chunk = this.#parts.cache.get(download)
+    if (isAhead) this.#parts.cache.markUnread(download.key)
+    this.#remember(download.key, Math.min(offset, first.value.baseOffset), first.value.endOffset)
     // A failed download is reported when a reader reaches it.
     if (this.#nextOffsets.has(offset)) this.#readAhead(chunks).catch(() => {})
     return { ref: first.value, chunk: await chunk }
@@ -111,10 +126,18 @@ export class ArchiveReader implements ArchivedRecords {
     const { cache, localStartOffset } = this.#parts
     let [count, bytes] = [0, 0]
     for await (const ref of chunks) {
-      if (ref.baseOffset >= localStartOffset() || !cache.prefetch(this.#downloadOf(ref))) return
+      const download = this.#downloadOf(ref)
+      if (ref.baseOffset >= localStartOffset() || !cache.prefetch(download)) return
+      this.#remember(download.key, ref.baseOffset, ref.endOffset)
       bytes += chunkBytes(ref)
       if (++count >= AHEAD_CHUNKS || bytes >= AHEAD_BYTES) return
     }
+  }
+
+  #remember(key: string, baseOffset: number, endOffset: number): void {
+    if (!this.#requested.has(key))
+      for (const other of this.#requested.keys()) if (!this.#parts.cache.has(other)) this.#requested.delete(other)
+    this.#requested.set(key, { baseOffset, endOffset })
   }
 
   #downloadOf(ref: ChunkRef): Download<Chunk> {

@@ -3,6 +3,9 @@
  *
  * A download continues when its reader has given up, so a slow store still makes progress. An entry that is about to be read is held for a
  * moment, and other downloads wait for its memory. Without that, many readers would evict each other's chunks before using them.
+ *
+ * A slow consumer returns long after that moment. Entries that were downloaded ahead of it therefore count as *unread* until `release`.
+ * They are evicted last, and their total size stops further downloads ahead.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
@@ -15,6 +18,13 @@ const WAIT_MS = 3000
 const FAILURE_MS = 1000
 
 const HOLD_MS = 1000
+
+/** Fetches stop downloading ahead when this share of the memory is unread. The rest serves readers that have nothing else to read. */
+const UNREAD_SHARE_MAX = 0.75
+
+/** An unread entry is abandoned if it is not requested for this long, or while this multiple of the cache's size is downloaded. */
+const ABANDONED_MS = 300_000
+const ABANDONED_TURNOVERS = 2
 
 /** The interval at which waiting downloads check for memory whose hold has expired. */
 const RETRY_MS = 100
@@ -49,6 +59,11 @@ export class DownloadCache {
   /** Least recently used first. */
   readonly #entries = new Map<string, Entry>()
   readonly #waiting = new Set<Entry>()
+  /** The time and the value of `#startedBytes` at which each unread entry is abandoned, earliest first. */
+  readonly #unread = new Map<Entry, { readonly untilMs: number; readonly untilBytes: number }>()
+  #unreadBytes = 0
+  /** The total size of all downloads so far. */
+  #startedBytes = 0
   #bytes = 0
   #retry: Timer | undefined
   #failedMs = Number.NEGATIVE_INFINITY
@@ -68,6 +83,27 @@ export class DownloadCache {
     return this.#runtime.clock.monotonic() - this.#failedMs < FAILING_MS
   }
 
+  /** Whether a reader that has other records to read may start another download. */
+  hasSpareRoom(): boolean {
+    this.#expireUnread()
+    return this.#unreadBytes < this.#maxBytes * UNREAD_SHARE_MAX
+  }
+
+  /** Whether the download is cached, in progress or has just failed. */
+  has(key: string): boolean {
+    return this.#entries.has(key)
+  }
+
+  /** Notes that a reader will return for the entry. */
+  markUnread(key: string): void {
+    const entry = this.#entries.get(key)
+    if (entry === undefined || entry.state === 'failed') return
+    this.#clearUnread(entry)
+    this.#unreadBytes += entry.bytes
+    const untilMs = this.#runtime.clock.monotonic() + ABANDONED_MS
+    this.#unread.set(entry, { untilMs, untilBytes: this.#startedBytes + ABANDONED_TURNOVERS * this.#maxBytes })
+  }
+
   /** Returns the cached value or downloads it. The entry is then held until `release`, or for a second. */
   get<Value>(download: Download<Value>): Promise<Value> {
     if (this.#closed !== undefined) return Promise.reject(this.#closed)
@@ -84,21 +120,28 @@ export class DownloadCache {
     return entry.value as Value
   }
 
-  /** Starts a download that no reader waits for yet. Returns false if half of the memory is already downloading or held. */
+  /** Starts a download that no reader waits for yet. Returns false if half of the memory is already downloading, held or unread. */
   prefetch(download: Download<unknown>): boolean {
-    if (this.#entries.has(download.key)) return true
-    const nowMs = this.#runtime.clock.monotonic()
-    let bytes = download.bytes
-    for (const entry of this.#entries.values()) if (entry.state !== 'failed' && !isEvictable(entry, nowMs)) bytes += entry.bytes
-    if (this.#closed !== undefined || bytes > this.#maxBytes / 2) return false
-    this.#add(download)
+    if (!this.#entries.has(download.key)) {
+      this.#expireUnread()
+      const nowMs = this.#runtime.clock.monotonic()
+      let bytes = download.bytes
+      for (const entry of this.#entries.values())
+        if (this.#unread.has(entry) || (entry.state !== 'failed' && !isEvictable(entry, nowMs))) bytes += entry.bytes
+      if (this.#closed !== undefined || bytes > this.#maxBytes / 2) return false
+      this.#add(download)
+    }
+    this.markUnread(download.key)
     return true
   }
 
   /** Allows the entry to be evicted. */
   release(key: string): void {
     const entry = this.#entries.get(key)
-    if (entry !== undefined) entry.heldUntilMs = 0
+    if (entry !== undefined) {
+      entry.heldUntilMs = 0
+      this.#clearUnread(entry)
+    }
     this.#startWaiting()
   }
 
@@ -111,6 +154,19 @@ export class DownloadCache {
     }
     this.#entries.clear()
     this.#waiting.clear()
+    for (const entry of this.#unread.keys()) this.#clearUnread(entry)
+  }
+
+  #clearUnread(entry: Entry): void {
+    if (this.#unread.delete(entry)) this.#unreadBytes -= entry.bytes
+  }
+
+  #expireUnread(): void {
+    const nowMs = this.#runtime.clock.monotonic()
+    for (const [entry, { untilMs, untilBytes }] of this.#unread) {
+      if (nowMs < untilMs && this.#startedBytes < untilBytes) return
+      this.#clearUnread(entry)
+    }
   }
 
   #touch(entry: Entry): void {
@@ -147,18 +203,22 @@ export class DownloadCache {
 
   #makeRoom(bytes: number): boolean {
     const nowMs = this.#runtime.clock.monotonic()
-    for (const [key, entry] of this.#entries) {
-      if (this.#bytes + bytes <= this.#maxBytes) return true
-      if (!isEvictable(entry, nowMs)) continue
-      this.#entries.delete(key)
-      this.#bytes -= entry.bytes
-    }
+    this.#expireUnread()
+    for (const isUnread of [false, true])
+      for (const [key, entry] of this.#entries) {
+        if (this.#bytes + bytes <= this.#maxBytes) return true
+        if (!isEvictable(entry, nowMs) || this.#unread.has(entry) !== isUnread) continue
+        this.#clearUnread(entry)
+        this.#entries.delete(key)
+        this.#bytes -= entry.bytes
+      }
     return this.#bytes === 0 || this.#bytes + bytes <= this.#maxBytes
   }
 
   async #load(entry: Entry): Promise<void> {
     entry.state = 'loading'
     this.#bytes += entry.bytes
+    this.#startedBytes += entry.bytes
     try {
       entry.value = await entry.download.load()
       entry.timer.cancel()
@@ -189,6 +249,7 @@ export class DownloadCache {
   #fail(entry: Entry, error: TidemarkError): void {
     entry.timer.cancel()
     entry.state = 'failed'
+    this.#clearUnread(entry)
     entry.settle.reject(error)
     if (this.#closed !== undefined) return
     entry.result = Promise.reject(error)

@@ -225,6 +225,11 @@ export class Partition implements LogListener, ParkingPlace {
     return offset < this.#log.logStartOffset ? this.#tiered?.download(offset) : undefined
   }
 
+  /** Like `download`, but resolves with false instead if the cache is full of records that readers have yet to read. */
+  async downloadAhead(offset: number): Promise<boolean> {
+    return offset >= this.#log.logStartOffset || this.#tiered === undefined || this.#tiered.downloadAhead(offset)
+  }
+
   /** Starts leading if this node is elected and its log has caught up with the archive. */
   reviewRole(): void {
     if (this.#retired === undefined) this.#takeRole(this.#metadata)

@@ -35,6 +35,8 @@ export type PartitionRecords = TransactionalLog &
 export interface ArchivedRecords {
   /** Resolves when the batch at `offset` is in memory. */
   download(offset: number): Promise<void>
+  /** Like `download`, for a reader that may return much later. Resolves with false instead if the cache is full of unread records. */
+  downloadAhead(offset: number): Promise<boolean>
   read(offset: number, maxBytes: number, endOffset: number): Promise<Buffer[]>
   findAborted(from: number, endOffset: number): Promise<AbortedTransaction[]>
   findTimestamp(timestampMs: number, from: number, endOffset: number): Promise<TimedOffset | undefined>
@@ -118,6 +120,11 @@ export class TieredLog implements PartitionRecords {
   async download(offset: number): Promise<void> {
     this.checkOffset(offset)
     if (gapAt(this.#replica.archiveState?.gaps, offset) === undefined) await (await this.#archive()).reader.download(offset)
+  }
+
+  async downloadAhead(offset: number): Promise<boolean> {
+    this.checkOffset(offset)
+    return (await this.#archive()).reader.downloadAhead(offset)
   }
 
   readCached(offset: number, maxBytes: number, endOffset: number): Buffer[] | undefined {

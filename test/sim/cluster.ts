@@ -26,6 +26,7 @@ export interface ClusterOptions {
   readonly isShipped?: boolean
   /** Size of each node's cache of recent batches. Other batches are read from disk. */
   readonly tailCacheBytes?: number
+  readonly archiveCacheBytes?: number | undefined
   /** Whether some nodes journal every write. Without it, they use the journal only when several partitions are written. */
   readonly variesJournals?: boolean
   /** Receives every line of the trace. */
@@ -88,6 +89,7 @@ export class SimCluster {
   readonly #config: Partial<Omit<NodeConfig, 'limits'>>
   readonly #controllerCount: number
   readonly #tailCacheBytes: number
+  readonly #archiveCacheBytes: number | undefined
   readonly #variesJournals: boolean
   /** The client processes that are alive. */
   readonly #clients = new Set<SimProcess>()
@@ -101,12 +103,14 @@ export class SimCluster {
     config,
     isShipped = false,
     tailCacheBytes = 64 * 1024,
+    archiveCacheBytes,
     variesJournals = true,
     print,
   }: ClusterOptions) {
     this.seed = seed
     this.pace = isShipped ? SHIPPED_PACE : 1
     this.#tailCacheBytes = tailCacheBytes
+    this.#archiveCacheBytes = archiveCacheBytes
     this.#variesJournals = variesJournals
     this.#controllerCount = controllerCount
     this.#chance = streamOf(seed, 'processes')
@@ -134,6 +138,7 @@ export class SimCluster {
       bucket: this.bucket,
       chance: this.#chance,
       tailCacheBytes: this.#tailCacheBytes,
+      archiveCacheBytes: this.#archiveCacheBytes,
       journal: this.#variesJournals ? (JOURNALS[(this.seed + nodeId) % JOURNALS.length] as (typeof JOURNALS)[number]) : {},
       config: { ...this.#config, roles: nodeId > this.#controllerCount ? ['broker'] : ['broker', 'controller'] },
       ended: (ended, failure) => this.#supervise(ended, failure),

@@ -102,6 +102,7 @@ export interface SimNodeParts {
   readonly bucket: SimBucket
   readonly chance: Chance
   readonly tailCacheBytes: number
+  readonly archiveCacheBytes?: number | undefined
   readonly journal: Partial<Pick<NodeConfig['limits'], 'journalBytes' | 'journalPartitionsMin'>>
   readonly config: Partial<Omit<NodeConfig, 'limits'>>
   /** Called when the process exits by itself. */
@@ -156,7 +157,12 @@ export class SimNode {
       dataDir: '/data',
       listen: [{ host: this.host, port: PORT }],
       insecure: true,
-      limits: { diskMinFreeBytes: 0, tailCacheBytes: this.#parts.tailCacheBytes, ...this.#parts.journal },
+      limits: {
+        diskMinFreeBytes: 0,
+        tailCacheBytes: this.#parts.tailCacheBytes,
+        ...(this.#parts.archiveCacheBytes !== undefined && { archiveCacheBytes: this.#parts.archiveCacheBytes }),
+        ...this.#parts.journal,
+      },
     })
     const runtime = {
       clock: process.clock,

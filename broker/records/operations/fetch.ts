@@ -7,7 +7,8 @@
  * Batches are never split. The first batch is returned even if it exceeds the limits, so that a large record cannot block a consumer.
  *
  * A fetch does not wait for the object store while it has other records to return. It starts the downloads that it needs and is parked
- * until one ends, even beyond `maxWaitMs`: an empty response would look like the end of the partition.
+ * until one ends, even beyond `maxWaitMs`: an empty response would look like the end of the partition. While the cache is full of unread
+ * records, it starts a download only if none of them are its own.
  *
  * By default a fetch is read-committed: it ends at the last stable offset, and returns aborted batches and markers without their records.
  */
@@ -161,6 +162,12 @@ class FetchOperation implements PendingFetch {
   #quotaBytes = Number.POSITIVE_INFINITY
   /** The downloads from the archive that the current read waits for. Undefined if there are none. */
   #downloads: { count: number; hasEnded: boolean } | undefined
+  /** The first partition of the current read for whose download the cache had no spare room. */
+  #deferred: { readonly partition: Partition; readonly offset: number } | undefined
+  /** The partition that is downloaded even without spare room, so that the fetch makes progress. */
+  #required: Partition | undefined
+  /** Whether the current read has found downloaded records. */
+  #hasArchived = false
   #isDone = false
 
   constructor(
@@ -205,7 +212,8 @@ class FetchOperation implements PendingFetch {
     this.#memory.whenRoom(() => {
       if (this.#isDone || this.#waitForQuota()) return
       this.#partitions = this.#request.session?.select(this.#context.access) ?? this.#partitions
-      this.#downloads = undefined
+      this.#downloads = this.#deferred = undefined
+      this.#hasArchived = false
       this.#read(0, [], 0)
     })
   }
@@ -286,18 +294,32 @@ class FetchOperation implements PendingFetch {
   async #readFromArchive(partition: Partition, entry: FetchPartition, budgetBytes: number, isFirst: boolean): Promise<FetchResult> {
     if ((this.#downloads?.count ?? 0) < DOWNLOADS_MAX) {
       // A failed download is reported by the read that follows it.
-      const download = Promise.resolve(partition.download(entry.offset)).then(isTrue, isTrue)
-      const nextTurn = new Promise<boolean>((resolve) => this.#broker.runtime.timers.nextTurn(() => resolve(false)))
-      if (await Promise.race([download, nextTurn])) return this.#readFromLog(partition, entry, budgetBytes, isFirst)
-      this.#downloads ??= { count: 0, hasEnded: false }
-      const downloads = this.#downloads
-      downloads.count++
-      void download.then(() => {
-        downloads.hasEnded = true
-        if (this.#downloads === downloads) this.#parked?.wake()
-      })
+      const download =
+        partition === this.#required ? downloadOf(partition, entry.offset) : partition.downloadAhead(entry.offset).catch(isTrue)
+      const nextTurn = new Promise<undefined>((resolve) => this.#broker.runtime.timers.nextTurn(() => resolve(undefined)))
+      const isDownloaded = await Promise.race([download, nextTurn])
+      if (isDownloaded === true) {
+        const result = await this.#readFromLog(partition, entry, budgetBytes, isFirst)
+        if (result.error !== undefined) return result
+        this.#hasArchived = true
+        // The batch did not fit into the response, so it is still unread.
+        if (result.batches.length === 0) void partition.downloadAhead(entry.offset).catch(isTrue)
+        return result
+      }
+      if (isDownloaded === false) this.#deferred ??= { partition, offset: entry.offset }
+      else this.#wakeAfter(download)
     }
     return resultOf(partition, this.#endOffsetOf(partition), [])
+  }
+
+  #wakeAfter(download: Promise<unknown>): void {
+    this.#downloads ??= { count: 0, hasEnded: false }
+    const downloads = this.#downloads
+    downloads.count++
+    void download.then(() => {
+      downloads.hasEnded = true
+      if (this.#downloads === downloads) this.#parked?.wake()
+    })
   }
 
   /**
@@ -354,6 +376,10 @@ class FetchOperation implements PendingFetch {
   }
 
   #finish(results: FetchResult[], bytes: number): void {
+    if (this.#deferred !== undefined && this.#downloads === undefined && !this.#hasArchived) {
+      this.#required = this.#deferred.partition
+      this.#wakeAfter(downloadOf(this.#required, this.#deferred.offset))
+    }
     const isDue =
       bytes >= this.#minBytes ||
       results.length === 0 ||
@@ -406,6 +432,11 @@ class FetchOperation implements PendingFetch {
     const [first] = this.#partitions
     this.#respond(first === undefined ? [] : [failedResult(first, error)], 0)
   }
+}
+
+/** Resolves with true when the download has ended, even if it has failed. */
+function downloadOf(partition: Partition, offset: number): Promise<boolean> {
+  return Promise.resolve(partition.download(offset)).then(isTrue, isTrue)
 }
 
 function isTrue(): boolean {

@@ -77,3 +77,20 @@ it('repeats a failed download at most once a second, and frees its memory', asyn
   }
   expect([started.length, cache.bytes]).toEqual([2, 0])
 })
+
+it.each(['five minutes', 'downloads of twice its size'])('evicts unread chunks last, and abandons them after %s', async (limit) => {
+  const { time, cache, download } = cacheOf(4)
+  const read = async (keys: string): Promise<void> => {
+    for (const key of keys) {
+      void cache.get(download(key))
+      await time.advance(2000)
+      cache.release(key)
+    }
+  }
+  await read('abc')
+  for (const key of 'abc') cache.markUnread(key)
+  await read('1234567')
+  expect([cache.has('a'), cache.hasSpareRoom(), cache.prefetch(download('d'))]).toEqual([true, false, false])
+  await (limit === 'five minutes' ? time.advance(300_000) : read('8'))
+  expect([cache.hasSpareRoom(), cache.prefetch(download('d')), cache.has('a')]).toEqual([true, true, false])
+})

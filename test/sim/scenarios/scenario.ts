@@ -25,6 +25,7 @@ export interface ScenarioOptions {
   /** If true, nodes use the production default settings. */
   readonly isShipped?: boolean
   readonly tailCacheBytes?: number
+  readonly archiveCacheBytes?: number
   /** Replication factor of the topic. Default: 3, with a minimum ISR of 2. */
   readonly replicas?: number
   readonly configs?: Readonly<Record<string, string>>
@@ -70,6 +71,7 @@ export class Scenario {
       variesJournals: false,
       ...(options.controllerCount !== undefined && { controllerCount: options.controllerCount }),
       ...(options.config !== undefined && { config: options.config }),
+      archiveCacheBytes: options.archiveCacheBytes,
       ...(options.tailCacheBytes !== undefined && { tailCacheBytes: options.tailCacheBytes }),
     })
     this.cluster.onEvent = (nodeId, event, fields) => this.said.push({ nodeId, event, fields })
