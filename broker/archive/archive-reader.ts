@@ -54,12 +54,12 @@ export class ArchiveReader implements ArchivedRecords {
     await this.#chunkAt(offset)
   }
 
-  async downloadAhead(offset: number): Promise<boolean> {
+  async downloadAhead(offset: number, mayStart: boolean): Promise<boolean> {
     const { cache } = this.#parts
     const isCached = this.#requested
       .entries()
       .some(([key, { baseOffset, endOffset }]) => baseOffset <= offset && offset < endOffset && cache.has(key))
-    if (!isCached && !cache.hasSpareRoom()) return false
+    if (!isCached && !(mayStart && cache.hasSpareRoom())) return false
     await this.#chunkAt(offset, true)
     return true
   }

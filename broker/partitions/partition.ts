@@ -225,9 +225,9 @@ export class Partition implements LogListener, ParkingPlace {
     return offset < this.#log.logStartOffset ? this.#tiered?.download(offset) : undefined
   }
 
-  /** Like `download`, but resolves with false instead if the cache is full of records that readers have yet to read. */
-  async downloadAhead(offset: number): Promise<boolean> {
-    return offset >= this.#log.logStartOffset || this.#tiered === undefined || this.#tiered.downloadAhead(offset)
+  /** Like `download`, but may decline. See `ArchivedRecords.downloadAhead`. */
+  async downloadAhead(offset: number, mayStart: boolean): Promise<boolean> {
+    return offset >= this.#log.logStartOffset || this.#tiered === undefined || this.#tiered.downloadAhead(offset, mayStart)
   }
 
   /** Starts leading if this node is elected and its log has caught up with the archive. */

@@ -35,8 +35,11 @@ export type PartitionRecords = TransactionalLog &
 export interface ArchivedRecords {
   /** Resolves when the batch at `offset` is in memory. */
   download(offset: number): Promise<void>
-  /** Like `download`, for a reader that may return much later. Resolves with false instead if the cache is full of unread records. */
-  downloadAhead(offset: number): Promise<boolean>
+  /**
+   * Like `download`, for a reader that may return much later. Resolves with false instead of starting a download if `mayStart` is false or
+   * the cache is full of unread records.
+   */
+  downloadAhead(offset: number, mayStart: boolean): Promise<boolean>
   read(offset: number, maxBytes: number, endOffset: number): Promise<Buffer[]>
   findAborted(from: number, endOffset: number): Promise<AbortedTransaction[]>
   findTimestamp(timestampMs: number, from: number, endOffset: number): Promise<TimedOffset | undefined>
@@ -122,9 +125,9 @@ export class TieredLog implements PartitionRecords {
     if (gapAt(this.#replica.archiveState?.gaps, offset) === undefined) await (await this.#archive()).reader.download(offset)
   }
 
-  async downloadAhead(offset: number): Promise<boolean> {
+  async downloadAhead(offset: number, mayStart: boolean): Promise<boolean> {
     this.checkOffset(offset)
-    return (await this.#archive()).reader.downloadAhead(offset)
+    return (await this.#archive()).reader.downloadAhead(offset, mayStart)
   }
 
   readCached(offset: number, maxBytes: number, endOffset: number): Buffer[] | undefined {

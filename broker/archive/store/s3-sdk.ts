@@ -28,8 +28,11 @@ export interface SendOptions {
   readonly transfer?: (request: HttpRequest) => Promise<HttpResponse>
 }
 
-export interface RequestHandler {
-  handle(request: SdkRequest, options?: SendOptions): Promise<{ response: SdkResponse }>
+export type RequestHandler = {
+  handle(
+    request: SdkRequest,
+    options?: Pick<SendOptions, 'transfer'> & { readonly abortSignal?: unknown },
+  ): Promise<{ response: SdkResponse }>
 }
 
 export function requestHandlerOf(pool: HttpPool, closed: AbortSignal): RequestHandler {

@@ -40,7 +40,7 @@ export type FetchDeps = Pick<
 /** The response size for requests without `maxBytes`. By default, gRPC clients reject messages larger than 4 MiB. */
 const DEFAULT_RESPONSE_BYTES = 3 * 1024 * 1024
 
-/** Maximum number of partitions for which one read waits for a download from the archive. */
+/** A read starts no further download from the archive once it waits for this many. */
 const DOWNLOADS_MAX = 16
 
 /** How long a fetch is parked at a time while it waits for a download. Each download ends or fails sooner. */
@@ -162,7 +162,7 @@ class FetchOperation implements PendingFetch {
   #quotaBytes = Number.POSITIVE_INFINITY
   /** The downloads from the archive that the current read waits for. Undefined if there are none. */
   #downloads: { count: number; hasEnded: boolean } | undefined
-  /** The first partition of the current read for whose download the cache had no spare room. */
+  /** The first partition of the current read whose download was not started. */
   #deferred: { readonly partition: Partition; readonly offset: number } | undefined
   /** The partition that is downloaded even without spare room, so that the fetch makes progress. */
   #required: Partition | undefined
@@ -292,23 +292,22 @@ class FetchOperation implements PendingFetch {
 
   /** Returns the batches if they have been downloaded. Otherwise starts the download, and returns a result without batches. */
   async #readFromArchive(partition: Partition, entry: FetchPartition, budgetBytes: number, isFirst: boolean): Promise<FetchResult> {
-    if ((this.#downloads?.count ?? 0) < DOWNLOADS_MAX) {
-      // A failed download is reported by the read that follows it.
-      const download =
-        partition === this.#required ? downloadOf(partition, entry.offset) : partition.downloadAhead(entry.offset).catch(isTrue)
-      const nextTurn = new Promise<undefined>((resolve) => this.#broker.runtime.timers.nextTurn(() => resolve(undefined)))
-      const isDownloaded = await Promise.race([download, nextTurn])
-      if (isDownloaded === true) {
-        const result = await this.#readFromLog(partition, entry, budgetBytes, isFirst)
-        if (result.error !== undefined) return result
-        this.#hasArchived = true
-        // The batch did not fit into the response, so it is still unread.
-        if (result.batches.length === 0) void partition.downloadAhead(entry.offset).catch(isTrue)
-        return result
-      }
-      if (isDownloaded === false) this.#deferred ??= { partition, offset: entry.offset }
-      else this.#wakeAfter(download)
+    const mayStart = (this.#downloads?.count ?? 0) < DOWNLOADS_MAX
+    // A failed download is reported by the read that follows it.
+    const download =
+      partition === this.#required ? downloadOf(partition, entry.offset) : partition.downloadAhead(entry.offset, mayStart).catch(isTrue)
+    const nextTurn = new Promise<undefined>((resolve) => this.#broker.runtime.timers.nextTurn(() => resolve(undefined)))
+    const isDownloaded = await Promise.race([download, nextTurn])
+    if (isDownloaded === true) {
+      const result = await this.#readFromLog(partition, entry, budgetBytes, isFirst)
+      if (result.error !== undefined) return result
+      this.#hasArchived = true
+      // The batch did not fit into the response, so it is still unread.
+      if (result.batches.length === 0) void partition.downloadAhead(entry.offset, false).catch(isTrue)
+      return result
     }
+    if (isDownloaded === false) this.#deferred ??= { partition, offset: entry.offset }
+    else this.#wakeAfter(download)
     return resultOf(partition, this.#endOffsetOf(partition), [])
   }
 

@@ -40,12 +40,11 @@ function consumerOf({ cluster, leader }: Scenario, partitions: readonly number[]
   const { process } = cluster.openClient()
   const channels = new PeerChannels(process.clock, simDial(cluster.network, process))
   const chance = streamOf(cluster.seed, 'replay')
-  const positions = partitions.map((partition) => ({ topic: TOPIC, partition, offset: 0, maxBytes: CHUNK_BYTES, rank: 0 }))
+  const positions = partitions.map((partition) => ({ topic: TOPIC, partition, offset: 0, maxBytes: CHUNK_BYTES }))
   /** Returns the number of records. */
   return async (): Promise<number> => {
-    for (const position of positions) position.rank = chance()
-    positions.sort((a, b) => a.rank - b.rank)
-    const request = FetchRequest.create({ maxBytes: FETCH_BYTES, partitions: positions })
+    const shuffled = positions.map((position) => ({ position, rank: chance() })).sort((a, b) => a.rank - b.rank)
+    const request = FetchRequest.create({ maxBytes: FETCH_BYTES, partitions: shuffled.map(({ position }) => position) })
     const { response } = await cluster.run(
       channels.call({ host: leader.host, port: 9092 }, LogService.fetch as never, request, { timeoutMs: 10_000 }),
     )
@@ -85,6 +84,14 @@ it.each([
     expect(ratio).toBeLessThan(1.1)
   }),
 )
+
+it('a fetch returns a downloaded chunk that follows many partitions which still need a download', () =>
+  playReplay(1, async (s) => {
+    await consumerOf(s, [0])()
+    const downloads = s.cluster.bucket.hold(({ method }) => method === 'get')
+    for (const count of [100, 125, 150]) expect(await consumerOf(s, PARTITIONS.slice(0, count))()).toBe(1)
+    downloads.release()
+  }))
 
 it('a consumer gets records from every fetch while the cache is full of chunks that others have not read', () =>
   playReplay(1, async (s) => {
