@@ -127,7 +127,7 @@ export class TieredLog implements PartitionRecords {
 
   async downloadAhead(offset: number, mayStart: boolean): Promise<boolean> {
     this.checkOffset(offset)
-    return (await this.#archive()).reader.downloadAhead(offset, mayStart)
+    return gapAt(this.#replica.archiveState?.gaps, offset) !== undefined || (await this.#archive()).reader.downloadAhead(offset, mayStart)
   }
 
   readCached(offset: number, maxBytes: number, endOffset: number): Buffer[] | undefined {
