@@ -2,14 +2,14 @@
  * Makes a fixture with the features of level 6 from the current code: `node scripts/run.mjs test/promises/make-archive.ts <directory>`.
  * `stored-archive.test.ts` describes its contents.
  */
-import { execFileSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import { connect } from '../../client/index.ts'
 import { freePort, NodeProcess } from '../support/node-process.ts'
+import { packFixture } from './pack-fixture.ts'
 
 const [target] = process.argv.slice(2).map((path) => resolve(path))
 if (target === undefined) throw new Error('give the directory of the fixture')
@@ -47,9 +47,7 @@ try {
   await admin.groups.resetOffsets('billing', { offsets: [{ topic: 'orders', partition: 0, offset: 5n }] })
   await sleep(3000)
   await node.stop('SIGKILL')
-  writeFileSync(join(work, 'contents.json'), JSON.stringify({ storedAtMs: Date.now(), contents: {} }))
-  mkdirSync(target, { recursive: true })
-  execFileSync('tar', ['--owner=0', '--group=0', '--sort=name', '-czf', join(target, 'one-node.tar.gz'), '-C', work, '.'])
+  packFixture(work, target)
 } finally {
   await node.stop('SIGKILL')
   rmSync(work, { recursive: true, force: true })

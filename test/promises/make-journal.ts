@@ -3,12 +3,12 @@
  *
  * A topic is deleted and created again, so that the journal has barriers. The node is killed while its newest records are only journaled.
  */
-import { execFileSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { connect } from '../../client/index.ts'
 import { freePort, NodeProcess } from '../support/node-process.ts'
+import { packFixture } from './pack-fixture.ts'
 
 const [target] = process.argv.slice(2).map((path) => resolve(path))
 if (target === undefined) throw new Error('give the directory of the fixture')
@@ -28,9 +28,7 @@ try {
   }
   await node.stop('SIGKILL')
   await tm.close()
-  writeFileSync(join(work, 'contents.json'), JSON.stringify({ storedAtMs: Date.now(), contents }))
-  mkdirSync(target, { recursive: true })
-  execFileSync('tar', ['--owner=0', '--group=0', '--sort=name', '-czf', join(target, 'one-node.tar.gz'), '-C', work, '.'])
+  packFixture(work, target, contents)
 } finally {
   await node.stop('SIGKILL')
   rmSync(work, { recursive: true, force: true })

@@ -4,14 +4,14 @@
  * The node is restarted once, so that part of the state is in snapshots and the rest follows the checkpoint. It is then killed while two
  * transactions are open.
  */
-import { execFileSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import kafkajs from 'kafkajs'
 import { connect, type Tidemark } from '../../client/index.ts'
 import { ENTRIES_PER_FILE } from '../../log/aborted-index.ts'
 import { freePort, NodeProcess } from '../support/node-process.ts'
+import { packFixture } from './pack-fixture.ts'
 import {
   call,
   describeKafkaProducer,
@@ -84,9 +84,7 @@ try {
   await node.stop('SIGKILL')
   await tm.close()
   const contents: TransactionContents = { committed, open, kafka }
-  writeFileSync(join(work, 'contents.json'), JSON.stringify({ storedAtMs: Date.now(), contents }))
-  mkdirSync(target, { recursive: true })
-  execFileSync('tar', ['--owner=0', '--group=0', '--sort=name', '-czf', join(target, 'one-node.tar.gz'), '-C', work, '.'])
+  packFixture(work, target, contents)
 } finally {
   await node.stop('SIGKILL')
   rmSync(work, { recursive: true, force: true })

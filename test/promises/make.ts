@@ -130,7 +130,7 @@ async function keepFeatures(name: string, nodeCount: number): Promise<void> {
 
 /** Stores the data formats after 1, each with the checkout's own script. */
 function keepFormats(): void {
-  for (const [format, feature] of Object.entries({ 2: 'transactions', 3: 'journal', 4: 'applications', 5: 'archive' })) {
+  for (const [format, feature] of Object.entries({ 2: 'transactions', 3: 'journal', 4: 'applications', 5: 'archive', 6: 'restored' })) {
     execFileSync(process.execPath, [`test/promises/make-${feature}.ts`, work], { cwd: checkout, stdio: 'inherit' })
     copyFileSync(join(work, 'one-node.tar.gz'), join(target as string, `format-${format}.tar.gz`))
   }
