@@ -7,13 +7,12 @@ import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import type { DeleteTopicsRequest, TopicResults } from '../../../controller/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { SealedPartition, SealPartitionsRequest, SealPartitionsResponse } from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
-import type { FinalUpload } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import { cancelled, untilAborted, withRetries } from '../../../protocol/retry.ts'
 import { linkAbort } from '../../../runtime/abort.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { type Router, THIS_NODE } from '../../records/router.ts'
+import type { ProducerEpoch } from '../../transactions/markers.ts'
 import { abortTransaction } from '../../transactions/operations/admin.ts'
 import type { Archive } from '../archive.ts'
 import type { ArchiveDeps } from '../services.ts'
@@ -22,6 +21,23 @@ import type { ArchiveDeps } from '../services.ts'
 const WAIT_MS = 8000
 
 const BACKOFF_MAX_MS = 250
+
+/** `archive_reports.proto` describes the fields of these messages. */
+export interface SealPartitionsRequest {
+  readonly topicId: string
+  readonly partitions: number[]
+}
+
+export interface SealPartitionsResponse {
+  readonly partitions: SealedPartition[]
+}
+
+interface SealedPartition {
+  readonly partition: number
+  readonly leaderEpoch: number
+  readonly complete: boolean
+  readonly transactions: ProducerEpoch[]
+}
 
 export interface RemoteSeals {
   sealPartitions(request: SealPartitionsRequest): Promise<SealPartitionsResponse>
@@ -33,8 +49,11 @@ type DeleteDeps = { readonly router: Router<RemoteSeals>; readonly lazyArchive: 
 > &
   Parameters<typeof abortTransaction>[1]
 
-interface Upload extends FinalUpload {
+interface Upload {
   readonly name: string
+  readonly topicId: string
+  /** The epochs of the partitions' seals. Empty if the upload is incomplete. */
+  readonly leaderEpochs: number[]
   /** Why the upload is incomplete. */
   readonly problem?: string
 }
