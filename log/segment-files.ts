@@ -37,9 +37,12 @@ export async function readCheckpoint(parts: SegmentParts, directory: string): Pr
 /** Builds a substitute checkpoint for a partition that is new or whose checkpoint was removed. It treats no data as durable. */
 export function withoutCheckpoint(names: readonly string[]): Checkpoint {
   const ids = names.flatMap((name) => segmentOfName(name, LOG_SUFFIX) ?? [])
-  const first = ids.length === 0 ? 0 : Math.min(...ids.map(({ baseOffset }) => baseOffset))
+  const bases = ids.map(({ baseOffset }) => baseOffset).sort((a, b) => a - b)
+  const first = bases[0] ?? 0
+  // A restored log can have a gap that no segment can span, even if this replica has never compacted it.
+  const hasWideGap = bases.some((base, at) => base - (bases[at - 1] ?? base) > RELATIVE_OFFSET_MAX + 1)
   // Without the checkpoint, the extent of the compaction gaps is unknown, so allow gaps anywhere in a log that has been compacted.
-  const sparseBelow = ids.some(({ generation }) => generation > 0) ? Number.MAX_SAFE_INTEGER : 0
+  const sparseBelow = hasWideGap || ids.some(({ generation }) => generation > 0) ? Number.MAX_SAFE_INTEGER : 0
   const compaction = { ...NEVER_COMPACTED, sparseBelow }
   return { logStartOffset: first, recoveryOffset: first, activeSinceMs: 0, segments: [], compaction }
 }

@@ -6,7 +6,19 @@ import type { PartitionLog } from '../../log/partition-log.ts'
 import { AT, patchBatch, readBaseOffset, updateChecksum } from '../../protocol/batch-header.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { recordsOf } from './compaction-support.ts'
-import { batchOf, coin, configOf, contentOf, crashed, createWorld, openDir, openOrders, TOPIC_ID, type TestWorld } from './support.ts'
+import {
+  batchOf,
+  coin,
+  configOf,
+  contentOf,
+  crashed,
+  createWorld,
+  openDir,
+  openOrders,
+  PARTITION,
+  TOPIC_ID,
+  type TestWorld,
+} from './support.ts'
 
 const SMALL = configOf({ segmentBytes: 400, indexIntervalBytes: 64 })
 
@@ -167,6 +179,18 @@ describe('a follower log', () => {
     cut.appendAsFollower(replica(cut.logEndOffset, 2), 9, 0)
     await cut.flush()
     expect(cut.logEndOffset).toBe(5e9 + 2 ** 31 + 9)
+  })
+
+  it('recovers a gap that is wider than a segment without the checkpoint', async () => {
+    const world = createWorld()
+    const dir = await openDir(world)
+    const log = await open(dir)
+    const offsets = [0, 1, 9e12, 9e12 + 1]
+    for (const offset of offsets) log.appendAsFollower(replica(offset, 1), 9, 9e12)
+    await log.flush()
+    await dir.close()
+    await world.files.remove(`${PARTITION}/checkpoint.json`)
+    expect((await recordsOf(await open(await openDir(world)))).map(({ offset }) => offset)).toEqual(offsets)
   })
 
   it('can be truncated to before its first record', async () => {
