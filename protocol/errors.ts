@@ -903,7 +903,7 @@ export const ERRORS = {
     grpc: GRPC.NOT_FOUND,
     retriable: false,
     text: 'the archive does not contain the cluster or topic to restore',
-    help: 'Check the URL and the name. Deleted topics are kept for `archive.kept`.',
+    help: '`tidemark archive list` shows what it has. Deleted topics and earlier states are kept for `archive.kept`.',
   },
 
   // Bugs and unexpected failures.

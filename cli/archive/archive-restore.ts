@@ -6,7 +6,7 @@ import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { asUsage, pairOf, plural, wholeNumber } from '../terminal/arguments.ts'
 import { note, printOne, printRows, type Row } from '../terminal/output.ts'
 import { startStatusLine } from '../terminal/progress.ts'
-import { offsetsText, rangesText, sizeText, sumOf } from './archive-text.ts'
+import { rangesText, sizeText, sumOf } from './archive-text.ts'
 import { untilReadable } from './archive-wait.ts'
 
 export interface RestoreFlags {
@@ -52,7 +52,7 @@ function restoreTopic(name: string, flags: RestoreFlags, options: GlobalOptions)
     const line = startStatusLine()
     line.update(`restoring ${name}`)
     const restored = await archive.restoreTopic(name, request).finally(() => line.stop())
-    const rows = restored.partitions.map((one) => ({ partition: one.partition, offsets: offsetsText(one), size: sizeText(one.sizeBytes) }))
+    const rows = restored.partitions.map((one) => ({ partition: one.partition, offsets: rangesText([one]), size: sizeText(one.sizeBytes) }))
     await printResult({ ...restored }, rows, restored.warnings, options)
     const status = await waitUntilReadable(() => archive.status({ topics: [restored.name] }), `topic ${restored.name}`)
     note(`topic ${restored.name} is restored and readable${restored.asOf === undefined ? '' : `, as of ${restored.asOf.toISOString()}`}`)

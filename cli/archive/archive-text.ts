@@ -27,7 +27,7 @@ export function offsetsText({ startOffset, endOffset }: { readonly startOffset: 
 /** The offsets of a single partition, or the number of offsets in several. */
 export function rangesText(ranges: readonly (WithGaps & { readonly startOffset: bigint; readonly endOffset: bigint })[]): string {
   const [only] = ranges
-  if (only !== undefined && ranges.length === 1) return offsetsText(only)
+  if (only !== undefined && ranges.length === 1 && only.gaps === undefined) return offsetsText(only)
   const count = sumOf(ranges, (range) => countOffsets(gapsIn(range), Number(range.startOffset), Number(range.endOffset)))
   return count === 0 ? 'none' : `${count} in total`
 }

@@ -63,7 +63,7 @@ export async function restoreTopic(
   const found = await findSource(services, request.source ?? {}, !request.source?.url, signal)
   const hasOnlyOwn = found.clusters.length === 1 && found.clusters[0]?.clusterId === broker.view.image.clusterId
   const catalog = await openCatalog(services, hasOnlyOwn ? { ...found, clusterId: broker.view.image.clusterId } : found, signal)
-  const source = await findTopic(catalog, request)
+  const { source, otherIds } = await findTopic(catalog, request)
   const restorable = name === source.name ? findRestorable(services, catalog, source) : undefined
   const { 'remote.storage.enable': _enabled, 'remote.log.delete.on.disable': _deleted, ...configs } = source.configs
   const relaxed = request.includeDeleted ? relaxedRetention({ ...broker.view.image.clusterConfigs, ...configs }, request.configs) : {}
@@ -82,6 +82,8 @@ export async function restoreTopic(
   authorize(access, permissions)
   if (restorable !== undefined && findRestorable(services, catalog, source)?.untilMs !== restorable.untilMs)
     throw new TidemarkError('UNAVAILABLE', `another request has restored ${name}, or its positions have expired`, { outcome: 'failed' })
+  if (source.isDeleted && request.topicId === '' && otherIds.length > 0)
+    response.warnings.push(`this is the last deleted topic named ${source.name}; --topic-id selects an earlier one: ${otherIds.join(', ')}`)
   for (const [key, value] of Object.entries(relaxed))
     response.warnings.push(`${name} has ${key}=${value}, because the earlier limit would soon delete the restored records again`)
   response.warnings.push(...continuityWarnings(context, broker.view.image, restore))
@@ -139,7 +141,11 @@ function relaxedRetention(inherited: RestoreTopicRequest['configs'], requested: 
 }
 
 /** Says what does not continue where the source has ended. */
-function continuityWarnings({ access }: RequestContext, image: MetadataImage, { source, target, isUndeletion }: TopicRestore): string[] {
+function continuityWarnings(
+  { access }: RequestContext,
+  image: MetadataImage,
+  { source, target, isUndeletion, skipsOffsets }: TopicRestore,
+): string[] {
   const isReplacement = target.name === source.name && !isUndeletion
   const warnings: string[] = []
   if (!(image.restorableTopics.get(source.topicId)?.complete ?? !isReplacement))
@@ -148,7 +154,12 @@ function continuityWarnings({ access }: RequestContext, image: MetadataImage, { 
     warnings.push(
       `${target.name} has a new topic id: its groups, queues and offset stores have no positions, and its records have new webhook ids`,
     )
-  const paused = pausedByRestore(image, target).map((reader) => (access.allows('describe', 'group', reader) ? reader : '(hidden)'))
+  const shown = (name: string): string => (access.allows('describe', 'group', name) ? name : '(hidden)')
+  for (const route of image.routes.values().filter((one) => skipsOffsets === true && one.target === target.name))
+    warnings.push(
+      `route ${shown(route.name)} does not copy the records that ${target.name} lacks again, unless you pause it and run \`tidemark group reset\` for it`,
+    )
+  const paused = pausedByRestore(image, target).map(shown)
   if (paused.length > 0)
     warnings.push(`these webhooks and routes are paused, because they would process ${target.name} from its start: ${paused.join(', ')}`)
   return warnings
@@ -165,7 +176,11 @@ function newTopicId({ node }: ArchiveServices, { requestId, topic, target }: Res
   )
 }
 
-async function findTopic(catalog: Catalog, { topic: name, topicId }: RestoreTopicRequest): Promise<ArchivedTopic> {
+/** `otherIds` are those of the other topics that have had the name. */
+async function findTopic(
+  catalog: Catalog,
+  { topic: name, topicId }: RestoreTopicRequest,
+): Promise<{ readonly source: ArchivedTopic; readonly otherIds: readonly string[] }> {
   const named = (await catalog.topics()).filter((topic) => topic.name === name)
   const found = named.find((topic) => topicId === '' || topic.topicId === topicId)
   const where = `the archive of cluster ${catalog.clusterId} in ${catalog.store.url}`
@@ -173,7 +188,9 @@ async function findTopic(catalog: Catalog, { topic: name, topicId }: RestoreTopi
     throw notInArchive(`${where} has no topic ${name} with that id, only with ${named.map((topic) => topic.topicId).join(', ')}`)
   if (found === undefined) throw notInArchive(`${where} has no topic ${JSON.stringify(name.slice(0, 255))}`)
   const stored = await catalog.withPartitions(found)
-  if (stored.storedPartitions.size > 0) return stored
+  // Records that were only kept aside have no metadata version.
+  const otherIds = named.filter((topic) => topic !== found && topic.metadataVersion > 0).map((topic) => topic.topicId)
+  if (stored.storedPartitions.size > 0) return { source: stored, otherIds }
   const older = named.filter((topic) => topic !== found).map((topic) => topic.topicId)
   throw notInArchive(
     `${where} has no records of ${name}${older.length === 0 ? '' : `; deleted topics with this name have the ids ${older.join(', ')}`}`,
@@ -189,6 +206,7 @@ async function checkCreatable(
   const request = { topics: [{ name, partitions, replicas, configs }], validateOnly: true }
   const error = (await controller.send('createTopics', request, { signal, electionWaitMs })).topics[0]?.error
   if (error === undefined) return
-  const hint = error.code === 'TOPIC_ALREADY_EXISTS' ? '; restore it under a new name, or delete it first' : ''
+  const hint =
+    error.code === 'TOPIC_ALREADY_EXISTS' ? '; restore it under a new name, or delete it and select the earlier topic with --topic-id' : ''
   throw new TidemarkError(error.code, `${error.message}${hint}`, { outcome: 'failed' })
 }

@@ -108,6 +108,6 @@ export function timeText(ms: number): string {
 export function outsidePoints(subject: string, untilMs: number, points: readonly PointName[]): TidemarkError {
   const [first, last] = [points[0], points.at(-1)]
   const range =
-    first && last ? `the restore points are from ${timeText(first.timeMs)} to ${timeText(last.timeMs)}` : 'there are no restore points'
+    first && last ? `the restore points are from ${timeText(first.timeMs)} to ${timeText(last.timeMs)}` : 'no restore point includes it'
   return new TidemarkError('NOT_IN_ARCHIVE', `cannot restore ${subject} as of ${timeText(untilMs)}: ${range}`, { outcome: 'failed' })
 }

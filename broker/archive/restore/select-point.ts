@@ -1,5 +1,7 @@
 /** Selects the restore point for the restore of a cluster, or of a compacted topic as it was at an earlier time. */
+import { readLastOffset, readRecordCount } from '../../../protocol/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { countOffsets } from '../../../protocol/offset-gaps.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
 import { type PointName, pointKey, restoredFromKey } from '../layout.ts'
 import { ManifestIndex } from '../manifest-index.ts'
@@ -67,7 +69,7 @@ export interface TableSource {
 
 /**
  * Finds where a compacted topic still has its state at `untilMs`. Compaction removes old values because of later records, so a manifest
- * qualifies only if it has no later records, or has not been compacted since the last point before that time.
+ * qualifies only if it has no later records, has all earlier ones, or has not been compacted since the last point before that time.
  */
 export async function tableSource(
   services: ArchiveServices,
@@ -92,7 +94,8 @@ export async function tableSource(
         manifest?.compactedOffset === (base?.compactedOffset ?? 0) && (base !== undefined || manifest.restoredOffset === 0)
       if (manifest === undefined || isUnchanged) return true
       const index = new ManifestIndex(stores.locate(manifest, catalog.store.url), stores)
-      return (await index.findTimestamp(untilMs, manifest.startOffset, manifest.endOffset)) === undefined
+      const later = await index.findTimestamp(untilMs, manifest.startOffset, manifest.endOffset)
+      return later === undefined || hasAllBelow(index, later.offset)
     })
     return results.every(Boolean)
   }
@@ -101,6 +104,17 @@ export async function tableSource(
   if (after?.image.topicNamesById.has(topic.topicId) && (await hasState(after))) return { point: after, isExact: true }
   if (before?.image.topicNamesById.has(topic.topicId)) return { point: before, isExact: false }
   throw outsidePoints(`the compacted topic ${topic.name}`, untilMs, points.slice(at + 1))
+}
+
+/** Whether compaction has removed no record below `offset`. Stops reading at the first missing one. */
+async function hasAllBelow(index: ManifestIndex, offset: number): Promise<boolean> {
+  const { gaps } = index.manifest
+  let count = 0
+  for await (const batch of index.batches(0, offset)) {
+    count += readRecordCount(batch)
+    if (count < countOffsets(gaps, 0, readLastOffset(batch) + 1)) return false
+  }
+  return count >= countOffsets(gaps, 0, offset)
 }
 
 async function openPoint({ stores }: ArchiveServices, catalog: Catalog, name: PointName, signal: AbortSignal): Promise<PointSource> {

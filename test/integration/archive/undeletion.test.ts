@@ -202,6 +202,35 @@ it('reports the records that were deleted while the store was down', async () =>
   expect(await read(tm, 'orders')).toEqual(['archived', 'later'])
 })
 
+it('restores a table that was undeleted before as of a time without a restore point, and names the route that is ahead of it', async () => {
+  const { cluster, tm, admin } = await setUp(OPEN_NODE.deploy)
+  const until = Date.now()
+  await cluster.createTopic('flags', { partitions: 1, configs: { 'cleanup.policy': 'compact' } })
+  await admin.routes.create('copy', { from: 'orders', to: 'flags' })
+  await produce(tm, 'flags', [{ key: 'a', value: 'good', timestamp: until - 1 }])
+  await admin.deleteTopic('flags')
+  expect((await admin.archive.restoreTopic('flags')).warnings).toEqual([])
+  await produce(tm, 'flags', [{ key: 'a', value: 'bad', timestamp: until }])
+  await admin.deleteTopic('flags')
+  expect((await admin.archive.restoreTopic('flags', { until })).warnings.join()).toContain('route copy does not copy')
+  expect(await read(tm, 'flags')).toEqual(['good'])
+})
+
+it('names an earlier topic with the same name, which still has its positions', async () => {
+  const { cluster, tm, admin } = await setUp(OPEN_NODE.deploy)
+  const { topicId } = await admin.describeTopic('orders')
+  await produce(tm, 'orders', ['original'])
+  await commitAt(tm, 'billing', 'orders', 1)
+  await admin.deleteTopic('orders')
+  await cluster.createTopic('orders', { partitions: 1 })
+  await produce(tm, 'orders', ['accidental'])
+  await admin.deleteTopic('orders')
+  expect((await admin.archive.restoreTopic('orders')).warnings).toEqual([expect.stringContaining(topicId)])
+  await admin.deleteTopic('orders')
+  await admin.archive.restoreTopic('orders', { topicId })
+  expect([await read(tm, 'orders'), await admin.groups.offsets('billing')]).toMatchObject([['original'], [{ offset: 1n }]])
+})
+
 it('waits beyond its time limit for uploads that still advance', async () => {
   const { bucket, tm, admin, warnings } = await setUp(OPEN_NODE.deploy, {}, 10)
   await produce(
