@@ -104,6 +104,11 @@ export class ArchiveReader implements ArchivedRecords {
     return (await this.index()).findTimestamp(timestampMs, from, endOffset)
   }
 
+  async indexedTimestamp(offset: number): Promise<number | undefined> {
+    const [ref] = await Array.fromAsync((await this.index()).chunks(offset, offset + 1))
+    return ref?.baseOffset === offset ? ref.firstTimestamp : undefined
+  }
+
   async findMaxTimestamp(from: number, endOffset: number): Promise<TimedOffset | undefined> {
     return (await this.index()).findMaxTimestamp(from, endOffset)
   }

@@ -11,13 +11,17 @@ import type { AbortedTransaction } from '../../log/aborted-index.ts'
 import type { BatchesWithAborted } from '../../log/committed-reads.ts'
 import { encodeTable, TableReader } from '../../log/number-tables.ts'
 import {
+  DELETE_HORIZON_BIT,
+  isAppendTime,
   isTransactional,
   readAttributes,
   readBaseOffset,
+  readBaseTimestamp,
   readBatchSize,
   readLastOffset,
   readLeaderEpoch,
   readMaxTimestamp,
+  readRecordCount,
 } from '../../protocol/batch-header.ts'
 import { crc32c } from '../../protocol/crc32c.ts'
 import type { Extent, ObjectChunk } from '../../protocol/gen/tidemark/v1/archive_records.ts'
@@ -124,6 +128,7 @@ export class ObjectBuilder {
   #noteBatch(buffer: Buffer, at: number): void {
     const epoch = readLeaderEpoch(buffer, at)
     this.#baseOffset ??= readBaseOffset(buffer, at)
+    if (at === 0 && this.#open.batchBytes === 0) this.#open.firstTimestamp = timestampAt(buffer, this.#endOffset || this.#baseOffset)
     this.#endOffset = readLastOffset(buffer, at) + 1
     this.#open.maxTimestamp = Math.max(this.#open.maxTimestamp, Math.min(readMaxTimestamp(buffer, at), Number.MAX_SAFE_INTEGER))
     this.#hasTransactions ||= isTransactional(readAttributes(buffer, at))
@@ -149,6 +154,14 @@ export class ObjectBuilder {
   }
 }
 
-function emptyChunk(): { batchBytes: number; abortedBytes: number; maxTimestamp: number; crc: number } {
+function emptyChunk(): Omit<ObjectChunk, 'endOffset'> {
   return { batchBytes: 0, abortedBytes: 0, maxTimestamp: 0, crc: 0 }
+}
+
+/** The timestamp of the batch's first record, if that is at `offset`. Undefined after compaction, and for a batch that may be aborted. */
+function timestampAt(batch: Buffer, offset: number): number | undefined {
+  const attributes = readAttributes(batch)
+  const isIntact = readRecordCount(batch) === readLastOffset(batch) + 1 - offset && (attributes & DELETE_HORIZON_BIT) === 0
+  const timestampMs = isAppendTime(attributes) ? readMaxTimestamp(batch) : readBaseTimestamp(batch)
+  return isIntact && !isTransactional(attributes) && timestampMs >= 0 && Number.isSafeInteger(timestampMs) ? timestampMs : undefined
 }

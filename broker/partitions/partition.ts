@@ -230,6 +230,11 @@ export class Partition implements LogListener, ParkingPlace {
     return offset >= this.#log.logStartOffset || this.#tiered === undefined || this.#tiered.downloadAhead(offset, mayStart)
   }
 
+  /** The timestamp of an archived record, if it is known without a download. Returns undefined if the record is in the local log. */
+  indexedTimestamp(offset: number): Promise<number | undefined> | undefined {
+    return offset < this.#log.logStartOffset ? this.#tiered?.indexedTimestamp(offset) : undefined
+  }
+
   /** Starts leading if this node is elected and its log has caught up with the archive. */
   reviewRole(): void {
     if (this.#retired === undefined) this.#takeRole(this.#metadata)

@@ -43,6 +43,8 @@ export interface ArchivedRecords {
   read(offset: number, maxBytes: number, endOffset: number): Promise<Buffer[]>
   findAborted(from: number, endOffset: number): Promise<AbortedTransaction[]>
   findTimestamp(timestampMs: number, from: number, endOffset: number): Promise<TimedOffset | undefined>
+  /** The timestamp of the record at `offset`, if the manifest has it. */
+  indexedTimestamp(offset: number): Promise<number | undefined>
   findMaxTimestamp(from: number, endOffset: number): Promise<TimedOffset | undefined>
 }
 
@@ -128,6 +130,11 @@ export class TieredLog implements PartitionRecords {
   async downloadAhead(offset: number, mayStart: boolean): Promise<boolean> {
     this.checkOffset(offset)
     return gapAt(this.#replica.archiveState?.gaps, offset) !== undefined || (await this.#archive()).reader.downloadAhead(offset, mayStart)
+  }
+
+  async indexedTimestamp(offset: number): Promise<number | undefined> {
+    if (gapAt(this.#replica.archiveState?.gaps, offset) !== undefined) return undefined
+    return (await this.#archive()).reader.indexedTimestamp(offset)
   }
 
   readCached(offset: number, maxBytes: number, endOffset: number): Buffer[] | undefined {

@@ -56,7 +56,10 @@ export class OffsetLookups {
     const known = this.#results.get(key)
     if (known !== undefined) return known
     const read = (): Lookup => this.runLimited(() => this.#read(partition, from))
-    const lookup = partition.download(from)?.then(read) ?? read()
+    // Most partitions of a replay wait at the start of a chunk. Downloading those for the lag would evict the chunks that are being read.
+    const readArchived = async (timestampMs: number | undefined): Lookup =>
+      timestampMs === undefined ? (partition.download(from)?.then(read) ?? read()) : { offset: from, timestampMs }
+    const lookup = partition.indexedTimestamp(from)?.then(readArchived) ?? read()
     this.#results.set(key, lookup)
     if (this.#results.size > RESULTS_MAX) this.#results.delete(this.#results.keys().next().value as string)
     let found: TimedOffset | undefined

@@ -424,6 +424,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.ObjectChunk": "The unit of downloading: whole record batches, followed by a table of the aborted transactions that overlap them.",
  "tidemark.v1.ObjectChunk.aborted_bytes": "0 if no aborted transaction overlaps the batches.",
  "tidemark.v1.ObjectChunk.crc": "The CRC-32C of the whole chunk.",
+ "tidemark.v1.ObjectChunk.first_timestamp": "The timestamp of the record at the chunk's first offset, if its batch header shows it.",
  "tidemark.v1.StartMove": "The log start offset had advanced to `offset` by `at_ms`, in milliseconds since the Unix epoch.",
  "tidemark.v1.RestorePoint": "The state of a whole cluster at one instant. The object's key has its number and time.",
  "tidemark.v1.RestorePoint.partitions": "Every partition of every archived topic.",

@@ -103,3 +103,18 @@ it('a consumer gets records from every fetch while the cache is full of chunks t
       remaining -= count
     }
   }))
+
+it('the lag of a group at the start of a chunk needs no download', () =>
+  playReplay(1, async ({ cluster, admin }) => {
+    const downloads: string[] = []
+    cluster.bucket.onRequest = ({ method, key }) => {
+      if (method === 'get' && key.endsWith('.log')) downloads.push(key)
+    }
+    const offsets = PARTITIONS.map((partition) => ({ topic: TOPIC, partition, offset: BigInt(partition % CHUNKS) }))
+    await cluster.run(admin.groups.resetOffsets('replay', { offsets }))
+    const { partitions } = await cluster.run(admin.groups.describe('replay'))
+    expect(downloads).toEqual([])
+    const consumer = cluster.openClient().tm.consumer([TOPIC], { start: 'earliest', end: 'now' })
+    const [first, second] = (await cluster.run(Array.fromAsync(consumer))).filter(({ partition }) => partition === 0)
+    expect(Number(partitions[0]?.lagMs) - Number(partitions[1]?.lagMs)).toBe(Number(second?.timestamp) - Number(first?.timestamp))
+  }))

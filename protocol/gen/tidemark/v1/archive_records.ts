@@ -84,6 +84,8 @@ export interface ObjectChunk {
   maxTimestamp: number;
   /** The CRC-32C of the whole chunk. */
   crc: number;
+  /** The timestamp of the record at the chunk's first offset, if its batch header shows it. */
+  firstTimestamp?: number | undefined;
 }
 
 /** The log start offset had advanced to `offset` by `at_ms`, in milliseconds since the Unix epoch. */
@@ -715,7 +717,7 @@ export const Extent: MessageFns<Extent> = {
 };
 
 function createBaseObjectChunk(): ObjectChunk {
-  return { endOffset: 0, batchBytes: 0, abortedBytes: 0, maxTimestamp: 0, crc: 0 };
+  return { endOffset: 0, batchBytes: 0, abortedBytes: 0, maxTimestamp: 0, crc: 0, firstTimestamp: undefined };
 }
 
 export const ObjectChunk: MessageFns<ObjectChunk> = {
@@ -734,6 +736,9 @@ export const ObjectChunk: MessageFns<ObjectChunk> = {
     }
     if (message.crc !== 0) {
       writer.uint32(45).fixed32(message.crc);
+    }
+    if (message.firstTimestamp !== undefined) {
+      writer.uint32(48).uint64(message.firstTimestamp);
     }
     return writer;
   },
@@ -791,6 +796,14 @@ export const ObjectChunk: MessageFns<ObjectChunk> = {
             message.crc = reader.fixed32();
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.firstTimestamp = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -813,6 +826,7 @@ export const ObjectChunk: MessageFns<ObjectChunk> = {
     message.abortedBytes = object.abortedBytes ?? 0;
     message.maxTimestamp = object.maxTimestamp ?? 0;
     message.crc = object.crc ?? 0;
+    message.firstTimestamp = object.firstTimestamp ?? undefined;
     return message;
   },
 };
