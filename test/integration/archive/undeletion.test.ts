@@ -67,7 +67,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await admin.deleteTopic('orders')
     await ended
     const attempts = await Promise.allSettled(numbers(8).map(() => admin.archive.restoreTopic('orders')))
-    const outcomes = attempts.map((one) => (one.status === 'fulfilled' ? one.value.warnings.join() : one.reason.code)).sort()
+    const outcomes = attempts.map((one) => (one.status === 'fulfilled' ? one.value.warnings.join() : String(one.reason.code))).sort()
     expect(outcomes).toEqual(['', ...Array(7).fill('TOPIC_ALREADY_EXISTS')])
     expect((await read(tm, 'orders')).sort()).toEqual(acknowledged.sort())
     expect(await admin.describeTopic('orders')).toMatchObject({ topicId, configs, partitions: { length: 5 } })
