@@ -101,7 +101,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await expect.poll(() => metricOf(cluster, 'tidemark_delayed_records_due'), FAST).toBe(1)
     expect(await metricOf(cluster, 'tidemark_delayed_overdue_seconds')).toBe(0)
     for (const limit of ['queues.max', 'limits.group_offsets'])
-      expect(await metricOf(cluster, `tidemark_limit_used{limit="${limit}"}`)).toBe(0)
+      await expect.poll(() => metricOf(cluster, `tidemark_limit_used{limit="${limit}"}`), FAST).toBe(0)
 
     expect((await admin.archive.restoreTopic('orders')).warnings).toEqual([])
     await expect.poll(outputs, FAST).toEqual(Array(3).fill(numbers(5)))
