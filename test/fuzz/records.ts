@@ -13,7 +13,15 @@ export function joined(a: Buffer, b: Buffer): Buffer {
   return Buffer.concat([length, a, b])
 }
 
-/** Compares decoded records deeply, but treats -0 as 0, because the protobuf encoder omits both. */
-export function isSameRecord(a: object, b: object): boolean {
-  return isDeepStrictEqual(a, b) || JSON.stringify(a) === JSON.stringify(b)
+/** Compares decoded records deeply, but treats -0 as 0. */
+export function isSameRecord(a: unknown, b: unknown): boolean {
+  return isDeepStrictEqual(a, b) || isDeepStrictEqual(withoutNegativeZero(a), withoutNegativeZero(b))
+}
+
+/** The generated encoders omit a `double` of -0 as a default value, so it is decoded again as 0. */
+function withoutNegativeZero(value: unknown): unknown {
+  if (value === 0) return 0
+  if (Array.isArray(value)) return value.map(withoutNegativeZero)
+  if (typeof value !== 'object' || value === null || Object.getPrototypeOf(value) !== Object.prototype) return value
+  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, withoutNegativeZero(field)]))
 }

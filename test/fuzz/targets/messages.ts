@@ -2,9 +2,9 @@
  * Fuzz targets that only decode the messages of every gRPC method. `requests.ts`, `responses.ts` and other targets cover how the messages
  * are handled.
  */
-import { isDeepStrictEqual } from 'node:util'
 import { decodeRequest } from '../../../broker/transport/grpc/requests.ts'
 import { ALL_CALLS, callOf, codecOf, sample, samples } from '../calls.ts'
+import { isSameRecord } from '../records.ts'
 import { Finding, isProtobufError, isTypedError, must, type Target } from '../target.ts'
 
 /** Checks that a decoded message survives a round trip. */
@@ -20,18 +20,7 @@ function readTwice(message: Buffer, read: (message: Buffer) => unknown, write: (
   } catch (error) {
     throw new Finding('what was taken and written is not taken again', { cause: error })
   }
-  must(
-    isDeepStrictEqual(again, value) || isDeepStrictEqual(withoutNegativeZero(again), withoutNegativeZero(value)),
-    'what was taken is written as the same',
-  )
-}
-
-/** The generated encoders omit a `double` of -0 as a default value, so it is decoded again as 0. */
-function withoutNegativeZero(value: unknown): unknown {
-  if (value === 0) return 0
-  if (Array.isArray(value)) return value.map(withoutNegativeZero)
-  if (typeof value !== 'object' || value === null || Object.getPrototypeOf(value) !== Object.prototype) return value
-  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, withoutNegativeZero(field)]))
+  must(isSameRecord(again, value), 'what was taken is written as the same')
 }
 
 /**
