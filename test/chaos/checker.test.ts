@@ -5,14 +5,14 @@ import { join } from 'node:path'
 import { afterEach, describe, expect, it } from 'vitest'
 import { ANOMALIES, type AnomalyKind } from './anomalies.ts'
 import { check } from './checker.ts'
-import { PLANTED_FEATURES, VALID_FEATURES } from './features/planted.ts'
+import { ANOMALOUS_FEATURES, VALID_FEATURES } from './features/sample-histories.ts'
 import { HistoryFile, readHistory } from './history.ts'
-import { PLANTED_HTTP, VALID_HTTP } from './planted-http.ts'
-import { PLANTED_TRANSACTIONS, VALID_TRANSACTIONS } from './planted-transactions.ts'
-import { begun, clean, PLANTED } from './planted.ts'
+import { ANOMALOUS_HTTP, VALID_HTTP } from './sample-http-histories.ts'
+import { ANOMALOUS_TRANSACTIONS, VALID_TRANSACTIONS } from './sample-transaction-histories.ts'
+import { begun, clean, ANOMALOUS } from './sample-histories.ts'
 import type { Writing } from './writing.ts'
 
-const ALL_PLANTED = { ...PLANTED, ...PLANTED_HTTP, ...PLANTED_TRANSACTIONS, ...PLANTED_FEATURES }
+const ALL_ANOMALOUS = { ...ANOMALOUS, ...ANOMALOUS_HTTP, ...ANOMALOUS_TRANSACTIONS, ...ANOMALOUS_FEATURES }
 
 describe('a history', () => {
   it('with only permitted failures, duplicates and kills has no anomaly', () => {
@@ -22,14 +22,14 @@ describe('a history', () => {
   })
 
   it('exists for every kind of anomaly', () => {
-    expect(Object.values(ALL_PLANTED).every((plants) => plants.length > 0)).toBe(true)
-    expect(Object.keys(ALL_PLANTED).sort()).toEqual(Object.keys(ANOMALIES).sort())
+    expect(Object.values(ALL_ANOMALOUS).every((histories) => histories.length > 0)).toBe(true)
+    expect(Object.keys(ALL_ANOMALOUS).sort()).toEqual(Object.keys(ANOMALIES).sort())
   })
 
-  for (const [kind, plants] of Object.entries(PLANTED) as [AnomalyKind, (typeof ALL_PLANTED)['stall']][])
-    for (const [index, plant] of plants.entries())
+  for (const [kind, histories] of Object.entries(ANOMALOUS) as [AnomalyKind, (typeof ALL_ANOMALOUS)['stall']][])
+    for (const [index, write] of histories.entries())
       it(`with ${kind} (${index + 1}: ${ANOMALIES[kind]}) has exactly that anomaly`, () => {
-        const found = check(plant().entries).anomalies
+        const found = check(write().entries).anomalies
         expect(new Set(found.map((anomaly) => anomaly.kind)), JSON.stringify(found)).toEqual(new Set([kind]))
       })
 
@@ -40,18 +40,18 @@ describe('a history', () => {
 })
 
 describe.each([
-  ['HTTP clients', VALID_HTTP, PLANTED_HTTP],
-  ['transactions', VALID_TRANSACTIONS, PLANTED_TRANSACTIONS],
-  ['the other features', VALID_FEATURES, PLANTED_FEATURES],
-])('a history of %s', (_name, valid, planted) => {
+  ['HTTP clients', VALID_HTTP, ANOMALOUS_HTTP],
+  ['transactions', VALID_TRANSACTIONS, ANOMALOUS_TRANSACTIONS],
+  ['the other features', VALID_FEATURES, ANOMALOUS_FEATURES],
+])('a history of %s', (_name, valid, anomalous) => {
   it.each(Object.entries(valid))('has no anomaly with %s', (_, history) => {
     expect(check(history().entries).anomalies).toEqual([])
   })
 
-  for (const [kind, plants] of Object.entries<readonly (() => Writing)[]>(planted))
-    for (const [index, plant] of plants.entries())
+  for (const [kind, histories] of Object.entries<readonly (() => Writing)[]>(anomalous))
+    for (const [index, write] of histories.entries())
       it(`with an injected ${kind} (${index + 1}) has exactly that anomaly`, () => {
-        const found = check(plant().entries).anomalies
+        const found = check(write().entries).anomalies
         expect(new Set(found.map((anomaly) => anomaly.kind)), JSON.stringify(found)).toEqual(new Set([kind]))
       })
 })

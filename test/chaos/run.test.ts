@@ -8,7 +8,7 @@ const KINDS = [
   'cut-clients,blips,slow-network,reset,half-open,cut-after-bytes,reassign,replace,damage,client-kill,client-pause',
 ].join()
 
-it('three nodes survive twenty faults without a client-visible anomaly (J06, J09, J19, J21)', async () => {
+it('three nodes survive twenty faults without a client-visible anomaly', async () => {
   const played = await runChaos(20, 134, KINDS, '--kafka', '1', '--libraries', 'kafkajs', '--auth')
   // The failure cases whose ids are in the test title are covered only if these faults were injected.
   expect(played).toEqual(expect.arrayContaining(['pause-controller', 'kill', 'replace', 'split', 'not-transitive']))

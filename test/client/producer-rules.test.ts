@@ -135,7 +135,7 @@ describe('a batch that is rejected', () => {
   })
 
   it.each(['OUT_OF_ORDER_SEQUENCE', 'INVALID_PRODUCER_EPOCH'] as const)(
-    'K38 with %s, because the node lost acknowledged records, fails instead of hiding the loss by retrying with a new producer id',
+    'with %s, because the node lost acknowledged records, fails instead of hiding the loss by retrying with a new producer id',
     async (code) => {
       const producer = tm.producer()
       await producer.send('t', records(numbers(3)))
@@ -148,7 +148,7 @@ describe('a batch that is rejected', () => {
     },
   )
 
-  it('K38 with OUT_OF_ORDER_SEQUENCE after a lost acknowledgement is indeterminate, because it may have been written', async () => {
+  it('with OUT_OF_ORDER_SEQUENCE after a lost acknowledgement is indeterminate, because it may have been written', async () => {
     const producer = tm.producer()
     await producer.send('t', records(numbers(3)))
     broker.produceFault = () => {

@@ -79,7 +79,7 @@ function elect(image: MetadataImage, type: ElectLeadersRequest['type'], topics =
 }
 
 describe('a preferred election', () => {
-  it('gives leadership back to the first replica, once it is in sync (rule 13)', () => {
+  it('gives leadership back to the first replica, once it is in sync', () => {
     const away = fence(orders(3), 1)
     expect(elect(away, 'preferred').partitions[0]?.error?.code).toBe('ELIGIBLE_LEADERS_NOT_AVAILABLE')
     const back = unfence(away, 1)
@@ -139,7 +139,7 @@ describe('a change of min.insync.replicas', () => {
       }),
     )
 
-  it('clears the ELR only once the ISR meets the minimum, because nothing was committed since its members left (K35, rule 10)', () => {
+  it('clears the ELR only once the ISR meets the minimum, because nothing was committed since its members left', () => {
     const image = fence(orders(3, { 'min.insync.replicas': '3' }), 3)
     expect(partitionOf(image)).toMatchObject({ isr: [1, 2], elr: [3] })
     for (const value of ['1', '2']) expect(partitionOf(set(image, value))).toMatchObject({ isr: [1, 2], elr: [] })
@@ -167,7 +167,7 @@ describe('a change of min.insync.replicas', () => {
 })
 
 describe('a reassignment', () => {
-  it('adds replicas, and removes the old ones in the change that adds the new ones to the ISR (rule 14)', () => {
+  it('adds replicas, and removes the old ones in the change that adds the new ones to the ISR', () => {
     const image = orders(4)
     const grown = move(image, [4, 2, 3])
     expect(partitionOf(grown)).toMatchObject({ replicas: [4, 2, 3, 1], addingReplicas: [4], removingReplicas: [1], leader: 1 })
@@ -178,13 +178,13 @@ describe('a reassignment', () => {
     expect(done.leaderEpoch).toBe(partitionOf(grown).leaderEpoch + 1)
   })
 
-  it('starts a new leader epoch when a replica is removed, even if the leader is unchanged (K34)', () => {
+  it('starts a new leader epoch when a replica is removed, even if the leader is unchanged', () => {
     const grown = move(orders(4), [1, 2, 4])
     const done = partitionOf(inSync(grown, [1, 2, 3, 4]))
     expect(done).toMatchObject({ leader: 1, leaderEpoch: partitionOf(grown).leaderEpoch + 1, replicas: [1, 2, 4] })
   })
 
-  it('does not complete with an ISR below the minimum (K34)', () => {
+  it('does not complete with an ISR below the minimum', () => {
     const grown = move(fence(orders(5), 3), [4, 5, 3])
     const half = inSync(grown, [1, 2, 4])
     expect(partitionOf(half).replicas).toEqual([4, 5, 3, 1, 2])

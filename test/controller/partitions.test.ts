@@ -1,5 +1,5 @@
 /**
- * ISR and leader changes when nodes are fenced, shut down or restart. Ids such as K12 and rule numbers in the titles refer to the design.
+ * ISR and leader changes when nodes are fenced, shut down or restart.
  */
 import { describe, expect, it } from 'vitest'
 import { alterPartitions } from '../../controller/metadata/alter-partitions.ts'
@@ -91,7 +91,7 @@ describe('a topic of three replicas', () => {
     expect(after).toMatchObject({ leader: replicas[1], leaderEpoch: leaderEpoch + 1, isr: replicas.slice(1), elr: [] })
   })
 
-  it('keeps a replica eligible if it leaves an ISR below the minimum, and lets it lead alone (K12, rule 10)', () => {
+  it('keeps a replica eligible if it leaves an ISR below the minimum, and lets it lead alone', () => {
     const image = threeReplicas()
     const [first, second, third] = partitionOf(image).replicas as [number, number, number]
     const one = fence(image, first, second)
@@ -102,7 +102,7 @@ describe('a topic of three replicas', () => {
     expect(partitionOf(back)).toMatchObject({ leader: second, isr: [second], elr: [first, third], lastKnownLeader: -1 })
   })
 
-  it('stays leaderless while no complete replica is alive (K15)', () => {
+  it('stays leaderless while no complete replica is alive', () => {
     const image = threeReplicas()
     const [first, second, third] = partitionOf(image).replicas as [number, number, number]
     const shrunk = alter(alter(image, [first, second]).image, [first, second])
@@ -132,7 +132,7 @@ describe('a topic of three replicas', () => {
     expect(partitionOf(grown.image)).toMatchObject({ isr: [first, second], elr: [] })
   })
 
-  it('moves leadership off a node that shuts down, unless no other replica can take over (rule 13)', () => {
+  it('moves leadership off a node that shuts down, unless no other replica can take over', () => {
     const image = threeReplicas()
     const [first, second] = partitionOf(image).replicas as [number, number]
     const retired = commit(image, { records: startControlledShutdown(image, nodeOf(image, first)) })
@@ -149,7 +149,7 @@ describe('ISR changes', () => {
   const image = threeReplicas()
   const [first, second, third] = partitionOf(image).replicas as [number, number, number]
 
-  it('are rejected for a stale leader epoch, a stale partition epoch or a non-leader (K09)', () => {
+  it('are rejected for a stale leader epoch, a stale partition epoch or a non-leader', () => {
     const shrunk = alter(image, [first, second]).image
     expect(alter(shrunk, [first], { partitionEpoch: 0 }).result.error?.code).toBe('INVALID_UPDATE_VERSION')
     const moved = fence(shrunk, first)
@@ -161,7 +161,7 @@ describe('ISR changes', () => {
     expect(alter(image, [first], { leaderEpoch: 9 }).result.error?.code).toBe('NOT_CONTROLLER')
   })
 
-  it('do not add a replica that is fenced, is shutting down or has restarted since (K10, K11)', () => {
+  it('do not add a replica that is fenced, is shutting down or has restarted since', () => {
     const shrunk = alter(image, [first, second]).image
     expect(alter(fence(shrunk, third), [first, second, third]).result.error?.code).toBe('INELIGIBLE_REPLICA')
     const retired = commit(shrunk, { records: startControlledShutdown(shrunk, nodeOf(shrunk, third)) })
@@ -196,7 +196,7 @@ describe('a corrupt or incomplete replica', () => {
     return { image: commit(before, decision), code: decision.response.replicas[0]?.error?.code }
   }
 
-  it('is no longer trusted, and another replica leads (K31)', () => {
+  it('is no longer trusted, and another replica leads', () => {
     const leaders = partitionOf(distrust(image, first).image)
     expect(leaders).toMatchObject({ leader: second, isr: [second, third], elr: [] })
     const eligible = fence(image, second, third)
@@ -204,7 +204,7 @@ describe('a corrupt or incomplete replica', () => {
     expect(partitionOf(distrust(eligible, second).image)).toMatchObject({ leader: first, isr: [first], elr: [third] })
   })
 
-  it('restarts in a new leader epoch, which invalidates its earlier reports (K32)', () => {
+  it('restarts in a new leader epoch, which invalidates its earlier reports', () => {
     const { leaderEpoch } = partitionOf(image)
     expect(partitionOf(distrust(image, third).image)).toMatchObject({ leader: first, isr: [first, second], leaderEpoch: leaderEpoch + 1 })
   })
@@ -217,7 +217,7 @@ describe('a corrupt or incomplete replica', () => {
     expect(distrust(unfence(alone, third), first)).toMatchObject({ code: undefined })
   })
 
-  it('can be reported by its own node, or by the leader of the current epoch (K24)', () => {
+  it('can be reported by its own node, or by the leader of the current epoch', () => {
     const eligible = fence(image, second, third)
     expect(distrust(eligible, second, { nodeId: first }).code).toBeUndefined()
     expect(distrust(eligible, second, { nodeId: third }).code).toBe('FENCED_LEADER_EPOCH')
@@ -251,7 +251,7 @@ describe('a restarted node', () => {
     )
   })
 
-  it('with an older disk image is not trusted as before, and no records are lost (K24)', () => {
+  it('with an older disk image is not trusted as before, and no records are lost', () => {
     const counted = (image: MetadataImage, nodeId: number, starts: number, run: number, changes: object = {}): MetadataImage =>
       restart(image, nodeId, { starts, incarnationId: idOf(100 * nodeId + run), ...changes })
     const made = threeReplicas()
@@ -273,7 +273,7 @@ describe('a restarted node', () => {
     expect(partitionOf(former).elr).toEqual([third])
   })
 
-  it('with an older image of the only replica leaves the partition leaderless until an operator intervenes (K24)', () => {
+  it('with an older image of the only replica leaves the partition leaderless until an operator intervenes', () => {
     const image = unfence(restart(clusterOf(1), 1, { starts: 4, incarnationId: idOf(4) }), 1)
     const created = commit(image, createTopics(image, createRequest('orders'), createContext()))
     expect(partitionOf(created).leader).toBe(1)
@@ -285,7 +285,7 @@ describe('a restarted node', () => {
     expect(() => restart(fence(created, 1), 1, { directoryId: idOf(78) })).toThrow(expect.objectContaining({ code: 'DATA_DIR_INVALID' }))
   })
 
-  it('after an unclean shutdown stays eligible only where no data depended on the page cache (K14)', () => {
+  it('after an unclean shutdown stays eligible only where no data depended on the page cache', () => {
     for (const [durability, elr] of [
       ['fsync', 2],
       ['replicated', 1],

@@ -42,7 +42,7 @@ function snapshotOf(index: number): Message {
 }
 
 describe('a lagging controller', () => {
-  it('J25 installs two snapshots back to back, and ends at the later one', async () => {
+  it('installs two snapshots back to back, and ends at the later one', async () => {
     const store = new MemoryRaftStore()
     const log = await start(new Hub(), 4, { store, contacts: [voter(1)] })
     const names = followNames(log)

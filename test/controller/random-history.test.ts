@@ -287,7 +287,7 @@ class World {
 }
 
 describe('a cluster under random events', () => {
-  it('never elects a replica that lacks committed records, and completes every reassignment once all nodes are back (rules 2, 3, 4, 9, 10, 13, 14)', () => {
+  it('never elects a replica that lacks committed records, and completes every reassignment once all nodes are back', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 5 }),

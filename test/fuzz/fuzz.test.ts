@@ -13,7 +13,7 @@ import { targets } from './targets.ts'
 const corpus = join(dirname(fileURLToPath(import.meta.url)), 'corpus')
 
 function targetOf(run: Target['run'], more: Partial<Target> = {}): Target {
-  return { name: 'planted', what: 'a decoder with a mistake', seeds: () => [Buffer.from('a small seed of some bytes')], run, ...more }
+  return { name: 'faulty', what: 'a decoder with a mistake', seeds: () => [Buffer.from('a small seed of some bytes')], run, ...more }
 }
 
 const options = { executions: 3000, seed: 1, corpus: [] }

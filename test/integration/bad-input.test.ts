@@ -482,7 +482,7 @@ describe('E14 startup failures', () => {
     }
   })
 
-  it('K25 a data directory that is in use: DATA_DIR_LOCKED', async () => {
+  it('a data directory that is in use: DATA_DIR_LOCKED', async () => {
     const dataDir = await mkdtemp(join(tmpdir(), 'tidemark-'))
     try {
       const config = defaultNodeConfig({ dataDir, listen: [{ host: '127.0.0.1', port: 0 }] })

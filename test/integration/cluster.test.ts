@@ -35,7 +35,7 @@ describe('three nodes', () => {
     expect(new Map(cluster.nodes.map(({ nodeId, alive }) => [nodeId, alive]))).toEqual(new Map([1, 2, 3].map((nodeId) => [nodeId, true])))
   })
 
-  it('keep working while one is down, and that node catches up when it restarts (K37)', async () => {
+  it('keep working while one is down, and that node catches up when it restarts', async () => {
     const made = await clusterOf(3)
     await startAll(made)
     const tm = await client(...made)
@@ -159,7 +159,7 @@ describe('a controller that was removed from the quorum', () => {
 })
 
 describe('a node of one cluster', () => {
-  it('is rejected by another cluster (K26)', async () => {
+  it('is rejected by another cluster', async () => {
     const [home] = (await clusterOf(1, { voters: [] })) as [TestNode]
     await home.start()
     await home.stop()

@@ -111,7 +111,7 @@ class Traffic {
 }
 
 describe('a group in a cluster', () => {
-  it('loses no acknowledged commit, and no offset decreases, when its coordinator is killed or paused (K41, J24)', async () => {
+  it('loses no acknowledged commit, and no offset decreases, when its coordinator is killed or paused', async () => {
     const { cluster, calls } = await start()
     const members = ['a', 'b', 'c'].map((memberId) => new TestMember(calls, memberId))
     await settle(...members)

@@ -113,7 +113,7 @@ describe('members of a group', () => {
     expect(members[2]?.names).toHaveLength(1)
   })
 
-  it('lose their partitions when their session times out, and their later requests are rejected (K41)', async () => {
+  it('lose their partitions when their session times out, and their later requests are rejected', async () => {
     const { node, calls } = await start({ config: { groups: { sessionTimeoutMinMs: 100 } } })
     await createTopics(node, { orders: 2 })
     const silent = new TestMember(calls, 'silent', { sessionTimeoutMs: 5000 })

@@ -12,7 +12,7 @@ afterEach(() => {
   disk = undefined
 })
 
-it('K13 loses no acknowledged record in three power cuts', async (context) => {
+it('loses no acknowledged record in three power cuts', async (context) => {
   disk = CuttableDisk.make()
   if (disk === undefined) return context.skip(NEEDS)
   expect(await cutPower(disk, { seed: 1, cuts: 3 })).toMatchObject({ cuts: 3, problems: [] })

@@ -24,7 +24,7 @@ afterEach(async () => {
   await rm(path, { recursive: true, force: true })
 })
 
-it('J14 stray logs are left unchanged and logged at every start, and survive creation and deletion of a topic with their name', async () => {
+it('stray logs are left unchanged and logged at every start, and survive creation and deletion of a topic with their name', async () => {
   // Simulates metadata that is older than the logs: a partition directory with an unknown topic id.
   const stray = join(path, 'topics/ghost-0')
   await cp(join(path, 'topics/orders-0'), stray, { recursive: true })
@@ -60,7 +60,7 @@ it('J14 stray logs are left unchanged and logged at every start, and survive cre
   expect(await keptContents()).toEqual([...before.values()])
 })
 
-it('J14 if the quorum state is lost, the node refuses to start as a new cluster and leaves its logs unchanged', async () => {
+it('if the quorum state is lost, the node refuses to start as a new cluster and leaves its logs unchanged', async () => {
   await rm(join(path, 'controller'), { recursive: true })
   const before = await digestsOf(join(path, 'topics'))
   await expect(startTidemark({ storage: { path } })).rejects.toMatchObject({ code: expect.stringMatching(/DATA_DIR_INVALID|CORRUPT_LOG/) })

@@ -60,7 +60,7 @@ describe('a data directory', () => {
     expect(again.owner.identity).toEqual({ ...claimed, clusterId: CLUSTER, claimedBy: 'n2:9092' })
   })
 
-  it('K24 persists its start count before reporting it, and takes a new identity when it is found to be stale', async () => {
+  it('persists its start count before reporting it, and takes a new identity when it is found to be stale', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     const { directoryId } = await dir.owner.claim(1)
@@ -145,7 +145,7 @@ describe('a data directory', () => {
     },
   )
 
-  it('K25 has one holder at a time', async () => {
+  it('has one holder at a time', async () => {
     const world = createWorld()
     const dir = await openDir(world)
     await expect(openDir(world)).rejects.toMatchObject({ code: 'DATA_DIR_LOCKED' })

@@ -108,7 +108,7 @@ describe('reading corrupt data', () => {
   it.each([
     ['a value', 300],
     ['the leader epoch', 15],
-  ])('K31 rejects and reports a batch with a flipped bit in %s, and returns the batches before it', async (_what, inBatch) => {
+  ])('rejects and reports a batch with a flipped bit in %s, and returns the batches before it', async (_what, inBatch) => {
     const [first] = await log.read(0, 1, 1)
     const batchBytes = first?.length ?? 0
     await flipBit(world.files, segment(0), 2 * batchBytes + inBatch)

@@ -22,7 +22,7 @@ const openSlow = async (): Promise<PartitionLog> => {
 }
 
 it.each(Array.from({ length: SEEDS }, (_, seed) => seed))(
-  'J27 a timestamp lookup during retention always returns the first remaining record at or after the time: seed %i',
+  'a timestamp lookup during retention always returns the first remaining record at or after the time: seed %i',
   async (seed) => {
     const log = await openSlow()
     const chance = chanceOf(seed + 1)

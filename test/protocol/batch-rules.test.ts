@@ -182,7 +182,7 @@ describe('a produced batch is refused', () => {
     ['transactional, without a producer id', 0x10],
     ['a control batch', 0x20],
     ['cleaned', 0x40],
-  ])('that claims to be %s: those are not accepted from producers (J02)', (_what, bit) => {
+  ])('that claims to be %s: those are not accepted from producers', (_what, bit) => {
     const batch = batchOf(SOUND)
     batch.writeInt16BE(batch.readInt16BE(AT.attributes) | bit, AT.attributes)
     renewChecksum(batch)

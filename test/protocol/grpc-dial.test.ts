@@ -10,7 +10,7 @@ import { nodeClock } from '../../runtime/node.ts'
 import { startTidemark } from '../../testing/index.ts'
 import { TcpProxy } from '../integration/tcp-proxy.ts'
 
-it('J23 a connection to a node that accepts it but stays silent is abandoned, and the next call reconnects', async () => {
+it('a connection to a node that accepts it but stays silent is abandoned, and the next call reconnects', async () => {
   const mute = net.createServer(() => {}).listen(0, '127.0.0.1')
   await once(mute, 'listening')
   const client = dialGrpc(`127.0.0.1:${(mute.address() as net.AddressInfo).port}`, CHANNEL_OPTIONS, nodeClock)

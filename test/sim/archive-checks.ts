@@ -23,7 +23,7 @@ import { isCompacted } from '../../protocol/topic-config.ts'
 import type { SimCluster } from './cluster.ts'
 import type { Life } from './node.ts'
 import { Broken, must } from './oracles.ts'
-import { HEAL_MS } from './peace.ts'
+import { HEAL_MS } from './recovery-checks.ts'
 import { HEADER_BYTES, PointChecks } from './point-checks.ts'
 import type { LedgerRecord, PartitionLedger, TransactionLedger } from './transaction-ledger.ts'
 

@@ -69,7 +69,7 @@ export class Faults {
   readonly #kinds: readonly Fault[]
   readonly #failingDisks = new Set<SimDisk>()
   count = 0
-  #isPeace = false
+  #isRecoveryPhase = false
   #withoutDisk: SimNode | undefined
   /** The node that must not start because its files are being damaged. */
   #beingDamaged: SimNode | undefined
@@ -123,7 +123,7 @@ export class Faults {
   /** Repairs all faults and starts the recovery phase. */
   heal(): void {
     const { cluster } = this
-    this.#isPeace = true
+    this.#isRecoveryPhase = true
     cluster.trace.say('!', 'all is well')
     cluster.network.heal()
     cluster.network.slowness = 1
@@ -170,7 +170,7 @@ export class Faults {
     if (!node.isUp) return
     this.cluster.trace.say(`n${node.nodeId}`, 'STOPPING')
     const stopped = (): void => {
-      if (this.#isPeace && !isAlive(node)) this.start(node)
+      if (this.#isRecoveryPhase && !isAlive(node)) this.start(node)
     }
     node.stop().then(stopped, (error: unknown) => {
       // A node must report a disk that fails during its shutdown.
@@ -265,7 +265,7 @@ export class Faults {
     loseRecords(node.disk, chance).then(
       () => {
         this.#beingDamaged = undefined
-        if (this.#isPeace || chance() < 0.5) this.start(node)
+        if (this.#isRecoveryPhase || chance() < 0.5) this.start(node)
       },
       (error: unknown) => cluster.oracles.broke(`cannot damage the disk: ${reasonOf(error)}`),
     )
@@ -288,7 +288,7 @@ export class Faults {
       await tm.admin.cluster.electLeaders([{ topic: topic.name, partitions: [0] }])
       const { life } = node
       process.timers.after(between(this.chance, 0, 25), () => {
-        if (node.life !== life || this.#isPeace) return
+        if (node.life !== life || this.#isRecoveryPhase) return
         cluster.trace.say(`n${node.nodeId}`, 'LED, AND DIES')
         if (this.chance() < 0.5) node.kill()
         else node.losePower()

@@ -16,7 +16,7 @@ import { type RecordView, readRecords } from '../../protocol/batch-reader.ts'
 import { DEAD_HEADERS, deadLetterTopic } from '../../protocol/dead-letters.ts'
 import { between, type Chance, streamOf } from '../support/random.ts'
 import { SIM_CONFIG, type SimClient, type SimCluster } from './cluster.ts'
-import { batchesOf } from './peace.ts'
+import { batchesOf } from './recovery-checks.ts'
 
 const QUEUE = { topic: 'jobs', group: 'accountants' }
 const POISON_MAX = 2

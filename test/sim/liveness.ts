@@ -6,7 +6,7 @@
 import type { SimCluster } from './cluster.ts'
 import type { SimNode } from './node.ts'
 import { Broken } from './oracles.ts'
-import { HEAL_MS } from './peace.ts'
+import { HEAL_MS } from './recovery-checks.ts'
 
 /** How long the cluster must not write. It is longer than a node's session and than the periods of retention, compaction and archiving. */
 const QUIET_MS = 2000

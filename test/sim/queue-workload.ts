@@ -21,7 +21,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Ordering } from '../../protocol/queue-policy.ts'
 import { between, type Chance, pick, streamOf } from '../support/random.ts'
 import type { SimClient, SimCluster } from './cluster.ts'
-import { batchesOf } from './peace.ts'
+import { batchesOf } from './recovery-checks.ts'
 
 const GROUP = 'crew'
 const WORKERS_MAX = 5

@@ -11,7 +11,7 @@ import { ACCOUNTING_CONFIG, JobAccounting } from './job-accounting.ts'
 import { SimKafkaProducer } from './kafka-producer.ts'
 import { checkLiveness } from './liveness.ts'
 import { Operator } from './operator.ts'
-import { checkGroupPeace, checkPeace, checkQueuePeace } from './peace.ts'
+import { checkGroupRecovery, checkRecovery, checkQueueRecovery } from './recovery-checks.ts'
 import { QueueWorkload } from './queue-workload.ts'
 import { checkRestore } from './restored-cluster.ts'
 import { between, streamOf } from '../support/random.ts'
@@ -162,10 +162,10 @@ async function play(
   accounting?.stop()
   transactions?.stop()
   archive?.stop()
-  await checkPeace(cluster, history, TOPICS)
-  if (group !== undefined) await checkGroupPeace(cluster, group)
-  if (queue !== undefined) await checkQueuePeace(cluster, queue)
-  if (accounting !== undefined) await checkQueuePeace(cluster, accounting)
+  await checkRecovery(cluster, history, TOPICS)
+  if (group !== undefined) await checkGroupRecovery(cluster, group)
+  if (queue !== undefined) await checkQueueRecovery(cluster, queue)
+  if (accounting !== undefined) await checkQueueRecovery(cluster, accounting)
   await transactions?.checkFinal()
   await archive?.checkFinal(TOPICS)
   await checkLiveness(cluster)

@@ -152,7 +152,7 @@ describe('the shards of a node', () => {
     expect(() => shards.existingShardOf('c')).toThrow(expect.objectContaining({ code: 'COORDINATOR_NOT_AVAILABLE' }))
   })
 
-  it('keep the state loaded for the latest leader epoch, even if an older load finishes later (K42)', async () => {
+  it('keep the state loaded for the latest leader epoch, even if an older load finishes later', async () => {
     const { shards, logs, partition, activated, time } = setUp()
     shards.review()
     const first = shards.existingShardOf('c')

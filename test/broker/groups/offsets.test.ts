@@ -170,7 +170,7 @@ describe('a commit by a member', () => {
     expect(made.offset()).toBe(1)
   })
 
-  it('may be repeated, and does not move the offset backwards (J24, K41)', () => {
+  it('may be repeated, and does not move the offset backwards', () => {
     const made = group()
     made.beat({ memberId: 'a' })
     made.commit('a', { offset: 5 })
@@ -216,7 +216,7 @@ describe('a commit without a member', () => {
   })
 })
 
-describe('offsets of a topic that was created again (K29)', () => {
+describe('offsets of a topic that was created again', () => {
   it('are not inherited', () => {
     const made = group({ orders: 1 })
     made.commit('', { offset: 4 })

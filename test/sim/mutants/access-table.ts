@@ -8,7 +8,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'broker/records/operations/fetch.ts',
     find: "this.#context.access.check('read', 'topic', entry.topic)",
     replace: '',
-    tests: ['test/integration/auth/rights.test.ts'],
+    tests: ['test/integration/auth/permissions.test.ts'],
   },
   {
     id: 'AC01',

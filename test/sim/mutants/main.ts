@@ -74,9 +74,9 @@ function verdictOf({ kind, where, what }: Outcome): string {
 }
 
 function publish({ id, what, file }: Mutant, outcome: Outcome, seconds: number): void {
-  const others = readPublishedResults().planted.filter((one) => one.id !== id && MUTANTS.some((mutant) => mutant.id === one.id))
+  const others = readPublishedResults().killed.filter((one) => one.id !== id && MUTANTS.some((mutant) => mutant.id === one.id))
   const killed = outcome.kind === 'failed' ? [{ id, what, file, noticedBy: outcome.where, how: outcome.what, seconds, commit }] : []
-  writePublishedResults({ planted: [...others, ...killed] })
+  writePublishedResults({ killed: [...others, ...killed] })
 }
 
 async function inParallel<Item>(items: readonly Item[], work: (item: Item) => Promise<void>): Promise<void> {

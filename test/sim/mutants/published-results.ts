@@ -3,7 +3,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 export interface PublishedResults {
-  readonly planted: readonly {
+  readonly killed: readonly {
     readonly id: string
     readonly what: string
     readonly file: string
@@ -19,10 +19,10 @@ export interface PublishedResults {
 const PATH = join(import.meta.dirname, '../../../docs/mutants.json')
 
 export function readPublishedResults(): PublishedResults {
-  return existsSync(PATH) ? (JSON.parse(readFileSync(PATH, 'utf8')) as PublishedResults) : { planted: [] }
+  return existsSync(PATH) ? (JSON.parse(readFileSync(PATH, 'utf8')) as PublishedResults) : { killed: [] }
 }
 
-export function writePublishedResults({ planted }: PublishedResults): void {
-  const sorted = planted.toSorted((a, b) => (a.id < b.id ? -1 : 1))
-  writeFileSync(PATH, `${JSON.stringify({ planted: sorted }, undefined, 2)}\n`)
+export function writePublishedResults({ killed }: PublishedResults): void {
+  const sorted = killed.toSorted((a, b) => (a.id < b.id ? -1 : 1))
+  writeFileSync(PATH, `${JSON.stringify({ killed: sorted }, undefined, 2)}\n`)
 }

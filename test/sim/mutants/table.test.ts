@@ -29,7 +29,7 @@ it('every known bug, M01 to M42, has a mutant', () => {
 })
 
 it('every mutant is recorded as detected (to update: `npm run sim:mutants -- --publish <id>`)', () => {
-  const { planted: detected } = readPublishedResults()
+  const { killed: detected } = readPublishedResults()
   const nameOf = ({ id, what, file }: (typeof detected)[number] | (typeof MUTANTS)[number]): string => `${id} ${what} (${file})`
   expect(detected.map(nameOf).sort()).toEqual(MUTANTS.map(nameOf).sort())
 })

@@ -92,7 +92,7 @@ describe.each([
   ['was stopped and has left the ISR and ELR', { isCounted: false, isClean: true }],
 ])('a replica that %s', (_, how) => {
   it.each(WRONG.flatMap(([what, change]) => [0, 5].map((later) => [what, later, change] as const)))(
-    'K33 catches up when its checkpoint claims that the log %s, after %i more records',
+    'catches up when its checkpoint claims that the log %s, after %i more records',
     (_what, later, change) =>
       play(COLD, async (s) => {
         const victim = await withDamaged(s, { ...how, later }, (node) => rewrite(node, change))
@@ -101,7 +101,7 @@ describe.each([
   )
 })
 
-it("K23 K33 a replica that ends before its leader's log start offset catches up", () =>
+it("a replica that ends before its leader's log start offset catches up", () =>
   play(COLD, async (s) => {
     const victim = await withDamaged(s, { isCounted: false, isClean: false, later: 4 }, async (node) => {
       const path = `${DIRECTORY}/checkpoint.json`
@@ -118,7 +118,7 @@ it("K23 K33 a replica that ends before its leader's log start offset catches up"
     s.acceptLoss()
   }))
 
-it('K33 a replica whose corruption is detected after a truncation is replicated again', () =>
+it('a replica whose corruption is detected after a truncation is replicated again', () =>
   play({ ...COLD, configs: { 'min.insync.replicas': '1' } }, async (s) => {
     const [a, b, c] = s.nodesByController as [number, number, number]
     await s.place(a, b, c)

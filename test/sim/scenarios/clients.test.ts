@@ -13,7 +13,7 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 const ALL = 1 + DUPLICATE_WINDOW + 3
 
 describe('a producer whose leader dies', () => {
-  it('K38 retries batches that were committed but not acknowledged, without duplicates or reordering', () =>
+  it('retries batches that were committed but not acknowledged, without duplicates or reordering', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = s.nodesByController as [number, number, number]
       await s.place(a, b, c)
@@ -36,7 +36,7 @@ describe('a producer whose leader dies', () => {
       expect(s.history.sends.map(({ offset }) => offset)).toEqual(Array.from({ length: ALL }, (_, offset) => offset))
     }))
 
-  it('K38 resends uncommitted batches to the new leader, without duplicates or reordering', () =>
+  it('resends uncommitted batches to the new leader, without duplicates or reordering', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = s.nodesByController as [number, number, number]
       await s.place(a, b, c)
@@ -54,7 +54,7 @@ describe('a producer whose leader dies', () => {
 })
 
 describe('a topic that is deleted and recreated with the same name', () => {
-  it('K29 shares no records or readers with the old topic', () =>
+  it('shares no records or readers with the old topic', () =>
     play({}, async (s) => {
       const writer = s.cluster.openClient('w1').tm.producer({ deliveryTimeout: '20s' })
       const outcomes: { readonly value: string; readonly topicId: string; readonly offset: number }[] = []
@@ -105,7 +105,7 @@ describe('a topic that is deleted and recreated with the same name', () => {
       s.writtenElsewhere(now)
     }))
 
-  it('K29 rejects requests that were in flight to the old topic', () =>
+  it('rejects requests that were in flight to the old topic', () =>
     play({}, async (s) => {
       const { network } = s.cluster
       const { tm } = s.cluster.openClient('old')

@@ -64,7 +64,7 @@ describe("a bit flip in a leader's log", () => {
     ['a length', LENGTH],
     ['an offset', BASE_OFFSET],
     ['a leader epoch', LEADER_EPOCH],
-  ])('K31 in %s reaches no follower: leadership moves, and the replica is rebuilt', (_what, inBatch) =>
+  ])('in %s reaches no follower: leadership moves, and the replica is rebuilt', (_what, inBatch) =>
     play({ nodeCount: 4, ...COLD }, async (s) => {
       const [leader, , away] = await placeApart(s)
       await sendOneByOne(s, 3)
@@ -82,7 +82,7 @@ describe("a bit flip in a leader's log", () => {
     }),
   )
 
-  it('K31 reaches no consumer, which continues on the new leader', () =>
+  it('reaches no consumer, which continues on the new leader', () =>
     play({ nodeCount: 4, ...COLD }, async (s) => {
       const [leader] = await placeApart(s)
       await sendOneByOne(s, 6)
@@ -96,7 +96,7 @@ describe("a bit flip in a leader's log", () => {
       await untilRebuilt(s, leader, 6)
     }))
 
-  it('K31 is reported and the replica kept while no other complete replica is up, and intact records are served', () =>
+  it('is reported and the replica kept while no other complete replica is up, and intact records are served', () =>
     play({ nodeCount: 5, ...COLD }, async (s) => {
       const [leader, b, c] = await placeApart(s)
       await sendOneByOne(s, 6)
@@ -115,7 +115,7 @@ describe("a bit flip in a leader's log", () => {
       await untilRebuilt(s, leader, 6)
     }))
 
-  it("K31 does not block a group's offsets: leadership moves away from the unreadable replica", () =>
+  it("does not block a group's offsets: leadership moves away from the unreadable replica", () =>
     play({ ...COLD, nodeCount: 4 }, async (s) => {
       const reader = new GroupReader(s)
       reader.begin()
@@ -140,7 +140,7 @@ describe("a bit flip in a leader's log", () => {
 })
 
 describe("a bit flip in a follower's log", () => {
-  it('K32 is detected within a scrub period, and the replica is rebuilt', () =>
+  it('is detected within a scrub period, and the replica is rebuilt', () =>
     play({ nodeCount: 4, ...COLD, config: { scrubPeriodMs: 5000 } }, async (s) => {
       const [leader, follower] = await placeApart(s)
       await sendOneByOne(s, 6)
@@ -157,7 +157,7 @@ describe("a bit flip in a follower's log", () => {
       expect(s.countOf('replica.damaged')).toBe(1)
     }))
 
-  it('K32 is repaired even if it is the only follower and min.insync.replicas is 2', () =>
+  it('is repaired even if it is the only follower and min.insync.replicas is 2', () =>
     play({ nodeCount: 4, ...COLD, replicas: 2, configs: { 'min.insync.replicas': '2' }, config: { scrubPeriodMs: 2000 } }, async (s) => {
       const [a, b] = s.nodesByController as [number, number]
       await s.place(a, b)
@@ -172,7 +172,7 @@ describe("a bit flip in a follower's log", () => {
 
 describe('a corrupt replica that has just caught up', () => {
   it.each(['its node', 'the controller'])(
-    'K32 is not wiped while it may be in the ISR, although %s has not yet learned that it is in sync',
+    'is not wiped while it may be in the ISR, although %s has not yet learned that it is in sync',
     (who) =>
       play({ nodeCount: 5, ...COLD, replicas: 2, configs: { 'min.insync.replicas': '1' } }, async (s) => {
         await s.place(4, 5)
@@ -203,7 +203,7 @@ describe('a corrupt replica that has just caught up', () => {
 })
 
 describe('files of a node that was killed', () => {
-  it('K33 get their missing or mismatched indexes rebuilt', () =>
+  it('get their missing or mismatched indexes rebuilt', () =>
     play({ nodeCount: 4, ...COLD, configs: { 'segment.ms': '1s', 'index.interval.bytes': '512B' } }, async (s) => {
       const [, follower] = await placeApart(s)
       for (let round = 0; round < 4; round++) {
@@ -223,7 +223,7 @@ describe('files of a node that was killed', () => {
       expect(s.countOf('replica.damaged')).toBe(0)
     }))
 
-  it('K33 that lost durable data are not silently truncated: the replica leaves the ISR and ELR and is rebuilt', () =>
+  it('that lost durable data are not silently truncated: the replica leaves the ISR and ELR and is rebuilt', () =>
     play({ nodeCount: 4, ...COLD, configs: { 'min.insync.replicas': '3' } }, async (s) => {
       const [leader, follower, other] = await placeApart(s)
       await sendOneByOne(s, 6)
@@ -240,7 +240,7 @@ describe('files of a node that was killed', () => {
       expect([leader, other].map((node) => s.replicaOn(node).log.logEndOffset)).toEqual([6, 6])
     }))
 
-  it('K33 that end in a partial, unacknowledged batch are truncated there', () =>
+  it('that end in a partial, unacknowledged batch are truncated there', () =>
     play({ nodeCount: 4, ...COLD }, async (s) => {
       const [, follower] = await placeApart(s)
       await sendOneByOne(s, 6)
@@ -261,7 +261,7 @@ describe('an unreadable sector', () => {
     disk.files.inject({ operation: 'read', code: 'EIO', pathEnd: SEGMENT })
   }
 
-  it("K31 in a leader's log does not block consumers: leadership moves, and the replica is rebuilt", () =>
+  it("in a leader's log does not block consumers: leadership moves, and the replica is rebuilt", () =>
     play({ nodeCount: 4, ...COLD }, async (s) => {
       const [leader] = await placeApart(s)
       await sendOneByOne(s, 6)
@@ -274,7 +274,7 @@ describe('an unreadable sector', () => {
       expect(s.state.leaderEpoch).toBeGreaterThan(leaderEpoch)
     }))
 
-  it("K31 in a leader's log is detected by a follower's fetch", () =>
+  it("in a leader's log is detected by a follower's fetch", () =>
     play({ nodeCount: 4, ...COLD }, async (s) => {
       const [leader, , away] = await placeApart(s)
       away.kill()
@@ -287,7 +287,7 @@ describe('an unreadable sector', () => {
       expect(s.countOf('replica.damaged', away.nodeId)).toBe(0)
     }))
 
-  it("K32 in a follower's log is detected within a scrub period", () =>
+  it("in a follower's log is detected within a scrub period", () =>
     play({ nodeCount: 4, ...COLD, config: { scrubPeriodMs: 5000 } }, async (s) => {
       const [, follower] = await placeApart(s)
       await sendOneByOne(s, 6)
@@ -296,7 +296,7 @@ describe('an unreadable sector', () => {
       await untilRebuilt(s, follower, 6)
     }))
 
-  it('K33 does not prevent the node from starting, or its other partitions from joining the ISR', () =>
+  it('does not prevent the node from starting, or its other partitions from joining the ISR', () =>
     play({ nodeCount: 4, ...COLD }, async (s) => {
       const [, follower] = await placeApart(s)
       await s.cluster.run(s.admin.createTopic('other', { partitions: 1, replicas: 4 }))

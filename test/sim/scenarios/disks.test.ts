@@ -29,7 +29,7 @@ function putBack(node: SimNode, image: DiskImage): void {
 }
 
 describe('a node that restarts from an older image of its disk', () => {
-  it('K24 taken in an earlier incarnation stays out of the ISR and ELR until it catches up, and is not elected', () =>
+  it('taken in an earlier incarnation stays out of the ISR and ELR until it catches up, and is not elected', () =>
     play(TWO_COPIES, async (s) => {
       await s.place(4, 5)
       const [leader, node] = [s.node(4), s.node(5)]
@@ -55,7 +55,7 @@ describe('a node that restarts from an older image of its disk', () => {
       expect(s.replicaOn(node).log.logEndOffset).toBe(6)
     }))
 
-  it('K24 taken in the latest incarnation is detected by the leader before it can be elected', () =>
+  it('taken in the latest incarnation is detected by the leader before it can be elected', () =>
     play(TWO_COPIES, async (s) => {
       await s.place(4, 5)
       const [leader, node] = [s.node(4), s.node(5)]
@@ -83,7 +83,7 @@ describe('a node that restarts from an older image of its disk', () => {
   it.each([
     ['taken in an earlier incarnation', true],
     ['taken in the latest incarnation', false],
-  ])('K24 %s is rejected as a controller, and can rejoin as a new member', (_when, isEarlier) =>
+  ])('%s is rejected as a controller, and can rejoin as a new member', (_when, isEarlier) =>
     play({}, async (s) => {
       const [first, , active] = s.nodesByController as [number, number, number]
       const node = s.node(first)
@@ -119,7 +119,7 @@ describe('a node that restarts from an older image of its disk', () => {
     }),
   )
 
-  it('K24 taken in an earlier incarnation does not help elect a controller that lacks committed entries', () =>
+  it('taken in an earlier incarnation does not help elect a controller that lacks committed entries', () =>
     play({}, async (s) => {
       const [node, behind, active] = s.nodesByController.map((id) => s.node(id)) as [SimNode, SimNode, SimNode]
       const image = await s.cluster.run(node.disk.image())
@@ -169,7 +169,7 @@ async function joinAnew(s: Scenario, node: SimNode): Promise<void> {
 }
 
 describe('a second process of a node', () => {
-  it('K25 with the same id and another directory is rejected while the first process is running', () =>
+  it('with the same id and another directory is rejected while the first process is running', () =>
     play({ nodeCount: 4, controllerCount: 3 }, async (s) => {
       await s.place(4, 1, 2)
       const epoch = s.cluster.image.nodes.get(4)?.nodeEpoch
@@ -189,7 +189,7 @@ describe('a second process of a node', () => {
       twin.kill()
     }))
 
-  it("K25 with a controller's id and another directory does not replace it as a voter while it is running", () =>
+  it("with a controller's id and another directory does not replace it as a voter while it is running", () =>
     play({}, async (s) => {
       const [first, ...others] = s.nodesByController.map((id) => s.node(id)) as [SimNode, SimNode, SimNode]
       for (const node of [first, s.cluster.activeController as SimNode]) {
@@ -217,7 +217,7 @@ describe('a second process of a node', () => {
       await s.send(2)
     }))
 
-  it('K25 with a copy of the directory replaces the first process, which is then fenced', () =>
+  it('with a copy of the directory replaces the first process, which is then fenced', () =>
     play({ ...TWO_COPIES }, async (s) => {
       await s.place(4, 5)
       await s.send(3)

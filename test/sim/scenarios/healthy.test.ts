@@ -18,7 +18,7 @@ async function checkProgress(s: Scenario, reader: GroupReader): Promise<void> {
 }
 
 describe('a cluster without faults', () => {
-  it(`J04 stalls no producer or consumer, returns only valid offsets and loses nothing for ${MINUTES} minutes`, () =>
+  it(`stalls no producer or consumer, returns only valid offsets and loses nothing for ${MINUTES} minutes`, () =>
     play({ seed: 4, configs: { 'segment.ms': '20s' } }, async (s) => {
       const { leaderEpoch } = s.state
       s.follow()

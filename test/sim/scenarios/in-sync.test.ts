@@ -34,7 +34,7 @@ async function rejoining(s: Scenario, [a, b, c]: readonly number[]): Promise<Hol
 }
 
 describe('a replica', () => {
-  it('K07 that is removed and added back empty does not join the ISR on its old progress, even if the leader learns of both changes at once', () =>
+  it('that is removed and added back empty does not join the ISR on its old progress, even if the leader learns of both changes at once', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
       await s.send(5)
@@ -59,7 +59,7 @@ describe('a replica', () => {
       expect(isCountedTooSoon).toBe(false)
     }))
 
-  it('K08 that the controller added to the ISR is required for commits, even if the response is lost and the leader dies', () =>
+  it('that the controller added to the ISR is required for commits, even if the response is lost and the leader dies', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
       const isrRequests = await rejoining(s, [a, b, c])
@@ -83,7 +83,7 @@ describe('a replica', () => {
       await s.cluster.run(sent)
     }))
 
-  it('K09 that the controller has fenced is not added back by a stale ISR request', () =>
+  it('that the controller has fenced is not added back by a stale ISR request', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c, controller] = await apart(s)
       const isrRequests = await rejoining(s, [a, b, c])
@@ -101,8 +101,8 @@ describe('a replica', () => {
     }))
 
   it.each([
-    ['K10 whose node is shutting down', 'stops'],
-    ['K11 whose node has restarted since its last fetch', 'restarts'],
+    ['whose node is shutting down', 'stops'],
+    ['whose node has restarted since its last fetch', 'restarts'],
   ])('%s is not added to the ISR, and does not block writes', (_what, happening) =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
@@ -133,7 +133,7 @@ describe('a replica', () => {
 })
 
 describe('a leader', () => {
-  it('K18 that reaches its followers but not the controller is replaced, and acknowledges no further writes', () =>
+  it('that reaches its followers but not the controller is replaced, and acknowledges no further writes', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c, controller] = await apart(s)
       s.follow()
@@ -157,7 +157,7 @@ describe('a leader', () => {
       await s.untilInSync(a, b, c)
     }))
 
-  it('K16 K19 that is partitioned from its followers acknowledges nothing, and has each record once after they return', () =>
+  it('that is partitioned from its followers acknowledges nothing, and has each record once after they return', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
       await s.send(3)
@@ -177,7 +177,7 @@ describe('a leader', () => {
       expect(leader.log.logEndOffset).toBe(5)
     }))
 
-  it('K20 keeps a follower in the ISR while the link to it flaps', () =>
+  it('keeps a follower in the ISR while the link to it flaps', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
       s.producer().start([TOPIC], 20)
@@ -209,7 +209,7 @@ describe('health', () => {
     return broker === undefined ? ['gone'] : nodeHealth(createRequestContext(), broker).reasons.map(({ code }) => code)
   }
 
-  it('J20 reports a lagging replica, although all nodes are up and reach the controller', () =>
+  it('reports a lagging replica, although all nodes are up and reach the controller', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c, controller] = await apart(s)
       const all = [a, b, c, controller]
@@ -225,14 +225,14 @@ describe('health', () => {
       await s.until('all is well', () => all.every((id) => reasonsOf(s, id).length === 0))
     }))
 
-  it('J20 fails on a node that is partitioned only from the active controller', () =>
+  it('fails on a node that is partitioned only from the active controller', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [, , c, controller] = await apart(s)
       s.cut(c, [controller])
       await s.until('it says so itself', () => reasonsOf(s, c).some((code) => code === 'FENCED' || code === 'NO_CONTROLLER'))
     }))
 
-  it('J20 tracks link outages of 1 to 200 ms: healthy means fully replicated', { timeout: 60_000 + BLIPS * 50 }, () =>
+  it('tracks link outages of 1 to 200 ms: healthy means fully replicated', { timeout: 60_000 + BLIPS * 50 }, () =>
     play({ nodeCount: 4, seed: 20 }, async (s) => {
       const [a, b, c, controller] = await apart(s)
       const all = [a, b, c, controller]
@@ -259,7 +259,7 @@ describe('health', () => {
 })
 
 describe('a controller', () => {
-  it('K28 that dies after an ISR expansion, before the leader learns of it, is replaced by one that has the change', () =>
+  it('that dies after an ISR expansion, before the leader learns of it, is replaced by one that has the change', () =>
     play({ nodeCount: 5 }, async (s) => {
       const [a, b, c] = await apart(s)
       const controller = s.nodesByController.at(-1) as number
@@ -281,7 +281,7 @@ describe('a controller', () => {
       expect(leader.log.logEndOffset).toBe(6)
     }))
 
-  it('K28 that dies before it handles an ISR request does not block the leader, which retries on the next controller', () =>
+  it('that dies before it handles an ISR request does not block the leader, which retries on the next controller', () =>
     play({ nodeCount: 5 }, async (s) => {
       const [a, b, c] = await apart(s)
       const controller = s.nodesByController.at(-1) as number
@@ -297,7 +297,7 @@ describe('a controller', () => {
 })
 
 describe('a partition', () => {
-  it('K34 that is reassigned away from its leader under load keeps the minimum ISR throughout, and loses nothing', () =>
+  it('that is reassigned away from its leader under load keeps the minimum ISR throughout, and loses nothing', () =>
     play({ nodeCount: 5 }, async (s) => {
       const [a, b, c, d] = s.nodesByController as [number, number, number, number]
       await s.place(a, b, c)
@@ -317,7 +317,7 @@ describe('a partition', () => {
       await s.advance(300)
     }))
 
-  it('K35 whose min.insync.replicas changes commits only when the ISR reaches the new value', () =>
+  it('whose min.insync.replicas changes commits only when the ISR reaches the new value', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
       const setMin = (value: string): Promise<void> =>

@@ -26,7 +26,7 @@ async function votersOf(s: Scenario): Promise<number[]> {
 }
 
 describe('a node that joins', () => {
-  it.each(MOMENTS)('J27 and dies %i ms later can be taken out, and the membership takes the next one', (momentMs) =>
+  it.each(MOMENTS)('and dies %i ms later can be taken out, and the membership takes the next one', (momentMs) =>
     play({ seed: momentMs + 1 }, async (s) => {
       await s.send(3)
       const node = joining(s, NEWCOMER)
@@ -139,7 +139,7 @@ describe('a controller that was away', () => {
   it.each([
     ['before another one was taken out', 'before'],
     ['after another one was taken out, and before it was let in anew', 'after'],
-  ])('J09 since %s follows that one with its new disk when it comes back', (_what, moment) =>
+  ])('since %s follows that one with its new disk when it comes back', (_what, moment) =>
     play({ nodeCount: 5 }, async (s) => {
       const [away, replaced] = s.nodesByController.map((id) => s.node(id)) as [SimNode, SimNode]
       s.cluster.isSupervised = () => false

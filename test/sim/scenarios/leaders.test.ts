@@ -13,7 +13,7 @@ async function apart(s: Scenario): Promise<[number, number, number]> {
 }
 
 describe('a leader that was replaced', () => {
-  it('K17 while paused acknowledges nothing when it resumes, and truncates its unreplicated records', () =>
+  it('while paused acknowledges nothing when it resumes, and truncates its unreplicated records', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
       s.follow()
@@ -39,7 +39,7 @@ describe('a leader that was replaced', () => {
       expect(s.history.sends.find(({ producer }) => producer === 'lost')?.outcome).toBe('indeterminate')
     }))
 
-  it('K27 and learns of it ten seconds late can neither commit nor change the ISR in the meantime', () =>
+  it('and learns of it ten seconds late can neither commit nor change the ISR in the meantime', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b] = await apart(s)
       s.follow()
@@ -64,7 +64,7 @@ describe('a leader that was replaced', () => {
 })
 
 describe('consumers', () => {
-  it('K21 never see the end offset or their position decrease across failovers', () =>
+  it('never see the end offset or their position decrease across failovers', () =>
     play({}, async (s) => {
       s.follow('r1')
       s.follow('r2')
@@ -92,7 +92,7 @@ async function restart(s: Scenario, node: SimNode): Promise<void> {
 }
 
 describe('a controlled shutdown under load', () => {
-  it('K36 hands over leadership first, and no send fails', () =>
+  it('hands over leadership first, and no send fails', () =>
     play({}, async (s) => {
       s.follow()
       for (const name of ['p1', 'p2']) s.producer(name).start([TOPIC], 15)
@@ -112,7 +112,7 @@ describe('a controlled shutdown under load', () => {
       expect(s.history.sends.length).toBeGreaterThan(50)
     }))
 
-  it('K37 of every node in turn, twice, loses and duplicates nothing, and delays no send for as long as the election timeout', () =>
+  it('of every node in turn, twice, loses and duplicates nothing, and delays no send for as long as the election timeout', () =>
     play({}, async (s) => {
       s.follow()
       let worstMs = 0

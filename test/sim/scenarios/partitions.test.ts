@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { streamOf } from '../../support/random.ts'
 import { GroupWorkload } from '../group-workload.ts'
-import { checkGroupPeace } from '../peace.ts'
+import { checkGroupRecovery } from '../recovery-checks.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
 const NODES = 5
@@ -34,7 +34,7 @@ describe('a network that is partitioned', () => {
   it.each([
     ['halves', halve],
     ['a ring of majorities', ring],
-  ])('J19 repeatedly into %s loses nothing, and no partition has two owners in a group', (_what, fallApart) =>
+  ])('repeatedly into %s loses nothing, and no partition has two owners in a group', (_what, fallApart) =>
     play({ seed: 19, nodeCount: NODES }, async (s) => {
       await s.cluster.run(s.admin.createTopic('audit', { partitions: 3, replicas: 3 }))
       const chance = streamOf(s.cluster.seed, 'sides')
@@ -50,7 +50,7 @@ describe('a network that is partitioned', () => {
         await s.until('the group goes on', () => group.checks.acknowledgedCount > acknowledgedCount + 2)
       }
       group.stop()
-      await checkGroupPeace(s.cluster, group)
+      await checkGroupRecovery(s.cluster, group)
     }),
   )
 })
@@ -82,7 +82,7 @@ it('a node receives new metadata even if a controller that it can reach is parti
   }))
 
 describe('a node that accepts connections and never responds', () => {
-  it('J23 blocks neither ISR changes nor a leader election', () =>
+  it('blocks neither ISR changes nor a leader election', () =>
     play({ nodeCount: NODES }, async (s) => {
       const [a, b, hung] = s.nodesByController as [number, number, number]
       await s.place(a, b, hung)
@@ -98,7 +98,7 @@ describe('a node that accepts connections and never responds', () => {
       await s.send(3)
     }))
 
-  it('J23 soon loses leadership of its partition and of the quorum', () =>
+  it('soon loses leadership of its partition and of the quorum', () =>
     play({ nodeCount: NODES }, async (s) => {
       const [a, b] = s.nodesByController as [number, number]
       const hung = s.nodesByController.at(-1) as number

@@ -34,7 +34,7 @@ function watchTopics(s: Scenario, made: readonly string[]): { readonly answers: 
 }
 
 describe('topics', () => {
-  it('J12 are always listed, whichever subset of the nodes is killed or loses power', () =>
+  it('are always listed, whichever subset of the nodes is killed or loses power', () =>
     play({ seed: 12 }, async (s) => {
       const made = [TOPIC]
       const watched = watchTopics(s, made)
@@ -56,7 +56,7 @@ describe('topics', () => {
       expect(watched.answers).toBeGreaterThan(100)
     }))
 
-  it('J12 can be described and listed through a node whose metadata is lagging', () =>
+  it('can be described and listed through a node whose metadata is lagging', () =>
     play({}, async (s) => {
       const [behind] = s.nodesByController as [number]
       const { admin } = s.cluster.openClient('c1', behind).tm
@@ -81,45 +81,43 @@ function raftOf(node: SimNode): { readonly term: number; readonly vote: number }
 }
 
 describe('a quorum', () => {
-  it.each([2, 5])(
-    'J16 avoids split brain when a voter loses power as it votes and the other two are paused alternately (seed %i)',
-    (seed) =>
-      play({ seed }, async (s) => {
-        s.follow()
-        s.producer().start([TOPIC], 20)
-        await s.advance(200)
-        const old = s.cluster.activeController as SimNode
-        const [one, other] = s.cluster.nodes.filter((node) => node !== old) as [SimNode, SimNode]
-        const { term } = raftOf(old)
-        let votes: { readonly candidate: SimNode; readonly voter: SimNode } | undefined
-        const isVote = (voter: SimNode, candidate: SimNode): boolean =>
-          raftOf(voter).term > term && raftOf(voter).vote === candidate.nodeId && raftOf(candidate).vote === candidate.nodeId
-        // Hold back Raft messages to the old leader, to hide the election from it. Also detect when a vote is sent: it is in the first
-        // message from the voter to the candidate after the voter has voted.
-        const unheard = s.cluster.network.hold(({ from, to, path }) => {
-          if (path !== QUORUM) return false
-          if (to === old.host) return from !== votes?.voter.host
-          const [voter, candidate] = from === one.host ? [one, other] : [other, one]
-          if (from === voter.host && to === candidate.host && isVote(voter, candidate)) votes ??= { candidate, voter }
-          return false
-        })
-        old.life?.process.pause()
-        await s.until('a vote is under way', () => votes !== undefined)
-        const { candidate, voter } = votes as NonNullable<typeof votes>
-        // The vote arrives while the candidate is paused and the voter is down.
-        candidate.life?.process.pause()
-        await s.advance(0.7)
-        voter.losePower(true)
-        old.life?.process.resume()
-        voter.start()
-        await createTopic(s, 'of-the-old-one')
-        old.life?.process.pause()
-        candidate.life?.process.resume()
-        await createTopic(s, 'of-the-next-one')
-        unheard.release()
-        old.life?.process.resume()
-        await s.until('all know the same', () => new Set(s.cluster.nodes.map((node) => s.cluster.imageOf(node)?.version)).size === 1)
-        expect([...s.cluster.image.topics.keys()]).toEqual(expect.arrayContaining([TOPIC, 'of-the-old-one', 'of-the-next-one']))
-      }),
+  it.each([2, 5])('avoids split brain when a voter loses power as it votes and the other two are paused alternately (seed %i)', (seed) =>
+    play({ seed }, async (s) => {
+      s.follow()
+      s.producer().start([TOPIC], 20)
+      await s.advance(200)
+      const old = s.cluster.activeController as SimNode
+      const [one, other] = s.cluster.nodes.filter((node) => node !== old) as [SimNode, SimNode]
+      const { term } = raftOf(old)
+      let votes: { readonly candidate: SimNode; readonly voter: SimNode } | undefined
+      const isVote = (voter: SimNode, candidate: SimNode): boolean =>
+        raftOf(voter).term > term && raftOf(voter).vote === candidate.nodeId && raftOf(candidate).vote === candidate.nodeId
+      // Hold back Raft messages to the old leader, to hide the election from it. Also detect when a vote is sent: it is in the first
+      // message from the voter to the candidate after the voter has voted.
+      const unheard = s.cluster.network.hold(({ from, to, path }) => {
+        if (path !== QUORUM) return false
+        if (to === old.host) return from !== votes?.voter.host
+        const [voter, candidate] = from === one.host ? [one, other] : [other, one]
+        if (from === voter.host && to === candidate.host && isVote(voter, candidate)) votes ??= { candidate, voter }
+        return false
+      })
+      old.life?.process.pause()
+      await s.until('a vote is under way', () => votes !== undefined)
+      const { candidate, voter } = votes as NonNullable<typeof votes>
+      // The vote arrives while the candidate is paused and the voter is down.
+      candidate.life?.process.pause()
+      await s.advance(0.7)
+      voter.losePower(true)
+      old.life?.process.resume()
+      voter.start()
+      await createTopic(s, 'of-the-old-one')
+      old.life?.process.pause()
+      candidate.life?.process.resume()
+      await createTopic(s, 'of-the-next-one')
+      unheard.release()
+      old.life?.process.resume()
+      await s.until('all know the same', () => new Set(s.cluster.nodes.map((node) => s.cluster.imageOf(node)?.version)).size === 1)
+      expect([...s.cluster.image.topics.keys()]).toEqual(expect.arrayContaining([TOPIC, 'of-the-old-one', 'of-the-next-one']))
+    }),
   )
 })

@@ -11,7 +11,7 @@ import { SimCluster } from '../cluster.ts'
 import { History } from '../history.ts'
 import type { CallMessage, Hold } from '../network.ts'
 import type { SimNode } from '../node.ts'
-import { checkPeace } from '../peace.ts'
+import { checkRecovery } from '../recovery-checks.ts'
 import { streamOf } from '../../support/random.ts'
 import { SimProducer, SimReader } from '../workload.ts'
 
@@ -59,7 +59,7 @@ export class Scenario {
   readonly admin: Admin
   readonly #options: ScenarioOptions
   readonly #producers = new Map<string, SimProducer>()
-  #isPeaceAsked = true
+  #checksRecovery = true
 
   constructor(options: ScenarioOptions) {
     this.#options = options
@@ -87,7 +87,7 @@ export class Scenario {
 
   /** Repairs all faults, then checks that the cluster recovers and that no acknowledged record is lost. */
   async end(): Promise<void> {
-    if (!this.#isPeaceAsked) return
+    if (!this.#checksRecovery) return
     this.cluster.network.heal()
     this.cluster.network.releaseAll()
     for (const producer of this.#producers.values()) producer.stop()
@@ -95,18 +95,18 @@ export class Scenario {
       node.life?.process.resume()
       if (node.life?.process.isAlive !== true) node.start()
     }
-    await checkPeace(this.cluster, this.history, [TOPIC])
+    await checkRecovery(this.cluster, this.history, [TOPIC])
   }
 
   /** Declares that this scenario may lose acknowledged records, which disables the durability and recovery checks. */
   acceptLoss(): void {
-    this.#isPeaceAsked = false
+    this.#checksRecovery = false
     this.cluster.oracles.acceptsLoss = true
   }
 
   /** Disables the recovery checks, which expect every record, for a scenario that deletes or compacts records. */
   acceptDeletion(): void {
-    this.#isPeaceAsked = false
+    this.#checksRecovery = false
   }
 
   get state(): PartitionMetadata {

@@ -38,7 +38,7 @@ async function write(seed: number, crashAt: number, isBehind: boolean): Promise<
 }
 
 describe('a single node', () => {
-  it('J25 keeps acknowledged data and rewinds no reader after a power loss at any disk operation', async () => {
+  it('keeps acknowledged data and rewinds no reader after a power loss at any disk operation', async () => {
     const steps = await write(25, -1, false)
     expect(steps).toBeGreaterThan(30)
     for (let step = 0; step < steps; step++) for (const isBehind of [false, true]) await write(25, step, isBehind)

@@ -48,7 +48,7 @@ function someThree(s: Scenario, chance: Chance): number[] {
 }
 
 describe('node crashes and network partitions', () => {
-  it.each([1, 2])('J17 during reassignments lose no acknowledged record (seed %i)', (seed) =>
+  it.each([1, 2])('during reassignments lose no acknowledged record (seed %i)', (seed) =>
     play({ seed, nodeCount: 5 }, async (s) => {
       load(s)
       const storm = new Storm(s, [...KILLS, ...CUTS])
@@ -67,7 +67,7 @@ describe('node crashes and network partitions', () => {
     }),
   )
 
-  it('J09 while nodes are removed and rejoin as new members lose no acknowledged record', () =>
+  it('while nodes are removed and rejoin as new members lose no acknowledged record', () =>
     play({ seed: 9, nodeCount: 5 }, async (s) => {
       load(s)
       const storm = new Storm(s, KILLS)
@@ -84,7 +84,7 @@ describe('node crashes and network partitions', () => {
 })
 
 describe('an offset', () => {
-  it.each([1, 2])('J06 has one value, whichever leaders are paused and killed (seed %i)', (seed) =>
+  it.each([1, 2])('has one value, whichever leaders are paused and killed (seed %i)', (seed) =>
     play({ seed }, async (s) => {
       load(s)
       const chance = streamOf(seed, 'pauses')

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
 describe('a follower that restarts', () => {
-  it('K01 before it learns the high watermark keeps its acknowledged record, also as the next leader', () =>
+  it('before it learns the high watermark keeps its acknowledged record, also as the next leader', () =>
     play({ replicas: 2, configs: { 'min.insync.replicas': '2' } }, async (s) => {
       const [first, second] = s.nodesByController as [number, number]
       await s.place(first, second)
@@ -26,7 +26,7 @@ describe('a follower that restarts', () => {
 })
 
 describe('a former leader that returns', () => {
-  it('K02 after both replicas lost power truncates its last record if the new leader reused that offset', () =>
+  it('after both replicas lost power truncates its last record if the new leader reused that offset', () =>
     play({ replicas: 2, configs: { 'min.insync.replicas': '1' } }, async (s) => {
       const [first, second] = s.nodesByController as [number, number]
       await s.place(first, second)
@@ -51,7 +51,7 @@ describe('a former leader that returns', () => {
       expect(await bytesAt(s, first, 3)).toEqual(await bytesAt(s, second, 3))
     }))
 
-  it('K03 after several rapid failovers finds the divergence point in several truncation steps', () =>
+  it('after several rapid failovers finds the divergence point in several truncation steps', () =>
     play({ nodeCount: 4, configs: { 'min.insync.replicas': '1' } }, async (s) => {
       const [a, b, c] = s.nodesByController as [number, number, number]
       await s.place(a, b, c)
@@ -84,7 +84,7 @@ describe('a former leader that returns', () => {
 })
 
 describe("a follower whose log starts after its leader's log ends", () => {
-  it("K23 discards its log and restarts at the leader's log start offset", () =>
+  it("discards its log and restarts at the leader's log start offset", () =>
     play({ nodeCount: 5, controllerCount: 3, replicas: 2, configs: { 'min.insync.replicas': '1' } }, async (s) => {
       await s.place(4, 5)
       for (let at = 0; at < 20; at++) await s.send(1)
@@ -115,7 +115,7 @@ describe("a follower whose log starts after its leader's log ends", () => {
 })
 
 describe('elections', () => {
-  it('K22 of leaders that write nothing leave the logs and their leader epochs unchanged', () =>
+  it('of leaders that write nothing leave the logs and their leader epochs unchanged', () =>
     play({}, async (s) => {
       const [a, b, c] = s.state.replicas as [number, number, number]
       await s.send(3)
@@ -138,7 +138,7 @@ describe('elections', () => {
 })
 
 describe('acknowledged records', () => {
-  it('K12 K14 K15 in memory (durability `replicated`) survive a power loss of the last ISR member, because an ELR member is elected', () =>
+  it('in memory (durability `replicated`) survive a power loss of the last ISR member, because an ELR member is elected', () =>
     play(
       { nodeCount: 5, configs: { durability: 'replicated' }, config: { sessionTimeoutMs: 500, heartbeatIntervalMs: 100 } },
       async (s) => {
@@ -171,7 +171,7 @@ describe('acknowledged records', () => {
       },
     ))
 
-  it('K13 on disk (durability `fsync`) survive a simultaneous power loss of all nodes', () =>
+  it('on disk (durability `fsync`) survive a simultaneous power loss of all nodes', () =>
     play({}, async (s) => {
       for (const [round, name] of ['p1', 'p2'].entries()) {
         s.producer(name).start([TOPIC], 5)
@@ -184,7 +184,7 @@ describe('acknowledged records', () => {
       expect(s.history.acknowledgedCount).toBeGreaterThan(20)
     }))
 
-  it('K13 in memory (durability `replicated`) survive a power loss of all nodes except for the last second, and the nodes log the possible loss', () =>
+  it('in memory (durability `replicated`) survive a power loss of all nodes except for the last second, and the nodes log the possible loss', () =>
     play({ configs: { durability: 'replicated' } }, async (s) => {
       s.acceptLoss()
       const acknowledgedAtMs: number[] = []

@@ -41,7 +41,7 @@ async function probe(s: Scenario, { client }: SimClient, nodeId: number, leaderE
 }
 
 describe('a stale leader that is partitioned from the cluster', () => {
-  it('K04 commits nothing and serves no uncommitted record, and both leaders reject requests with a different epoch', () =>
+  it('commits nothing and serves no uncommitted record, and both leaders reject requests with a different epoch', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c, controller] = s.nodesByController as [number, number, number, number]
       await s.place(a, b, c)
@@ -84,7 +84,7 @@ describe('a stale leader that is partitioned from the cluster', () => {
 })
 
 describe('the end offset of a partition', () => {
-  it('K04 is not taken from a stale leader, even if it is the only reachable node', () =>
+  it('is not taken from a stale leader, even if it is the only reachable node', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c, controller] = s.nodesByController as [number, number, number, number]
       await s.place(a, b, c)
@@ -107,7 +107,7 @@ describe('the end offset of a partition', () => {
 })
 
 describe('a log that was truncated by an unclean election and grew again', () => {
-  it('K04 fails a consumer that had read the lost records, even after the log has grown past its position', () =>
+  it('fails a consumer that had read the lost records, even after the log has grown past its position', () =>
     play(
       { nodeCount: 5, controllerCount: 3, replicas: 2, configs: { 'min.insync.replicas': '1' }, config: { replicaLagMaxMs: 500 } },
       async (s) => {

@@ -89,7 +89,7 @@ describe('an ISR change', () => {
     expect([rig.told, rig.asked]).toEqual([['refused'], [1]])
   })
 
-  it('K08 is retried after a lost response, and is not abandoned if the retry is rejected as already applied', async () => {
+  it('is retried after a lost response, and is not abandoned if the retry is rejected as already applied', async () => {
     const rig = await asking()
     await rig.lose()
     expect(rig.told).toEqual([])

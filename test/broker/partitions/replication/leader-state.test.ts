@@ -78,7 +78,7 @@ describe('the high watermark of a leader', () => {
     expect(rig.committable(1)).toBe(10)
   })
 
-  it('K08 waits for a proposed ISR member until the controller has definitely rejected it', () => {
+  it('waits for a proposed ISR member until the controller has definitely rejected it', () => {
     const rig = new Rig(metadataOf({ isr: [1, 2] }))
     rig.end = 10
     rig.fetch(2, 10)
@@ -97,7 +97,7 @@ describe('the high watermark of a leader', () => {
     expect(rig.committable()).toBe(20)
   })
 
-  it('K08 waits for every replica that the controller added, even if the proposal differed', () => {
+  it('waits for every replica that the controller added, even if the proposal differed', () => {
     const rig = new Rig(metadataOf({ isr: [1, 2] }))
     rig.end = 10
     rig.fetch(2, 10)
@@ -157,13 +157,13 @@ describe('an eligible replica', () => {
   const lacks = (rig: Rig, flushedOffset: number, nodeEpoch = 20): boolean =>
     rig.leader.lacksCommitted({ nodeId: 2, nodeEpoch, fetchOffset: flushedOffset, flushedOffset, logStartOffset: 0 }, 40, true)
 
-  it('K24 is reported as incomplete if it lacks committed records, unlike a replica that is not eligible', () => {
+  it('is reported as incomplete if it lacks committed records, unlike a replica that is not eligible', () => {
     const eligible = new Rig(metadataOf({ isr: [1], elr: [2] }), 40)
     expect([lacks(eligible, 39), lacks(eligible, 40)]).toEqual([true, false])
     expect(lacks(new Rig(metadataOf({ isr: [1, 3] }), 40), 39)).toBe(false)
   })
 
-  it('K24 is evaluated by its current state and by all its reports since it started', () => {
+  it('is evaluated by its current state and by all its reports since it started', () => {
     const rig = new Rig(metadataOf({ isr: [1], elr: [2] }), 40)
     rig.fetch(2, 40)
     expect([lacks(rig, 39), lacks(rig, 39, 21)]).toEqual([false, true])
@@ -173,7 +173,7 @@ describe('an eligible replica', () => {
 })
 
 describe('the in-sync replicas', () => {
-  it('K06 admit only a replica that also has all records from before this epoch', () => {
+  it('admit only a replica that also has all records from before this epoch', () => {
     const rig = new Rig(metadataOf({ isr: [1, 2] }), 50)
     rig.fetch(3, 49)
     expect(rig.wantedIsr(10)).toBeUndefined()
@@ -184,7 +184,7 @@ describe('the in-sync replicas', () => {
     expect(rig.wantedIsr(50)).toEqual([1, 2, 3])
   })
 
-  it('K06 readmit only a replica that has all records from before this epoch, even if it was in sync when the epoch began', () => {
+  it('readmit only a replica that has all records from before this epoch, even if it was in sync when the epoch began', () => {
     const rig = new Rig(metadataOf(), 50)
     rig.fetch(2, 50)
     rig.fetch(3, 49)
@@ -196,7 +196,7 @@ describe('the in-sync replicas', () => {
     expect(rig.wantedIsr(10)).toEqual([1, 2, 3])
   })
 
-  it('K10 K11 admit only the current incarnation of a node that is allowed in the ISR', () => {
+  it('admit only the current incarnation of a node that is allowed in the ISR', () => {
     const rig = new Rig(metadataOf({ isr: [1, 2] }))
     rig.fetch(3, 0, 0, 29)
     expect(rig.wantedIsr()).toBeUndefined()
@@ -219,7 +219,7 @@ describe('the in-sync replicas', () => {
     expect(rig.wantedIsr()).toEqual([1, 2])
   })
 
-  it('K20 do not readmit a replica that was dropped for not fetching, although the high watermark has not moved', () => {
+  it('do not readmit a replica that was dropped for not fetching, although the high watermark has not moved', () => {
     const rig = new Rig(metadataOf())
     rig.end = 10
     rig.fetch(2, 10)

@@ -85,7 +85,7 @@ describe('three replicas', () => {
     await checkConverged(cluster)
   })
 
-  it('K19 continue without a partitioned replica, and readmit it when it has caught up', async () => {
+  it('continue without a partitioned replica, and readmit it when it has caught up', async () => {
     const cluster = new ReplicaCluster(2)
     await cluster.begin()
     const leader = leaderOf(cluster)
@@ -100,7 +100,7 @@ describe('three replicas', () => {
     await checkConverged(cluster)
   })
 
-  it('K16 reject writes with fewer than two in sync', async () => {
+  it('reject writes with fewer than two in sync', async () => {
     const cluster = new ReplicaCluster(3)
     await cluster.begin()
     const leader = leaderOf(cluster)
@@ -112,7 +112,7 @@ describe('three replicas', () => {
     await checkConverged(cluster)
   })
 
-  it('K16 notify a waiting producer that its records may still commit when the ISR falls below two', async () => {
+  it('notify a waiting producer that its records may still commit when the ISR falls below two', async () => {
     const cluster = new ReplicaCluster(4)
     await cluster.begin()
     const partition = partitionOf(leaderOf(cluster))
@@ -129,7 +129,7 @@ describe('three replicas', () => {
     await checkConverged(cluster)
   })
 
-  it('K02 K17 truncate records that only a deposed leader had', async () => {
+  it('truncate records that only a deposed leader had', async () => {
     const cluster = new ReplicaCluster(5)
     await cluster.begin()
     const old = leaderOf(cluster)
@@ -151,7 +151,7 @@ describe('three replicas', () => {
     expect(partitionOf(old).leaderEpoch).toBe(cluster.state.leaderEpoch)
   })
 
-  it('K21 a new leader does not report a high watermark before it has established one', async () => {
+  it('a new leader does not report a high watermark before it has established one', async () => {
     const cluster = new ReplicaCluster(6)
     await cluster.begin()
     const old = leaderOf(cluster)
@@ -194,7 +194,7 @@ describe('three replicas', () => {
     await checkConverged(cluster)
   })
 
-  it('K23 K30 a follower that needs deleted records restarts at the log start of the leader', async () => {
+  it('a follower that needs deleted records restarts at the log start of the leader', async () => {
     const cluster = new ReplicaCluster(7)
     await cluster.begin()
     const leader = leaderOf(cluster)
@@ -241,7 +241,7 @@ describe('three replicas under random crashes, network partitions, failovers and
     async (seed) => {
       const cluster = new ReplicaCluster(seed)
       cluster.lossiness = seed % 3 === 0 ? 0.3 : 0.05
-      // Some seeds allow an ISR of one. The leader then commits alone, so only that replica may be the next leader (case K03).
+      // Some seeds allow an ISR of one. The leader then commits alone, so only that replica may be the next leader.
       await cluster.begin({ 'min.insync.replicas': seed % 5 === 0 ? '1' : '2' })
       for (let step = 0; step < 150; step++) {
         await disturb(cluster)

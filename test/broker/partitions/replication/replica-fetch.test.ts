@@ -76,7 +76,7 @@ async function leading(seed: number) {
 const codeOf = (answer: ReplicaFetchResponse | undefined): string | undefined => answer?.partitions[0]?.error?.code
 
 describe('a leader', () => {
-  it('K05 K27 rejects fetches from another epoch and ignores their progress', async () => {
+  it('rejects fetches from another epoch and ignores their progress', async () => {
     const { partition, ask, append } = await leading(11)
     await append(3)
     const { leaderEpoch } = partition
@@ -87,7 +87,7 @@ describe('a leader', () => {
     expect(partition.highWatermark).toBe(3)
   })
 
-  it('K26 rejects nodes of another cluster, and earlier incarnations of nodes', async () => {
+  it('rejects nodes of another cluster, and earlier incarnations of nodes', async () => {
     const { partition, ask, append } = await leading(12)
     await append(2)
     expect((await ask({ clusterId: 'another' }))?.error?.code).toBe('INCONSISTENT_CLUSTER_ID')

@@ -121,7 +121,7 @@ export const VALID_HTTP: Readonly<Record<string, () => Writing>> = {
   'retriable errors and conflicts': () => empty().errorResponse(503, 'NOT_LEADER', true).errorResponse(409, 'UNEXPECTED_OFFSET', false),
 }
 
-export const PLANTED_HTTP = {
+export const ANOMALOUS_HTTP = {
   'inconsistent-offsets': [
     // Three cases: a record is not at its acknowledged offset; the summary of an upload is wrong; a webhook delivers the wrong value.
     () => empty().write({ a: 'info', x: 0 }).log([A]),

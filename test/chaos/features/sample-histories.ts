@@ -84,7 +84,7 @@ export const VALID_FEATURES: Readonly<Record<string, () => Writing>> = {
   'a denied request': historyOf('acl', { op: 'forbidden', isDenied: true }),
 }
 
-export const PLANTED_FEATURES = {
+export const ANOMALOUS_FEATURES = {
   'inconsistent-offsets': [archive(archiveRead(0, [0, 'a']), archiveRead(0, [0, 'b']))],
   'poll-skip': [archive(archiveRead(0, [1, 'b']))],
   unseen: [historyOf('archive', TIERED, final('a', 'b'))],

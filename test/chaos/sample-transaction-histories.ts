@@ -78,7 +78,7 @@ export const VALID_TRANSACTIONS: Readonly<Record<string, () => Writing>> = {
       .polled('txn-reader-kafkajs-1.2', [SECOND]),
 }
 
-export const PLANTED_TRANSACTIONS = {
+export const ANOMALOUS_TRANSACTIONS = {
   'torn-transaction': [
     () => committed().logs([A]),
     () => empty().transfer('info').logs([B]),

@@ -1,5 +1,5 @@
 /**
- * Checks for the recovery phase ("peace") after the last fault: all nodes return, every send completes, the replicas converge, and no
+ * Checks for the recovery phase after the last fault: all nodes return, every send completes, the replicas converge, and no
  * acknowledged record is lost.
  */
 import type { Partition } from '../../broker/partitions/partition.ts'
@@ -17,7 +17,7 @@ import { SimReader } from './workload.ts'
 /** Deadline for recovery. Longer than the session timeouts, elections and retry backoffs combined. */
 export const HEAL_MS = 60_000
 
-export async function checkPeace(cluster: SimCluster, history: History, topics: readonly string[]): Promise<void> {
+export async function checkRecovery(cluster: SimCluster, history: History, topics: readonly string[]): Promise<void> {
   const whole = await cluster.until(() => cluster.isWhole, HEAL_MS)
   if (!whole)
     throw new Broken(
@@ -40,7 +40,7 @@ export async function checkPeace(cluster: SimCluster, history: History, topics: 
 }
 
 /** Checks that every partition has an owner and that no committed offset was lost. */
-export async function checkGroupPeace(cluster: SimCluster, group: GroupWorkload): Promise<void> {
+export async function checkGroupRecovery(cluster: SimCluster, group: GroupWorkload): Promise<void> {
   if (!(await cluster.until(() => group.isWell && group.checks.acknowledgedCount > 0, HEAL_MS)))
     throw new Broken(`the group does not become well again: ${group.describe()}`)
   await cluster.run(group.checkFinal(), HEAL_MS)
@@ -48,7 +48,7 @@ export async function checkGroupPeace(cluster: SimCluster, group: GroupWorkload)
 }
 
 /** Checks that every job was processed and that the queue reports it as finished. */
-export async function checkQueuePeace(cluster: SimCluster, queue: Pick<QueueWorkload, 'unfinished'>): Promise<void> {
+export async function checkQueueRecovery(cluster: SimCluster, queue: Pick<QueueWorkload, 'unfinished'>): Promise<void> {
   const reported = new Set<string>()
   let untilMs = 0
   for (let left = await cluster.run(queue.unfinished()); left !== undefined; left = await cluster.run(queue.unfinished())) {

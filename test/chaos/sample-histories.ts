@@ -148,7 +148,7 @@ function keptClean(writing: Writing): void {
   writing.change('alter', '4').change('delete', '-', 'REQUEST_TIMED_OUT').topics({})
 }
 
-export const PLANTED: Readonly<Partial<Record<AnomalyKind, readonly (() => Writing)[]>>> = {
+export const ANOMALOUS: Readonly<Partial<Record<AnomalyKind, readonly (() => Writing)[]>>> = {
   'inconsistent-offsets': [
     () =>
       twoSent()
