@@ -5,6 +5,8 @@ import type { PartitionServices } from '../partitions/services.ts'
 import type { Routes } from '../routes/routes.ts'
 import { type CountLimitsDeps, limitWarnings } from './count-limits.ts'
 import { type HealthReason, queueWarnings } from './operations/health.ts'
+import { partitionerWarnings } from './partitioner-warnings.ts'
+import { settingWarnings } from './setting-warnings.ts'
 
 type FeatureWarningsDeps = CountLimitsDeps &
   Pick<PartitionServices, 'runtime'> & {
@@ -16,6 +18,7 @@ type FeatureWarningsDeps = CountLimitsDeps &
 export async function featureWarnings(access: Access, broker: FeatureWarningsDeps): Promise<HealthReason[]> {
   const { lazyTransactions, lazyRoutes, lazyArchive, config, runtime } = broker
   const warnings = [...queueWarnings(access, broker), ...limitWarnings(broker)]
+  warnings.push(...partitionerWarnings(access, broker), ...settingWarnings(access, broker))
   if (lazyTransactions.present !== undefined) {
     const { transactionWarnings } = await import('./transaction-warnings.ts')
     warnings.push(...transactionWarnings(access, broker))
