@@ -4,14 +4,13 @@
  * Records that were decoded in advance are cached, because workers lease only a few records of a batch at a time. The returned records
  * count against the node's read memory budget until `idle` or `close` is called. Only one call may be in progress at a time.
  */
-import { readLastOffset } from '../../protocol/batch-header.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
 import { memoryOf, RECORD_OVERHEAD_BYTES } from '../../protocol/record-scanner.ts'
 import { ReadLease, type ReadMemory } from '../limits/read-memory.ts'
-import { READ_STEP_BYTES, readLog, verifyRead } from '../partitions/log-reads.ts'
+import { READ_STEP_BYTES } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
-import { type Decoded, decodeRecords, type Selection, WINDOW_BYTES } from '../records/decode-records.ts'
+import { WINDOW_BYTES } from '../records/decode-records.ts'
+import { readRecords } from '../records/read-records.ts'
 
 /** All records between two offsets. Some offsets in the range may have no record, for example after compaction. */
 export interface RecordRange {
@@ -61,8 +60,8 @@ export class RecordReader {
     const windowBytes = WINDOW_BYTES + count * RECORD_OVERHEAD_BYTES
     const endOffset = this.#partition.stableOffset
     while (records.length < count && upTo < endOffset) {
-      const selection = { from: upTo, maxBytes: windowBytes - lease.bytes, needsFirst: records.length === 0 }
-      const decoded = await this.#read(lease, READ_STEP_BYTES, endOffset, selection).catch(ignoreIfPartial(records.length))
+      const step = { from: upTo, endOffset, stepBytes: READ_STEP_BYTES, maxBytes: windowBytes - lease.bytes, needsFirst: records.length === 0 }
+      const decoded = await readRecords(this.#partition, lease, step).catch(ignoreIfPartial(records.length))
       if (decoded === undefined) break
       records = records.concat(decoded.records)
       upTo = decoded.nextOffset
@@ -81,7 +80,7 @@ export class RecordReader {
     const lease = this.#foundLease
     const { records: log, stableOffset } = this.#partition
     const records = new Map<number, RecordView>()
-    const selection = { offsets: new Set(offsets), upTo: (offsets.at(-1) ?? 0) + 1 }
+    const selection = { offsets: new Set(offsets), upTo: (offsets.at(-1) ?? 0) + 1, endOffset: stableOffset, stepBytes: 1 }
     const windowBytes = maxBytes + offsets.length * RECORD_OVERHEAD_BYTES
     lease.resize(0)
     let readUpTo = 0
@@ -90,7 +89,7 @@ export class RecordReader {
       if (cached?.offset === offset) records.set(offset, cached)
       while (!records.has(offset) && offset >= readUpTo && offset >= log.logStartOffset) {
         const limits = { maxBytes: windowBytes - lease.bytes, needsFirst: records.size === 0 }
-        const decoded = await this.#read(lease, 1, stableOffset, { ...selection, ...limits, from: offset }).catch(
+        const decoded = await readRecords(this.#partition, lease, { ...selection, ...limits, from: offset }).catch(
           ignoreIfPartial(records.size),
         )
         for (const record of decoded?.records ?? []) records.set(record.offset, record)
@@ -128,26 +127,6 @@ export class RecordReader {
   #waitForMemory(lease: ReadLease): Promise<boolean> {
     this.#waiting = new AbortController()
     return lease.waitForRoom(this.#waiting.signal)
-  }
-
-  async #read(lease: ReadLease, stepBytes: number, endOffset: number, selection: Selection): Promise<Decoded> {
-    const { records: log } = this.#partition
-    const { logReads } = lease.memory
-    const download = this.#partition.download(selection.from)
-    if (download !== undefined) await download
-    await logReads.acquire()
-    try {
-      const batches = await readLog(log, selection.from, endOffset, stepBytes)
-      const last = batches.at(-1)
-      // Compaction has removed all records between `selection.from` and `endOffset`.
-      if (last === undefined) return { records: [], nextOffset: Math.max(endOffset, selection.from + 1), stoppedAtMs: undefined }
-      return await decodeRecords(lease, batches, selection).catch(async (error: unknown) => {
-        if (TidemarkError.from(error).code === 'CORRUPT_BATCH') await verifyRead(log, selection.from, readLastOffset(last) + 1, stepBytes)
-        throw TidemarkError.from(error)
-      })
-    } finally {
-      logReads.release()
-    }
   }
 }
 

@@ -127,7 +127,7 @@ export async function* decodablePortions(memory: ReadMemory, batch: Buffer, rang
   }
 }
 
-function notAvailable({ topic, partition }: Pick<Target, 'topic' | 'partition'>, offset: number): TidemarkError {
+export function notAvailable({ topic, partition }: Pick<Target, 'topic' | 'partition'>, offset: number): TidemarkError {
   return new TidemarkError('OFFSET_NOT_AVAILABLE', `offset ${offset} of ${topic}-${partition} cannot be read at the moment`, {
     outcome: 'failed',
   })

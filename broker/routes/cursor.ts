@@ -6,10 +6,11 @@ import type { Filter } from '../../protocol/filter.ts'
 import { totalBytes } from '../../protocol/buffers.ts'
 import { countOffsets } from '../../protocol/offset-gaps.ts'
 import type { ReadLease } from '../limits/read-memory.ts'
-import { READ_STEP_BYTES, verifyRead } from '../partitions/log-reads.ts'
+import { READ_STEP_BYTES } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
-import { type Decoded, decodeRecords } from '../records/decode-records.ts'
-import { readLocalBatches } from '../records/read-batches.ts'
+import type { Decoded } from '../records/decode-records.ts'
+import { notAvailable } from '../records/read-batches.ts'
+import { readRecords } from '../records/read-records.ts'
 import type { NewRecord, TopicWriter } from '../records/topic-writer.ts'
 import type { Position } from './position.ts'
 
@@ -105,25 +106,15 @@ export class Cursor {
   async #decode(round: Round): Promise<Pick<Decoded, 'records' | 'nextOffset'>> {
     const { partition, position } = this
     const { lease, copies, remainingBytes: maxBytes } = round
-    const from = position.offset
-    const { logReads } = lease.memory
-    await logReads.acquire()
-    try {
-      partition.checkLeadership(this.leaderEpoch)
-      const endOffset = partition.stableOffset
-      const batches = await readLocalBatches(partition, from, READ_STEP_BYTES, endOffset)
-      // Compaction has removed every remaining record.
-      if (batches.length === 0) return { records: [], nextOffset: endOffset }
-      const decoded = await decodeRecords(lease, batches, { from, maxBytes, needsFirst: copies.length === 0 }).catch(async (error) => {
-        await verifyRead(partition.records, from, endOffset, READ_STEP_BYTES)
-        throw error
-      })
-      // Markers and aborted batches have no records, but must count too, so that a round over many of them ends.
-      if (decoded.records.length === 0) round.remainingBytes -= totalBytes(batches)
-      return decoded
-    } finally {
-      logReads.release()
-    }
+    const step = { from: position.offset, endOffset: partition.stableOffset, stepBytes: READ_STEP_BYTES }
+    partition.checkLeadership(this.leaderEpoch)
+    const decoded = await readRecords(partition, lease, { ...step, maxBytes, needsFirst: copies.length === 0 }).catch((error: unknown) => {
+      // Retention has just deleted the position. The next attempt counts the records as lost.
+      throw TidemarkError.from(error).code === 'OFFSET_OUT_OF_RANGE' ? notAvailable(partition, step.from) : error
+    })
+    // Markers and aborted batches have no records, but must count too, so that a round over many of them ends.
+    if (decoded.records.length === 0) round.remainingBytes -= totalBytes(decoded.batches)
+    return decoded
   }
 
   #copyOf({ route, targetPartitionCount, nowMs }: Round, { key, value, headers, timestampMs, offset }: RecordView): NewRecord {
