@@ -1,7 +1,8 @@
 /** Record filters: conditions on a record's key, headers and value. Clients and nodes share this one implementation. */
 import type { RecordView } from './batch-reader.ts'
 import { TidemarkError } from './errors.ts'
-import { isJson, scalarsAt, skipSpace } from './json-check.ts'
+import { isArrayAt, isJson, isObjectAt, skipSpace } from './json-check.ts'
+import { scalarsAt, valuesAt } from './json-path.ts'
 import { quoteNumbers } from './json-source.ts'
 import { canonicalDecimal } from './decimal.ts'
 
@@ -14,7 +15,9 @@ const LENGTH_MAX = 1000
  */
 const PARSED_BYTES_MAX = 1024 * 1024
 
-const [OPEN_OBJECT, OPEN_ARRAY] = Buffer.from('{[')
+/** Confluent's serializers write a zero byte and a four-byte schema id before the payload. */
+const SCHEMA_ID_PREFIX_BYTES = 5
+const BYTE_ORDER_MARK = Buffer.from('\ufeff')
 
 type Content = Pick<RecordView, 'key' | 'value' | 'headers'>
 
@@ -32,11 +35,13 @@ interface Condition {
   readonly pattern: Pattern
   /** If the operand is a JSON number, its canonical form, so that `1.50` matches `1.5`. */
   readonly decimal: string | undefined
+  /** True for one of the alternatives in a condition such as `value.level=error|warn`. */
+  readonly isAlternative: boolean
 }
 
 /** The conditions on one field of a JSON value. At least one must match. */
 interface JsonTest {
-  readonly path: readonly string[]
+  readonly path: string
   readonly conditions: readonly Condition[]
   /** The operands as doubles. No other number can match, unless a pattern has a `*`; then this is undefined. */
   readonly numbers: readonly number[] | undefined
@@ -48,16 +53,20 @@ export class Filter {
   /** One test per field, for the key, the headers and the whole value. They run first, because they need no JSON parsing. */
   readonly #textTests: ((record: Content) => boolean)[] = []
   readonly #jsonTests: JsonTest[] = []
+  readonly #onUndecodable: () => void
 
   /**
    * Parses stored conditions. Throws `INVALID_REQUEST` if one is invalid or there are too many. Use `from` for user input: this constructor
    * must keep accepting every filter that an earlier version has stored.
+   *
+   * `matches` calls `onUndecodable` for a record that it rejects only because its value is not a JSON object or array.
    */
-  constructor(conditions: readonly string[]) {
+  constructor(conditions: readonly string[], onUndecodable: () => void = () => {}) {
     if (conditions.length > CONDITIONS_MAX)
       throw invalidFilter(`the filter has ${conditions.length} conditions, at most ${CONDITIONS_MAX} are allowed`)
     this.conditions = conditions
-    for (const [field, group] of Map.groupBy(conditions.map(parseCondition), (condition) => condition.field)) {
+    this.#onUndecodable = onUndecodable
+    for (const [field, group] of Map.groupBy(conditions.flatMap(parseCondition), (condition) => condition.field)) {
       if (field.startsWith('value.')) this.#jsonTests.push(jsonTest(field, group))
       else this.#textTests.push(textTest(field, group))
     }
@@ -67,11 +76,11 @@ export class Filter {
    * Parses user input: one condition, a list of conditions, or nothing. Unlike the constructor, it also rejects the syntax of other query
    * languages, which would silently match nothing.
    */
-  static from(option: string | readonly string[] | undefined): Filter {
+  static from(option: string | readonly string[] | undefined, onUndecodable?: () => void): Filter {
     const conditions: unknown = typeof option === 'string' ? [option] : (option ?? [])
     if (!Array.isArray(conditions) || !conditions.every((condition) => typeof condition === 'string'))
       throw invalidFilter('filter must be a string such as "header.type=order.*", or an array of such strings')
-    const filter = new Filter([...conditions])
+    const filter = new Filter([...conditions], onUndecodable)
     for (const text of filter.conditions) {
       const mistake = MISTAKES.find(([pattern]) => pattern.test(text))
       if (mistake !== undefined) throw invalidCondition(text, mistake[1])
@@ -86,7 +95,9 @@ export class Filter {
   matches(record: Content): boolean {
     for (const test of this.#textTests) if (!test(record)) return false
     if (this.#jsonTests.length === 0) return true
-    const document = documentOf(record.value)
+    if (record.value === null) return false
+    const document = documentOf(withoutPrefix(record.value))
+    if (document === undefined) this.#onUndecodable()
     return document !== undefined && this.#jsonTests.every((test) => document.matches(test))
   }
 }
@@ -106,6 +117,7 @@ const MISTAKES: readonly (readonly [pattern: RegExp, problem: string])[] = [
   [/^(?:header\.\s|value(?:\.[^=]*)?(?:\.[.=\s]|\s\.))/, 'a field name is empty, or starts or ends with white space'],
   [/^value\.[^=]*\[\d*\]/, 'write value.items.0 for the first element of an array, or value.items for any element'],
   [/^value\.[^=]*=(["']).*\1$/s, 'write the text without quotes'],
+  [/^[^=]*=\([^()]*\|[^()]*\)$/, 'write alternatives without parentheses, as in value.level=error|warn'],
 ]
 
 function invalidFilter(problem: string): TidemarkError {
@@ -116,7 +128,7 @@ function invalidCondition(text: string, problem: string): TidemarkError {
   return invalidFilter(`invalid filter condition ${JSON.stringify(text)}: ${problem}`)
 }
 
-function parseCondition(text: string): Condition {
+function parseCondition(text: string): Condition[] {
   const separator = text.indexOf('=')
   const field = text.slice(0, separator)
   const operand = text.slice(separator + 1)
@@ -124,9 +136,19 @@ function parseCondition(text: string): Condition {
   if (separator < 0 || !/^(key|value|header\..+|value\..+)$/s.test(field))
     throw invalidCondition(text, 'expected header.NAME=…, key=…, value=… or value.FIELD=…, where * matches any text')
   if (/[\s!<>~]$/.test(field) || /^\s/.test(operand)) throw invalidCondition(text, ONLY_OPERATOR)
+  return [conditionOf(field, operand, false), ...alternativesOf(operand).map((alternative) => conditionOf(field, alternative, true))]
+}
+
+function conditionOf(field: string, operand: string, isAlternative: boolean): Condition {
   const [first = '', ...middle] = operand.split('*')
   const last = middle.pop()
-  return { field, operand, pattern: { first, middle, last }, decimal: decimalOf(operand) }
+  return { field, operand, pattern: { first, middle, last }, decimal: decimalOf(operand), isAlternative }
+}
+
+/** The parts of `error|warn`. In `acme|*`, the bar can only be a literal separator, because an alternative `*` would be pointless. */
+function alternativesOf(operand: string): string[] {
+  const parts = operand.split('|').map((part) => part.trim())
+  return parts.length > 1 && parts.every((part) => /[^*]/.test(part)) ? parts : []
 }
 
 /**
@@ -148,14 +170,16 @@ function textTest(field: string, conditions: readonly Condition[]): (record: Con
 function jsonTest(field: string, conditions: readonly Condition[]): JsonTest {
   const hasWildcard = conditions.some(({ pattern }) => pattern.last !== undefined)
   return {
-    path: field.split('.').slice(1),
+    path: field.slice('value.'.length),
     conditions,
     numbers: hasWildcard ? undefined : conditions.map(({ operand }) => Number(operand)),
   }
 }
 
+/** Text that contains a bar matches only whole operands, so that `key=ac*|eu` selects among composite keys as it is written. */
 function matchesText(text: string, conditions: readonly Condition[]): boolean {
-  for (const { pattern } of conditions) if (matchesPattern(text, pattern)) return true
+  for (const { pattern, isAlternative } of conditions)
+    if (matchesPattern(text, pattern) && !(isAlternative && text.includes('|'))) return true
   return false
 }
 
@@ -171,9 +195,15 @@ interface JsonDocument {
   matches(test: JsonTest): boolean
 }
 
-/** Returns undefined if the value is not JSON. */
-function documentOf(value: Buffer | null): JsonDocument | undefined {
-  if (value === null || !startsLikeContainer(value)) return undefined
+/** Removes a schema id or a byte order mark. JSON cannot start with the first byte of either. */
+function withoutPrefix(value: Buffer): Buffer {
+  if (value[0] === 0) return value.subarray(SCHEMA_ID_PREFIX_BYTES)
+  return value[0] === BYTE_ORDER_MARK[0] && BYTE_ORDER_MARK.equals(value.subarray(0, 3)) ? value.subarray(3) : value
+}
+
+/** Returns undefined if the value is not a JSON object or array. */
+function documentOf(value: Buffer): JsonDocument | undefined {
+  if (!startsLikeContainer(value)) return undefined
   if (value.length <= PARSED_BYTES_MAX) return ParsedDocument.parse(value)
   if (!isJson(value)) return undefined
   return {
@@ -188,8 +218,8 @@ function documentOf(value: Buffer | null): JsonDocument | undefined {
 
 /** Only objects and arrays have fields. This check spares text and binary values the cost of an exception from `JSON.parse`. */
 function startsLikeContainer(value: Buffer): boolean {
-  const first = value[skipSpace(value, 0)]
-  return first === OPEN_OBJECT || first === OPEN_ARRAY
+  const start = skipSpace(value, 0)
+  return isObjectAt(value, start) || isArrayAt(value, start)
 }
 
 class ParsedDocument implements JsonDocument {
@@ -215,21 +245,15 @@ class ParsedDocument implements JsonDocument {
   }
 
   matches({ path, conditions, numbers }: JsonTest): boolean {
+    let sources: readonly unknown[] | undefined
     return valuesAt(this.#parsed, path).some((value, index) => {
       if (typeof value === 'string' || typeof value === 'boolean') return matchesText(String(value), conditions)
       if (typeof value !== 'number' || numbers?.includes(value) === false) return false
       this.#quoted ??= JSON.parse(quoteNumbers(this.#source))
-      return matchesLiteral(String(valuesAt(this.#quoted, path)[index]), conditions)
+      sources ??= valuesAt(this.#quoted, path)
+      return matchesLiteral(String(sources[index]), conditions)
     })
   }
-}
-
-/** The value at a path, or its elements if it is an array. */
-function valuesAt(json: unknown, path: readonly string[]): readonly unknown[] {
-  const found = path.reduce((at: unknown, name) => {
-    return typeof at === 'object' && at !== null && Object.hasOwn(at, name) ? (at as Record<string, unknown>)[name] : undefined
-  }, json)
-  return Array.isArray(found) ? found : [found]
 }
 
 /** Matches text against a wildcard pattern. It does not backtrack, so the time is linear in the length of the text for any pattern. */

@@ -32,28 +32,21 @@ export function skipSpace(bytes: Buffer, start: number): number {
   return at
 }
 
-/**
- * Yields the source text of the scalar at `path` or, if the value at `path` is an array, of each of its scalar elements. As with a parsed
- * value, a path may name an array index or `length`, and the last of duplicate member names wins. The JSON must be valid.
- */
-export function* scalarsAt(bytes: Buffer, path: readonly string[]): Generator<string> {
-  let start = skipSpace(bytes, 0)
-  for (const [depth, name] of path.entries()) {
-    const isArray = bytes[start] === OPEN_ARRAY
-    let [found, count] = [INVALID, 0]
-    for (const child of childrenOf(bytes, start)) {
-      if ((isArray ? String(count++) : JSON.parse(bytes.toString('utf8', child.start, child.nameEnd))) === name) found = child.valueStart
-    }
-    if (isArray && name === 'length' && depth === path.length - 1) yield String(count)
-    if (found === INVALID) return
-    start = found
-  }
-  for (const { valueStart } of bytes[start] === OPEN_ARRAY ? childrenOf(bytes, start) : [{ valueStart: start }])
-    if (!isOpening(bytes[valueStart])) yield bytes.toString('utf8', valueStart, skipScalar(bytes, valueStart))
+export function isObjectAt(bytes: Buffer, start: number): boolean {
+  return bytes[start] === OPEN_OBJECT
 }
 
-/** The members of an object or the elements of an array. A scalar has none. */
-function* childrenOf(bytes: Buffer, container: number): Generator<{ start: number; nameEnd: number; valueStart: number }> {
+export function isArrayAt(bytes: Buffer, start: number): boolean {
+  return bytes[start] === OPEN_ARRAY
+}
+
+/** The source text of a valid scalar. */
+export function scalarAt(bytes: Buffer, start: number): string {
+  return bytes.toString('utf8', start, skipScalar(bytes, start))
+}
+
+/** The members of an object or the elements of an array. A scalar has none. The JSON must be valid. */
+export function* childrenOf(bytes: Buffer, container: number): Generator<{ start: number; nameEnd: number; valueStart: number }> {
   if (!isOpening(bytes[container])) return
   const hasNames = bytes[container] === OPEN_OBJECT
   for (let start = skipSpace(bytes, container + 1); !isClosing(bytes[start]); ) {

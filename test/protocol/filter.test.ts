@@ -108,3 +108,15 @@ it('the filter option is a string or an array of strings', () => {
   expect([Filter.from(undefined).isEmpty, Filter.from([]).isEmpty, Filter.from('key=a').conditions]).toEqual([true, true, ['key=a']])
   for (const option of [() => true, { key: 'a' }, [1]]) expect(() => Filter.from(option as never)).toThrow('filter must be a string')
 })
+
+it('reports a value that is not JSON only if a condition on a field decides about its record', () => {
+  const undecodableOf = (...conditions: string[]) =>
+    RECORD_NAMES.filter((name) => {
+      let count = 0
+      new Filter(conditions, () => count++).matches(RECORDS[name])
+      return count > 0
+    })
+  expect(undecodableOf('value.city=Berlin')).toEqual(['repeated', 'empty', 'binary'])
+  expect(undecodableOf('value.city=Berlin', 'key=c*')).toEqual(['repeated'])
+  expect(undecodableOf('value=*Berlin*')).toEqual([])
+})
