@@ -19,11 +19,12 @@ import {
 } from '../protocol/batch-header.ts'
 import { asPlainBatch, readDeleteHorizon, withoutRecords, withRecords } from '../protocol/batch-rewrite.ts'
 import {
-  compressAsync,
+  compress,
   type CompressionName,
   compressionOfNumber,
   DECOMPRESSED_BYTES_MAX_DEFAULT,
   decompressAsync,
+  INLINE_INPUT_BYTES_MAX,
   loadCodec,
 } from '../protocol/compression.ts'
 import { TidemarkError } from '../protocol/errors.ts'
@@ -42,12 +43,6 @@ const TOMBSTONE_RECHECK_MS = 60_000
 
 /** Maximum number of bytes by which a record grows when its timestamp delta is recomputed for a new base timestamp. */
 const GROWTH_MAX = 16
-
-/**
- * Inputs up to this size are compressed and decompressed on the event loop, in less than a millisecond. A round trip to the thread pool for
- * each small batch takes several times longer than the work itself.
- */
-const INLINE_INPUT_BYTES_MAX = 16 * 1024
 
 /** Maximum output of a decompression on the event loop. A batch that exceeds it is decompressed again on the thread pool. */
 const INLINE_OUTPUT_BYTES_MAX = 256 * 1024
@@ -79,6 +74,8 @@ export interface CleaningCounts {
   tombstonesUntilMs: number
   /** Batches that could not be decoded. They are retained unchanged. */
   unreadableCount: number
+  /** The offset after the last tombstone that was removed because it had expired, or 0. */
+  expiredBelow: number
 }
 
 /** Returns the compacted batch: the same buffer if nothing changed, or undefined if the whole batch is removed. */
@@ -106,6 +103,7 @@ async function cleanRecords(batch: Buffer, rules: CleaningRules, counts: Cleanin
   }
   const kept = await selectRetained(batch, plain, rules)
   counts.removedCount += recordCount - kept.count
+  counts.expiredBelow = Math.max(counts.expiredBelow, kept.expiredBelow)
   if (kept.count === 0) return rules.isNeeded(batch) ? withoutRecords(batch) : undefined
   const horizonMs = readDeleteHorizon(batch)
   // Set the delete horizon only if the pass covers the whole batch. A tombstone at or above `endOffset` must not start to expire, because
@@ -142,10 +140,6 @@ async function decompress(name: CompressionName, packed: Buffer): Promise<Buffer
   return plain ?? decompressAsync(name, packed, DECOMPRESSED_BYTES_MAX_DEFAULT)
 }
 
-async function compress(name: CompressionName, plain: Buffer): Promise<Buffer> {
-  return plain.length <= INLINE_INPUT_BYTES_MAX ? (await loadCodec(name)).compress(plain) : compressAsync(name, plain)
-}
-
 /** The records of a batch that compaction retains. */
 interface RetainedRecords {
   readonly count: number
@@ -153,6 +147,7 @@ interface RetainedRecords {
   readonly runs: readonly number[]
   readonly maxTimestamp: number
   readonly hasTombstone: boolean
+  readonly expiredBelow: number
 }
 
 function noteTombstones(batch: Buffer, { hasTombstone }: RetainedRecords, rules: CleaningRules, counts: CleaningCounts): void {
@@ -174,17 +169,23 @@ async function selectRetained(batch: Buffer, plain: Buffer, rules: CleaningRules
   let count = 0
   let hasTombstone = false
   let maxTimestamp = -1
+  let expiredBelow = 0
   for (let index = 1; record.next(); index++) {
     if (index % YIELD_CHECK_RECORDS === 0 && pace.shouldYield) await pace.pause(signal)
     const isTombstone = !record.hasValue && record.keyStart >= 0
-    if (isSuperseded(record, plain, baseOffset, rules) || (isTombstone && record.offsetDelta < dueBelow)) continue
+    if (isSuperseded(record, plain, baseOffset, rules)) continue
+    if (isTombstone && record.offsetDelta < dueBelow) {
+      expiredBelow = baseOffset + record.offsetDelta + 1
+      continue
+    }
     count++
     hasTombstone ||= isTombstone
     maxTimestamp = Math.max(maxTimestamp, baseTimestamp + record.timestampDelta)
     if (runs.at(-1) === record.start) runs[runs.length - 1] = record.end
     else runs.push(record.start, record.end)
   }
-  return { count, runs, hasTombstone, maxTimestamp: isAppendTime(readAttributes(batch)) ? readMaxTimestamp(batch) : maxTimestamp }
+  if (isAppendTime(readAttributes(batch))) maxTimestamp = readMaxTimestamp(batch)
+  return { count, runs, hasTombstone, maxTimestamp, expiredBelow }
 }
 
 function isSuperseded(record: RecordCursor, plain: Buffer, baseOffset: number, { keys, endOffset }: CleaningRules): boolean {

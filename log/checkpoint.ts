@@ -23,6 +23,8 @@ export interface CompactionState {
   readonly sparseBelow: number
   /** Wall-clock time at which the last tombstone below `cleanOffset` becomes removable, or 0 if there is none. */
   readonly tombstonesUntilMs: number
+  /** No tombstone at or above this offset has expired. If it is unknown, `sparseBelow` is the best bound. */
+  readonly expiredBelow?: number
 }
 
 export const NEVER_COMPACTED: CompactionState = { cleanOffset: 0, sparseBelow: 0, tombstonesUntilMs: 0 }
@@ -100,9 +102,9 @@ function parseMark(value: unknown, late: ReadonlyMap<unknown, number>): SegmentM
 
 function parseCompaction(value: unknown): CompactionState | undefined {
   if (typeof value !== 'object' || value === null) return undefined
-  const { cleanOffset, sparseBelow, tombstonesUntilMs } = value as Record<string, unknown>
+  const { cleanOffset, sparseBelow, tombstonesUntilMs, expiredBelow } = value as Record<string, unknown>
   return isCount(cleanOffset) && isCount(sparseBelow) && isCount(tombstonesUntilMs)
-    ? { cleanOffset, sparseBelow, tombstonesUntilMs }
+    ? { cleanOffset, sparseBelow, tombstonesUntilMs, ...(isCount(expiredBelow) && { expiredBelow }) }
     : undefined
 }
 

@@ -221,6 +221,7 @@ export class CompactionPass {
       tail.dropBelow((group.at(-1) as SealedSegment).endOffset)
       copy.segment.lateAppendMs = Math.max(...replaced.map(({ lateAppendMs }) => lateAppendMs))
       const replacement = isEmpty ? undefined : copy.segment
+      segments.noteExpired(this.#counts.expiredBelow)
       await segments.replaceSegments(replaced, replacement, writer.storedOffset, this.#config.fileDeleteDelayMs)
     })
   }

@@ -45,6 +45,21 @@ export class LogCompactor {
     return this.#parts.segments.compaction.sparseBelow
   }
 
+  /** No tombstone at or above this offset has expired, so a reader that has reached it will learn of every deletion. */
+  get expiredBelow(): number {
+    return this.#parts.segments.expiredBelow
+  }
+
+  /** The tombstones below this offset no longer matter to a new reader, because the records that they delete are gone. */
+  get appliedBelow(): number {
+    return Math.max(this.#parts.segments.compaction.cleanOffset, this.expiredBelow)
+  }
+
+  /** Takes over `expiredBelow` from the log whose batches this log receives. */
+  noteExpired(offset: number): void {
+    this.#parts.segments.noteExpired(offset)
+  }
+
   /**
    * Records that all offsets below `offset` are durable on every replica. Tombstones at or above it are retained, because a replica that
    * missed a tombstone would keep the deleted records.
@@ -122,7 +137,15 @@ export class LogCompactor {
   async #run(highWatermark: number, limits: CompactionLimits): Promise<CompactionResult> {
     const { segments, writer, producers, flush, runtime, directory } = this.#parts
     const startedMs = runtime.clock.monotonic()
-    const counts = { passCount: 0, removedCount: 0, readBytes: 0, writtenBytes: 0, unreadableCount: 0, tombstonesUntilMs: 0 }
+    const counts = {
+      passCount: 0,
+      removedCount: 0,
+      readBytes: 0,
+      writtenBytes: 0,
+      unreadableCount: 0,
+      tombstonesUntilMs: 0,
+      expiredBelow: 0,
+    }
     const bytesBefore = this.#sizeBytes()
     const stableOffset = this.#stableOffset(highWatermark)
     // Compaction applies the outcome of a transaction irreversibly, so the marker must be durable even if the topic does not require it.

@@ -88,9 +88,20 @@ export class LogSegments {
     return this.#removalCount + (this.#producers.transactions?.aborted.dropCount ?? 0)
   }
 
+  /** See `CompactionState.expiredBelow`. */
+  get expiredBelow(): number {
+    return this.#compaction.expiredBelow ?? this.#compaction.sparseBelow
+  }
+
+  /** Records that compaction, of this log or of the leader's, has removed tombstones below `offset` because they had expired. */
+  noteExpired(offset: number): void {
+    if (offset > this.expiredBelow) this.#compaction = { ...this.#compaction, expiredBelow: offset }
+  }
+
   /** Allows offset gaps below `offset`, caused by compaction of this log or of the leader's. */
   allowGapsBelow(offset: number): void {
-    if (offset > this.#compaction.sparseBelow) this.#compaction = { ...this.#compaction, sparseBelow: offset }
+    if (offset > this.#compaction.sparseBelow)
+      this.#compaction = { ...this.#compaction, sparseBelow: offset, expiredBelow: this.expiredBelow }
   }
 
   /**

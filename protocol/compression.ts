@@ -63,6 +63,17 @@ export async function compressAsync(name: CompressionName, uncompressed: Buffer)
   return name === 'gzip' ? promisify(gzip)(uncompressed) : promisify(zstdCompress)(uncompressed)
 }
 
+/**
+ * Inputs up to this size are compressed and decompressed on the event loop, in less than a millisecond. A round trip to the thread pool for
+ * each small batch takes several times longer than the work itself.
+ */
+export const INLINE_INPUT_BYTES_MAX: number = 16 * 1024
+
+/** Like `compressAsync`, but compresses a small input on the event loop. */
+export async function compress(name: CompressionName, plain: Buffer): Promise<Buffer> {
+  return plain.length <= INLINE_INPUT_BYTES_MAX ? (await loadCodec(name)).compress(plain) : compressAsync(name, plain)
+}
+
 /** Like `Codec.decompress`, but uses the thread pool for gzip and zstd. */
 export async function decompressAsync(name: CompressionName, compressed: Buffer, maxBytes: number): Promise<Buffer> {
   if (name !== 'gzip' && name !== 'zstd') return (await loadCodec(name)).decompress(compressed, maxBytes)

@@ -139,6 +139,7 @@ export function encodeReplicaFetchResponse(response: ReplicaFetchResponseMessage
     writer.uint(9, result.replicatedBelow)
     writer.optionalUint(10, result.lateAppendMs)
     if (result.producers !== undefined) writer.bytes(11, result.producers)
+    writer.optionalUint(12, result.expiredBelow)
     const batchesBytes = totalBytes(result.batches)
     if (batchesBytes > 0) writer.bytesHead(7, batchesBytes)
     writer.endMessage(start, batchesBytes)
@@ -179,6 +180,7 @@ function readResult(reader: FieldReader): ReplicaFetchResultMessage {
     replicatedBelow: 0,
     lateAppendMs: undefined,
     producers: undefined,
+    expiredBelow: undefined,
   }
   while (reader.hasMore) {
     const tag = reader.uint()
@@ -193,6 +195,7 @@ function readResult(reader: FieldReader): ReplicaFetchResultMessage {
     else if (tag === varintTag(9)) result.replicatedBelow = reader.uint()
     else if (tag === varintTag(10)) result.lateAppendMs = reader.uint()
     else if (tag === bytesTag(11)) result.producers = reader.bytes()
+    else if (tag === varintTag(12)) result.expiredBelow = reader.uint()
     else reader.skip(tag)
   }
   return result

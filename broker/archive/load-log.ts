@@ -56,6 +56,8 @@ async function download(writer: ManifestWriter, { startOffset, endOffset }: Arch
     const { log, metadata } = partition
     if (metadata.leaderEpoch !== leaderEpoch) throw new TidemarkError('CANCELLED', `the leadership of ${partition.name} has changed`)
     const lateAppendMs = retentionStartMs(manifest, object)
+    // The archive does not record whether its compactions have removed tombstones.
+    log.compactor.noteExpired(manifest.compactedOffset)
     for (const batch of retained) {
       // A producer's sequence numbers from another topic or cluster would make its new batches look like duplicates.
       patchProducer(batch, 0, NO_PRODUCER)

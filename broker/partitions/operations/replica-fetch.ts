@@ -36,6 +36,8 @@ export interface ReplicaFetchResult {
   readonly batches: readonly Buffer[]
   /** Below this offset compaction may have removed records. */
   readonly sparseBelow: number
+  /** See `LogCompactor.expiredBelow`. Set only if the batches may lack tombstones. */
+  readonly expiredBelow?: number | undefined
   /** Every replica has fsynced all records below this offset. */
   readonly replicatedBelow: number
   /**
@@ -259,6 +261,7 @@ function resultOf(source: Partition, batches: readonly Buffer[], fetchOffset: nu
     diverging: undefined,
     batches,
     sparseBelow: hasBatches ? log.compactor.sparseBelow : 0,
+    expiredBelow: hasBatches && fetchOffset < log.compactor.expiredBelow ? log.compactor.expiredBelow : undefined,
     replicatedBelow,
     lateAppendMs: hasBatches ? log.lateAppendMsAt(fetchOffset) : undefined,
   }

@@ -334,6 +334,7 @@ export class ReplicaFetcher {
     switch (step.kind) {
       case 'append':
         followed.isSuspect = true
+        if (result.expiredBelow !== undefined) log.compactor.noteExpired(result.expiredBelow)
         for (const batches of step.batches)
           for (const batch of splitBatches(batches))
             log.appendAsFollower(batch, followed.leaderEpoch, result.sparseBelow, result.lateAppendMs)

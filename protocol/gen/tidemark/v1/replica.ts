@@ -110,7 +110,11 @@ export interface ReplicaFetchResult {
    * A producer snapshot as of `log_start_offset`, for a follower that restarts its log there. Without it the follower could not recognize
    * the retry of an archived batch. Set with OFFSET_OUT_OF_RANGE or `diverging`, if the partition has an archive.
    */
-  producers?: Buffer | undefined;
+  producers?:
+    | Buffer
+    | undefined;
+  /** Compaction has removed expired tombstones below this offset. Set only if the batches may lack some. */
+  expiredBelow?: number | undefined;
 }
 
 /** An epoch and the offset at which it ends. */
@@ -641,6 +645,7 @@ function createBaseReplicaFetchResult(): ReplicaFetchResult {
     replicatedBelow: 0,
     lateAppendMs: undefined,
     producers: undefined,
+    expiredBelow: undefined,
   };
 }
 
@@ -678,6 +683,9 @@ export const ReplicaFetchResult: MessageFns<ReplicaFetchResult> = {
     }
     if (message.producers !== undefined) {
       writer.uint32(90).bytes(message.producers);
+    }
+    if (message.expiredBelow !== undefined) {
+      writer.uint32(96).uint64(message.expiredBelow);
     }
     return writer;
   },
@@ -783,6 +791,14 @@ export const ReplicaFetchResult: MessageFns<ReplicaFetchResult> = {
             message.producers = Buffer.from(reader.bytes());
             continue;
           }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.expiredBelow = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -815,6 +831,7 @@ export const ReplicaFetchResult: MessageFns<ReplicaFetchResult> = {
     message.replicatedBelow = object.replicatedBelow ?? 0;
     message.lateAppendMs = object.lateAppendMs ?? undefined;
     message.producers = object.producers ?? undefined;
+    message.expiredBelow = object.expiredBelow ?? undefined;
     return message;
   },
 };
