@@ -123,7 +123,8 @@ export class Catalog {
   /** Lists the topic's stored partitions. The topic may have grown since the snapshot. */
   async withPartitions(topic: ArchivedTopic): Promise<ArchivedTopic> {
     const stored = await this.#storedPartitions(topic.topicId)
-    return { ...topic, partitions: Math.max(topic.partitions, ...stored.map((number) => number + 1)), storedPartitions: new Set(stored) }
+    const partitions = Math.max(topic.partitions, ...stored.map((number) => number + 1))
+    return { ...topic, partitions, ...(partitions > topic.partitions && { hasGrown: true }), storedPartitions: new Set(stored) }
   }
 
   /** Returns undefined if the partition has no manifest. */

@@ -210,12 +210,13 @@ export class ManifestWriter {
 
 export function describeTopic(image: MetadataImage, topic: TopicMetadata): ManifestTopic {
   const { own, cluster } = configLayers(image.clusterConfigs, topic)
-  const { name, partitions } = topic
+  const { name, partitions, hasGrown } = topic
   return {
     name,
     partitions: partitions.length,
     replicas: replicaCount(topic),
     configs: { ...cluster, ...own },
     metadataVersion: image.version,
+    ...(hasGrown && { hasGrown }),
   }
 }

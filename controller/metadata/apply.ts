@@ -258,7 +258,7 @@ class ImageDraft {
     invariant(!this.#names.has(topicId) && !this.#base.topicNamesById.has(topicId), `topic id ${topicId} is unique`)
     this.#names.set(topicId, name)
     if (this.#base.restorableTopics.has(topicId)) this.#setRestorable(topicId, undefined)
-    this.#topics.set(name, TopicDraft.create({ ...record, changedVersion: Math.max(record.changedVersion, version) }))
+    this.#topics.set(name, TopicDraft.create(record, version))
   }
 
   #setConfig(record: TopicConfigRecord, version: number): void {

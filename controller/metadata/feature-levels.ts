@@ -46,6 +46,7 @@ const FEATURES = {
   'archive-epochs': { level: 7, title: 'continuing an archive that is newer than the metadata' },
   'restore-points': { level: 7, title: 'restore points' },
   'offset-gaps': { level: 7, title: 'skipping offsets in a restore' },
+  'table-routes': { level: 7, title: 'the state that a route keeps about a compacted source' },
   undeletion: { level: 7, title: 'the upload before a deletion' },
 } as const satisfies Record<string, FeatureRow>
 

@@ -92,6 +92,8 @@ export interface TopicMetadata {
   readonly archives?: ReadonlyMap<number, ArchiveState>
   /** Identifies the request that has restored the topic. */
   readonly restoreId?: string | undefined
+  /** True if partitions were added, which moves keys. Absent if that happened before a snapshot of an earlier version. */
+  readonly hasGrown?: boolean | undefined
 }
 
 export interface MetadataImage {

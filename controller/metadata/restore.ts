@@ -85,8 +85,10 @@ function topicRecords(image: MetadataImage, topics: readonly RestoredTopic[]): M
     throw new TidemarkError(failed.error.code, `cannot restore ${failed.name}: ${failed.error.message}`, { outcome: 'failed' })
   const byId = new Map(topics.map((topic) => [topic.topicId, topic]))
   return records.flatMap(({ record }): MetadataRecord[] => {
-    if (record?.$case === 'topic')
-      return [{ record: { ...record, value: { ...record.value, restoreId: byId.get(record.value.topicId)?.restoreId } } }]
+    if (record?.$case === 'topic') {
+      const { restoreId, hasGrown } = byId.get(record.value.topicId) ?? {}
+      return [{ record: { ...record, value: { ...record.value, restoreId, hasGrown } } }]
+    }
     if (record?.$case !== 'partition') return [{ record }]
     const { topicId, partition } = record.value
     const { leaderEpoch = 0, archive } = byId.get(topicId)?.partitions[partition] ?? {}

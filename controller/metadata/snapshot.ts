@@ -99,9 +99,10 @@ function topicRecords({
   partitions,
   archives,
   restoreId,
+  hasGrown,
 }: TopicMetadata): MetadataRecord[] {
   return [
-    { record: { $case: 'topic', value: { name, topicId, internal, changedVersion, restoreId } } },
+    { record: { $case: 'topic', value: { name, topicId, internal, changedVersion, restoreId, hasGrown } } },
     ...Object.entries(configs)
       .sort(([a], [b]) => (a < b ? -1 : 1))
       .map(([key, value]) => configRecord(topicId, key, value)),

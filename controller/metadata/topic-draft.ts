@@ -1,5 +1,5 @@
 /** A copy-on-write draft of a topic. It copies the partitions and parses the settings at most once, regardless of the number of records. */
-import type { ArchiveRecord, ArchiveState, PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import type { ArchiveRecord, ArchiveState, PartitionRecord, TopicRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { DEFAULT_TOPIC_CONFIG } from '../../protocol/topic-config.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import type { PartitionMetadata, TopicMetadata } from './image.ts'
@@ -12,9 +12,13 @@ export class TopicDraft {
   #configs: Map<string, string> | undefined
   #archives: Map<number, ArchiveState> | undefined
   #hasImplicitMinIsr: boolean
+  #hasGrown = false
+  /** The version of the batch that has created the topic, if this draft has applied it. */
+  readonly #createdVersion: number | undefined
   readonly changedPartitions = new Set<number>()
 
-  private constructor(base: TopicMetadata) {
+  private constructor(base: TopicMetadata, createdVersion?: number) {
+    this.#createdVersion = createdVersion
     this.#base = base
     this.#changedVersion = base.changedVersion
     this.#hasImplicitMinIsr = base.hasImplicitMinIsr ?? false
@@ -24,10 +28,10 @@ export class TopicDraft {
     return new TopicDraft(topic)
   }
 
-  static create(identity: Pick<TopicMetadata, 'name' | 'topicId' | 'internal' | 'changedVersion' | 'restoreId'>): TopicDraft {
-    const { name, topicId, internal, changedVersion, restoreId } = identity
+  static create({ name, topicId, internal, changedVersion, restoreId, hasGrown }: TopicRecord, version: number): TopicDraft {
+    const identity = { name, topicId, internal, ...(restoreId && { restoreId }), ...(hasGrown && { hasGrown }) }
     const settings = { configs: {}, hasImplicitMinIsr: false, config: DEFAULT_TOPIC_CONFIG }
-    return new TopicDraft({ name, topicId, internal, changedVersion, ...(restoreId && { restoreId }), ...settings, partitions: [] })
+    return new TopicDraft({ ...identity, changedVersion: Math.max(changedVersion, version), ...settings, partitions: [] }, version)
   }
 
   get name(): string {
@@ -42,7 +46,10 @@ export class TopicDraft {
   setPartition(record: PartitionRecord, version: number): void {
     this.#partitions ??= [...this.#base.partitions]
     const { partition } = record
-    if (partition === this.#partitions.length) this.#changed(version)
+    if (partition === this.#partitions.length) {
+      this.#changed(version)
+      this.#hasGrown ||= version !== this.#createdVersion
+    }
     const where = `partition ${partition} of ${this.name}`
     invariant(partition >= 0 && partition <= this.#partitions.length, `${where}: partitions are created in order`)
     checkPartition(record, this.#partitions[partition], where)
@@ -81,6 +88,7 @@ export class TopicDraft {
     const topic = {
       ...base,
       ...(archives !== undefined && archives.size > 0 && { archives }),
+      ...(this.#hasGrown && { hasGrown: true }),
       configs: this.#configs === undefined ? this.#base.configs : Object.fromEntries(this.#configs),
       hasImplicitMinIsr: this.#hasImplicitMinIsr,
       changedVersion: this.#changedVersion,

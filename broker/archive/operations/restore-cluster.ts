@@ -182,7 +182,7 @@ async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[])
   const { context, services, catalog, point, archived, replicasMax } = restore
   const prepared = await inParallel(topics, async (topic) => {
     const stored = await catalog.withPartitions(topic)
-    const source = point === undefined ? stored : { ...stored, partitions: topic.partitions }
+    const source = point === undefined ? stored : { ...stored, partitions: topic.partitions, hasGrown: topic.hasGrown }
     const { name, topicId } = source
     // The cluster's defaults are restored too, so a topic needs only its own settings.
     const configs = { ...(topicById(archived, topicId)?.configs ?? source.configs) }

@@ -100,7 +100,7 @@ export async function prepareTopic(services: ArchiveServices, restore: TopicRest
   const isGone =
     partitions.every(({ range }) => range.endOffset === range.startOffset) && partitions.some(({ range }) => range.startOffset > 0)
   return {
-    topic: { ...restore.target, partitions: partitions.map(({ restored }) => restored) },
+    topic: { ...restore.target, hasGrown: restore.source.hasGrown, partitions: partitions.map(({ restored }) => restored) },
     info: { name: restore.target.name, partitions: partitions.map(({ range }) => range) },
     cutCount: cuts.length,
     laterCount: partitions.reduce((sum, { laterCount }) => sum + laterCount, 0),

@@ -48,6 +48,8 @@ export interface ManifestTopic {
   configs: { [key: string]: string };
   /** The metadata version when the manifest was written. */
   metadataVersion: number;
+  /** True if partitions were added after the topic was created. */
+  hasGrown?: boolean | undefined;
 }
 
 export interface ManifestTopic_ConfigsEntry {
@@ -333,7 +335,7 @@ export const Manifest: MessageFns<Manifest> = {
 };
 
 function createBaseManifestTopic(): ManifestTopic {
-  return { name: "", partitions: 0, replicas: 0, configs: {}, metadataVersion: 0 };
+  return { name: "", partitions: 0, replicas: 0, configs: {}, metadataVersion: 0, hasGrown: undefined };
 }
 
 export const ManifestTopic: MessageFns<ManifestTopic> = {
@@ -352,6 +354,9 @@ export const ManifestTopic: MessageFns<ManifestTopic> = {
     });
     if (message.metadataVersion !== 0) {
       writer.uint32(40).uint64(message.metadataVersion);
+    }
+    if (message.hasGrown !== undefined) {
+      writer.uint32(48).bool(message.hasGrown);
     }
     return writer;
   },
@@ -412,6 +417,14 @@ export const ManifestTopic: MessageFns<ManifestTopic> = {
             message.metadataVersion = longToNumber(reader.uint64());
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.hasGrown = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -442,6 +455,7 @@ export const ManifestTopic: MessageFns<ManifestTopic> = {
       {},
     );
     message.metadataVersion = object.metadataVersion ?? 0;
+    message.hasGrown = object.hasGrown ?? undefined;
     return message;
   },
 };

@@ -379,7 +379,11 @@ export interface RestoredTopic {
   /** Indexed by partition number. */
   partitions: RestoredPartition[];
   /** Identifies the request, so that its retry finds the topic. */
-  restoreId?: string | undefined;
+  restoreId?:
+    | string
+    | undefined;
+  /** See TopicRecord.has_grown. */
+  hasGrown?: boolean | undefined;
 }
 
 export interface RestoredTopic_ConfigsEntry {
@@ -3366,7 +3370,7 @@ export const RestoreMetadataRequest: MessageFns<RestoreMetadataRequest> = {
 };
 
 function createBaseRestoredTopic(): RestoredTopic {
-  return { name: "", topicId: "", replicas: 0, configs: {}, partitions: [], restoreId: undefined };
+  return { name: "", topicId: "", replicas: 0, configs: {}, partitions: [], restoreId: undefined, hasGrown: undefined };
 }
 
 export const RestoredTopic: MessageFns<RestoredTopic> = {
@@ -3388,6 +3392,9 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
     }
     if (message.restoreId !== undefined) {
       writer.uint32(50).string(message.restoreId);
+    }
+    if (message.hasGrown !== undefined) {
+      writer.uint32(56).bool(message.hasGrown);
     }
     return writer;
   },
@@ -3456,6 +3463,14 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
             message.restoreId = reader.string();
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.hasGrown = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3487,6 +3502,7 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
     );
     message.partitions = object.partitions?.map((e) => RestoredPartition.fromPartial(e)) || [];
     message.restoreId = object.restoreId ?? undefined;
+    message.hasGrown = object.hasGrown ?? undefined;
     return message;
   },
 };

@@ -148,7 +148,11 @@ export interface TopicRecord {
   /** The metadata version of the last change to the topic's settings or partition count. Set only in snapshots; 0 in the log. */
   changedVersion: number;
   /** Identifies the request that has restored the topic, so that its retry succeeds. */
-  restoreId?: string | undefined;
+  restoreId?:
+    | string
+    | undefined;
+  /** True if partitions were added after the topic was created. Set only in snapshots and by restores. */
+  hasGrown?: boolean | undefined;
 }
 
 /** The complete state of a created or changed partition. */
@@ -311,6 +315,8 @@ export interface StoredRoute {
   /** The id of the source topic when the route was created, and the offset at which the route starts in each of its partitions. */
   sourceId: string;
   startOffsets: number[];
+  /** True if the source had records that the route has skipped at its start, or has read with another filter. */
+  isPartial?: boolean | undefined;
 }
 
 /** Sets or removes the archive state of a partition. Requires feature level 6. */
@@ -1556,7 +1562,7 @@ export const RemoveNodeRecord: MessageFns<RemoveNodeRecord> = {
 };
 
 function createBaseTopicRecord(): TopicRecord {
-  return { name: "", topicId: "", internal: false, changedVersion: 0, restoreId: undefined };
+  return { name: "", topicId: "", internal: false, changedVersion: 0, restoreId: undefined, hasGrown: undefined };
 }
 
 export const TopicRecord: MessageFns<TopicRecord> = {
@@ -1575,6 +1581,9 @@ export const TopicRecord: MessageFns<TopicRecord> = {
     }
     if (message.restoreId !== undefined) {
       writer.uint32(42).string(message.restoreId);
+    }
+    if (message.hasGrown !== undefined) {
+      writer.uint32(48).bool(message.hasGrown);
     }
     return writer;
   },
@@ -1632,6 +1641,14 @@ export const TopicRecord: MessageFns<TopicRecord> = {
             message.restoreId = reader.string();
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.hasGrown = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1654,6 +1671,7 @@ export const TopicRecord: MessageFns<TopicRecord> = {
     message.internal = object.internal ?? false;
     message.changedVersion = object.changedVersion ?? 0;
     message.restoreId = object.restoreId ?? undefined;
+    message.hasGrown = object.hasGrown ?? undefined;
     return message;
   },
 };
@@ -2902,6 +2920,7 @@ function createBaseStoredRoute(): StoredRoute {
     ownerHost: "",
     sourceId: "",
     startOffsets: [],
+    isPartial: undefined,
   };
 }
 
@@ -2937,6 +2956,9 @@ export const StoredRoute: MessageFns<StoredRoute> = {
         writer.uint64(v);
       }
       writer.join();
+    }
+    if (message.isPartial !== undefined) {
+      writer.uint32(80).bool(message.isPartial);
     }
     return writer;
   },
@@ -3036,6 +3058,14 @@ export const StoredRoute: MessageFns<StoredRoute> = {
 
             break;
           }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.isPartial = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3062,6 +3092,7 @@ export const StoredRoute: MessageFns<StoredRoute> = {
     message.ownerHost = object.ownerHost ?? "";
     message.sourceId = object.sourceId ?? "";
     message.startOffsets = object.startOffsets?.map((e) => e) || [];
+    message.isPartial = object.isPartial ?? undefined;
     return message;
   },
 };
