@@ -20,7 +20,7 @@ import {
   updateChecksum,
   writeInt64,
 } from './batch-header.ts'
-import { codecNumber, compressAsync } from './compression.ts'
+import { codecNumber, compress } from './compression.ts'
 
 /** Returns the batch's delete horizon, the time after which compaction can remove its tombstones. Undefined if the batch has none. */
 export function readDeleteHorizon(batch: Buffer): number | undefined {
@@ -79,12 +79,17 @@ export function asPlainBatch(batch: Buffer): Buffer {
 export async function compressToFit(batch: Buffer, maxBytes: number): Promise<Buffer | undefined> {
   if (batch.length <= maxBytes) return batch
   for (const codec of ['gzip', 'zstd'] as const) {
-    const records = await compressAsync(codec, batch.subarray(BATCH_HEADER_BYTES))
-    if (BATCH_HEADER_BYTES + records.length > maxBytes) continue
-    const header = Buffer.from(batch.subarray(0, BATCH_HEADER_BYTES))
-    header.writeInt16BE(readAttributes(batch) | codecNumber(codec), AT.attributes)
-    const [recordCount, maxTimestamp] = [readRecordCount(batch), readMaxTimestamp(batch)]
-    return withRecords(header, { records, recordCount, maxTimestamp, deleteHorizonMs: undefined })
+    const compressed = await compressBatch(batch, codec)
+    if (compressed.length <= maxBytes) return compressed
   }
   return undefined
+}
+
+/** Returns a compressed copy of an uncompressed batch. */
+export async function compressBatch(batch: Buffer, codec: 'gzip' | 'zstd'): Promise<Buffer> {
+  const records = await compress(codec, batch.subarray(BATCH_HEADER_BYTES))
+  const header = Buffer.from(batch.subarray(0, BATCH_HEADER_BYTES))
+  header.writeInt16BE(readAttributes(batch) | codecNumber(codec), AT.attributes)
+  const [recordCount, maxTimestamp] = [readRecordCount(batch), readMaxTimestamp(batch)]
+  return withRecords(header, { records, recordCount, maxTimestamp, deleteHorizonMs: undefined })
 }

@@ -19,6 +19,9 @@ const PARSED_BYTES_MAX = 1024 * 1024
 const SCHEMA_ID_PREFIX_BYTES = 5
 const BYTE_ORDER_MARK = Buffer.from('\ufeff')
 
+/** Completes the warnings about values for which `onUndecodable` was called. */
+export const NOT_JSON = 'are not JSON objects or arrays, which a condition on a field needs; filter such records by key or header'
+
 type Content = Pick<RecordView, 'key' | 'value' | 'headers'>
 
 /** The literal parts of a wildcard pattern: before the first `*`, between two, and after the last. `last` is undefined without a `*`. */

@@ -1,4 +1,5 @@
 /** The node's counters for `/metrics`. They are plain fields, because they are updated on every request. */
+import { UndecodableValues } from './undecodable-values.ts'
 
 /** Upper bounds of the latency buckets, in milliseconds. One more bucket holds everything above. */
 export const LATENCY_BUCKETS_MS: readonly number[] = [0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 10_000]
@@ -47,6 +48,7 @@ export class Counters {
   readonly compaction: CompactionCounters = new CompactionCounters()
   scrubbedBytes = 0
   scrubPassCount = 0
+  readonly undecodable: UndecodableValues = new UndecodableValues()
   readonly produceLatency: LatencyHistogram = new LatencyHistogram()
   /** Request statistics of the Kafka protocol, keyed by API name. */
   readonly kafka: Map<string, KafkaApiCounters> = new Map()

@@ -21,5 +21,6 @@ export function routeWarnings(access: Access, statuses: readonly RouteStatus[], 
     ...warning('ROUTE_RECORDS_LOST', ({ route, lost, lostAtMs }) =>
       clock.monotonic() - lostAtMs < LOST_WARNING_MS ? `has missed ${lost} offsets that were deleted from ${route.source}` : undefined,
     ),
+    ...warning('ROUTE_TABLE_MISMATCH', ({ tableHazard }) => tableHazard && `cannot keep its target equal to its source: ${tableHazard}`),
   ]
 }

@@ -83,6 +83,11 @@ export class TopicWriter {
     return new TopicWriter(context, broker, described.topic, delay)
   }
 
+  /** The topic's current settings. */
+  get config(): TopicMetadata['config'] {
+    return currentTopic(this.#broker.view.image, this.#topic).config
+  }
+
   /**
    * Returns the error that the topic would reject the record with, if any. Checked per record, because one invalid record would fail its
    * whole batch.

@@ -2,6 +2,7 @@
  * Runs one route on one node. Each *round* reads from the source partitions that the node leads, and commits the copies and the new
  * positions in one transaction. After a failed round the positions are loaded again, so the outcome of that round need not be known.
  */
+import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -18,6 +19,8 @@ import { requireLeaderPartition } from '../records/read-batches.ts'
 import { TopicWriter } from '../records/topic-writer.ts'
 import type { ProducerEpoch } from '../transactions/markers.ts'
 import { type TransactionStep, writeAtomically, writeStep } from '../transactions/operations/atomic-write.ts'
+import { CopiedKeys } from './copied-keys.ts'
+import { packCopies } from './copy-batches.ts'
 import type { Cursor, Round } from './cursor.ts'
 import { loadCursors } from './load-cursors.ts'
 import { PartitionErrors } from './partition-errors.ts'
@@ -25,6 +28,7 @@ import { blockedReason } from './permissions.ts'
 import { encodePosition, type RouteCounts } from './position.ts'
 import { commitPositions, PURPOSE } from './position-store.ts'
 import type { RouteServices } from './services.ts'
+import { deletesUnmatchedKeys } from './table-rules.ts'
 
 /** A round shrinks to this size after failures, so that it eventually fits the owner's quota and the target's memory budgets. */
 const ROUND_BYTES_MIN = 16 * 1024
@@ -52,6 +56,9 @@ export class Copier {
   readonly #cursors = new Map<number, Cursor>()
   /** The numbers of the source partitions that this node leads. */
   #led: readonly number[] = []
+  #copiedKeys: CopiedKeys | undefined
+  /** False if the target may have copies that `#copiedKeys` does not know, because positions were loaded. */
+  #areKeysCurrent = false
   #roundBytes = WINDOW_BYTES
   #committedAtMs = Number.NEGATIVE_INFINITY
   #woken = createDeferred<void>()
@@ -61,9 +68,15 @@ export class Copier {
     this.errors = new PartitionErrors(broker.runtime, route.name, broker.router.failoverMs)
     this.#broker = broker
     this.#onCommitted = onCommitted
-    this.#filter = new Filter(route.filter)
+    const owner = { kind: 'route', group: route.name, topic: route.source } as const
+    this.#filter = new Filter(route.filter, () => broker.counters.undecodable.add(owner, broker.runtime.clock.monotonic()))
     this.#context = nodeContext(broker, PURPOSE, { access: accessOfOwner(broker.guard, route), signal: this.#stopped.signal })
     this.finished = this.#run()
+  }
+
+  /** Whether the route has copied more keys than it can track. */
+  get hasUntrackedKeys(): boolean {
+    return this.#copiedKeys?.isIncomplete === true
   }
 
   /** Notifies the copier that its topics or its owner's permissions may have changed. */
@@ -113,6 +126,7 @@ export class Copier {
       await this.#broker.transactions.enable()
       for (const cursor of await loadCursors(this.#broker, this.route, source.topicId, unloaded))
         this.#cursors.set(cursor.partition.partition, cursor)
+      this.#areKeysCurrent = false
       return
     }
     const ready = [...this.#cursors.values()].filter(({ partition }) => this.errors.startAttempt(partition.partition))
@@ -144,19 +158,36 @@ export class Copier {
     })
   }
 
+  /** Returns the keys in the target, if the route deletes those that no longer match. */
+  async #loadCopiedKeys(): Promise<CopiedKeys | undefined> {
+    const { image } = this.#broker.view
+    const target = deletesUnmatchedKeys(image, this.route) ? image.topics.get(this.route.target) : undefined
+    if (this.#copiedKeys?.targetId !== target?.topicId || this.#copiedKeys?.isRebuildDue === true) {
+      this.#copiedKeys = target && new CopiedKeys(this.#broker, this.route.source, target.topicId)
+      this.#areKeysCurrent = false
+    }
+    if (target !== undefined && !this.#areKeysCurrent) await this.#copiedKeys?.catchUp(target, this.#stopped.signal)
+    this.#areKeysCurrent = true
+    return this.#copiedKeys
+  }
+
   async #copy(source: TopicMetadata, cursors: readonly Cursor[]): Promise<void> {
     const broker = this.#broker
     const { route } = this
+    const copiedKeys = await this.#loadCopiedKeys()
     const writer = await TopicWriter.open(this.#context, broker, route.target, () => Promise.resolve([]))
     const round: Round = {
       route,
       filter: this.#filter,
+      copiedKeys,
+      mayStoreSettled: allNodesSupport(broker.view.image, 'table-routes'),
       writer,
       targetPartitionCount: broker.view.image.topics.get(route.target)?.partitions.length ?? 1,
       nowMs: broker.runtime.clock.now(),
       lease: new ReadLease(broker.readMemory),
       copies: [],
       remainingBytes: this.#roundBytes,
+      isCompressed: false,
     }
     try {
       await this.#fill(round, cursors)
@@ -206,7 +237,8 @@ export class Copier {
     const commit = (transaction?: ProducerEpoch) => commitPositions(broker, { name, routeId, topicId, partitions, transaction })
     if (round === undefined) await commit()
     else {
-      const write = writeStep(broker, new Map([[round.writer, round.copies]]), () => {})
+      const pack = (batch: Buffer) => packCopies(batch, round.writer.config, round.isCompressed)
+      const write = writeStep(broker, new Map([[round.writer, round.copies]]), () => {}, pack)
       const step: TransactionStep = (transaction) => {
         transaction.include({ kind: 'group', group: name })
         return [commit(transaction.producer), ...write(transaction)]

@@ -1,26 +1,31 @@
 /** Reads one source partition of a route on the partition's leader, and turns its matching records into copies. */
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
+import { codecOf, readAttributes } from '../../protocol/batch-header.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Filter } from '../../protocol/filter.ts'
 import { totalBytes } from '../../protocol/buffers.ts'
 import { countOffsets } from '../../protocol/offset-gaps.ts'
+import { isCompacted } from '../../protocol/topic-config.ts'
 import type { ReadLease } from '../limits/read-memory.ts'
 import { READ_STEP_BYTES } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
-import type { Decoded } from '../records/decode-records.ts'
 import { notAvailable } from '../records/read-batches.ts'
 import { readRecords } from '../records/read-records.ts'
 import type { NewRecord, TopicWriter } from '../records/topic-writer.ts'
+import type { CopiedKeys } from './copied-keys.ts'
+import { refusalIfPacked } from './copy-batches.ts'
+import { withOrigin } from './origin.ts'
 import type { Position } from './position.ts'
-
-/** The header that identifies a copy's original as `topic/partition/offset`. No decision of a node depends on it. */
-export const ORIGIN_HEADER = 'tidemark-route-origin'
 
 /** The copies for one transaction, and the means to collect them. */
 export interface Round {
   readonly route: StoredRoute
   readonly filter: Filter
+  /** Set if the route deletes the keys that no longer match. */
+  readonly copiedKeys: CopiedKeys | undefined
+  /** Whether every node can parse a position that has `settledBelow`. */
+  readonly mayStoreSettled: boolean
   readonly writer: TopicWriter
   readonly targetPartitionCount: number
   readonly nowMs: number
@@ -29,10 +34,14 @@ export interface Round {
   readonly copies: NewRecord[]
   /** How many more bytes the round may read. */
   remainingBytes: number
+  /** Whether the original of a copy may be compressed. */
+  isCompressed: boolean
 }
 
 interface Selection {
+  /** The copies, and the tombstones for keys that no longer match. */
   readonly accepted: readonly NewRecord[]
+  readonly copied: number
   readonly filtered: number
   readonly refused?: { readonly offset: number; readonly error: TidemarkError }
 }
@@ -66,31 +75,48 @@ export class Cursor {
     this.#skipDeleted()
     if (!this.hasUnread) return true
     const [from, bytesBefore] = [this.position.offset, lease.bytes]
-    const { records, nextOffset } = await this.#decode(round)
+    const settledBelow = this.#settledBelow()
+    const { records, nextOffset, batches } = await this.#decode(round)
     round.remainingBytes -= lease.bytes - bytesBefore
-    const { accepted, filtered, refused } = this.#select(round, records)
+    const { accepted, copied, filtered, refused } = await this.#select(round, records)
     if (accepted.length === 0) lease.resize(bytesBefore)
+    else round.isCompressed ||= batches.some((batch) => codecOf(readAttributes(batch)) !== 0)
     for (const copy of accepted) copies.push(copy)
-    const counts = { copied: this.position.copied + accepted.length, filtered: this.position.filtered + filtered }
-    this.#advance(refused?.offset ?? nextOffset, counts)
+    const upTo = refused?.offset ?? nextOffset
+    const lost = this.#countExpired(records, Math.max(from, settledBelow), upTo)
+    const { position } = this
+    this.#advance(upTo, {
+      copied: position.copied + copied,
+      filtered: position.filtered + filtered,
+      lost: position.lost + lost,
+      settledBelow: round.mayStoreSettled && isCompacted(this.partition.config) ? Math.max(settledBelow, upTo) : 0,
+    })
     if (refused === undefined) return nextOffset > from
     const message = `the target refuses the record at offset ${refused.offset} of ${this.partition.name}: ${refused.error.message}`
     throw new TidemarkError(refused.error.code, message)
   }
 
   /** Applies the filter, and stops at the first copy that the target would refuse. */
-  #select(round: Round, records: readonly RecordView[]): Selection {
+  async #select(round: Round, records: readonly RecordView[]): Promise<Selection> {
+    const { filter, copiedKeys, writer } = round
     const accepted: NewRecord[] = []
-    let filtered = 0
+    let [copied, filtered] = [0, 0]
     for (const record of records) {
-      if (round.filter.matches(record)) {
-        const copy = this.#copyOf(round, record)
-        const error = round.writer.refusalOf(copy)
-        if (error !== undefined) return { accepted, filtered, refused: { offset: record.offset, error } }
+      const { key, offset } = record
+      const isMatch = filter.matches(record)
+      if (isMatch || (key !== null && copiedKeys?.has(key) === true)) {
+        // A tombstone for a record that does not match must not reveal its headers.
+        const copy = this.#copyOf(round, isMatch ? record : { ...record, value: null, headers: [] })
+        const unpacked = writer.refusalOf(copy)
+        const error = unpacked && (await refusalIfPacked(writer, copy, unpacked))
+        if (error !== undefined) return { accepted, copied, filtered, refused: { offset, error } }
+        if (key !== null && copy.value !== null) copiedKeys?.add(key)
         accepted.push(copy)
-      } else filtered++
+      }
+      if (isMatch) copied++
+      else filtered++
     }
-    return { accepted, filtered }
+    return { accepted, copied, filtered }
   }
 
   #advance(offset: number, counts: Partial<Position>): void {
@@ -103,7 +129,20 @@ export class Cursor {
     this.#advance(logStartOffset, { lost: this.position.lost + countOffsets(this.partition.gaps, this.position.offset, logStartOffset) })
   }
 
-  async #decode(round: Round): Promise<Pick<Decoded, 'records' | 'nextOffset'>> {
+  /** See `Position.settledBelow`. After a failover, the new leader may still have records that the former one had removed. */
+  #settledBelow(): number {
+    const { appliedBelow } = this.partition.log.compactor
+    return this.position.copied === 0 ? appliedBelow : Math.min(this.position.settledBelow, appliedBelow)
+  }
+
+  /** If compaction has removed tombstones in `[from, upTo)`, the number of offsets without a record where they may have been. */
+  #countExpired(records: readonly RecordView[], from: number, upTo: number): number {
+    const end = Math.min(upTo, this.partition.log.compactor.expiredBelow)
+    if (end <= from) return 0
+    return countOffsets(this.partition.gaps, from, end) - records.filter(({ offset }) => offset >= from && offset < end).length
+  }
+
+  async #decode(round: Round): ReturnType<typeof readRecords> {
     const { partition, position } = this
     const { lease, copies, remainingBytes: maxBytes } = round
     const step = { from: position.offset, endOffset: partition.stableOffset, stepBytes: READ_STEP_BYTES }
@@ -119,12 +158,10 @@ export class Cursor {
 
   #copyOf({ route, targetPartitionCount, nowMs }: Round, { key, value, headers, timestampMs, offset }: RecordView): NewRecord {
     const { partition } = this.partition
-    const origin = Buffer.from(`${route.source}/${partition}/${offset}`)
     return {
       key,
       value,
-      // Ignore case, because readers that turn record headers into HTTP headers ignore it too.
-      headers: [...headers.filter(([name]) => name.toLowerCase() !== ORIGIN_HEADER), [ORIGIN_HEADER, origin]],
+      headers: withOrigin(headers, route.source, partition, offset),
       // Kafka producers can send -1, which means that the record has no timestamp.
       timestampMs: timestampMs < 0 ? nowMs : timestampMs,
       partition: key === null ? partition % targetPartitionCount : undefined,

@@ -19,6 +19,11 @@ export interface Position extends RouteCounts {
   readonly offset: number
   /** The source's leader epoch when the route reached `offset`, or -1 if the offset was set by a creation or a reset. */
   readonly leaderEpoch: number
+  /**
+   * For a compacted source, the offset below which the route needs no tombstones: it has read them before a reset, or the records that they
+   * delete were already gone when it started. 0 if it is not known.
+   */
+  readonly settledBelow: number
 }
 
 /** A position as it is stored in the group. */
@@ -29,11 +34,12 @@ export interface RouteOffset extends Pick<Position, 'offset' | 'leaderEpoch'> {
 
 export const NO_COUNTS: RouteCounts = { copied: 0, filtered: 0, lost: 0 }
 
-const METADATA = /^route=(\w+) copied=(\d+) filtered=(\d+) lost=(\d+)$/
+const METADATA = /^route=(\w+) copied=(\d+) filtered=(\d+) lost=(\d+)(?: settled=(\d+))?$/
 
 export function encodePosition({ routeId }: StoredRoute, position: Position): Omit<RouteOffset, 'partition'> {
-  const { offset, leaderEpoch, copied, filtered, lost } = position
-  return { offset, leaderEpoch, metadata: `route=${routeId} copied=${copied} filtered=${filtered} lost=${lost}` }
+  const { offset, leaderEpoch, copied, filtered, lost, settledBelow } = position
+  const settled = settledBelow === 0 ? '' : ` settled=${settledBelow}`
+  return { offset, leaderEpoch, metadata: `route=${routeId} copied=${copied} filtered=${filtered} lost=${lost}${settled}` }
 }
 
 /** Whether a route has committed the offset that has this metadata. */
@@ -50,8 +56,9 @@ export function positionOf(
   { topicId, partition }: { readonly topicId: string; readonly partition: number },
   stored: Omit<RouteOffset, 'partition'> | undefined,
 ): Position {
-  const [, routeId = route.routeId, copied = 0, filtered = 0, lost = 0] = METADATA.exec(stored?.metadata ?? '') ?? []
+  const [, routeId = route.routeId, copied = 0, filtered = 0, lost = 0, settled = 0] = METADATA.exec(stored?.metadata ?? '') ?? []
   if (stored === undefined || routeId !== route.routeId)
-    return { ...NO_COUNTS, offset: (topicId === route.sourceId && route.startOffsets[partition]) || 0, leaderEpoch: -1 }
-  return { offset: stored.offset, leaderEpoch: stored.leaderEpoch, copied: Number(copied), filtered: Number(filtered), lost: Number(lost) }
+    return { ...NO_COUNTS, offset: (topicId === route.sourceId && route.startOffsets[partition]) || 0, leaderEpoch: -1, settledBelow: 0 }
+  const counts = { copied: Number(copied), filtered: Number(filtered), lost: Number(lost) }
+  return { ...counts, offset: stored.offset, leaderEpoch: stored.leaderEpoch, settledBelow: Number(settled) }
 }

@@ -2,12 +2,15 @@
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { NOT_JSON } from '../../protocol/filter.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
+import { KEYS_MAX } from './copied-keys.ts'
 import { Copier } from './copier.ts'
 import { blockedReason } from './permissions.ts'
 import { NO_COUNTS, type RouteCounts } from './position.ts'
 import type { RoutePartitionError, RouteServices } from './services.ts'
+import { tableHazards } from './table-rules.ts'
 
 /** This node's part of a route. The counts are those since the node started. */
 export interface RouteStatus extends RouteCounts {
@@ -16,6 +19,8 @@ export interface RouteStatus extends RouteCounts {
   readonly error: string | undefined
   /** When this node last found that records were lost (monotonic). */
   readonly lostAtMs: number
+  /** Why a table of the target can differ from that of the source, if there is a reason. */
+  readonly tableHazard: string | undefined
 }
 
 type Totals = RouteCounts & Pick<RouteStatus, 'lostAtMs'>
@@ -49,12 +54,29 @@ export class Routes {
     return [...view.image.routes.values()].map((route) => {
       const { name } = route
       const error = blockedReason(guard, view.image, route) ?? this.#copiers.get(name)?.errors.blocked[0]?.message
-      return { ...(this.#totals.get(name) ?? NO_TOTALS), route, error: groupConfigOf(view.image, name).paused ? undefined : error }
+      const [tableHazard] = [...tableHazards(view.image, route), ...this.#untrackedKeys(name)]
+      const { paused } = groupConfigOf(view.image, name)
+      return { ...(this.#totals.get(name) ?? NO_TOTALS), route, tableHazard, error: paused ? undefined : error }
     })
   }
 
   errorsOf(name: string): RoutePartitionError[] {
     return this.#copiers.get(name)?.errors.blocked.map((error) => ({ name, ...error })) ?? []
+  }
+
+  /** The warnings about a route that only this node knows. */
+  warningsOf(name: string): string[] {
+    const { counters, runtime } = this.#broker
+    const undecodable = counters.undecodable
+      .recent(runtime.clock.monotonic())
+      .filter(({ kind, group }) => kind === 'route' && group === name)
+    const skipped = undecodable.map(({ topic }) => `records of ${topic} were skipped in the last hour because their values ${NOT_JSON}`)
+    return [...this.#untrackedKeys(name), ...skipped]
+  }
+
+  #untrackedKeys(name: string): string[] {
+    if (this.#copiers.get(name)?.hasUntrackedKeys !== true) return []
+    return [`the target has more than ${KEYS_MAX} keys, so some remain there after they are deleted or stop matching; split the route`]
   }
 
   /** Resolves when the stopped copiers of the route, or of all routes, have ended their transactions, or after `maxMs`. */

@@ -37,9 +37,15 @@ export interface RoutePartitionError {
   readonly message: string
 }
 
+export interface RouteWarning {
+  readonly name: string
+  readonly message: string
+}
+
 export interface ReportRoutesResponse {
   readonly coordinated: CoordinatedRoute[]
   readonly errors: RoutePartitionError[]
+  readonly warnings: RouteWarning[]
 }
 
 /** The route operations of another node. */

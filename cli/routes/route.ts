@@ -1,6 +1,6 @@
 /** `tidemark route …`: manage routes, which copy matching records to another topic. */
 import type { Command } from 'commander'
-import type { RouteDescription } from '../../client/admin/route-admin.ts'
+import type { RouteAdmin, RouteDescription } from '../../client/admin/route-admin.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { collect } from '../terminal/arguments.ts'
@@ -69,13 +69,16 @@ function create(name: string, { from, to, filter = [], fromStart }: CreateFlags,
     note(
       created ? `route ${name} created: it copies ${records} from ${from} to ${to}` : `route ${name} already exists with the same settings`,
     )
+    await warnAfterChange(admin.routes, name)
   })
 }
 
 function list(options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
-    const rows = (await admin.routes.list()).map((route) => (options.output === 'table' ? rowOf(route) : { ...route }))
+    const routes = await admin.routes.list()
+    const rows = routes.map((route) => (options.output === 'table' ? rowOf(route) : { ...route }))
     await printRows(rows, options.output)
+    if (options.output === 'table') for (const route of routes) warnAbout(route)
   })
 }
 
@@ -87,6 +90,7 @@ function describe(name: string, options: GlobalOptions): Promise<void> {
       return
     }
     await printOne({ ...rowOf(route), owner: route.owner }, 'table')
+    warnAbout(route)
     if (route.partitions.length === 0) return
     await write('\n')
     const rows = route.partitions.map(({ partition, offset, lag = 'unknown', copied, filtered, lost, error }) => {
@@ -102,6 +106,7 @@ async function update(name: string, { filter, takeOwnership = false }: UpdateFla
   await withClient(options, async ({ admin }) => {
     await admin.routes.update(name, { takeOwnership, ...(filter !== undefined && { filter: filter.filter((one) => one !== '') }) })
     note(`route ${name} updated`)
+    await warnAfterChange(admin.routes, name)
   })
 }
 
@@ -125,6 +130,15 @@ async function remove(name: string, options: GlobalOptions): Promise<void> {
     await admin.routes.delete(name)
     note(`route ${name} deleted`)
   })
+}
+
+/** The change has succeeded, so a failure to describe the route must not fail the command. */
+async function warnAfterChange(routes: RouteAdmin, name: string): Promise<void> {
+  await routes.describe(name).then(warnAbout, () => {})
+}
+
+function warnAbout({ name, warnings }: RouteDescription): void {
+  for (const warning of warnings) note(`warning: route ${name}: ${warning}`)
 }
 
 function rowOf({ name, from, to, filter, state, lag, copied, filtered, lost, error }: RouteDescription): Row {

@@ -57,6 +57,8 @@ export interface RouteDescription extends RouteProgress {
   /** `blocked` means that the route or one of its partitions has an `error`. It continues by itself when the cause is removed. */
   readonly state: 'running' | 'paused' | 'blocked'
   readonly partitions: readonly RoutePartition[]
+  /** Problems that do not block the route, such as the reasons why a compacted target can differ from its source. */
+  readonly warnings: readonly string[]
 }
 
 const KNOWN_CREATE: KnownOptions<CreateRouteOptions> = { from: true, to: true, filter: true, start: true, signal: true }
@@ -134,7 +136,8 @@ async function conditionsOf(filter: CreateRouteOptions['filter']): Promise<strin
   return [...Filter.from(filter).conditions]
 }
 
-function descriptionOf({ name, source, target, filter, owner, paused, error, partitions }: WireDescription): RouteDescription {
+function descriptionOf(route: WireDescription): RouteDescription {
+  const { name, source, target, filter, owner, paused, error, partitions, warnings } = route
   const sum = (field: 'lag' | 'copied' | 'filtered' | 'lost'): number => partitions.reduce((total, one) => total + (one[field] ?? 0), 0)
   const activeState = error === '' ? 'running' : 'blocked'
   return {
@@ -150,5 +153,6 @@ function descriptionOf({ name, source, target, filter, owner, paused, error, par
     filtered: sum('filtered'),
     lost: sum('lost'),
     partitions: partitions.map((one) => withJson({ ...one, offset: BigInt(one.offset), lag: one.lag, error: one.error || undefined })),
+    warnings,
   }
 }

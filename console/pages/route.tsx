@@ -43,6 +43,11 @@ export function RoutePage({ name }: { readonly name: string }) {
       </Head>
       <Problem error={error} />
       {route.error !== '' && <p class="notice bad">{route.error}</p>}
+      {route.warnings.map((warning) => (
+        <p key={warning} class="notice warn">
+          {warning}
+        </p>
+      ))}
       <dl class="figures">
         <Figure label="State">
           <RouteState route={route} />

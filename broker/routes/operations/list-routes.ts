@@ -10,6 +10,7 @@ import type { LogPosition } from '../../records/log-position.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
 import { blockedReason, mayDescribe } from '../permissions.ts'
 import { type Position, positionOf, type RouteCounts, type RouteOffset } from '../position.ts'
+import { tableWarnings } from '../table-rules.ts'
 import { collectReports, type ReportDeps } from './reports.ts'
 import { topicAlias, unknownRoute } from './routes.ts'
 
@@ -28,6 +29,7 @@ export interface RouteDescription extends Pick<StoredRoute, 'name' | 'source' | 
   readonly error: string
   /** Empty if the source does not exist or the coordinator is unavailable. */
   readonly partitions: RoutePartition[]
+  readonly warnings: string[]
 }
 
 interface PartitionPosition {
@@ -46,6 +48,10 @@ export async function listRoutes({ access }: RequestContext, broker: ReportDeps,
   const reports = await collectReports(broker, name)
   const offsets = new Map(reports.flatMap(({ coordinated }) => coordinated.map((one) => [one.name, one.offsets] as const)))
   const errors = new Map(reports.flatMap((report) => report.errors.map((one) => [`${one.partition} ${one.name}`, one.message] as const)))
+  const reported = Map.groupBy(
+    reports.flatMap(({ warnings }) => warnings),
+    (warning) => warning.name,
+  )
   const positions = routes.flatMap((route) => positionsOf(broker, route, offsets.get(route.name)))
   const logs = await lookUpPositions(
     broker,
@@ -62,7 +68,9 @@ export async function listRoutes({ access }: RequestContext, broker: ReportDeps,
     }))
     const unavailable = offsets.has(route.name) ? '' : `the coordinator of group ${route.name} is unavailable`
     const error = blockedReason(broker.guard, image, route) ?? partitions.find((one) => one.error !== '')?.error ?? unavailable
-    return { name: route.name, source, target, filter, owner, paused: groupConfigOf(image, route.name).paused, error, partitions }
+    const warnings = [...tableWarnings(image, route), ...new Set(reported.get(route.name)?.map(({ message }) => message))]
+    const { paused } = groupConfigOf(image, route.name)
+    return { name: route.name, source, target, filter, owner, paused, error, partitions, warnings }
   })
 }
 

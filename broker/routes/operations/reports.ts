@@ -43,6 +43,7 @@ export async function reportRoutes(broker: ReportDeps, request: ReportRoutesRequ
   return {
     coordinated: names.flatMap((name) => coordinatedRoute(broker, name) ?? []),
     errors: names.flatMap((name) => lazyRoutes.present?.errorsOf(name) ?? []),
+    warnings: names.flatMap((name) => lazyRoutes.present?.warningsOf(name).map((message) => ({ name, message })) ?? []),
   }
 }
 

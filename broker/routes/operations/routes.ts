@@ -1,7 +1,7 @@
 /** Route administration: create, update, pause, resume and delete. `../copier.ts` copies the records. */
 import { isDeepStrictEqual } from 'node:util'
 import { enableFeature } from '../../../controller/enable-feature.ts'
-import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { checkNewRoute, describeHop, type StoredRoute } from '../../../controller/metadata/routes.ts'
 import type { Hop } from '../../../protocol/route-paths.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -91,7 +91,7 @@ async function startOf(
   context: RequestContext,
   broker: RouteOperationDeps,
   { source: topic, fromStart }: CreateRouteRequest,
-): Promise<Pick<StoredRoute, 'sourceId' | 'startOffsets'>> {
+): Promise<Pick<StoredRoute, 'sourceId' | 'startOffsets' | 'isPartial'>> {
   return broker.router.retry(context, broker.router.failoverMs, async () => {
     const source = broker.view.image.topics.get(topic)
     if (source === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic)}`, 'UNKNOWN_TOPIC')
@@ -99,12 +99,19 @@ async function startOf(
       broker,
       source.partitions.map((_, partition) => ({ topic, partition, target: { kind: 'latest' } })),
     )
-    const startOffsets = logs.map((log) => {
+    const ranges = logs.map((log) => {
       if (TidemarkError.is(log)) throw log
-      return fromStart ? log.logStartOffset : log.stableOffset
+      return log
     })
-    return { sourceId: source.topicId, startOffsets }
+    const startOffsets = ranges.map((log) => (fromStart ? log.logStartOffset : log.stableOffset))
+    const skipsRecords = !fromStart && ranges.some((log) => log.stableOffset > log.logStartOffset)
+    return { sourceId: source.topicId, startOffsets, ...(skipsRecords && partial(broker)) }
   })
+}
+
+/** An older node would drop the field, and its changes to the route would then fail the comparison with the stored one. */
+function partial({ view }: RouteOperationDeps): Pick<StoredRoute, 'isPartial'> {
+  return allNodesSupport(view.image, 'table-routes') ? { isPartial: true } : {}
 }
 
 /** Throws if a queue or a consumer group has the name. Removes what an earlier route with the name has left behind. */
@@ -124,7 +131,12 @@ export async function updateRoute(context: RequestContext, broker: RouteOperatio
   await retryOnConflict(async () => {
     const before = await authorizedRoute(context, broker, name, 'copy')
     Filter.from(filter?.conditions)
-    const after = { ...before, filter: filter?.conditions ?? before.filter, ...(takeOwnership && ownerOf(context)) }
+    const isNewFilter = filter !== undefined && !isDeepStrictEqual(filter.conditions, before.filter)
+    const after = {
+      ...before,
+      ...(isNewFilter && { filter: filter.conditions, ...partial(broker) }),
+      ...(takeOwnership && ownerOf(context)),
+    }
     await broker.controller.send('alterRoute', { name, before, after }, context)
   })
   await awaitApplied(broker, name)

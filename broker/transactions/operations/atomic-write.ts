@@ -62,14 +62,18 @@ async function allocateProducer(caller: Caller, broker: LibraryTransactionsDeps,
   }
 }
 
+/** Replaces a batch before it is appended, for example by a compressed one. */
+type PackBatch = (batch: Buffer) => Promise<Buffer>
+
 /** Returns the step that writes the records of each topic. It passes each topic's results to `onWritten`, including the failures. */
 export function writeStep(
   { router }: Pick<LibraryTransactionsDeps, 'router'>,
   topics: ReadonlyMap<TopicWriter, readonly NewRecord[]>,
   onWritten: (writer: TopicWriter, results: readonly WrittenRecord[]) => void,
+  pack?: PackBatch,
 ): TransactionStep {
   return (transaction) => {
-    const options = { retryMs: router.failoverMs, append: transactionalAppend(transaction) }
+    const options = { retryMs: router.failoverMs, append: transactionalAppend(transaction, pack) }
     return Array.from(topics, async ([writer, records]) => {
       const results = await writer.write(records, options)
       onWritten(writer, results)
@@ -80,7 +84,7 @@ export function writeStep(
 }
 
 /** `TopicWriter` appends one batch at a time to a partition, so the sequence numbers arrive in order. */
-function transactionalAppend(transaction: NodeTransaction): NonNullable<WriteOptions['append']> {
+function transactionalAppend(transaction: NodeTransaction, pack: PackBatch | undefined): NonNullable<WriteOptions['append']> {
   const { producerId: id, epoch } = transaction.producer
   const sequences = new Map<string, number>()
   return async (context, broker, target, builder, retryMs) => {
@@ -89,7 +93,7 @@ function transactionalAppend(transaction: NodeTransaction): NonNullable<WriteOpt
     const baseSequence = sequences.get(participantKey(participant)) ?? 0
     sequences.set(participantKey(participant), sequenceAfter(baseSequence, builder.recordCount))
     const batch = builder.buildSync('none', { id, epoch, baseSequence, isTransactional: true })
-    return appendIdempotent(context, broker, { ...target, batch }, retryMs)
+    return appendIdempotent(context, broker, { ...target, batch: pack === undefined ? batch : await pack(batch) }, retryMs)
   }
 }
 

@@ -1,4 +1,5 @@
 /** What a route copies, its administration, and how it reacts to changes of its topics and of its owner's permissions. */
+import { randomBytes } from 'node:crypto'
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { CreateTopicOptions, Tidemark } from '../../../client/index.ts'
 import type { TestNode } from '../cluster-support.ts'
@@ -62,6 +63,23 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   const get = async (path: string, node: TestNode) =>
     (await fetch(cluster.url(path, node), { headers: { ...cluster.user?.headers } })).text()
 
+  it('compresses the copies of compressed records, and a record that would not fit otherwise', async () => {
+    const { from, to } = await topicsOf('compressed')
+    await tm.admin.routes.create('compressed', { from, to })
+    const values = Array.from({ length: 2000 }, (_, n) => JSON.stringify({ level: 'info', path: `/api/orders/${n}`, message: 'done' }))
+    await using producer = tm.producer({ compression: 'zstd' })
+    await producer.send(
+      from,
+      values.map((value) => ({ value })),
+    )
+    await untilRoute(tm, 'compressed', { copied: values.length })
+    expect((await tm.admin.offsets(to))[0]?.sizeBytes).toBeLessThan(values.join('').length / 3)
+    const large = values.join('').repeat(20)
+    await producer.send(from, { value: large })
+    await untilRoute(tm, 'compressed', { state: 'running', copied: values.length + 1 })
+    expect(await valuesOf(tm, to)).toEqual([...values, large])
+  })
+
   it('copies only committed records, and its lag returns to 0 when nothing matches', async () => {
     const { from, to } = await topicsOf('committed', { partitions: 2 })
     await tm.admin.routes.create('committed', { from, to, filter: 'value=copy*' })
@@ -115,7 +133,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   })
 
   it.each([
-    ['size', { 'max.message.bytes': '1024' }, { key: 'k', value: 'x'.repeat(2000) }, 'exceeds max.message.bytes'],
+    ['size', { 'max.message.bytes': '1024' }, { key: 'k', value: randomBytes(2000).toString('base64') }, 'exceeds max.message.bytes'],
     ['key', { 'cleanup.policy': 'compact' }, { value: 'x' }, 'every record needs a key'],
     ['age', { 'message.timestamp.before.max.ms': '1h' }, { key: 'k', value: 'x', timestamp: 1e12 }, 'accepts at most 1h'],
   ])('blocks one partition at a record whose %s the target refuses, until the target accepts it', async (name, configs, record, reason) => {

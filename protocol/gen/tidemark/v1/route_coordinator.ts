@@ -65,6 +65,13 @@ export interface ReportRoutesRequest {
 export interface ReportRoutesResponse {
   coordinated: CoordinatedRoute[];
   errors: RoutePartitionError[];
+  warnings: RouteWarning[];
+}
+
+/** A problem that does not block a route. */
+export interface RouteWarning {
+  name: string;
+  message: string;
 }
 
 /** The committed offsets of a route in its source topic. */
@@ -596,7 +603,7 @@ export const ReportRoutesRequest: MessageFns<ReportRoutesRequest> = {
 };
 
 function createBaseReportRoutesResponse(): ReportRoutesResponse {
-  return { coordinated: [], errors: [] };
+  return { coordinated: [], errors: [], warnings: [] };
 }
 
 export const ReportRoutesResponse: MessageFns<ReportRoutesResponse> = {
@@ -606,6 +613,9 @@ export const ReportRoutesResponse: MessageFns<ReportRoutesResponse> = {
     }
     for (const v of message.errors) {
       RoutePartitionError.encode(v!, writer.uint32(18).fork()).join();
+    }
+    for (const v of message.warnings) {
+      RouteWarning.encode(v!, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -639,6 +649,14 @@ export const ReportRoutesResponse: MessageFns<ReportRoutesResponse> = {
             message.errors.push(RoutePartitionError.decode(reader, reader.uint32()));
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.warnings.push(RouteWarning.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -658,6 +676,74 @@ export const ReportRoutesResponse: MessageFns<ReportRoutesResponse> = {
     const message = createBaseReportRoutesResponse();
     message.coordinated = object.coordinated?.map((e) => CoordinatedRoute.fromPartial(e)) || [];
     message.errors = object.errors?.map((e) => RoutePartitionError.fromPartial(e)) || [];
+    message.warnings = object.warnings?.map((e) => RouteWarning.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseRouteWarning(): RouteWarning {
+  return { name: "", message: "" };
+}
+
+export const RouteWarning: MessageFns<RouteWarning> = {
+  encode(message: RouteWarning, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.message !== "") {
+      writer.uint32(18).string(message.message);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RouteWarning {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRouteWarning();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.message = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RouteWarning>, I>>(base?: I): RouteWarning {
+    return RouteWarning.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RouteWarning>, I>>(object: I): RouteWarning {
+    const message = createBaseRouteWarning();
+    message.name = object.name ?? "";
+    message.message = object.message ?? "";
     return message;
   },
 };

@@ -73,6 +73,8 @@ export interface RouteDescription {
   error: string;
   /** The progress in each partition of the source topic. Empty if that topic does not exist or the group's coordinator is unavailable. */
   partitions: RoutePartition[];
+  /** Problems that do not block the route but can make its target differ from what is expected, each with its remedy. */
+  warnings: string[];
 }
 
 /** The progress of a route in one partition of its source topic. */
@@ -569,7 +571,17 @@ export const ListRoutesResponse: MessageFns<ListRoutesResponse> = {
 };
 
 function createBaseRouteDescription(): RouteDescription {
-  return { name: "", source: "", target: "", filter: [], owner: "", paused: false, error: "", partitions: [] };
+  return {
+    name: "",
+    source: "",
+    target: "",
+    filter: [],
+    owner: "",
+    paused: false,
+    error: "",
+    partitions: [],
+    warnings: [],
+  };
 }
 
 export const RouteDescription: MessageFns<RouteDescription> = {
@@ -597,6 +609,9 @@ export const RouteDescription: MessageFns<RouteDescription> = {
     }
     for (const v of message.partitions) {
       RoutePartition.encode(v!, writer.uint32(66).fork()).join();
+    }
+    for (const v of message.warnings) {
+      writer.uint32(74).string(v!);
     }
     return writer;
   },
@@ -678,6 +693,14 @@ export const RouteDescription: MessageFns<RouteDescription> = {
             message.partitions.push(RoutePartition.decode(reader, reader.uint32()));
             continue;
           }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.warnings.push(reader.string());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -703,6 +726,7 @@ export const RouteDescription: MessageFns<RouteDescription> = {
     message.paused = object.paused ?? false;
     message.error = object.error ?? "";
     message.partitions = object.partitions?.map((e) => RoutePartition.fromPartial(e)) || [];
+    message.warnings = object.warnings?.map((e) => e) || [];
     return message;
   },
 };

@@ -1,0 +1,40 @@
+/** Counts the records that the filters of routes, queues and webhooks skip because their values are not JSON. */
+
+/** When more filters have a count, the one that was added first is forgotten. */
+const FILTERS_MAX = 1000
+
+/** How long a node warns after such a record. */
+const RECENT_MS = 3_600_000
+
+/** Identifies a filter. Routes and webhooks have a group with their name. */
+export interface FilterOwner {
+  readonly kind: 'route' | 'queue' | 'webhook'
+  readonly group: string
+  readonly topic: string
+}
+
+export interface UndecodableCount extends FilterOwner {
+  count: number
+  /** The time of the last such record (monotonic). */
+  lastAtMs: number
+}
+
+export class UndecodableValues {
+  readonly #counts = new Map<string, UndecodableCount>()
+
+  get all(): readonly UndecodableCount[] {
+    return [...this.#counts.values()]
+  }
+
+  recent(nowMs: number): readonly UndecodableCount[] {
+    return this.all.filter(({ lastAtMs }) => nowMs - lastAtMs < RECENT_MS)
+  }
+
+  add(owner: FilterOwner, nowMs: number): void {
+    const key = `${owner.kind} ${owner.topic} ${owner.group}`
+    const entry = this.#counts.get(key) ?? { ...owner, count: 0, lastAtMs: nowMs }
+    entry.count++
+    entry.lastAtMs = nowMs
+    if (this.#counts.set(key, entry).size > FILTERS_MAX) this.#counts.delete(this.#counts.keys().next().value as string)
+  }
+}

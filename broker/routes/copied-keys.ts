@@ -1,0 +1,77 @@
+/**
+ * The keys that a filtered route may have copied to its compacted target. When such a key is deleted or stops matching, the route writes a
+ * tombstone. Writing one for every record that does not match would need no state, but would reveal all keys of the source in the target.
+ *
+ * The target is the only durable store. The set may include keys that are no longer there, which only causes redundant tombstones.
+ */
+import type { TopicMetadata } from '../../controller/metadata/image.ts'
+import { readLastOffset } from '../../protocol/batch-header.ts'
+import type { RecordView } from '../../protocol/batch-reader.ts'
+import { decodablePortions, logRangeOf, readBatches } from '../records/read-batches.ts'
+import { KeySet } from './key-set.ts'
+import { isCopyFrom } from './origin.ts'
+import type { RouteServices } from './services.ts'
+
+/** This many keys take 64 MiB. */
+export const KEYS_MAX = 6_000_000
+
+export class CopiedKeys {
+  readonly targetId: string
+  /** True if a key did not fit. Its deletion will not reach the target. */
+  isIncomplete = false
+  readonly #broker: RouteServices
+  readonly #source: string
+  readonly #keysMax: number
+  readonly #keys: KeySet
+  /** The next offset to read in each partition of the target. */
+  readonly #offsets: number[] = []
+  /** The number of keys after the target was first read. */
+  #initialSize: number | undefined
+
+  constructor(broker: RouteServices, source: string, targetId: string, keysMax: number = KEYS_MAX) {
+    this.targetId = targetId
+    this.#broker = broker
+    this.#source = source
+    this.#keysMax = keysMax
+    this.#keys = new KeySet(keysMax, broker.runtime.random)
+  }
+
+  /**
+   * Whether to replace the set by a new one, which omits the keys that compaction has removed from the target. That is due when half of the
+   * free space is used, unless there was so little that the target would be read too often.
+   */
+  get isRebuildDue(): boolean {
+    return this.#initialSize !== undefined && this.#keys.size > (this.#initialSize + this.#keysMax) / 2 + this.#keysMax / 100
+  }
+
+  has(key: Buffer): boolean {
+    return this.#keys.has(key)
+  }
+
+  add(key: Buffer): void {
+    if (!this.#keys.add(key)) this.isIncomplete = true
+  }
+
+  /** Adds the keys that the target has received since the last call. Call it after loading positions that another node may have moved. */
+  async catchUp({ name: topic, topicId, partitions }: TopicMetadata, signal: AbortSignal): Promise<void> {
+    for (const partition of partitions.keys()) {
+      const target = { topic, topicId, partition }
+      const { logStartOffset, highWatermark } = await logRangeOf(this.#broker, target)
+      for (let from = Math.max(this.#offsets[partition] ?? 0, logStartOffset); from < highWatermark; ) {
+        signal.throwIfAborted()
+        // Committed copies can lie behind another producer's open transaction.
+        const batches = await readBatches(this.#broker, target, from, 'uncommitted')
+        for (const batch of batches)
+          for await (const records of decodablePortions(this.#broker.readMemory, batch, { from })) this.#addCopies(records)
+        const last = batches.at(-1)
+        from = this.#offsets[partition] = last === undefined ? highWatermark : readLastOffset(last) + 1
+        await new Promise<void>((resolve) => this.#broker.runtime.timers.nextTurn(resolve))
+      }
+    }
+    this.#initialSize ??= this.#keys.size
+  }
+
+  #addCopies(records: readonly RecordView[]): void {
+    for (const { key, value, headers } of records) if (key !== null && value !== null && isCopyFrom(this.#source, headers)) this.add(key)
+  }
+}
