@@ -56,9 +56,11 @@ export const PLATFORMATIC: KafkaClients = {
       rebalanceTimeout: 5000,
     })
     const taken = new Set<number>()
-    consumer.on('consumer:group:join', ({ generationId }) => {
+    let joined = { generationId: -1, partitions: new Set<number>() }
+    consumer.on('consumer:group:join', ({ generationId = -1, assignments = [] }) => {
+      joined = { generationId, partitions: new Set(assignments.flatMap(({ partitions }) => partitions)) }
       taken.clear()
-      history.write({ op: 'join', epoch: generationId ?? -1 })
+      history.write({ op: 'join', epoch: generationId })
     })
     const close = (): void => void closeForGood(consumer).catch(() => {})
     stop.addEventListener('abort', close, { once: true })
@@ -73,8 +75,9 @@ export const PLATFORMATIC: KafkaClients = {
       for await (const message of stream) {
         const { partition, value, metadata } = message
         const epoch = (metadata as { readonly consumer: { readonly generationId: number } }).consumer.generationId
-        // Skip records fetched in an earlier generation, because another member may own the partition now.
-        if (epoch !== consumer.generationId) continue
+        // Skip records fetched with an earlier assignment, because another member may own the partition now. The library labels them with
+        // the generation at the time of the response, which changes before the new assignment arrives.
+        if (epoch !== consumer.generationId || epoch !== joined.generationId || !joined.partitions.has(partition)) continue
         const offset = Number(message.offset)
         if (!taken.has(partition)) history.write({ op: 'take', at: [partition, offset], epoch })
         taken.add(partition)
