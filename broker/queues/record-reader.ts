@@ -60,7 +60,13 @@ export class RecordReader {
     const windowBytes = WINDOW_BYTES + count * RECORD_OVERHEAD_BYTES
     const endOffset = this.#partition.stableOffset
     while (records.length < count && upTo < endOffset) {
-      const step = { from: upTo, endOffset, stepBytes: READ_STEP_BYTES, maxBytes: windowBytes - lease.bytes, needsFirst: records.length === 0 }
+      const step = {
+        from: upTo,
+        endOffset,
+        stepBytes: READ_STEP_BYTES,
+        maxBytes: windowBytes - lease.bytes,
+        needsFirst: records.length === 0,
+      }
       const decoded = await readRecords(this.#partition, lease, step).catch(ignoreIfPartial(records.length))
       if (decoded === undefined) break
       records = records.concat(decoded.records)

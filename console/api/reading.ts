@@ -49,6 +49,8 @@ interface Source {
 }
 
 export class Reading {
+  /** See `Page.undecodable`. */
+  undecodableCount = 0
   readonly #topic: string
   readonly #isBackwards: boolean
   readonly #valueBytes: number
@@ -177,9 +179,10 @@ export class Reading {
     for (let next = from; next < to; ) {
       const count = String(to - next)
       const query = { partition: String(partition), from: String(next), limit: count, scan: count, preview: String(this.#valueBytes) }
-      const { messages, cursor } = await withRetries(this.#retries, (signal) => readPage(this.#topic, query, signal, this.#filter))
-      found.push(...messages.filter(({ offset }) => offset < to))
-      const reached = cursor.get(partition) ?? to
+      const page = await withRetries(this.#retries, (signal) => readPage(this.#topic, query, signal, this.#filter))
+      this.undecodableCount += page.undecodable
+      found.push(...page.messages.filter(({ offset }) => offset < to))
+      const reached = page.cursor.get(partition) ?? to
       if (reached === next) break
       next = reached
     }

@@ -94,6 +94,8 @@ export interface Page {
   readonly messages: readonly Message[]
   /** The next offset of each partition. */
   readonly cursor: ReadonlyMap<number, number>
+  /** The number of messages that the filter skipped because their values are not JSON. */
+  readonly undecodable: number
 }
 
 export async function readPage(
@@ -106,9 +108,11 @@ export async function readPage(
   for (const condition of filter) parameters.append('filter', condition)
   const init = { headers: { accept: 'application/json' }, ...(signal && { signal }) }
   const response = await httpRequest(`${recordsOf(topic)}?${parameters}`, init)
-  const { records, next }: { readonly records: readonly RecordJson[]; readonly next: string } = await response.json()
+  const page: { readonly records: readonly RecordJson[]; readonly next: string; readonly undecodable?: number } = await response.json()
+  const { records, next, undecodable = 0 } = page
   const positions = new URLSearchParams(next.split('?')[1]).get('from')?.split(',') ?? []
-  return { messages: records.map(messageOf), cursor: new Map(positions.map((one) => one.split(':').map(Number) as [number, number])) }
+  const cursor = new Map(positions.map((one) => one.split(':').map(Number) as [number, number]))
+  return { messages: records.map(messageOf), cursor, undecodable }
 }
 
 /** Returns, for each partition, the offset of the first record at or after `time`, or undefined if the partition has no such record. */

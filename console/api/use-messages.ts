@@ -40,6 +40,7 @@ export interface MessageQuery {
 interface ListState {
   readonly messages: readonly Message[]
   readonly scannedCount: number
+  readonly undecodableCount: number
   readonly isReading: boolean
   readonly isDone: boolean
   /** The error that stopped the loading of existing messages, or the live view. */
@@ -68,7 +69,7 @@ export interface List extends ListState {
   readonly more: () => void
 }
 
-const EMPTY: ListState = { messages: [], scannedCount: 0, isReading: true, isDone: false, skips: [] }
+const EMPTY: ListState = { messages: [], scannedCount: 0, undecodableCount: 0, isReading: true, isDone: false, skips: [] }
 
 export function useMessages(topic: Topic, query: MessageQuery): List {
   const { partition, from, searchText, filter, isLive, lineBytes } = query
@@ -85,7 +86,7 @@ export function useMessages(topic: Topic, query: MessageQuery): List {
   const read = async ({ reading, signal }: Snapshot): Promise<void> => {
     update(signal, () => ({ isReading: true }))
     await search(reading, query, signal, (found) =>
-      update(signal, (last) => ({ messages: [...last.messages, ...found], scannedCount: reading.scannedCount })),
+      update(signal, (last) => ({ messages: [...last.messages, ...found], scannedCount: reading.scannedCount, undecodableCount: reading.undecodableCount })),
     )
     update(signal, () => ({ isReading: false, isDone: reading.isDone }))
   }

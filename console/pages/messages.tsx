@@ -80,6 +80,9 @@ export function Messages({ topic, route: { query }, recordFormat, onDenied }: Me
         )}
       </div>
       <RecordFilter conditions={filter} />
+      {list.undecodableCount > 0 && (
+        <p class="notice warn">Messages that the filter skipped because their values are not JSON: {count(list.undecodableCount)}</p>
+      )}
       <ListNotices list={list} />
       {partition === '' && topic.partitions.length > PARTITIONS_MAX && (
         <p class="hint">

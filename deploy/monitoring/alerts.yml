@@ -271,6 +271,22 @@ groups:
           summary: "Records were deleted before a route copied them."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#records-lost-by-a-route"
 
+      - alert: TidemarkRouteTableMismatch
+        expr: max by (cluster) (tidemark_node_warning{code="ROUTE_TABLE_MISMATCH"}) == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "A route cannot keep its compacted target equal to its source."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#table-that-differs-from-its-source"
+
+      - alert: TidemarkFilterUndecodable
+        expr: max by (cluster) (tidemark_node_warning{code="FILTER_UNDECODABLE"}) == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "A filter skipped records whose values are not JSON."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#filter-that-cannot-decode-values"
+
       # The number of due records would not do: with a steady flow, some are being delivered at every scrape.
       - alert: TidemarkDelayedRecordsOverdue
         expr: max by (cluster) (tidemark_delayed_overdue_seconds) > 60

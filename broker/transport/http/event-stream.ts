@@ -33,10 +33,12 @@ export async function streamEvents(
   reader: TopicReader | FilteredReader,
   textOf: (record: ReadRecord) => Text,
   signal: AbortSignal,
+  undecodableCount: () => number,
 ): Promise<void> {
   writeHead(response)
   response.write(`id: ${formatCursor(reader.positions)}\n: this is where it begins\n\n`)
   const output = new RecordOutput(response, reader.lease, signal)
+  let reportedCount = 0
   // A separate function, so that the records can be garbage-collected while the next read waits.
   const sendNext = async (): Promise<void> => {
     const cursor = new Map(reader.positions)
@@ -44,6 +46,10 @@ export async function streamEvents(
     await output.write(records.length === 0 ? [': alive\n\n'] : eventsOf(records, cursor, textOf))
     const id = reader instanceof FilteredReader ? formatCursor(reader.positions) : undefined
     if (id !== undefined && id !== formatCursor(cursor)) await output.write([`id: ${id}\n\n`])
+    if (undecodableCount() > reportedCount) {
+      reportedCount = undecodableCount()
+      await output.write([`: undecodable ${reportedCount}\n\n`])
+    }
     await output.flush()
   }
   let failure: TidemarkError | undefined

@@ -209,6 +209,10 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
           records: list(ref('StoredRecord')),
           next: described(text, 'The URL of the next page.'),
           hasMore: described({ type: 'boolean' }, 'Present with a filter. False if the read has reached the end of every partition.'),
+          undecodable: described(
+            { type: 'integer' },
+            'The number of records that the filter skipped because their values are not JSON, if any.',
+          ),
         },
         ['records', 'next'],
       ),

@@ -26,7 +26,8 @@ const PREVIEW_MAX = 1024 ** 3
 export async function readRecords(exchange: Exchange, broker: Broker, caller: RequestContext, topic: string): Promise<void> {
   const { request, response } = exchange
   const params = queryOf(request, ['partition', 'from', 'limit', 'wait', 'preview', 'uncommitted', 'scan'], ['filter'])
-  const filter = Filter.from(valuesOf(request, 'filter'))
+  let undecodableCount = 0
+  const filter = Filter.from(valuesOf(request, 'filter'), () => undecodableCount++)
   const { uncommitted = 'false' } = params
   if (uncommitted !== 'true' && uncommitted !== 'false')
     throw invalidRequest(`uncommitted is ${JSON.stringify(uncommitted.slice(0, 80))}, expected true or false`)
@@ -53,7 +54,7 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
     const reader = new TopicReader(context, broker, start, isStream || !filter.isEmpty)
     const filtered = filter.isEmpty ? undefined : new FilteredReader(reader, filter, broker.runtime, signal)
     try {
-      if (isStream) await streamEvents(response, filtered ?? reader, textOf, signal)
+      if (isStream) await streamEvents(response, filtered ?? reader, textOf, signal, () => undecodableCount)
       else if (isRawValue) await replyValue(exchange, reader, Number(from), signal)
       else {
         const page = await filtered?.page({ limit, scanLimit, waitMs })
@@ -64,7 +65,7 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
         for (const condition of filter.conditions) query.append('filter', condition)
         query.append('from', '')
         const next = `${pathOf(request)}?${query.toString()}${formatCursor((filtered ?? reader).positions)}`
-        const after = `],"next":${JSON.stringify(next)}${page === undefined ? '' : `,"hasMore":${page.hasMore}`}}\n`
+        const after = `],${JSON.stringify({ next, hasMore: page?.hasMore, undecodable: undecodableCount || undefined }).slice(1)}\n`
         await replyRecords(exchange, reader.lease, { before: '{"records":[', items, textOf, after })
       }
     } finally {

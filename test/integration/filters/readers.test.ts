@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { NO_CONTEXTS, runCli } from '../../cli/support.ts'
 import { FILTER_CASES, INVALID_FILTERS, RECORD_NAMES } from '../../support/filter-cases.ts'
+import { captureWarnings } from '../../support/warnings.ts'
 import { call } from '../http/http-support.ts'
 import { authority } from '../tls-support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
@@ -146,6 +147,23 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const cases = FILTER_CASES.filter(({ isFragile }) => isFragile || !(isExpensive || isSecured))
     const results = cases.map(async ({ filter }) => ({ filter, matches: namesAt(await read(cluster, filter, `reader-${++lastId}`)) }))
     expect(await Promise.all(results)).toEqual(cases.map(({ filter, matches }) => ({ filter, matches })))
+  })
+
+  it('every reader reports the values that a condition on a field cannot decode', async () => {
+    const filter = ['value.city=Berlin']
+    const warnings = captureWarnings()
+    await Promise.all(READERS.filter(({ isExpensive }) => !isExpensive).map(({ read }, at) => read(cluster, filter, `undecodable-${at}`)))
+    expect(warnings).toEqual([expect.stringMatching(/^TIDEMARK_FILTER_UNDECODABLE the filter on value.city: it skips records/)])
+    expect(await (await cluster.fetch(recordsPath(TOPIC, filter, { preview: '0' }))).json()).toMatchObject({ undecodable: 3 })
+    const fromNodes = async (path: string): Promise<string> => {
+      const responses = cluster.nodes.map((node) => fetch(cluster.url(path, node), { headers: { ...cluster.user?.headers } }))
+      return (await Promise.all(responses.map(async (response) => (await response).text()))).join('\n')
+    }
+    expect(await fromNodes('/healthz')).toMatch(/FILTER_UNDECODABLE.*has skipped \d+ records of/)
+    const counts = { route: 0, queue: 0, webhook: 0 }
+    const series = /^tidemark_filter_undecodable_total\{kind="(\w+)",group="undecodable-\d+".* (\d+)$/gm
+    for (const [, kind, count] of (await fromNodes('/metrics')).matchAll(series)) counts[kind as keyof typeof counts] += Number(count)
+    expect(counts).toEqual({ route: 3, queue: 3, webhook: 3 })
   })
 
   it.for(READERS)('$name rejects invalid filters', async ({ read, isExpensive, isLenient }) => {

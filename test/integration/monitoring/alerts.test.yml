@@ -545,6 +545,40 @@ tests:
               summary: Records were deleted before a route copied them.
               runbook_url: docs/troubleshooting.md#records-lost-by-a-route
 
+  - name: a route cannot keep a table equal to its source
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="ROUTE_TABLE_MISMATCH"}'
+        values: _ 1x9
+      - series: 'tidemark_node_warning{cluster="b", instance="n1", code="CERTIFICATE"}'
+        values: 1x9
+    alert_rule_test:
+      - { alertname: TidemarkRouteTableMismatch, eval_time: 0m, exp_alerts: [] }
+      - alertname: TidemarkRouteTableMismatch
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: A route cannot keep its compacted target equal to its source.
+              runbook_url: docs/troubleshooting.md#table-that-differs-from-its-source
+
+  - name: a filter skips values that it cannot decode
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="FILTER_UNDECODABLE"}'
+        values: _ 1x9
+      - series: 'tidemark_node_warning{cluster="b", instance="n1", code="CERTIFICATE"}'
+        values: 1x9
+    alert_rule_test:
+      - { alertname: TidemarkFilterUndecodable, eval_time: 0m, exp_alerts: [] }
+      - alertname: TidemarkFilterUndecodable
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: A filter skipped records whose values are not JSON.
+              runbook_url: docs/troubleshooting.md#filter-that-cannot-decode-values
+
   - name: one limit reaches 70 %, and another stays below
     interval: 1m
     input_series:
