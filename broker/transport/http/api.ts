@@ -90,7 +90,7 @@ export class Api {
   async #route(exchange: Exchange): Promise<void> {
     const broker = this.#node.broker()
     if (broker === undefined) throw stillStarting()
-    if (handleOrigin(exchange, broker)) return
+    if (await handleOrigin(exchange, broker)) return
     const { request } = exchange
     const path = pathOf(request)
     if (path === '/openapi.json' && request.method === 'GET') {

@@ -2,18 +2,21 @@
  * CORS and DNS rebinding protection. Browsers may access the node from its own pages and from the origins in `http.cors_origins`.
  *
  * With DNS rebinding, an attacker points the host name of their own page at the node, so that the page's requests appear same-origin. Such
- * a page has no credentials. Therefore, if the node allows anonymous access, a request without credentials must have a `Host` that an
- * attacker cannot control.
+ * a page can send any `Authorization` header, but has no valid credentials. Therefore, if anonymous access is possible, a request must have
+ * either a `Host` that an attacker cannot control, or credentials that this node has verified.
  */
 import type http from 'node:http'
 import { isIP } from 'node:net'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import { type Exchange, replyJson } from './exchange.ts'
+import { accessOf, type Exchange, pathOf, replyJson } from './exchange.ts'
 import { errorBody } from './status.ts'
 
 /** Names that cannot be registered in public DNS. */
 const PRIVATE_NAMES = /^[^.]+$|\.(localhost|internal|local)$/
+
+/** A path that is forwarded to another node, except that node's monitoring endpoints, which accept any host name. */
+const FORWARDED_PATH = /^\/nodes\/(?!\d+\/(livez|readyz|healthz|metrics)$)/
 
 const ALLOWED_HEADERS =
   'authorization, content-type, content-encoding, if-match, last-event-id, connect-protocol-version, connect-timeout-ms, traceparent, tracestate, baggage'
@@ -22,16 +25,28 @@ const PREFLIGHT_MAX_AGE_SECONDS = 600
 
 /**
  * Checks the `Host` and `Origin` headers, and sets the CORS headers. Returns true if it has already responded: to a CORS preflight, or
- * because the origin or host is not allowed.
+ * because the origin or host is not allowed. Rejects with `UNAUTHENTICATED` if an unknown host requires credentials and they are invalid.
  */
-export function handleOrigin(exchange: Exchange, broker: Broker): boolean {
-  const { request, response } = exchange
-  const { host, origin } = request.headers
-  const { corsOrigins } = broker.config
-  if (!isHostAllowed(request, broker)) {
+export async function handleOrigin(exchange: Exchange, broker: Broker): Promise<boolean> {
+  const { request } = exchange
+  const { host, authorization } = request.headers
+  const { guard } = broker
+  if (isHostTrusted(request, broker)) return handleCors(exchange, broker)
+  const requiresLogin = guard?.control.allowsAnonymous === false
+  if (!requiresLogin && (guard === undefined || authorization === undefined)) {
     replyForbidden(exchange, `the host ${host} is not a known name of this node: add it to \`advertise\` or \`http.cors_origins\``)
     return true
   }
+  if (handleCors(exchange, broker)) return true
+  // Not every handler authenticates. The gateway replaces the `Host` header, and its target may have another `auth.mode`.
+  if (!requiresLogin || FORWARDED_PATH.test(pathOf(request))) await accessOf(broker, exchange)
+  return false
+}
+
+/** Checks the `Origin` header and sets the CORS headers. Returns true if it has responded. */
+function handleCors(exchange: Exchange, { config: { corsOrigins } }: Broker): boolean {
+  const { request, response } = exchange
+  const { host, origin } = request.headers
   if (origin === undefined) return false
   const isSameOrigin = URL.parse(origin)?.host === URL.parse(`${origin.split(':')[0]}://${host}`)?.host
   if (!isSameOrigin && !corsOrigins.includes(origin) && !corsOrigins.includes('*')) {
@@ -55,14 +70,9 @@ function replyForbidden(exchange: Exchange, problem: string): void {
   replyJson(exchange, 403, errorBody(invalidRequest(problem)))
 }
 
-/**
- * Checks the `Host` header, to prevent DNS rebinding. Requests with credentials or TLS are exempt: an attacker's page has no credentials,
- * and the node's certificate does not match the attacker's host name.
- */
-function isHostAllowed({ headers, socket }: http.IncomingMessage, broker: Broker): boolean {
-  const { host, authorization } = headers
-  if (host === undefined || authorization !== undefined || 'encrypted' in socket) return true
-  return broker.guard?.control.allowsAnonymous === false || isOwnName(hostnameOf(host), broker)
+/** Whether the request cannot be the result of DNS rebinding. With TLS, the node's certificate would not match the attacker's host name. */
+function isHostTrusted({ headers: { host }, socket }: http.IncomingMessage, broker: Broker): boolean {
+  return host === undefined || 'encrypted' in socket || isOwnName(hostnameOf(host), broker)
 }
 
 function hostnameOf(host: string): string {
