@@ -15,6 +15,7 @@ import type { PartitionServices } from '../partitions/services.ts'
 import * as decisions from './decisions.ts'
 import { type LiveProducer, PRODUCERS } from './live-producer.ts'
 import type { Inquiry, ProducerEpoch, Resolution } from './markers.ts'
+import type { Participants } from './participants.ts'
 import { checkProducerLimit, evictionFraction, type ProducerKind } from './producer-limit.ts'
 import type { EndCause, ProducerRecord, TransactionalProducer, TransactionOutcome } from './producer-records.ts'
 import type { EndedTransaction } from './remote-transactions.ts'
@@ -102,18 +103,27 @@ export class TransactionCoordinator {
     }))
   }
 
-  /** Ends a Kafka producer's transaction. `connection` increases with every connection that this node accepts. */
-  async end(request: decisions.EndRequest, connection: number): Promise<ProducerEpoch> {
-    const { id, bumpsEpoch } = request
+  /**
+   * Ends a Kafka producer's transaction. `connection` increases with every connection that this node accepts. `refusalOf` returns the reason
+   * why these participants cannot commit, if any. It runs as part of the decision, so that no participant is added unchecked.
+   */
+  async end(
+    request: Omit<decisions.EndRequest, 'refusal'>,
+    connection: number,
+    refusalOf: (participants: Participants) => TidemarkError | undefined,
+  ): Promise<ProducerEpoch> {
+    const { id, commit, bumpsEpoch } = request
     const shard = this.#shardOfId(id)
     const spareProducerId = bumpsEpoch && shard.producers.has(id) ? await this.#spareProducerId(shard, id) : undefined
-    const next = await shard.changeWhenComplete(id, (producer) => {
+    const result = await shard.changeWhenComplete(id, (producer) => {
       const { current } = producer
       if (!bumpsEpoch && current !== undefined && decisions.isUsable(current, request)) producer.checkConnection(connection)
-      return decisions.endTransaction(current, request, { nowMs: this.#nowMs(), spareProducerId })
+      const refusal = commit && current?.state === 'open' ? refusalOf(current.participants) : undefined
+      return decisions.endTransaction(current, { ...request, refusal }, { nowMs: this.#nowMs(), spareProducerId })
     })
     await shard.whenComplete(id)
-    return next
+    if (TidemarkError.is(result)) throw result
+    return result
   }
 
   /** Allocates a producer for the client library or a route in the given partition of `__transaction_state`. */

@@ -40,18 +40,20 @@ export interface Registration extends ProducerEpoch {
   readonly add: boolean
 }
 
-export interface EndRequest extends ProducerEpoch {
-  readonly id: string
+interface CommitOrAbort extends ProducerEpoch {
   readonly commit: boolean
+  /** Why the transaction cannot commit, such as a missing permission. It has no effect on the retry of a commit that has succeeded. */
+  readonly refusal?: TidemarkError | undefined
+}
+
+export interface EndRequest extends CommitOrAbort {
+  readonly id: string
   /** False in Kafka's classic protocol, in which the next transaction keeps the epoch. */
   readonly bumpsEpoch: boolean
 }
 
-export interface LibraryEndRequest extends ProducerEpoch {
-  readonly commit: boolean
+export interface LibraryEndRequest extends CommitOrAbort {
   readonly participants: readonly Participant[]
-  /** Why the transaction cannot commit, such as a missing permission. It has no effect on the retry of a commit that has succeeded. */
-  readonly refusal?: TidemarkError | undefined
 }
 
 const NO_PARTICIPANTS: Participants = new Map()
@@ -94,12 +96,12 @@ export function registerParticipants(stored: TransactionalProducer | undefined, 
   return { next, result: next.number }
 }
 
-/** Ends a Kafka producer's transaction. The result is the id and epoch for the next one. */
+/** Ends a Kafka producer's transaction. The result is the id and epoch for the next one, or the error if a commit was refused. */
 export function endTransaction(
   stored: TransactionalProducer | undefined,
   request: EndRequest,
   context: DecisionContext,
-): Step<ProducerEpoch> {
+): Step<ProducerEpoch | TidemarkError> {
   const current = requireProducer(stored, request.id)
   const { commit, bumpsEpoch } = request
   const isCurrent = isUsable(current, request)
@@ -107,10 +109,15 @@ export function endTransaction(
     checkNotEnding(current)
     const open = current.state === 'open' ? current : begin(current, context.nowMs)
     const result = bumpsEpoch ? nextEpochOf(current, context) : epochOf(current)
-    return { next: decide(open, { committed: commit, cause: 'client', next: result, bumpsEpoch }, context.nowMs), result }
+    const { ended, refused } = decideRequested(open, request, { next: result, bumpsEpoch }, context.nowMs)
+    if (refused === undefined) return { next: ended, result }
+    // The error does not tell the client its new epoch, so it may initialize the producer again with the old one.
+    const next = { ...ended, previous: bumpsEpoch ? epochOf(open) : undefined }
+    return { next, result: refusal('TRANSACTION_ABORTED', `the transaction was aborted: ${refused.message}`) }
   }
   const outcome = outcomeFor(current, request)
   if (outcome?.cause === 'client') return { result: repeatedEnd(current, outcome, commit).next }
+  if (outcome?.cause === 'refused') return { result: commit ? abortedError(current, request) : outcome.next }
   if (isCurrent) throw refusal('INVALID_TXN_STATE', `${current.id} has no open transaction`)
   // The coordinator has aborted the transaction, and no other client has taken over. This client can continue with the new epoch.
   if (bumpsEpoch && !commit && isSame(request, current.previous) && current.epoch <= TRANSACTION_EPOCH_MAX)
@@ -130,20 +137,18 @@ export function endLibraryTransaction(
     const outcome = outcomeFor(current, request)
     if (outcome?.cause === 'client') return { result: repeatedEnd(current, outcome, commit) }
     if (outcome !== undefined && !commit) return { result: outcome }
-    throw libraryError(current, request)
+    throw abortedError(current, request)
   }
   checkNotEnding(current)
-  const refused = commit ? request.refusal : undefined
   const next = { producerId: current.producerId, epoch: current.epoch + 1 }
   const open = { ...begin(current, startedMs), participants: participantsOf(participants) }
-  const ending = { committed: commit && refused === undefined, cause: refused ? 'refused' : 'client', next, bumpsEpoch: true } as const
-  const ended = decide(open, ending, nowMs)
+  const { ended, refused } = decideRequested(open, request, { next, bumpsEpoch: true }, nowMs)
   return { next: ended, result: refused ?? (ended.outcome as TransactionOutcome) }
 }
 
 /** Throws unless the client library may still write in this epoch. */
 export function checkLibraryEpoch(current: TransactionalProducer, client: ProducerEpoch): void {
-  if (!isUsable(current, client)) throw libraryError(current, client)
+  if (!isUsable(current, client)) throw abortedError(current, client)
 }
 
 /** Aborts the open transaction on the coordinator's own initiative. The new epoch fences the client's writes and its commit. */
@@ -194,6 +199,18 @@ function decide(open: TransactionalProducer, { committed, cause, next, bumpsEpoc
   return { ...open, ...next, state: 'ending', updatedMs: nowMs, outcome: { marker, cause, next } }
 }
 
+/** Ends the transaction as its client requests, except that a commit with a refusal becomes an abort. `refused` is then that refusal. */
+function decideRequested(
+  open: TransactionalProducer,
+  request: CommitOrAbort,
+  epochs: Pick<Ending, 'next' | 'bumpsEpoch'>,
+  nowMs: number,
+): { readonly ended: TransactionalProducer; readonly refused: TidemarkError | undefined } {
+  const refused = request.commit ? request.refusal : undefined
+  const committed = request.commit && refused === undefined
+  return { ended: decide(open, { ...epochs, committed, cause: refused ? 'refused' : 'client' }, nowMs), refused }
+}
+
 function repeatedEnd({ id }: TransactionalProducer, outcome: TransactionOutcome, commit: boolean): TransactionOutcome {
   const { marker } = outcome
   if (marker.committed === commit) return outcome
@@ -226,7 +243,8 @@ function fencedError(current: TransactionalProducer, client: ProducerEpoch): Tid
   return refusal('PRODUCER_FENCED', `the producer with transactional id ${id} was fenced: ${why}`)
 }
 
-function libraryError(current: TransactionalProducer, client: ProducerEpoch): TidemarkError {
+/** `TRANSACTION_ABORTED` if the coordinator has aborted the client's transaction. Otherwise the client was fenced. */
+function abortedError(current: TransactionalProducer, client: ProducerEpoch): TidemarkError {
   const why = abortReason(current, client)
   return why === undefined ? fencedError(current, client) : refusal('TRANSACTION_ABORTED', why)
 }

@@ -15,7 +15,8 @@ import { checkParticipantCount, type EndRequest, type InitRequest, type Registra
 import type { ProducerEpoch } from '../markers.ts'
 import type { Participant, PartitionParticipant } from '../participants.ts'
 import { checkTransactionalId } from '../transactional-ids.ts'
-import { checkedTimeout, checkParticipants, type LibraryTransactionsDeps } from './library-transactions.ts'
+import { checkedTimeout, type LibraryTransactionsDeps } from './library-transactions.ts'
+import { checkParticipant, checkParticipants, syncParticipants } from './participant-checks.ts'
 
 export type KafkaTransactionsDeps = LibraryTransactionsDeps & Pick<PartitionServices, 'partitions'>
 
@@ -82,15 +83,23 @@ export async function addParticipants(
   return refusals
 }
 
-/** Ends the open transaction, and returns the id and epoch for the next one. See `TransactionCoordinator.end` for `connection`. */
+/**
+ * Ends the open transaction, and returns the id and epoch for the next one. If a participant no longer exists or is no longer authorized, a
+ * commit becomes an abort and rejects with `TRANSACTION_ABORTED`. See `TransactionCoordinator.end` for `connection`.
+ */
 export async function endKafkaTransaction(
   context: Context,
   broker: KafkaTransactionsDeps,
-  request: EndRequest,
+  request: Omit<EndRequest, 'refusal'>,
   connection: number,
 ): Promise<ProducerEpoch> {
   authorizeTransactionalId(context, broker, request.id)
-  return broker.transactions.coordinator.end(request, connection)
+  const { coordinator } = broker.transactions
+  const current = coordinator.describe(request.id)
+  if (request.commit && current?.state === 'open') await syncParticipants(broker, [...current.participants.values()])
+  return coordinator.end(request, connection, (participants) =>
+    Array.from(participants.values(), (one) => checkParticipant(context.access, broker, one)).find(TidemarkError.is),
+  )
 }
 
 /**

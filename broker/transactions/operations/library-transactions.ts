@@ -3,14 +3,12 @@
  * one attempt. The caller retries.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { isInternalTopic, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
+import { TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { formatDuration } from '../../../protocol/units.ts'
-import { type Access, CLUSTER_NAME } from '../../access/access.ts'
+import { CLUSTER_NAME } from '../../access/access.ts'
 import type { NodeConfig } from '../../config/node-config.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
-import { internalTopicError } from '../../records/operations/produce.ts'
 import type { Caller, Router } from '../../records/router.ts'
 import { checkParticipantCount } from '../decisions.ts'
 import type { ProducerEpoch } from '../markers.ts'
@@ -23,6 +21,7 @@ import type {
   RemoteTransactions,
 } from '../remote-transactions.ts'
 import { COORDINATOR_TIMEOUT_MS, type Transactions } from '../transactions.ts'
+import { checkParticipants } from './participant-checks.ts'
 
 export type LibraryTransactionsDeps = Pick<PartitionServices, 'catchUp' | 'checkServing' | 'config' | 'runtime' | 'view'> & {
   readonly router: Router<RemoteTransactions>
@@ -101,39 +100,6 @@ export function checkedTimeout({ transactions: { timeoutMaxMs } }: Pick<NodeConf
   if (timeoutMs > 0 && timeoutMs <= timeoutMaxMs) return timeoutMs
   const message = `the transaction timeout is ${timeoutMs} ms, but must be from 1 ms to ${formatDuration(timeoutMaxMs)} (transactions.timeout_max)`
   throw invalidRequest(message, 'INVALID_TRANSACTION_TIMEOUT')
-}
-
-/** Returns each participant with its topic id, or the reason why the client cannot include it in a transaction. */
-export async function checkParticipants(
-  access: Access,
-  { catchUp, view }: Pick<LibraryTransactionsDeps, 'catchUp' | 'view'>,
-  participants: readonly Participant[],
-): Promise<(Participant | TidemarkError)[]> {
-  await catchUp.ensureAll(participants.flatMap((one) => (one.kind === 'group' ? [] : [{ ...one, topicId: one.topicId || undefined }])))
-  const check = (participant: Participant): Participant => {
-    if (participant.kind !== 'partition') {
-      access.check('read', 'group', participant.group)
-      validateGroupId(participant.group)
-    }
-    if (participant.kind === 'group') return participant
-    const { kind, topic, topicId, partition } = participant
-    access.check(kind === 'queue' ? 'read' : 'write', 'topic', topic)
-    if (isInternalTopic(topic)) throw internalTopicError(topic)
-    const metadata = view.image.topics.get(topic)
-    if (metadata === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic.slice(0, 300))}`, 'UNKNOWN_TOPIC')
-    if (topicId !== '' && topicId !== metadata.topicId)
-      throw invalidRequest(`topic ${topic} was deleted and created again`, 'UNKNOWN_TOPIC_ID')
-    if (metadata.partitions[partition] === undefined)
-      throw invalidRequest(`topic ${topic} has no partition ${partition}`, 'UNKNOWN_PARTITION')
-    return { ...participant, topicId: metadata.topicId }
-  }
-  return participants.map((participant) => {
-    try {
-      return check(participant)
-    } catch (error) {
-      return TidemarkError.from(error)
-    }
-  })
 }
 
 /** Picks a partition of `__transaction_state` for a new producer. One that this node leads saves forwarding. */

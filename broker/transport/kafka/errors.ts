@@ -26,6 +26,7 @@ export const KAFKA_CODE = {
   operationNotAttempted: 55,
   storageError: 56,
   saslAuthenticationFailed: 58,
+  unknownProducerId: 59,
   fetchSessionIdNotFound: 70,
   invalidFetchSessionEpoch: 71,
   memberIdRequired: 79,

@@ -23,7 +23,8 @@ class Coordinator {
   }
 
   end(client: ProducerEpoch, commit: boolean, bumpsEpoch = false): ProducerEpoch {
-    return this.store(decisions.endTransaction(this.current, { id: 'app', ...client, commit, bumpsEpoch }, this.#context()))
+    const request = { id: 'app', ...client, commit, bumpsEpoch }
+    return this.store(decisions.endTransaction(this.current, request, this.#context())) as ProducerEpoch
   }
 
   timeOut(): void {

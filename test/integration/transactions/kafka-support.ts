@@ -38,6 +38,7 @@ export const CODE = {
   concurrent: 51,
   idDenied: 53,
   notAttempted: 55,
+  unknownProducer: 59,
   unstable: 88,
   fenced: 90,
   idNotFound: 105,

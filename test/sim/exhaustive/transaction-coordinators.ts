@@ -89,7 +89,7 @@ export class ModelCoordinators {
     return this.#handle(state, (producer) => {
       const current = producer.current as TransactionalProducer
       if (connection !== undefined && decisions.isUsable(current, request)) producer.checkConnection(connection)
-      return decisions.endTransaction(current, request, CONTEXT)
+      return decisions.endTransaction(current, request, CONTEXT) as decisions.Step<ProducerEpoch>
     })
   }
 

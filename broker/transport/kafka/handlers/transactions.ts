@@ -31,7 +31,7 @@ const V2_SINCE = { produce: 12, txnOffsetCommit: 5, endTxn: 5 } as const
 const FENCED_SINCE = { initProducerId: 4, addPartitions: 2, addOffsets: 2, endTxn: 2 } as const
 
 /** The first version of each API whose clients know TRANSACTION_ABORTABLE. */
-const ABORTABLE_SINCE = { produce: 11, addOffsets: 4, txnOffsetCommit: 4 } as const
+const ABORTABLE_SINCE = { produce: 11, addOffsets: 4, txnOffsetCommit: 4, endTxn: 4 } as const
 
 /** The first FindCoordinator version that librdkafka does not send. */
 const UNSUPPORTED_VERSION_IS_FATAL_SINCE = 3
@@ -169,9 +169,12 @@ export async function handleEndTxn(
       connection,
     )
     return { errorCode: KAFKA_CODE.none, producerId: next.producerId, producerEpoch: next.epoch }
-  } catch (error) {
-    if (error instanceof StaleConnectionError) throw error
-    return { errorCode: coordinatorCodeOf(logRefusal(call, id, error), version, FENCED_SINCE.endTxn) }
+  } catch (caught) {
+    if (caught instanceof StaleConnectionError) throw caught
+    const error = logRefusal(call, id, caught)
+    if (error.code !== 'TRANSACTION_ABORTED') return { errorCode: coordinatorCodeOf(error, version, FENCED_SINCE.endTxn) }
+    // Java treats an authorization error from this API as fatal. After UNKNOWN_PRODUCER_ID, older clients abort and request a new epoch.
+    return { errorCode: version >= ABORTABLE_SINCE.endTxn ? KAFKA_CODE.transactionAbortable : KAFKA_CODE.unknownProducerId }
   }
 }
 
