@@ -198,7 +198,7 @@ export async function connect(bootstrap: string | number | readonly string[], op
   const { auth } = options
   const authenticated =
     auth === undefined ? transport : (await import('./auth/authenticated-transport.ts')).withAuthentication(transport, auth, runtime)
-  const tracing = new Tracing(options.tracing ?? true, options.clientId ?? '')
+  const tracing = new Tracing(options.tracing ?? true, options.clientId ?? '', addresses[0])
   const client = new ClusterClient({
     runtime,
     transport: detachedTransport(authenticated, tracing),

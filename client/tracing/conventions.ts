@@ -1,4 +1,5 @@
 /** Span names and attributes. They follow the OpenTelemetry semantic conventions for messaging, which are not stable yet. */
+import { splitAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isError } from '../../runtime/identity.ts'
 import type { Receipt } from '../types.ts'
@@ -9,14 +10,30 @@ export interface SpanDescription extends SpanOptions {
   readonly name: string
 }
 
-export function sendSpan({ topic, count }: SendEvent, clientId: string): SpanDescription {
-  const attributes = operationAttributes('send', topic, clientId)
+/** The attribute of a span for a single record whose value is null. */
+export const TOMBSTONE: Readonly<Attributes> = { 'messaging.kafka.message.tombstone': true }
+
+/**
+ * The attributes of every span of a client. The system is `kafka`, because tracing backends then show topics, partitions and consumer groups.
+ * The server is a bootstrap address, because one operation can involve several nodes.
+ */
+export function clientAttributes(clientId: string, bootstrapAddress: string): Attributes {
+  const server = splitAddress(bootstrapAddress)
+  return {
+    'messaging.system': 'kafka',
+    ...(clientId !== '' && { 'messaging.client.id': clientId }),
+    ...(server !== undefined && { 'server.address': server.host, 'server.port': server.port }),
+  }
+}
+
+export function sendSpan({ topic, count }: SendEvent, client: Attributes): SpanDescription {
+  const attributes = operationAttributes('send', topic, client)
   if (count !== 1) attributes['messaging.batch.message_count'] = count
   return { name: `send ${topic}`, kind: SPAN_KIND.producer, attributes }
 }
 
-export function processSpan({ topic, partition, offset, count, group, attempt }: ProcessEvent, clientId: string): SpanDescription {
-  const attributes = operationAttributes('process', topic, clientId)
+export function processSpan({ topic, partition, offset, count, group, attempt }: ProcessEvent, client: Attributes): SpanDescription {
+  const attributes = operationAttributes('process', topic, client)
   attributes['messaging.destination.partition.id'] = String(partition)
   if (count === undefined) attributes['messaging.kafka.offset'] = Number(offset)
   else attributes['messaging.batch.message_count'] = count
@@ -25,8 +42,8 @@ export function processSpan({ topic, partition, offset, count, group, attempt }:
   return { name: `process ${topic}`, kind: SPAN_KIND.consumer, attributes }
 }
 
-export function transactionSpan(clientId: string): SpanDescription {
-  return { name: 'transaction', kind: SPAN_KIND.client, attributes: systemAttributes('transaction', clientId) }
+export function transactionSpan(client: Attributes): SpanDescription {
+  return { name: 'transaction', kind: SPAN_KIND.client, attributes: { ...client, 'messaging.operation.name': 'transaction' } }
 }
 
 /** The position of a record that was sent. A delayed record has none yet, and a send with `acks: 'none'` has no offset. */
@@ -41,16 +58,6 @@ export function errorAttributes(error: unknown): Attributes {
   return { 'error.type': TidemarkError.is(error) ? error.code : isError(error) ? error.name : '_OTHER' }
 }
 
-function operationAttributes(operation: 'send' | 'process', topic: string, clientId: string): Attributes {
-  const attributes = systemAttributes(operation, clientId)
-  attributes['messaging.operation.type'] = operation
-  attributes['messaging.destination.name'] = topic
-  return attributes
-}
-
-/** The system is `kafka`, because tracing backends then show topics, partitions and consumer groups. */
-function systemAttributes(operation: string, clientId: string): Attributes {
-  const attributes: Attributes = { 'messaging.system': 'kafka', 'messaging.operation.name': operation }
-  if (clientId !== '') attributes['messaging.client.id'] = clientId
-  return attributes
+function operationAttributes(operation: 'send' | 'process', topic: string, client: Attributes): Attributes {
+  return { ...client, 'messaging.operation.name': operation, 'messaging.operation.type': operation, 'messaging.destination.name': topic }
 }

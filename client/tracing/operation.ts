@@ -5,7 +5,7 @@ import { isError } from '../../runtime/identity.ts'
 import { reasonOf } from '../reason.ts'
 import type { Receipt } from '../types.ts'
 import { errorAttributes, receiptAttributes } from './conventions.ts'
-import { guarded, inject, runInContext, type Sdk, type Span, STATUS_ERROR, type TraceContext } from './opentelemetry.ts'
+import { type Attributes, guarded, inject, runInContext, type Sdk, type Span, STATUS_ERROR, type TraceContext } from './opentelemetry.ts'
 
 export interface StartedSpan {
   readonly sdk: Sdk
@@ -38,6 +38,12 @@ export class Operation {
   /** The record headers that identify the span. */
   headers(): readonly HeaderEntry[] {
     return this.#started === undefined ? [] : inject(this.#started.sdk, this.#started.context)
+  }
+
+  /** Adds attributes to the span, unless it has ended. */
+  setAttributes(attributes: Attributes): void {
+    const started = this.#started
+    if (started !== undefined && !this.#isEnded) guarded(started.sdk, () => started.span?.setAttributes(attributes))
   }
 
   /** Calls `work` with the span active. */

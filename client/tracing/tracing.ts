@@ -9,9 +9,10 @@ import { VERSION } from '../../protocol/version.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
 import { type EncodedRecord, isEncoded } from '../producer/record-encoding.ts'
 import type { Message } from '../types.ts'
-import { processSpan, type SpanDescription, sendSpan, transactionSpan } from './conventions.ts'
+import { clientAttributes, processSpan, type SpanDescription, sendSpan, TOMBSTONE, transactionSpan } from './conventions.ts'
 import type { ProcessEvent, SendEvent } from './events.ts'
 import {
+  type Attributes,
   activeContext,
   extract,
   guarded,
@@ -49,15 +50,15 @@ export function traceContextOf(message: Pick<Message<unknown, unknown>, 'headers
 
 export class Tracing {
   readonly #isEnabled: boolean
-  readonly #clientId: string
+  readonly #client: Attributes
   #isSuppressed = false
   /** The tracer of the provider that was used last. */
   #cached: { readonly provider: Sdk['trace']; readonly tracer: Tracer | undefined } | undefined
 
   /** `isEnabled` applies to OpenTelemetry. The diagnostics channels are always available. */
-  constructor(isEnabled: boolean, clientId: string) {
+  constructor(isEnabled: boolean, clientId: string, bootstrapAddress = '') {
     this.#isEnabled = isEnabled
-    this.#clientId = clientId
+    this.#client = clientAttributes(clientId, bootstrapAddress)
   }
 
   get tracesSends(): boolean {
@@ -89,11 +90,14 @@ export class Tracing {
       return { operation: new Operation(undefined, publication), records }
     const traceId = spanContextOf(parent)?.traceId
     const foreign = records.flatMap((record: Encoding) => (isEncoded(record) && hasForeignTrace(record.headers, traceId) ? [record] : []))
-    const started = this.#startSpan(sdk, { ...sendSpan(event, this.#clientId), links: linksTo(sdk, foreign) }, parent)
+    const started = this.#startSpan(sdk, { ...sendSpan(event, this.#client), links: linksTo(sdk, foreign) }, parent)
     const operation = new Operation(started, publication)
     const headers = operation.headers()
     const traced = (record: Encoding): Encoding => {
-      if (isEncoded(record)) return withTraceHeaders(record, headers, traceId)
+      if (isEncoded(record)) {
+        if (records.length === 1 && record.value === null) operation.setAttributes(TOMBSTONE)
+        return withTraceHeaders(record, headers, traceId)
+      }
       const pending = record.then(traced)
       // The send may fail for another reason before it awaits this record.
       pending.catch(() => {})
@@ -106,7 +110,7 @@ export class Tracing {
   failSend(topic: string, count: number, error: unknown): void {
     const event: SendEvent = { topic, count }
     const sdk = this.#sdk()
-    const started = sdk && this.#startSpan(sdk, sendSpan(event, this.#clientId), activeContext(sdk))
+    const started = sdk && this.#startSpan(sdk, sendSpan(event, this.#client), activeContext(sdk))
     const operation = new Operation(started, publicationOf(SEND_CHANNEL, event))
     operation.announce(() => {})
     operation.fail(error)
@@ -123,7 +127,8 @@ export class Tracing {
     const publication = publicationOf(PROCESS_CHANNEL, event)
     if (sdk === undefined) return new Operation(undefined, publication)
     const base = inheritsContext ? activeContext(sdk) : ROOT_CONTEXT
-    const description = processSpan(event, this.#clientId)
+    const description = processSpan(event, this.#client)
+    if (!('messages' in item) && item.raw === null) Object.assign(description.attributes, TOMBSTONE)
     const started =
       'messages' in item
         ? this.#startSpan(sdk, { ...description, links: linksTo(sdk, item.messages) }, base)
@@ -146,7 +151,7 @@ export class Tracing {
   transaction<T>(run: () => Promise<T>): Promise<T> {
     const sdk = this.#sdk()
     if (sdk === undefined) return run()
-    return new Operation(this.#startSpan(sdk, transactionSpan(this.#clientId), activeContext(sdk)), undefined).complete(run)
+    return new Operation(this.#startSpan(sdk, transactionSpan(this.#client), activeContext(sdk)), undefined).complete(run)
   }
 
   #sdk(): Sdk | undefined {

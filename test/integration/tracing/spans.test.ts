@@ -47,6 +47,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       'messaging.destination.name': name,
       'messaging.destination.partition.id': '0',
       'messaging.kafka.offset': 1,
+      'server.address': '127.0.0.1',
+      'server.port': cluster.entry.port,
     })
     expect(await headersIn(tm, name, 2)).toEqual([{}, { own: 'x', traceparent: traceparentOf(send) }])
   })
@@ -69,6 +71,26 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(sends[1]?.attributes['messaging.batch.message_count']).toBe(2)
     expect(spans.ancestors(sends[3] as ReadableSpan)).toEqual(['transaction'])
     expect(spans.all).toHaveLength(5)
+  })
+
+  it('marks the spans of a single tombstone, and names the server in every span', async () => {
+    const name = await newTopic()
+    const spans = new Spans()
+    const slowKey = topic(name, { key: { encode: async (text: string) => Buffer.from(text), decode: String } })
+    const tombstone = { key: 'k', value: null }
+    await tm.producer().send(name, tombstone)
+    await tm.producer().send(slowKey, tombstone)
+    await tm.transaction((tx) => tx.send(slowKey, tombstone))
+    await tm.producer().send(name, { key: 'k', value: '' })
+    await tm.producer().send(name, [tombstone, tombstone])
+    const consumer = tm.consumer(name, { start: 'earliest' })
+    running((signal) => consumer.run(() => {}, { signal }))
+    const marksOf = async (operation: string, count: number): Promise<unknown[]> =>
+      (await spans.until(`${operation} ${name}`, count)).map(({ attributes }) => attributes['messaging.kafka.message.tombstone'])
+    expect(await marksOf('send', 5)).toEqual([true, true, true, undefined, undefined])
+    expect(await marksOf('process', 6)).toEqual([true, true, true, undefined, true, true])
+    for (const { attributes } of spans.all)
+      expect(attributes).toMatchObject({ 'server.address': '127.0.0.1', 'server.port': cluster.entry.port })
   })
 
   it('traces a table write in the context of its caller', async () => {
