@@ -80,7 +80,7 @@ async function printTables(
 
 function pointText({ takenAt, ageMs, pending, behind }: RestorePointStatus): string {
   if (takenAt === undefined) return 'none yet'
-  return `${takenAt.toISOString()}, ${pending ? `${behind ? 'behind: ' : ''}lacks the changes of up to ${durationText(ageMs)}` : 'up to date'}`
+  return `${takenAt.toISOString()}, ${pending ? `${behind ? 'behind: ' : ''}missing up to ${durationText(ageMs)} of changes` : 'up to date'}`
 }
 
 function waitingText(partitions: readonly PartitionArchiveStatus[]): string | undefined {

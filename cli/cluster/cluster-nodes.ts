@@ -4,7 +4,7 @@ import type { NodeInfo, Tidemark } from '../../client/index.ts'
 import { formatSize } from '../../protocol/units.ts'
 import { durationOf, plural, wholeNumber } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
-import { note, printRows } from '../terminal/output.ts'
+import { note, type OutputFormat, printRows } from '../terminal/output.ts'
 import { confirm } from '../terminal/prompt.ts'
 import { type ThrottleFlags, throttleOf, throttleNote, THROTTLE_OPTION } from './throttle-option.ts'
 import { warnIfNoController } from '../terminal/no-controller-warning.ts'
@@ -57,9 +57,9 @@ function nodes(options: GlobalOptions): Promise<void> {
           address: `${host}:${port}`,
           // Include `alive` only in machine-readable output. In a table, the `state` column already shows it.
           ...(options.output !== 'table' && { alive: node.alive }),
-          state: stateOf(node, replicas),
+          state: stateOf(node, options.output, replicas),
           controller: nodeId === cluster.controllerId,
-          leads: partitions.filter(({ leader }) => leader === nodeId).length,
+          [options.output === 'table' ? 'leaders' : 'leads']: partitions.filter(({ leader }) => leader === nodeId).length,
           replicas,
           inSync: partitions.filter(({ isr }) => isr.includes(nodeId)).length,
           rack,
@@ -71,15 +71,22 @@ function nodes(options: GlobalOptions): Promise<void> {
   })
 }
 
-/** A short label for the node's state. `replicas` is its replica count, if known. */
+/** A short label for the node's state. `replicas` is its replica count, if known. Scripts depend on the labels in JSON and YAML. */
 export function stateOf(
   { alive, shuttingDown, draining, diskMissingBytes }: Pick<NodeInfo, 'alive' | 'shuttingDown' | 'draining' | 'diskMissingBytes'>,
+  output: OutputFormat,
   replicas?: number,
 ): string {
-  if (!alive) return draining ? 'silent, draining' : 'silent'
+  if (!alive) return `${downLabel(output)}${draining ? ', draining' : ''}`
   if (shuttingDown) return 'stopping'
   if (draining) return replicas === 0 ? 'drained' : 'draining'
-  return diskMissingBytes === undefined ? 'alive' : `disk full, lacks ${formatSize(diskMissingBytes)}`
+  if (diskMissingBytes === undefined) return 'alive'
+  return `disk full, ${output === 'table' ? 'needs' : 'lacks'} ${formatSize(diskMissingBytes)}`
+}
+
+/** The state of a node whose session has expired. */
+export function downLabel(output: OutputFormat): string {
+  return output === 'table' ? 'down' : 'silent'
 }
 
 async function drain(nodeId: number, wait: string | undefined, options: GlobalOptions & ThrottleFlags): Promise<void> {

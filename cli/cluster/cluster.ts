@@ -5,7 +5,7 @@ import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { durationOf } from '../terminal/arguments.ts'
 import { addClusterConfig } from './cluster-config.ts'
-import { addNodeCommands, stateOf } from './cluster-nodes.ts'
+import { addNodeCommands, downLabel, stateOf } from './cluster-nodes.ts'
 import { addPartitionCommands } from './cluster-partitions.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
@@ -49,7 +49,7 @@ function status(options: GlobalOptions): Promise<void> {
       cluster.nodes.map(({ nodeId, host, port, rack, version, roles, ...node }) => ({
         node: nodeId,
         address: `${host}:${port}`,
-        state: stateOf(node),
+        state: stateOf(node, 'table'),
         controller: nodeId === cluster.controllerId ? 'active' : '',
         roles: roles.join(','),
         rack,
@@ -94,7 +94,7 @@ async function findProblems(options: GlobalOptions, warnings: string[]): Promise
       const leaderless = topics.flatMap((topic) => leaderlessReasons(topic, cluster))
       // A long list is truncated. Offline partitions come first, but must not hide the nodes' reasons, which may explain them.
       return [
-        ...clusterReasons(cluster),
+        ...clusterReasons(cluster, options),
         ...leaderless.slice(0, 1),
         ...(await nodeReasons(cluster, options, warnings)),
         ...leaderless.slice(1),
@@ -117,9 +117,9 @@ async function placementWarnings(
   return rackWarnings(nodes, topics, await admin.cluster.reassignments().catch(() => []))
 }
 
-function clusterReasons(cluster: ClusterDescription): string[] {
-  const silent = cluster.nodes.filter((node) => !node.alive).map((node) => `node ${node.nodeId} is silent`)
-  return cluster.controllerId < 0 ? ['there is no active controller', ...silent] : silent
+function clusterReasons(cluster: ClusterDescription, { output }: GlobalOptions): string[] {
+  const down = cluster.nodes.filter((node) => !node.alive).map((node) => `node ${node.nodeId} is ${downLabel(output)}`)
+  return cluster.controllerId < 0 ? ['there is no active controller', ...down] : down
 }
 
 function leaderlessReasons({ name, partitions }: TopicDescription, { nodes }: ClusterDescription): string[] {

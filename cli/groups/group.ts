@@ -92,8 +92,8 @@ async function printGroup(group: GroupDescription, options: GlobalOptions): Prom
         address: peer || undefined,
         partitions: assigned.length,
         revoking: revoking.length,
-        state: isAway ? 'away' : isIdle ? 'idle' : paused && !isKafka ? 'paused' : 'active',
-        heard: `${roughly(silentMs)} ago`,
+        state: isAway ? 'disconnected' : isIdle ? 'idle' : paused && !isKafka ? 'paused' : 'active',
+        lastHeartbeat: `${roughly(silentMs)} ago`,
       })),
       'table',
     )

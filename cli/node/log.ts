@@ -57,7 +57,7 @@ async function dump(segment: string, options: GlobalOptions): Promise<void> {
         maxTimestamp: header.maxTimestamp,
         producer: header.producerId,
         sequence: header.baseSequence,
-        checksum: item.isChecksumRight ? 'right' : 'WRONG',
+        checksum: checksumLabel(item.isChecksumRight, options),
         ...(transaction !== undefined && { producerEpoch: header.producerEpoch, transaction }),
       })
     }
@@ -65,6 +65,12 @@ async function dump(segment: string, options: GlobalOptions): Promise<void> {
   }
   await printRows(rows, options.output)
   await noteJournal(resolve(segment, '../../..'))
+}
+
+/** Scripts depend on the labels in JSON and YAML. */
+function checksumLabel(isValid: boolean, { output }: GlobalOptions): string {
+  if (output === 'table') return isValid ? 'valid' : 'INVALID'
+  return isValid ? 'right' : 'WRONG'
 }
 
 async function exportRecords(path: string, includesUncommitted: boolean): Promise<void> {

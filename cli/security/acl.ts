@@ -120,7 +120,7 @@ async function check(user: string, operationText: string, flags: RuleFlags, opti
       await printOne({ allowed, rule: rule ?? null, admin: isAdmin, ...(explanation && { explanation }) }, options.output)
     else {
       const why = rule === undefined ? (isAdmin ? `${user} is a superuser (auth.admins)` : 'no ACL allows it') : formatRule(rule)
-      await printOne({ allowed, because: explanation === undefined ? why : `${why}: ${explanation}` }, 'table')
+      await printOne({ allowed, reason: explanation === undefined ? why : `${why}: ${explanation}` }, 'table')
     }
     if (!allowed) process.exitCode = EXIT.refused
   })
@@ -134,5 +134,5 @@ function singleResource(flags: RuleFlags): RuleResource | undefined {
 
 function rowOf(rule: Rule): Row {
   const { user, operation, denied, host = '*' } = rule
-  return { user, right: denied ? 'may not' : 'may', operation, resource: nameOf(rule), host }
+  return { user, permission: denied ? 'deny' : 'allow', operation, resource: nameOf(rule), host }
 }

@@ -97,7 +97,7 @@ function list(options: GlobalOptions): Promise<void> {
             user,
             password: passwords.length > 0,
             tokens: tokens.length,
-            rules: ruleCount,
+            acls: ruleCount,
           }))
         : users.map((one) => ({ ...one })),
       options.output,

@@ -36,7 +36,7 @@ export function ArchiveSummary({ status }: { readonly status: ArchiveStatus | nu
 
 function pointText({ timeMs, ageMs, pending }: NonNullable<ArchiveStatus['point']>): string {
   if (numberOf(timeMs) === 0) return 'There is no restore point yet.'
-  const state = pending ? `lacks the changes of up to ${span(numberOf(ageMs))}` : 'is up to date'
+  const state = pending ? `is missing up to ${span(numberOf(ageMs))} of changes` : 'is up to date'
   return `The newest restore point is from ${timeInSeconds(numberOf(timeMs))}, and ${state}.`
 }
 

@@ -40,6 +40,7 @@ describe('tidemark cluster', () => {
       [1, 2, 3].map((node) => ({ node, alive: true, state: 'alive', leads: 1, replicas: 3, inSync: 3 })),
     )
     expect(nodes.filter(({ controller }) => controller === true)).toHaveLength(1)
+    expect((await tidemark('cluster', 'nodes', ...bootstrap)).stdout).toMatch(/^node .* leaders +replicas +in sync /)
   })
 
   it('leaders: shows the leader of each partition', async () => {

@@ -128,15 +128,23 @@ describe('the state label of a node', () => {
   const node = { alive: true, shuttingDown: false, draining: false }
   it.each([
     [node, 3, 'alive'],
-    [{ ...node, diskMissingBytes: 2 ** 27 }, 3, 'disk full, lacks 128MiB'],
-    [{ ...node, alive: false }, 3, 'silent'],
+    [{ ...node, diskMissingBytes: 2 ** 27 }, 3, 'disk full, needs 128MiB'],
+    [{ ...node, alive: false }, 3, 'down'],
     [{ ...node, shuttingDown: true }, 3, 'stopping'],
     [{ ...node, draining: true }, 3, 'draining'],
     [{ ...node, draining: true }, undefined, 'draining'],
     [{ ...node, draining: true }, 0, 'drained'],
-    [{ ...node, alive: false, draining: true }, 3, 'silent, draining'],
+    [{ ...node, alive: false, draining: true }, 3, 'down, draining'],
   ])('%j with %j replicas is %s', (state, replicas, word) => {
-    expect(stateOf(state, replicas)).toBe(word)
+    expect(stateOf(state, 'table', replicas)).toBe(word)
+  })
+
+  it.each([
+    [{ ...node, diskMissingBytes: 2 ** 27 }, 'disk full, lacks 128MiB'],
+    [{ ...node, alive: false }, 'silent'],
+    [{ ...node, alive: false, draining: true }, 'silent, draining'],
+  ])('%j is %s in JSON', (state, word) => {
+    expect(stateOf(state, 'json', 3)).toBe(word)
   })
 })
 
