@@ -86,7 +86,11 @@ export function useMessages(topic: Topic, query: MessageQuery): List {
   const read = async ({ reading, signal }: Snapshot): Promise<void> => {
     update(signal, () => ({ isReading: true }))
     await search(reading, query, signal, (found) =>
-      update(signal, (last) => ({ messages: [...last.messages, ...found], scannedCount: reading.scannedCount, undecodableCount: reading.undecodableCount })),
+      update(signal, (last) => ({
+        messages: [...last.messages, ...found],
+        scannedCount: reading.scannedCount,
+        undecodableCount: reading.undecodableCount,
+      })),
     )
     update(signal, () => ({ isReading: false, isDone: reading.isDone }))
   }
