@@ -16,7 +16,7 @@ import type { ProducerEpoch } from '../markers.ts'
 import type { Participant, PartitionParticipant } from '../participants.ts'
 import { checkTransactionalId } from '../transactional-ids.ts'
 import { checkedTimeout, type LibraryTransactionsDeps } from './library-transactions.ts'
-import { checkParticipant, checkParticipants, syncParticipants } from './participant-checks.ts'
+import { checkParticipants, missingPermission } from './participant-checks.ts'
 
 export type KafkaTransactionsDeps = LibraryTransactionsDeps & Pick<PartitionServices, 'partitions'>
 
@@ -84,8 +84,9 @@ export async function addParticipants(
 }
 
 /**
- * Ends the open transaction, and returns the id and epoch for the next one. If a participant no longer exists or is no longer authorized, a
- * commit becomes an abort and rejects with `TRANSACTION_ABORTED`. See `TransactionCoordinator.end` for `connection`.
+ * Ends the open transaction, and returns the id and epoch for the next one. If a participant is no longer authorized, a commit becomes an
+ * abort and rejects with `TRANSACTION_ABORTED`. A deleted topic does not prevent the commit, because a client such as Flink would not write
+ * the records of the other topics again. See `TransactionCoordinator.end` for `connection`.
  */
 export async function endKafkaTransaction(
   context: Context,
@@ -94,11 +95,8 @@ export async function endKafkaTransaction(
   connection: number,
 ): Promise<ProducerEpoch> {
   authorizeTransactionalId(context, broker, request.id)
-  const { coordinator } = broker.transactions
-  const current = coordinator.describe(request.id)
-  if (request.commit && current?.state === 'open') await syncParticipants(broker, [...current.participants.values()])
-  return coordinator.end(request, connection, (participants) =>
-    Array.from(participants.values(), (one) => checkParticipant(context.access, broker, one)).find(TidemarkError.is),
+  return broker.transactions.coordinator.end(request, connection, (participants) =>
+    missingPermission(context.access, participants.values()),
   )
 }
 

@@ -1,6 +1,6 @@
 /**
- * Which topics, groups and queues a caller may include in a transaction. The check runs again at every commit, whether it comes from the
- * client library, the HTTP API or a Kafka producer.
+ * Which topics, groups and queues a caller may include in a transaction. The permissions are checked again at every commit, whether it
+ * comes from the client library, the HTTP API or a Kafka producer.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
@@ -19,25 +19,33 @@ export async function checkParticipants(
   broker: Deps,
   participants: readonly Participant[],
 ): Promise<(Participant | TidemarkError)[]> {
-  await syncParticipants(broker, participants)
+  await broker.catchUp.ensureAll(
+    participants.flatMap((one) => (one.kind === 'group' ? [] : [{ ...one, topicId: one.topicId || undefined }])),
+  )
   return participants.map((participant) => checkParticipant(access, broker, participant))
 }
 
-/** Synchronizes the metadata if this node does not know a participant's partition, so that a new topic is not taken for a deleted one. */
-export function syncParticipants({ catchUp }: Deps, participants: readonly Participant[]): Promise<void> {
-  return catchUp.ensureAll(participants.flatMap((one) => (one.kind === 'group' ? [] : [{ ...one, topicId: one.topicId || undefined }])))
+/** Returns the error for the first permission on a participant that the caller lacks. */
+export function missingPermission(access: Access, participants: Iterable<Participant>): TidemarkError | undefined {
+  try {
+    for (const participant of participants) authorizeParticipant(access, participant)
+    return undefined
+  } catch (error) {
+    return TidemarkError.from(error)
+  }
 }
 
-/** Like `checkParticipants`, for one participant. Call `syncParticipants` first. */
-export function checkParticipant(access: Access, { view }: Deps, participant: Participant): Participant | TidemarkError {
+function authorizeParticipant(access: Access, participant: Participant): void {
+  if (participant.kind !== 'partition') access.check('read', 'group', participant.group)
+  if (participant.kind !== 'group') access.check(participant.kind === 'queue' ? 'read' : 'write', 'topic', participant.topic)
+}
+
+function checkParticipant(access: Access, { view }: Deps, participant: Participant): Participant | TidemarkError {
   try {
-    if (participant.kind !== 'partition') {
-      access.check('read', 'group', participant.group)
-      validateGroupId(participant.group)
-    }
+    authorizeParticipant(access, participant)
+    if (participant.kind !== 'partition') validateGroupId(participant.group)
     if (participant.kind === 'group') return participant
-    const { kind, topic, topicId, partition } = participant
-    access.check(kind === 'queue' ? 'read' : 'write', 'topic', topic)
+    const { topic, topicId, partition } = participant
     if (isInternalTopic(topic)) throw internalTopicError(topic)
     const metadata = view.image.topics.get(topic)
     if (metadata === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic.slice(0, 300))}`, 'UNKNOWN_TOPIC')

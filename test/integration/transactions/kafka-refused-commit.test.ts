@@ -1,4 +1,4 @@
-/** The commit of a Kafka transaction checks its topics and groups again, and aborts the transaction if one is denied or deleted. */
+/** The commit of a Kafka transaction checks its topics and groups again, and aborts the transaction if one is denied. */
 import { beforeAll, describe, expect, it } from 'vitest'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 import { allowTransactions, CODE, RawProducer } from './kafka-support.ts'
@@ -64,15 +64,22 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       await expectOnlyNextCommits(cluster, producer)
     })
 
-    it('a commit aborts the transaction if a topic was deleted, and consumers do not wait for the producer', async () => {
+    it.runIf(isSecured)('consumers do not wait for a producer whose commit was refused', async () => {
       const producer = await open()
       await cluster.tm.producer().send(producer.id, { value: 'behind' })
-      await cluster.admin.admin.deleteTopic(`${producer.id}-other`)
-      await cluster.untilInSync()
+      await deny(cluster, { topic: `${producer.id}-other` })
       expect(await producer.end('commit')).toBe(CODE.abortable)
       await expect.poll(() => committedValues(cluster.tm, producer.id)).toEqual(['behind'])
       // Some clients recover with InitProducerId instead of an abort.
       expect(await producer.init()).toBe(CODE.none)
+    })
+
+    it('a deleted topic does not prevent the commit of the other records', async () => {
+      const producer = await open()
+      await cluster.admin.admin.deleteTopic(`${producer.id}-other`)
+      await cluster.untilInSync()
+      expect(await producer.end('commit')).toBe(CODE.none)
+      await expect.poll(() => committedValues(cluster.tm, producer.id)).toEqual(['first'])
     })
 
     it.runIf(isSecured)('an abort needs no permission on the topics', async () => {
@@ -92,10 +99,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     })
   })
 
-  it('reports UNKNOWN_PRODUCER_ID to clients that predate TRANSACTION_ABORTABLE', async () => {
+  it.runIf(isSecured)('reports UNKNOWN_PRODUCER_ID to clients that predate TRANSACTION_ABORTABLE', async () => {
     const producer = await openTransaction(cluster, 'old', false)
-    await cluster.admin.admin.deleteTopic('old-other')
-    await cluster.untilInSync()
+    await deny(cluster, { topic: 'old-other' })
     for (const version of [0, 1, 2, 3]) expect(await producer.end('commit', version)).toBe(CODE.unknownProducer)
     expect([await producer.end('abort', 3), await producer.init()]).toEqual([CODE.none, CODE.none])
     await expectOnlyNextCommits(cluster, producer)
