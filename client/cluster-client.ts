@@ -23,6 +23,8 @@ export interface CallControl {
   readonly attemptTimeoutMs?: number
   /** The maximum backoff, unless the node requests a longer one. Default: `BACKOFF_MAX_MS`. */
   readonly backoffMaxMs?: number
+  /** See `CallOptions.isChange`. */
+  readonly isChange?: boolean
   /** Called before each attempt. */
   readonly onAttempt?: () => void
   /** Called after each failed attempt. */
@@ -130,7 +132,8 @@ export class ClusterClient {
         const timeoutMs = Math.max(1, Math.min(extendedTimeoutsMs.get(address) ?? attemptTimeoutMs, deadlineMs - clock.monotonic()))
         control.onAttempt?.()
         try {
-          const response = await untilAborted(this.connection(address).call(name, request, { timeoutMs, signal }), signal)
+          const options = { timeoutMs, signal, isChange: control.isChange }
+          const response = await untilAborted(this.connection(address).call(name, request, options), signal)
           check(response)
           return response
         } catch (caught) {

@@ -4,6 +4,7 @@ import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import type { ErrorDetail } from '../protocol/gen/tidemark/v1/errors.ts'
 import type { DeleteRecordsPartition, PartitionLogDescription } from '../protocol/gen/tidemark/v1/log.ts'
 import type { TopicPartition } from '../protocol/ids.ts'
+import type { Attempts } from './admin/changes.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import { untilAborted, withRetries } from '../protocol/retry.ts'
 import { leaderAddress, type TopicInfo } from './topic-metadata.ts'
@@ -113,18 +114,20 @@ async function describeOnLeaders(
 export async function deleteRecords(
   client: ClusterClient,
   { topic, partition, beforeOffset }: { readonly topic: string; readonly partition: number; readonly beforeOffset: number },
-  control: LeaderCall,
+  attempts: Attempts,
 ): Promise<number> {
-  const { signal } = control
-  return retrying(client, topic, control, async () => {
+  const { signal } = attempts
+  return retrying(client, topic, attempts, async () => {
     const info = await untilAborted(client.refresh(topic), signal)
     const node = leaderAddress(info, partition)
     const target = { $case: 'beforeOffset', value: beforeOffset } as const
     const requested: DeleteRecordsPartition = { topic, topicId: info.topicId, partition, target }
-    const call = client.connection(node).call('deleteRecords', { partitions: [requested] }, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal })
-    const [result] = (await untilAborted(call, signal)).partitions
-    if (result?.error !== undefined) throw partitionError(result.error)
-    return result?.logStartOffset ?? 0
+    return attempts.record(async () => {
+      const call = client.connection(node).call('deleteRecords', { partitions: [requested] }, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal })
+      const [result] = (await untilAborted(call, signal)).partitions
+      if (result?.error !== undefined) throw partitionError(result.error)
+      return result?.logStartOffset ?? 0
+    })
   })
 }
 

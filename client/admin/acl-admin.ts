@@ -1,7 +1,8 @@
 /** ACL administration. In the library and the gRPC API, an ACL is called a rule. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AccessRule, RuleFilter as WireFilter } from '../../protocol/gen/tidemark/v1/access.ts'
-import { Attempts, change } from './changes.ts'
+import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
+import { change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown } from '../known-options.ts'
 
@@ -84,17 +85,12 @@ export class RuleAdmin {
 
   /** Adds ACLs. Adding an existing ACL is not an error. */
   async add(rules: readonly Rule[], options: RuleCall = {}): Promise<void> {
-    const attempts = new Attempts(options)
-    const { results } = await change(this.#client, attempts, () => this.#client.call('addRules', { rules: rules.map(wireRule) }, attempts))
-    attempts.throwIf(results.find(({ error }) => error !== undefined)?.error)
+    await change(this.#client, 'addRules', { rules: rules.map(wireRule) }, { signal: options.signal, errorOf })
   }
 
   /** Removes the ACLs that match any of the filters, and returns them. */
   async remove(filters: readonly RuleFilter[], options: RuleCall = {}): Promise<Rule[]> {
-    const attempts = new Attempts(options)
-    const request = { filters: filters.map(wireFilter) }
-    const { results } = await change(this.#client, attempts, () => this.#client.call('removeRules', request, attempts))
-    attempts.throwIf(results.find(({ error }) => error !== undefined)?.error)
+    const { results } = await change(this.#client, 'removeRules', { filters: filters.map(wireFilter) }, { signal: options.signal, errorOf })
     const removed = results.flatMap((result) => result.removed.map(ruleOf))
     return [...new Map(removed.map((rule) => [JSON.stringify(rule), rule])).values()]
   }
@@ -119,6 +115,10 @@ export class RuleAdmin {
     const { allowed, rule, admin, explanation } = await this.#client.call('checkAccess', request, options)
     return { allowed, rule: rule && ruleOf(rule), admin, ...(explanation !== undefined && { explanation }) }
   }
+}
+
+function errorOf({ results }: { readonly results: readonly { readonly error: ErrorDetail | undefined }[] }): ErrorDetail | undefined {
+  return results.find(({ error }) => error !== undefined)?.error
 }
 
 /** Kafka's name for the cluster resource. */

@@ -341,8 +341,11 @@ export class Admin {
     // Resolve `all` to an offset first, so that a delayed request cannot delete records written after this call.
     const uncommitted = { ...topicPartition, uncommitted: true }
     const end = async (): Promise<number> => (await listOffsets(this.#client, [uncommitted], LATEST, options.signal))[0] ?? 0
-    const beforeOffset = before === 'all' ? await end() : toOffset(before)
-    return BigInt(await deleteRecords(this.#client, { ...topicPartition, beforeOffset }, options))
+    const attempts = new Attempts(options)
+    return attempts.run(async () => {
+      const beforeOffset = before === 'all' ? await end() : toOffset(before)
+      return BigInt(await deleteRecords(this.#client, { ...topicPartition, beforeOffset }, attempts))
+    })
   }
 
   /** Lists the nodes of the cluster. `timeoutMs` defaults to the client's `requestTimeout`. */

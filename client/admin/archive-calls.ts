@@ -8,6 +8,7 @@ import { forEachConcurrently } from '../../runtime/concurrently.ts'
 import type { CallControl, ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
+import type { UnaryCalls } from '../transport/transport.ts'
 import type { AdminCall } from './admin-call.ts'
 import type {
   ArchiveContents,
@@ -101,7 +102,7 @@ export async function listArchive(client: ClusterClient, options: ArchiveSourceO
 
 export async function createPoint(client: ClusterClient, options: AdminCall): Promise<RestorePoint> {
   checkKnown(options, { signal: true }, 'a restore point')
-  const { timeMs } = await client.call('createRestorePoint', {}, storeCall(client, options.signal))
+  const { timeMs } = await storeChange(client, 'createRestorePoint', {}, new Attempts(options))
   return { takenAt: new Date(timeMs), requested: true }
 }
 
@@ -160,13 +161,7 @@ export async function restoreTopic(client: ClusterClient, name: TopicName, optio
     configs: { ...options.config },
     requestId: Buffer.from(client.runtime.random.bytes(16)).toString('base64url'),
   }
-  const attempts = new Attempts(options)
-  const { topic, warnings, momentMs } = await client
-    .call('restoreTopic', request, { ...storeCall(client, options.signal), onAttempt: attempts.onAttempt })
-    .catch((caught: unknown) => {
-      const error = TidemarkError.from(caught)
-      throw error.retriable || error.code === 'CANCELLED' ? attempts.noResponseError(error) : error
-    })
+  const { topic, warnings, momentMs } = await storeChange(client, 'restoreTopic', request, new Attempts(options))
   if (topic === undefined) throw new TidemarkError('INTERNAL', 'the response does not include the restored topic')
   client.invalidateLeaders(topic.name)
   return { ...restoredTopicOf(topic), asOf: dateOf(momentMs), warnings }
@@ -180,8 +175,11 @@ export async function restoreCluster(client: ClusterClient, options: RestoreClus
   const warnings = new Set<string>()
   let source = sourceOf(options)
   let laterCount = 0
+  const attempts = new Attempts(options)
+  // Without `onFailure`, every attempt counts as possibly applied: a node can reject a step after it has restored a part of it.
+  const control = (): CallControl => ({ ...storeCall(client, options.signal), onAttempt: attempts.onAttempt })
   for (;;) {
-    const step = await client.call('restoreCluster', { ...request, source }, storeCall(client, options.signal))
+    const step = await attempts.run(() => client.call('restoreCluster', { ...request, source }, control()))
     // Another cluster may appear in the store before the next step.
     source = { ...source, clusterId: step.clusterId }
     topics.push(...step.topics.map(restoredTopicOf))
@@ -222,6 +220,17 @@ function storeCall({ runtime: { clock }, requestTimeoutMs }: ClusterClient, sign
     return nowMs - failedMs < requestTimeoutMs && (code !== 'ARCHIVE_UNAVAILABLE' || nowMs - startedMs < OUTAGE_RETRY_MS)
   }
   return { signal, shouldRetry, timeoutMs: STORE_CALL_TIMEOUT_MS, attemptTimeoutMs: STORE_CALL_TIMEOUT_MS }
+}
+
+/** Sends a change that uses the object store. It bypasses the client's `ChangeQueue`, whose slot it could hold for minutes. */
+function storeChange<Name extends keyof UnaryCalls>(
+  client: ClusterClient,
+  name: Name,
+  request: UnaryCalls[Name][0],
+  attempts: Attempts,
+): Promise<UnaryCalls[Name][1]> {
+  const { signal, isChange, onAttempt, onFailure } = attempts
+  return attempts.run(() => client.call(name, request, { ...storeCall(client, signal), isChange, onAttempt, onFailure }))
 }
 
 function sourceOf({ url = '', cluster = '' }: ArchiveSourceOptions): wire.ArchiveSource {

@@ -13,6 +13,10 @@ import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { withRetries } from '../../protocol/retry.ts'
 import { metadataRequest } from '../topic-metadata.ts'
+import type { UnaryCalls } from '../transport/transport.ts'
+
+/** Errors that are not retriable, but can interrupt a change that is being applied. */
+const INTERRUPTIONS: ReadonlySet<ErrorCode> = new Set(['CANCELLED', 'CLOSED', 'INTERNAL'])
 
 /**
  * Runs a change with optimistic concurrency control: calls `readState`, passes the result to `change`, and repeats both after a version
@@ -36,24 +40,55 @@ export function changeWithVersionCheck<State>(
     throw conflict
   }
   const { runtime, requestTimeoutMs, changes } = client
-  return changes.run(async () => {
-    try {
-      return await withRetries(runtime, runtime.clock.monotonic() + requestTimeoutMs, attempts.signal, changeOnce)
-    } catch (error) {
-      throw attempts.noResponseError(TidemarkError.from(error))
-    }
-  }, attempts.signal)
+  const send = (): Promise<ErrorDetail | undefined> =>
+    withRetries(runtime, runtime.clock.monotonic() + requestTimeoutMs, attempts.signal, changeOnce)
+  return changes.run(() => attempts.run(send), attempts.signal)
 }
 
-/** Runs an idempotent change through the client's `ChangeQueue`. `send` must record its attempts in `attempts`. */
-export function change<Result>(client: ClusterClient, attempts: Attempts, send: () => Promise<Result>): Promise<Result> {
-  return client.changes.run(async () => {
-    try {
-      return await send()
-    } catch (error) {
-      throw attempts.noResponseError(TidemarkError.from(error))
-    }
-  }, attempts.signal)
+export interface ChangeControl<Response> {
+  readonly signal?: AbortSignal | undefined
+  /** Extracts the error from a response that reports errors per entry. */
+  readonly errorOf?: (response: Response) => ErrorDetail | undefined
+}
+
+/**
+ * Sends an idempotent change through the client's `ChangeQueue`, with retries. Its errors have an `outcome`.
+ *
+ * A deletion passes the error code for a missing target as `notFound`. On a retry that code counts as success, because an earlier attempt
+ * may have deleted the target.
+ */
+export function change<Name extends keyof UnaryCalls>(
+  client: ClusterClient,
+  name: Name,
+  request: UnaryCalls[Name][0],
+  control: ChangeControl<UnaryCalls[Name][1]> & { readonly notFound: ErrorCode | undefined },
+): Promise<unknown>
+export function change<Name extends keyof UnaryCalls>(
+  client: ClusterClient,
+  name: Name,
+  request: UnaryCalls[Name][0],
+  control: ChangeControl<UnaryCalls[Name][1]>,
+): Promise<UnaryCalls[Name][1]>
+export function change<Name extends keyof UnaryCalls>(
+  client: ClusterClient,
+  name: Name,
+  request: UnaryCalls[Name][0],
+  { signal, errorOf, notFound }: ChangeControl<UnaryCalls[Name][1]> & { readonly notFound?: ErrorCode | undefined },
+): Promise<unknown> {
+  const attempts = new Attempts({ signal })
+  const isDeleted = (error: Pick<ErrorDetail, 'code'> | undefined): boolean =>
+    notFound !== undefined && attempts.mayHaveCaused(error, notFound)
+  const send = (): Promise<UnaryCalls[Name][1]> => attempts.run(() => client.call(name, request, attempts))
+  return client.changes.run(send, signal).then(
+    (response) => {
+      const error = errorOf?.(response)
+      if (!isDeleted(error)) attempts.throwIf(error)
+      return response
+    },
+    (error: unknown) => {
+      if (!isDeleted(TidemarkError.from(error))) throw error
+    },
+  )
 }
 
 /** Reads a topic and the metadata version, including all changes committed before this call. */
@@ -73,17 +108,48 @@ export async function readCurrentVersion(client: ClusterClient, signal: AbortSig
   return (await client.call('describeTopics', { ...metadataRequest([]), current: true }, { signal })).metadataVersion
 }
 
-/** Counts how often one admin change was sent, to determine whether a change that failed may still have been applied. */
+/**
+ * Counts how often one admin change was sent, to determine whether a change that failed may still have been applied. Pass it to
+ * `ClusterClient.call` as the `CallControl`.
+ */
 export class Attempts {
   readonly signal: AbortSignal | undefined
-  /** The number of attempts that may have been applied. */
+  readonly isChange = true
+  /** The number of attempts that were sent. */
   count = 0
+  /** The number of attempts that a node rejected without applying any part of them. */
+  #rejectedCount = 0
 
   constructor({ signal }: { readonly signal?: AbortSignal | undefined } = {}) {
     this.signal = signal
   }
 
   readonly onAttempt = (): void => void this.count++
+
+  readonly onFailure = (error: TidemarkError): void => {
+    if (isRejection(error)) this.#rejectedCount++
+  }
+
+  /** Runs the whole change, including its reads and retries, and gives its error an `outcome`. */
+  async run<Result>(work: () => Promise<Result>): Promise<Result> {
+    try {
+      return await work()
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      throw withOutcome(error, error.outcome ?? (this.count > this.#rejectedCount ? 'indeterminate' : 'failed'))
+    }
+  }
+
+  /** Records one attempt of a change that does not use `ClusterClient.call`. */
+  async record<Result>(attempt: () => Promise<Result>): Promise<Result> {
+    this.onAttempt()
+    try {
+      return await attempt()
+    } catch (error) {
+      this.onFailure(TidemarkError.from(error))
+      throw error
+    }
+  }
 
   /** Whether `error` has this code and an earlier attempt may have caused it, such as `TOPIC_ALREADY_EXISTS` after a retried create. */
   mayHaveCaused(error: Pick<ErrorDetail, 'code'> | undefined, code: ErrorCode): boolean {
@@ -98,12 +164,20 @@ export class Attempts {
     return fromErrorDetail(error, this.count > 1 ? 'indeterminate' : 'failed')
   }
 
-  /** The error for a change whose last attempt got no response. */
-  noResponseError(error: TidemarkError): TidemarkError {
-    return withOutcome(error, error.outcome ?? (this.count === 0 ? 'failed' : 'indeterminate'))
-  }
-
   throwIf(error: ErrorDetail | undefined): void {
     if (error !== undefined) throw this.rejectionError(error)
   }
+
+  /** Throws the first error among the results of a change that nodes apply to each partition separately. */
+  throwIfAny(results: readonly { readonly error: ErrorDetail | undefined }[]): void {
+    const error = results.find((result) => result.error !== undefined)?.error
+    if (error === undefined) return
+    const isRejected = results.every((result) => result.error !== undefined && isRejection(fromErrorDetail(result.error)))
+    throw isRejected ? this.rejectionError(error) : fromErrorDetail(error, 'indeterminate')
+  }
+}
+
+/** Whether the error of an attempt proves that the attempt changed nothing. */
+function isRejection({ code, retriable, outcome }: TidemarkError): boolean {
+  return !retriable && outcome !== 'indeterminate' && !INTERRUPTIONS.has(code)
 }

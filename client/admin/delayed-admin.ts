@@ -167,16 +167,10 @@ export class DelayedAdmin {
     request: CancelDelayedRecordsRequest,
     signal: AbortSignal | undefined,
   ): Promise<DelayedCancelResult & { nextCursor: string }> {
+    if (request.dryRun) return this.#client.call('cancelDelayedRecords', request, { signal })
     const attempts = new Attempts({ signal })
-    const wasRetried = (): boolean => !request.dryRun && attempts.count > 1
-    try {
-      const response = await this.#client.call('cancelDelayedRecords', request, attempts)
-      return { ...response, lowerBound: response.lowerBound || wasRetried() }
-    } catch (caught) {
-      const error = TidemarkError.from(caught)
-      if (request.dryRun) throw error
-      throw wasRetried() ? withOutcome(error, 'indeterminate') : attempts.noResponseError(error)
-    }
+    const response = await attempts.run(() => this.#client.call('cancelDelayedRecords', request, attempts))
+    return { ...response, lowerBound: response.lowerBound || attempts.count > 1 }
   }
 
   async #encodeFilter<K>(topic: WrittenTopic<K, never>, { key, dueFrom, dueBefore }: DelayedFilter<K>): Promise<DelayedRecordFilter> {

@@ -1,7 +1,7 @@
 /** Administration of consumer groups: lists and describes them, pauses them, and sets or deletes their offsets. */
 import { formatAddress } from '../../protocol/addresses.ts'
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
+import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { type AlterConfig, ConfigScope } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import {
   type DeleteGroupsRequest,
@@ -165,17 +165,16 @@ export class GroupAdmin {
   ): Promise<TopicPartition[]> {
     const selection = topics.map(({ topic, partitions }) => ({ topic, partitions: [...(partitions ?? [])] }))
     const requestAt = (asOfVersion: number | undefined): DeleteOffsetsRequest => ({ group, topics: selection, asOfVersion })
-    const response = await this.#change(group, 'deleteOffsets', requestAt, new Attempts({ signal }))
-    for (const { error } of response.partitions) throwIf(error)
-    return response.partitions.map(({ topic, partition }) => ({ topic, partition }))
+    const attempts = new Attempts({ signal })
+    const { partitions } = await this.#change(group, 'deleteOffsets', requestAt, attempts)
+    attempts.throwIfAny(partitions)
+    return partitions.map(({ topic, partition }) => ({ topic, partition }))
   }
 
   async #setPaused(name: string, update: Pick<AlterConfig, 'set' | 'reset'>, options: GroupCall): Promise<void> {
-    const attempts = new Attempts(options)
     const resource = { scope: ConfigScope.GROUP, name }
     const request = { resources: [{ resource, ...update }], validateOnly: false, asOfVersion: 0 }
-    const { resources } = await change(this.#client, attempts, () => this.#client.call('alterConfigs', request, attempts))
-    attempts.throwIf(resources[0]?.error)
+    await change(this.#client, 'alterConfigs', request, { signal: options.signal, errorOf: ({ resources }) => resources[0]?.error })
   }
 
   /**
@@ -185,8 +184,12 @@ export class GroupAdmin {
   async #shift(group: string, target: ResetTarget, options: ResetOptions): Promise<ResetResult[]> {
     const planned = await this.resetOffsets(group, target, { ...options, dryRun: true })
     const done = new Map<string, ResetResult>()
-    for (const offsets of inRequests(planned.filter(({ error }) => error === undefined)))
-      for (const result of await this.resetOffsets(group, { offsets }, options)) done.set(`${result.partition} ${result.topic}`, result)
+    try {
+      for (const offsets of inRequests(planned.filter(({ error }) => error === undefined)))
+        for (const result of await this.resetOffsets(group, { offsets }, options)) done.set(`${result.partition} ${result.topic}`, result)
+    } catch (error) {
+      throw done.size > 0 ? withOutcome(TidemarkError.from(error), 'indeterminate') : error
+    }
     return planned.map((plan) => {
       const result = done.get(`${plan.partition} ${plan.topic}`)
       if (result === undefined) return plan
@@ -211,14 +214,13 @@ export class GroupAdmin {
     const { runtime, requestTimeoutMs, closed } = this.#client
     const calls = this.#calls(group)
     const deadlineMs = runtime.clock.monotonic() + requestTimeoutMs
-    return withAnySignal([attempts.signal, closed], (signal) =>
+    const send = (signal: AbortSignal): Promise<UnaryCalls[Name][1]> =>
       withRetries(runtime, deadlineMs, signal, async () => {
         const timeoutMs = Math.max(1, Math.min(ATTEMPT_TIMEOUT_MS, deadlineMs - runtime.clock.monotonic()))
         const { version } = await calls.once('fetchOffsets', { group, memberId: '', partitions: [] }, { signal, timeoutMs })
-        attempts.onAttempt()
-        return calls.once(name, requestAt(version), { signal, timeoutMs }, check)
-      }),
-    )
+        return attempts.record(() => calls.once(name, requestAt(version), { signal, timeoutMs }, check))
+      })
+    return attempts.run(() => withAnySignal([attempts.signal, closed], send))
   }
 
   #calls(group: string): GroupCalls {

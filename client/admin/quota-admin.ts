@@ -1,7 +1,7 @@
 /** Administration of produce and consume byte-rate quotas. */
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { parseSize, type Size } from '../../protocol/units.ts'
 import type { AdminCall } from './admin-call.ts'
+import { change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 
 /** The user, the client id, or the combination of both that a quota applies to. An empty name selects the default quota. */
@@ -59,7 +59,6 @@ export class QuotaAdmin {
 
   async #alter({ user, clientId }: QuotaSubject, set: Record<string, number>, reset: readonly string[], options: AdminCall): Promise<void> {
     const request = { quotas: [{ user, clientId, set, reset: [...reset] }], validateOnly: false }
-    const [result] = (await this.#client.call('alterQuotas', request, options)).quotas
-    if (result?.error !== undefined) throw fromErrorDetail(result.error, 'failed')
+    await change(this.#client, 'alterQuotas', request, { signal: options.signal, errorOf: ({ quotas }) => quotas[0]?.error })
   }
 }

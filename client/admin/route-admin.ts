@@ -5,7 +5,7 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 import type { AdminCall } from './admin-call.ts'
-import { Attempts } from './changes.ts'
+import { change } from './changes.ts'
 import { withJson } from '../json-form.ts'
 
 export interface CreateRouteOptions extends AdminCall {
@@ -82,7 +82,7 @@ export class RouteAdmin {
     checkChoice(start, ['latest', 'earliest'], 'start')
     if (from === undefined || to === undefined) throw new TidemarkError('USAGE', `route ${name} needs the options from and to`)
     const route = { name, source: nameOf(from), target: nameOf(to), filter: await conditionsOf(filter), fromStart: start === 'earliest' }
-    const { created } = await this.#client.call('createRoute', route, { signal })
+    const { created } = await change(this.#client, 'createRoute', route, { signal })
     return { created }
   }
 
@@ -91,7 +91,7 @@ export class RouteAdmin {
     checkKnown(options, KNOWN_UPDATE, 'a route update')
     const { takeOwnership = false, signal } = options
     const filter = options.filter === undefined ? undefined : { conditions: await conditionsOf(options.filter) }
-    await this.#client.call('updateRoute', { name, filter, takeOwnership }, { signal })
+    await change(this.#client, 'updateRoute', { name, filter, takeOwnership }, { signal })
   }
 
   /** Lists the routes, sorted by name. */
@@ -110,24 +110,17 @@ export class RouteAdmin {
 
   /** Pauses a route until `resume` is called. It keeps its position. */
   async pause(name: string, { signal }: AdminCall = {}): Promise<void> {
-    await this.#client.call('pauseRoute', { name }, { signal })
+    await change(this.#client, 'pauseRoute', { name }, { signal })
   }
 
   /** Resumes a paused route. */
   async resume(name: string, { signal }: AdminCall = {}): Promise<void> {
-    await this.#client.call('resumeRoute', { name }, { signal })
+    await change(this.#client, 'resumeRoute', { name }, { signal })
   }
 
   /** Deletes a route and its position. The copied records remain in the target topic. */
   async delete(name: string, { signal }: AdminCall = {}): Promise<void> {
-    const attempts = new Attempts({ signal })
-    try {
-      await this.#client.call('deleteRoute', { name }, attempts)
-    } catch (caught) {
-      const error = TidemarkError.from(caught)
-      // `UNKNOWN_ROUTE` on a retry counts as success: an earlier attempt deleted the route, but its response was lost.
-      if (!attempts.mayHaveCaused(error, 'UNKNOWN_ROUTE')) throw error
-    }
+    await change(this.#client, 'deleteRoute', { name }, { signal, notFound: 'UNKNOWN_ROUTE' })
   }
 }
 

@@ -1,9 +1,8 @@
 /** Administration of cron schedules. */
-import { TidemarkError } from '../../protocol/errors.ts'
 import { type Schedule, ScheduleAction } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { toRecordMessage } from '../../protocol/record-message.ts'
 import type { AdminCall } from './admin-call.ts'
-import { Attempts } from './changes.ts'
+import { change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { encodeRecord } from '../producer/record-encoding.ts'
 import { refOf, type WrittenTopic } from '../topic.ts'
@@ -89,7 +88,7 @@ export class ScheduleAdmin {
       blocked: '',
       recordHidden: false,
     }
-    return descriptionOf((await this.#client.call('createSchedule', { schedule, replace: false }, { signal })).schedule as Schedule)
+    return descriptionOf((await change(this.#client, 'createSchedule', { schedule, replace: false }, { signal })).schedule as Schedule)
   }
 
   /** Lists the schedules, sorted by name. */
@@ -126,16 +125,9 @@ export class ScheduleAdmin {
   }
 
   async #change(name: string, action: ScheduleAction, { signal }: AdminCall): Promise<void> {
-    const attempts = new Attempts({ signal })
     const changeId = 1 + Math.floor(this.#client.runtime.random.float() * (Number.MAX_SAFE_INTEGER - 1))
-    try {
-      await this.#client.call('changeSchedule', { name, action, changeId }, attempts)
-    } catch (caught) {
-      const error = TidemarkError.from(caught)
-      // An earlier attempt deleted the schedule, but its response was lost.
-      if (action === ScheduleAction.DELETE && attempts.mayHaveCaused(error, 'UNKNOWN_SCHEDULE')) return
-      throw error
-    }
+    const notFound = action === ScheduleAction.DELETE ? 'UNKNOWN_SCHEDULE' : undefined
+    await change(this.#client, 'changeSchedule', { name, action, changeId }, { signal, notFound })
   }
 }
 

@@ -7,7 +7,7 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 import type { AdminCall } from './admin-call.ts'
-import { Attempts, change } from './changes.ts'
+import { change } from './changes.ts'
 import { withJson } from '../json-form.ts'
 
 /** The maximum number of rows in a response, and of producer ids in a request. */
@@ -161,8 +161,7 @@ export class TransactionAdmin {
     // Without an epoch, a retry could abort the producer's next transaction.
     const epoch = options.epoch ?? (await this.#find(ref, options.signal)).epoch
     const request = typeof ref === 'string' ? { transactionalId: ref, epoch } : { transactionalId: '', producerId: ref.producerId, epoch }
-    const attempts = new Attempts(options)
-    const { aborted, transaction } = await change(this.#client, attempts, () => this.#client.call('abortTransaction', request, attempts))
+    const { aborted, transaction } = await change(this.#client, 'abortTransaction', request, { signal: options.signal })
     return { aborted, state: transaction?.state as TransactionState }
   }
 

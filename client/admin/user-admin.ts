@@ -1,7 +1,8 @@
 /** Administration of users: their passwords and tokens. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
-import { Attempts, change } from './changes.ts'
+import { change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 
 export interface UserCall {
@@ -54,33 +55,26 @@ export class UserAdmin {
     if (password === '') throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', 'the password is empty')
     const { saltForAll } = await import('../auth/password-salting.ts')
     const set = await saltForAll(user, password, this.#client.runtime.random)
-    const attempts = new Attempts(options)
-    const { users } = await change(this.#client, attempts, () => this.#client.call('alterPasswords', { set, removed: [] }, attempts))
-    attempts.throwIf(users[0]?.error)
+    await change(this.#client, 'alterPasswords', { set, removed: [] }, { signal: options.signal, errorOf })
   }
 
   /** Deletes a user with its passwords, tokens, ACLs and quotas. Throws `UNKNOWN_USER`. */
   async delete(user: string, options: UserCall = {}): Promise<void> {
-    const attempts = new Attempts(options)
-    const { users } = await change(this.#client, attempts, () => this.#client.call('removeUsers', { users: [user] }, attempts))
-    if (!attempts.mayHaveCaused(users[0]?.error, 'UNKNOWN_USER')) attempts.throwIf(users[0]?.error)
+    await change(this.#client, 'removeUsers', { users: [user] }, { signal: options.signal, errorOf, notFound: 'UNKNOWN_USER' })
   }
 
   /** Creates a token that authenticates as the user. The token cannot be retrieved again. Without `expires`, it does not expire. */
   async createToken(user: string, name: string, options: UserCall & { readonly expires?: Time } = {}): Promise<string> {
     const expiresMs = options.expires === undefined ? 0 : parseTime(options.expires, this.#client.runtime.clock.now())
-    const attempts = new Attempts(options)
-    return (await change(this.#client, attempts, () => this.#client.call('createToken', { user, name, expiresMs }, attempts))).token
+    return (await change(this.#client, 'createToken', { user, name, expiresMs }, { signal: options.signal })).token
   }
 
   /** Revokes a token. Clients that use it lose access. Throws `UNKNOWN_USER` if the user has no token with that name. */
   async deleteToken(user: string, name: string, options: UserCall = {}): Promise<void> {
-    const attempts = new Attempts(options)
-    try {
-      await change(this.#client, attempts, () => this.#client.call('removeToken', { user, name }, attempts))
-    } catch (error) {
-      const isGone = TidemarkError.is(error) && attempts.mayHaveCaused(error, 'UNKNOWN_USER')
-      if (!isGone) throw error
-    }
+    await change(this.#client, 'removeToken', { user, name }, { signal: options.signal, notFound: 'UNKNOWN_USER' })
   }
+}
+
+function errorOf({ users }: { readonly users: readonly { readonly error: ErrorDetail | undefined }[] }): ErrorDetail | undefined {
+  return users[0]?.error
 }

@@ -4,7 +4,7 @@ import type { PushDescription as WireDescription, PushSubscription } from '../..
 import { type Duration, parseDuration } from '../../protocol/units.ts'
 import { showNumber } from '../arguments.ts'
 import type { AdminCall } from './admin-call.ts'
-import { Attempts } from './changes.ts'
+import { change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
@@ -130,13 +130,12 @@ export class PushAdmin {
     const subscription = { name, topic: nameOf(topic), url, filter: [...filter], headers: { ...headers }, ...numbers }
     // The client generates the secret, so that it still has the secret if the response is lost.
     const proposed = givenSecret ?? this.#newSecret()
-    const { secret } = await this.#client.call(
-      'createSubscription',
-      { subscription, secret: proposed, fromStart: start === 'earliest' },
-      { signal },
-    )
+    const request = { subscription, secret: proposed, fromStart: start === 'earliest' }
+    const { secret } = await change(this.#client, 'createSubscription', request, { signal })
     if (secret === '' && givenSecret !== undefined)
-      throw new TidemarkError('SUBSCRIPTION_ALREADY_EXISTS', `webhook ${name} already exists with a different signing secret`)
+      throw new TidemarkError('SUBSCRIPTION_ALREADY_EXISTS', `webhook ${name} already exists with a different signing secret`, {
+        outcome: 'failed',
+      })
     return { secret: secret || undefined }
   }
 
@@ -145,14 +144,14 @@ export class PushAdmin {
     checkKnown(options, KNOWN_UPDATE, 'a webhook update')
     const { url, filter, headers = {}, signal } = options
     const conditions = filter && { conditions: [...filter] }
-    const change = { name, url, filter: conditions, headers: { ...headers }, newSecret: '', ...numericSettingsOf(options) }
-    await this.#client.call('updateSubscription', change, { signal })
+    const request = { name, url, filter: conditions, headers: { ...headers }, newSecret: '', ...numericSettingsOf(options) }
+    await change(this.#client, 'updateSubscription', request, { signal })
   }
 
   /** Replaces the signing secret and resolves with the new one. For 24 hours, requests are also signed with the previous secret. */
   async rotateSecret(name: string, { signal }: AdminCall = {}): Promise<string> {
     const newSecret = this.#newSecret()
-    await this.#client.call('updateSubscription', { name, filter: undefined, headers: {}, newSecret }, { signal })
+    await change(this.#client, 'updateSubscription', { name, filter: undefined, headers: {}, newSecret }, { signal })
     return newSecret
   }
 
@@ -172,12 +171,12 @@ export class PushAdmin {
 
   /** Pauses delivery until `resume` is called. */
   async pause(name: string, { signal }: AdminCall = {}): Promise<void> {
-    await this.#client.call('pauseSubscription', { name }, { signal })
+    await change(this.#client, 'pauseSubscription', { name }, { signal })
   }
 
   /** Resumes delivery. Also cancels all backoffs, so that failed records are retried immediately. */
   async resume(name: string, { signal }: AdminCall = {}): Promise<void> {
-    await this.#client.call('resumeSubscription', { name }, { signal })
+    await change(this.#client, 'resumeSubscription', { name }, { signal })
   }
 
   /** Sends a test request without a record, and resolves with the result. */
@@ -189,14 +188,7 @@ export class PushAdmin {
 
   /** Deletes a webhook. Its delivery progress is kept, so a new webhook with the same name continues where this one stopped. */
   async delete(name: string, { signal }: AdminCall = {}): Promise<void> {
-    const attempts = new Attempts({ signal })
-    try {
-      await this.#client.call('deleteSubscription', { name }, attempts)
-    } catch (caught) {
-      const error = TidemarkError.from(caught)
-      // `UNKNOWN_SUBSCRIPTION` on a retry counts as success: an earlier attempt deleted the webhook, but its response was lost.
-      if (!attempts.mayHaveCaused(error, 'UNKNOWN_SUBSCRIPTION')) throw error
-    }
+    await change(this.#client, 'deleteSubscription', { name }, { signal, notFound: 'UNKNOWN_SUBSCRIPTION' })
   }
 
   #newSecret(): string {

@@ -6,6 +6,7 @@ import { type PeekedJob as WirePeeked, type ResetQueueRequest, WorkRequest } fro
 import { explainRefusedPolicy } from '../../protocol/queue-policy-wire.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
+import { Attempts, change } from '../admin/changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
@@ -139,17 +140,24 @@ export class QueueAdmin {
 
   /** Ends the backoff of all delayed jobs, so that they are retried immediately. Use it after fixing the cause of their failure. */
   async retryNow(name: QueueName, { signal }: { readonly signal?: AbortSignal } = {}): Promise<void> {
-    const partitions = await this.describe({ ...name, ...(signal && { signal }) })
-    const waiting = partitions.filter(({ delayed }) => delayed > 0)
-    await Promise.all(waiting.map(({ partition }) => this.#retryNow(name, partition, signal)))
+    const attempts = new Attempts({ signal })
+    await attempts.run(async () => {
+      const partitions = await this.describe({ ...name, ...(signal && { signal }) })
+      const retries = partitions.filter(({ delayed }) => delayed > 0).map(({ partition }) => this.#retryNow(name, partition, attempts))
+      // The outcome is known only when the requests for all partitions have ended.
+      await Promise.allSettled(retries)
+      await Promise.all(retries)
+    })
   }
 
-  async #retryNow({ topic, group }: QueueName, partition: number, signal: AbortSignal | undefined): Promise<void> {
+  async #retryNow({ topic, group }: QueueName, partition: number, attempts: Attempts): Promise<void> {
     const request = WorkRequest.fromPartial({ topic, group, partition, worker: 'retry-now', retryNow: true })
-    await callLeader(this.#client, { topic, partition }, { signal }, async (connection, options) => {
-      const { error } = await connection.call('work', request, options)
-      if (error !== undefined) throw partitionError(error)
-    })
+    await callLeader(this.#client, { topic, partition }, attempts, (connection, options) =>
+      attempts.record(async () => {
+        const { error } = await connection.call('work', request, options)
+        if (error !== undefined) throw partitionError(error)
+      }),
+    )
   }
 
   /** Discards all waiting jobs, and returns their number. Leased jobs are not affected. */
@@ -158,8 +166,9 @@ export class QueueAdmin {
     options: { readonly partitions?: readonly number[]; readonly signal?: AbortSignal } = {},
   ): Promise<number> {
     const { partitions = [], signal } = options
-    const response = await this.#client.call('purgeQueues', { topic, group, partitions: [...partitions] }, { signal })
-    for (const { error } of response.partitions) if (error !== undefined) throw fromErrorDetail(error)
+    const attempts = new Attempts({ signal })
+    const response = await attempts.run(() => this.#client.call('purgeQueues', { topic, group, partitions: [...partitions] }, attempts))
+    attempts.throwIfAny(response.partitions)
     return response.partitions.reduce((sum, { purged }) => sum + purged, 0)
   }
 
@@ -176,7 +185,9 @@ export class QueueAdmin {
     const { partitions = [], dryRun = false, signal } = options
     if (options.partitions?.length === 0) return []
     const request = { topic, group, partitions: [...partitions], dryRun, target: targetOf(target, this.#client.runtime.clock.now()) }
-    const response = await this.#client.call('resetQueue', request, { signal })
+    const response = dryRun
+      ? await this.#client.call('resetQueue', request, { signal })
+      : await change(this.#client, 'resetQueue', request, { signal })
     return response.partitions.map(({ partition, offset }) => withJson({ partition, offset: BigInt(offset) }))
   }
 
@@ -192,14 +203,15 @@ export class QueueAdmin {
     if (filter === undefined || filter === null)
       throw new TidemarkError('USAGE', 'setFilter requires a filter; pass [] to remove the filter')
     const target = { $case: 'filter' as const, value: { conditions: [...Filter.from(filter).conditions] } }
-    await this.#client.call('resetQueue', { topic, group, partitions: [], dryRun: false, target }, { signal }).catch((error: unknown) => {
+    const request = { topic, group, partitions: [], dryRun: false, target }
+    await change(this.#client, 'resetQueue', request, { signal }).catch((error: unknown) => {
       throw explainRefusedPolicy(TidemarkError.from(error))
     })
   }
 
   /** Deletes the state of the queue, but not its records or dead letters. Rejects with `NON_EMPTY_GROUP` while it has workers. */
   async delete({ topic, group }: QueueName, { signal }: { readonly signal?: AbortSignal } = {}): Promise<void> {
-    await this.#client.call('deleteQueue', { topic, group }, { signal })
+    await change(this.#client, 'deleteQueue', { topic, group }, { signal, notFound: 'GROUP_ID_NOT_FOUND' })
   }
 }
 

@@ -4,7 +4,8 @@
  */
 import * as grpc from '@grpc/grpc-js'
 import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../../protocol/error-wire.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
+import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
+import { OUTCOME_TRAILER } from '../../protocol/forwarding.ts'
 import type { DirectMethod } from '../../protocol/direct-stream.ts'
 import { CHANNEL_OPTIONS, type Dial, dialGrpc, dialSecurely, type GrpcClient, watchRulesOf } from '../../protocol/grpc-dial.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
@@ -272,7 +273,11 @@ class GrpcConnection implements Connection {
             this.#isUnverifiedAdvertised = false
             this.#tlsFailures.hasConnected = true
             resolve(response as UnaryCalls[Name][1])
-          } else reject(this.#errorOf(error, options.timeoutMs))
+          } else {
+            const failure = this.#errorOf(error, options.timeoutMs)
+            const isPartial = options.isChange === true && error.metadata?.get(OUTCOME_TRAILER)[0] === 'indeterminate'
+            reject(isPartial ? withOutcome(failure, 'indeterminate') : failure)
+          }
         },
       )
       if (isLongPoll) channel.streams.add(call)

@@ -119,6 +119,8 @@ export interface CallOptions {
   readonly signal?: AbortSignal | undefined
   /** The value of the `authorization` header: `Bearer` and a token. */
   readonly authorization?: string | undefined
+  /** Marks an admin change. Its error has the outcome `indeterminate` if the node reports that it may have applied a part of the change. */
+  readonly isChange?: boolean | undefined
 }
 
 export type { MessageStream, StreamEvents }
