@@ -6,6 +6,8 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { fromBinary } from '@bufbuild/protobuf'
 import { type FileDescriptorProto, FileDescriptorSetSchema } from '@bufbuild/protobuf/wkt'
+import { GRPC_PERMISSIONS } from '../broker/access/required-permissions.ts'
+import { serviceTables } from './service-tables.ts'
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)))
 const committed = join(root, 'protocol/gen')
@@ -34,7 +36,9 @@ const TS_PROTO_OPTIONS = [
 try {
   buf('generate', 'protocol/proto', '--template', JSON.stringify(template()), '--output', fresh)
   writeDescriptors()
-  writeComments()
+  const files = readTidemarkFiles()
+  writeComments(files)
+  for (const [name, text] of Object.entries(serviceTables(files, GRPC_PERMISSIONS))) writeFileSync(join(fresh, name), text)
   if (process.argv.includes('--check')) compare()
   else replace()
 } finally {
@@ -57,12 +61,18 @@ function writeDescriptors(): void {
   )
 }
 
-/** Extracts the comments of the .proto files for `/openapi.json`, because run-time descriptors have none. */
-function writeComments(): void {
-  const binary = join(fresh, 'comments.binpb')
+/** Returns the descriptors of tidemark's own .proto files, with their comments. */
+function readTidemarkFiles(): FileDescriptorProto[] {
+  const binary = join(fresh, 'tidemark.binpb')
   buf('build', 'protocol/proto', '--as-file-descriptor-set', '--path', 'protocol/proto/tidemark', '-o', binary)
-  const comments = Object.fromEntries(fromBinary(FileDescriptorSetSchema, readFileSync(binary)).file.flatMap(commentsOf))
+  const { file } = fromBinary(FileDescriptorSetSchema, readFileSync(binary))
   rmSync(binary)
+  return file
+}
+
+/** Extracts the comments of the .proto files for `/openapi.json`, because run-time descriptors have none. */
+function writeComments(files: readonly FileDescriptorProto[]): void {
+  const comments = Object.fromEntries(files.flatMap(commentsOf))
   writeFileSync(
     join(fresh, 'comments.ts'),
     `/** The comments of protocol/proto/ by what they are about. Made by scripts/gen-proto.ts. */\nexport const COMMENTS: Readonly<Record<string, string>> = ${JSON.stringify(comments, undefined, 1)}\n`,

@@ -8,6 +8,7 @@ import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { OUTCOME_TRAILER } from '../../protocol/forwarding.ts'
 import type { DirectMethod } from '../../protocol/direct-stream.ts'
 import { CHANNEL_OPTIONS, type Dial, dialGrpc, dialSecurely, type GrpcClient, watchRulesOf } from '../../protocol/grpc-dial.ts'
+import { CLIENT_SERVICES } from '../../protocol/gen/client-services.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { GroupsService } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { QuotasService } from '../../protocol/gen/tidemark/v1/quotas.ts'
@@ -19,6 +20,7 @@ import {
   type ProduceRequestMessage,
   type ProduceResponseMessage,
 } from '../../protocol/log-codec.ts'
+import type { ServiceEntry } from '../../protocol/service-table.ts'
 import type { Clock, Timers } from '../../runtime/runtime.ts'
 import type { TlsClient } from '../../runtime/tls-client.ts'
 import { CALL_STREAM_CODEC, CallStream } from './call-stream.ts'
@@ -57,35 +59,16 @@ const OPTIONS: grpc.ChannelOptions = {
 
 type Definition = grpc.MethodDefinition<unknown, unknown>
 
-/** The definitions of the loaded services, by method name. */
+/** The definitions of the loaded services, by method name. The services that few applications use are loaded on their first call. */
 const CALLS = { ...ClusterService, ...GroupsService, ...QueuesService, ...QuotasService, ...logService } as unknown as Record<
   string,
   Definition | undefined
 >
 
-/**
- * Adds the services that few applications use to `CALLS`: authentication, ACLs, dead letters, delayed records, routes, schedules and
- * webhooks. Transactions and the archive are loaded separately, so that authenticating does not load them.
- */
-async function loadRareCalls(name: keyof UnaryCalls): Promise<void> {
-  if (/Archive$|^restore|RestorePoint$/.test(name)) {
-    Object.assign(CALLS, (await import('../../protocol/gen/tidemark/v1/archive.ts')).ArchiveService)
-    return
-  }
-  const services = name.includes('Transaction')
-    ? [
-        import('../../protocol/gen/tidemark/v1/transactions.ts').then((module) => module.TransactionsService),
-        import('../../protocol/gen/tidemark/v1/transaction_admin.ts').then((module) => module.TransactionAdminService),
-      ]
-    : [
-        import('../../protocol/gen/tidemark/v1/access.ts').then((module) => module.AccessService),
-        import('../../protocol/gen/tidemark/v1/dead_letters.ts').then((module) => module.DeadLettersService),
-        import('../../protocol/gen/tidemark/v1/jobs.ts').then((module) => module.JobsService),
-        import('../../protocol/gen/tidemark/v1/push.ts').then((module) => module.PushService),
-        import('../../protocol/gen/tidemark/v1/routes.ts').then((module) => module.RoutesService),
-        import('../../protocol/gen/tidemark/v1/schedules.ts').then((module) => module.SchedulesService),
-      ]
-  Object.assign(CALLS, ...(await Promise.all(services)))
+/** Adds the service that has this method to `CALLS`. */
+async function loadServiceOf(name: keyof UnaryCalls): Promise<void> {
+  const service = Object.values<ServiceEntry>(CLIENT_SERVICES).find(({ calls }) => calls.includes(name))
+  Object.assign(CALLS, await service?.load())
 }
 
 export interface GrpcTransportOptions {
@@ -244,7 +227,7 @@ class GrpcConnection implements Connection {
     const stream = name === 'endTransaction' ? this.#readyCallStream(options.authorization) : undefined
     if (known !== undefined && stream !== undefined) return stream.call(known, request, options.timeoutMs) as Promise<UnaryCalls[Name][1]>
     if (known !== undefined) return this.#call(known, name, request, options)
-    return loadRareCalls(name).then(() => this.#call(CALLS[name] as Definition, name, request, options))
+    return loadServiceOf(name).then(() => this.#call(CALLS[name] as Definition, name, request, options))
   }
 
   #call<Name extends keyof UnaryCalls>(

@@ -6,12 +6,12 @@ import { Lazy } from '../../../runtime/lazy.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import type { UnaryMethod } from '../grpc/calls.ts'
-import { TRANSACTIONS } from '../grpc/lazy-transaction-services.ts'
+import { loadLazyService } from '../grpc/lazy-handlers.ts'
 import { LongPollStream } from '../grpc/long-poll-stream.ts'
 import { decodeRequest } from '../grpc/requests.ts'
 import type { StreamCall } from '../stream-call.ts'
 
-const END_TRANSACTION = `/${TRANSACTIONS.name}/EndTransaction`
+const END_TRANSACTION = '/tidemark.v1.Transactions/EndTransaction'
 
 const EMPTY = Buffer.alloc(0)
 
@@ -22,7 +22,7 @@ export const CALL_STREAM = {
 }
 
 export function serveCalls(broker: Broker, stream: StreamCall<StreamedCall, StreamedResult>): void {
-  const service = new Lazy(() => TRANSACTIONS.load(broker))
+  const service = new Lazy(() => loadLazyService(broker, 'Transactions'))
   const invoke = async (context: RequestContext, path: string, request: Buffer): Promise<Buffer> => {
     if (path === '') return EMPTY
     if (path !== END_TRANSACTION) throw new TidemarkError('UNSUPPORTED', `a call stream cannot carry ${JSON.stringify(path.slice(0, 200))}`)

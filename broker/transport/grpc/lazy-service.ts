@@ -4,10 +4,13 @@
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { ServiceEntry } from '../../../protocol/service-table.ts'
 import { Lazy } from '../../../runtime/lazy.ts'
 import type { Broker } from '../../broker.ts'
 import type { StreamCall } from '../stream-call.ts'
+import { type LazyServiceName, type LoadedService, loadLazyService } from './lazy-handlers.ts'
 import { decodeRequest } from './requests.ts'
+import { PACKAGE, SERVICES } from './service-table.ts'
 import { statusOf, stillStarting } from './status.ts'
 import { streamCallOf } from './stream-call.ts'
 
@@ -15,37 +18,17 @@ type Definition = grpc.MethodDefinition<unknown, unknown>
 type UnaryHandler = grpc.handleUnaryCall<unknown, unknown>
 type StreamHandler = (call: StreamCall<unknown, unknown>) => void
 
-export interface LoadedService {
-  readonly definition: grpc.ServiceDefinition
-  readonly implementation: grpc.UntypedServiceImplementation
-  /** Handlers of the bidirectional streaming methods, by method name in lowerCamelCase. */
-  readonly streams?: Readonly<Record<string, (call: StreamCall<never, never>) => void>>
-}
-
-export interface LazyService {
-  /** The full service name, such as `tidemark.v1.Groups`. */
-  readonly name: string
-  /** The unary methods, named as in the `.proto` file. */
-  readonly calls: readonly string[]
-  /** The bidirectional streaming methods. */
-  readonly streams?: readonly string[]
-  load(broker: Broker): Promise<LoadedService>
-}
-
-export function addLazyService(
-  server: Pick<grpc.Server, 'addService'>,
-  broker: () => Broker | undefined,
-  { name: service, calls, streams = [], load }: LazyService,
-): void {
+export function addLazyService(server: Pick<grpc.Server, 'addService'>, broker: () => Broker | undefined, service: LazyServiceName): void {
+  const { calls, streams }: ServiceEntry = SERVICES[service]
   const bytes = (value: Buffer): Buffer => value
   const codec = { requestSerialize: bytes, requestDeserialize: bytes, responseSerialize: bytes, responseDeserialize: bytes }
   const lazy = new Lazy(async () => {
     const present = broker()
     if (present === undefined) throw stillStarting()
-    return { broker: present, ...(await load(present)) }
+    return { broker: present, ...(await loadLazyService(present, service)) }
   })
   const definitionOf = (name: string, isStream: boolean): grpc.MethodDefinition<Buffer, Buffer> => ({
-    path: `/${service}/${name}`,
+    path: `/${PACKAGE}.${service}/${name.charAt(0).toUpperCase()}${name.slice(1)}`,
     requestStream: isStream,
     responseStream: isStream,
     ...codec,
@@ -54,7 +37,7 @@ export function addLazyService(
     const handler: grpc.handleUnaryCall<Buffer, Buffer> = (call, callback) => {
       lazy
         .load()
-        .then((loaded) => serve(loaded, methodOf(name), call, callback))
+        .then((loaded) => serve(loaded, name, call, callback))
         .catch((error: unknown) => callback(statusOf(error)))
     }
     return { name, definition: definitionOf(name, false), handler }
@@ -63,7 +46,7 @@ export function addLazyService(
     const handler: grpc.handleBidiStreamingCall<Buffer, Buffer> = (call) => {
       lazy
         .load()
-        .then((loaded) => open(loaded, methodOf(name), streamCallOf(call, loaded.broker)))
+        .then((loaded) => open(loaded, name, streamCallOf(call, loaded.broker)))
         .catch((error: unknown) => call.emit('error', statusOf(error)))
     }
     return { name, definition: definitionOf(name, true), handler }

@@ -6,19 +6,13 @@ import {
   ServerReflectionRequest,
   ServerReflectionResponse,
 } from '../../../protocol/gen/grpc/reflection/v1/reflection.ts'
+import { NODE_SERVICES } from '../../../protocol/gen/node-services.ts'
 import { grpcJs } from './grpc-js.ts'
 
 /** The services that are omitted from the service list: those that only nodes call, and reflection itself. */
 const HIDDEN: ReadonlySet<string> = new Set([
   'grpc.reflection.v1.ServerReflection',
-  'tidemark.v1.ArchiveReports',
-  'tidemark.v1.Controller',
-  'tidemark.v1.QueueCoordinator',
-  'tidemark.v1.Quorum',
-  'tidemark.v1.Redrive',
-  'tidemark.v1.Replica',
-  'tidemark.v1.RouteCoordinator',
-  'tidemark.v1.TransactionCoordinator',
+  ...Object.keys(NODE_SERVICES).map((name) => `tidemark.v1.${name}`),
 ])
 
 type MessageResponse = NonNullable<Response['messageResponse']>

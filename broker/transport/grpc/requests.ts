@@ -5,6 +5,7 @@
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { NODE_SERVICES } from '../../../protocol/gen/node-services.ts'
 import { checkRequestBounds, PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/request-bounds.ts'
 import { thrownMessage } from '../../../runtime/identity.ts'
 import { grpcJs } from './grpc-js.ts'
@@ -26,8 +27,7 @@ const CARRY_DATA: ReadonlySet<string> = new Set([
 export const UNAUTHENTICATED_CALLS: RegExp = /^\/(?:grpc\.(?:health|reflection)\.|tidemark\.v1\.Access\/Authenticate$)/
 
 /** Calls that only other nodes make. */
-export const INTER_NODE_CALLS: RegExp =
-  /^\/tidemark\.v1\.(?:Quorum|Controller|QueueCoordinator|RouteCoordinator|TransactionCoordinator|ArchiveReports|Redrive|Replica)\//
+export const INTER_NODE_CALLS: RegExp = new RegExp(`^/tidemark\\.v1\\.(?:${Object.keys(NODE_SERVICES).join('|')})/`)
 
 /** The size limit of a method's requests. Infinity if only `limits.request_bytes` applies. */
 export function requestBytesMaxOf(path: string): number {

@@ -17,54 +17,26 @@ import { createControllerService } from './controller-service.ts'
 import { createGrpcServer, type GrpcServer } from './grpc-server.ts'
 import { createHealthService } from './health-service.ts'
 import { identifyCallers } from './identify-callers.ts'
-import { ACCESS } from './lazy-access-service.ts'
-import { ARCHIVE, ARCHIVE_REPORTS } from './lazy-archive-services.ts'
-import { DEAD_LETTERS, REDRIVE } from './lazy-dead-letter-services.ts'
-import { GROUPS } from './lazy-groups-service.ts'
-import { JOBS, QUEUE_COORDINATOR, QUEUES } from './lazy-queue-services.ts'
-import { QUOTAS } from './lazy-quotas-service.ts'
-import { ROUTE_COORDINATOR, ROUTES } from './lazy-route-services.ts'
-import { SCHEDULES } from './lazy-schedules-service.ts'
-import { addLazyService, type LoadedService } from './lazy-service.ts'
-import { TRANSACTION_ADMIN, TRANSACTION_COORDINATOR, TRANSACTIONS } from './lazy-transaction-services.ts'
-import { WEBHOOKS } from './lazy-webhook-service.ts'
+import { LAZY_SERVICES, type LoadedService, loadLazyService } from './lazy-handlers.ts'
+import { addLazyService } from './lazy-service.ts'
 import { createLogService } from './log-service.ts'
 import { createQuorumService } from './quorum-service.ts'
 import { addReflection } from './reflection-service.ts'
 import { createReplicaService } from './replica-service.ts'
 import { decodable } from './requests.ts'
+import { PACKAGE } from './service-table.ts'
 import { statusOf, stillStarting } from './status.ts'
 
 /** A grpc-js server, or any other object that services can be added to. */
 export type ServiceHost = Pick<grpc.Server, 'addService'>
 
-const LAZY_SERVICES = [
-  GROUPS,
-  QUOTAS,
-  ACCESS,
-  QUEUES,
-  QUEUE_COORDINATOR,
-  JOBS,
-  DEAD_LETTERS,
-  REDRIVE,
-  SCHEDULES,
-  WEBHOOKS,
-  ROUTES,
-  ROUTE_COORDINATOR,
-  TRANSACTIONS,
-  TRANSACTION_ADMIN,
-  TRANSACTION_COORDINATOR,
-  ARCHIVE,
-  ARCHIVE_REPORTS,
-]
-
 /** Creates the service with the given full name, such as `tidemark.v1.Cluster`, without a gRPC server. */
 export async function loadService(broker: Broker, name: string): Promise<LoadedService> {
   if (name === 'tidemark.v1.Log') return { definition: logService, implementation: createLogService(broker) }
   if (name === 'tidemark.v1.Cluster') return { definition: ClusterService, implementation: createClusterService(broker) }
-  const service = LAZY_SERVICES.find((lazy) => lazy.name === name)
+  const service = LAZY_SERVICES.find((lazy) => `${PACKAGE}.${lazy}` === name)
   invariant(service !== undefined, `${name} is a service of the broker`)
-  return service.load(broker)
+  return loadLazyService(broker, service)
 }
 
 export function openGrpcServer(

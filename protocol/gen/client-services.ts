@@ -1,0 +1,88 @@
+/** The services that clients may call. Made by scripts/gen-proto.ts. */
+import type { AccessService } from './tidemark/v1/access.ts'
+import type { ArchiveService } from './tidemark/v1/archive.ts'
+import type { ClusterService } from './tidemark/v1/cluster.ts'
+import type { DeadLettersService } from './tidemark/v1/dead_letters.ts'
+import type { GroupsService } from './tidemark/v1/groups.ts'
+import type { JobsService } from './tidemark/v1/jobs.ts'
+import type { LogService } from './tidemark/v1/log.ts'
+import type { PushService } from './tidemark/v1/push.ts'
+import type { QueuesService } from './tidemark/v1/queues.ts'
+import type { QuotasService } from './tidemark/v1/quotas.ts'
+import type { RoutesService } from './tidemark/v1/routes.ts'
+import type { SchedulesService } from './tidemark/v1/schedules.ts'
+import type { TransactionAdminService } from './tidemark/v1/transaction_admin.ts'
+import type { TransactionsService } from './tidemark/v1/transactions.ts'
+
+export const CLIENT_SERVICES = {
+  Access: {
+    calls: ['authenticate', 'describeUsers', 'alterPasswords', 'removeUsers', 'createToken', 'removeToken', 'listRules', 'addRules', 'removeRules', 'checkAccess'],
+    streams: [],
+    load: async (): Promise<typeof AccessService> => (await import('./tidemark/v1/access.ts')).AccessService,
+  },
+  Archive: {
+    calls: ['describeArchive', 'listArchive', 'verifyArchive', 'createRestorePoint', 'restoreTopic', 'restoreCluster'],
+    streams: [],
+    load: async (): Promise<typeof ArchiveService> => (await import('./tidemark/v1/archive.ts')).ArchiveService,
+  },
+  Cluster: {
+    calls: ['describeCluster', 'describeTopics', 'createTopics', 'deleteTopics', 'growTopics', 'describeConfigs', 'alterConfigs', 'initProducer', 'electLeaders', 'reassign', 'listReassignments', 'alterNodes', 'describeQuorum', 'alterQuorum'],
+    streams: [],
+    load: async (): Promise<typeof ClusterService> => (await import('./tidemark/v1/cluster.ts')).ClusterService,
+  },
+  DeadLetters: {
+    calls: ['listDeadLetters', 'redriveDeadLetters', 'dropDeadLetters'],
+    streams: [],
+    load: async (): Promise<typeof DeadLettersService> => (await import('./tidemark/v1/dead_letters.ts')).DeadLettersService,
+  },
+  Groups: {
+    calls: ['findCoordinators', 'heartbeat', 'commitOffsets', 'fetchOffsets', 'listGroups', 'describeGroups', 'resetOffsets', 'deleteGroups', 'deleteOffsets'],
+    streams: [],
+    load: async (): Promise<typeof GroupsService> => (await import('./tidemark/v1/groups.ts')).GroupsService,
+  },
+  Jobs: {
+    calls: ['describeJobs', 'cancelJob'],
+    streams: [],
+    load: async (): Promise<typeof JobsService> => (await import('./tidemark/v1/jobs.ts')).JobsService,
+  },
+  Log: {
+    calls: ['produce', 'fetch', 'listOffsets', 'deleteRecords', 'describeLogs'],
+    streams: ['produceStream', 'fetchStream'],
+    load: async (): Promise<typeof LogService> => (await import('./tidemark/v1/log.ts')).LogService,
+  },
+  Push: {
+    calls: ['createSubscription', 'validateSubscription', 'updateSubscription', 'listSubscriptions', 'pauseSubscription', 'resumeSubscription', 'testSubscription', 'deleteSubscription'],
+    streams: [],
+    load: async (): Promise<typeof PushService> => (await import('./tidemark/v1/push.ts')).PushService,
+  },
+  Queues: {
+    calls: ['work', 'describeQueues', 'peekJobs', 'purgeQueues', 'resetQueue', 'deleteQueue'],
+    streams: ['workStream'],
+    load: async (): Promise<typeof QueuesService> => (await import('./tidemark/v1/queues.ts')).QueuesService,
+  },
+  Quotas: {
+    calls: ['describeQuotas', 'alterQuotas'],
+    streams: [],
+    load: async (): Promise<typeof QuotasService> => (await import('./tidemark/v1/quotas.ts')).QuotasService,
+  },
+  Routes: {
+    calls: ['createRoute', 'updateRoute', 'listRoutes', 'pauseRoute', 'resumeRoute', 'deleteRoute'],
+    streams: [],
+    load: async (): Promise<typeof RoutesService> => (await import('./tidemark/v1/routes.ts')).RoutesService,
+  },
+  Schedules: {
+    calls: ['delayRecords', 'createSchedule', 'listSchedules', 'changeSchedule', 'previewSchedule', 'countDelayedRecords', 'listDelayedRecords', 'cancelDelayedRecords'],
+    streams: [],
+    load: async (): Promise<typeof SchedulesService> => (await import('./tidemark/v1/schedules.ts')).SchedulesService,
+  },
+  TransactionAdmin: {
+    calls: ['listTransactions', 'listOpenTransactions', 'abortTransaction'],
+    streams: [],
+    load: async (): Promise<typeof TransactionAdminService> => (await import('./tidemark/v1/transaction_admin.ts')).TransactionAdminService,
+  },
+  Transactions: {
+    calls: ['initTransactions', 'heartbeatTransaction', 'endTransaction'],
+    streams: [],
+    load: async (): Promise<typeof TransactionsService> => (await import('./tidemark/v1/transactions.ts')).TransactionsService,
+  },
+} as const
