@@ -17,7 +17,16 @@ import {
 } from '../protocol/gen/tidemark/v1/cluster.ts'
 import { ControllerService } from '../protocol/gen/tidemark/v1/controller.ts'
 import type { ErrorDetail } from '../protocol/gen/tidemark/v1/errors.ts'
-import type { AlterConfigResult, ConfigResource, ControllerCall, CreateTopic, RequestOf, ResponseOf, TopicResults } from './requests.ts'
+import type {
+  AlterConfigResult,
+  ConfigResource,
+  ControllerCall,
+  ControllerCalls,
+  CreateTopic,
+  RequestOf,
+  ResponseOf,
+  TopicResults,
+} from './requests.ts'
 
 const METHODS = { ...ControllerService, ...ClusterService }
 
@@ -36,73 +45,52 @@ export function methodOf<Call extends ControllerCall>(call: Call): MethodDefinit
   return METHODS[call] as unknown as MethodDefinition<WireRequestOf<Call>, WireResponseOf<Call>>
 }
 
-/** Wraps a handler that uses the internal types as a gRPC handler for `call`. */
+/** Returns a gRPC handler that passes `call` to the method of the same name of a controller. */
 export function toWireHandler<Call extends ControllerCall>(
   call: Call,
-  handle: (request: RequestOf<Call>) => Promise<ResponseOf<Call>>,
+  controller: () => ControllerCalls,
 ): (request: WireRequestOf<Call>) => Promise<WireResponseOf<Call>> {
   const { decodeRequest, encodeResponse }: Codec<Call> = CODECS[call]
-  return async (request) => encodeResponse(await handle(decodeRequest(request)))
+  return async (request) => {
+    const local = controller()
+    const method = local[call] as (request: RequestOf<Call>) => Promise<ResponseOf<Call>>
+    return encodeResponse(await method.call(local, decodeRequest(request)))
+  }
 }
 
+/** The default codec. The compiler rejects it where the two forms of a message differ, so a codec overrides only those conversions. */
+const PASS_THROUGH = { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: same }
+
+/** The default codec for a response that has an `error` field for the whole call. */
+const WITH_ERROR_FIELD = { ...PASS_THROUGH, encodeResponse: withoutError, decodeResponse: throwIfError }
+
 export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
-  registerNode: {
-    encodeRequest: same,
-    decodeRequest: same,
-    encodeResponse: (response) => ({ error: undefined, ...response }),
-    decodeResponse: throwIfError,
-  },
-  heartbeat: {
-    encodeRequest: ({ logs = [], ...request }) => ({ ...request, logs: same(logs) }),
-    decodeRequest: same,
-    encodeResponse: (response) => ({ error: undefined, ...response }),
-    decodeResponse: throwIfError,
-  },
+  alterRoute: PASS_THROUGH,
+  describeQuorum: PASS_THROUGH,
+  listReassignments: PASS_THROUGH,
+  raiseFeatureLevel: PASS_THROUGH,
+  readMetadataVersion: PASS_THROUGH,
+  restoreMetadata: PASS_THROUGH,
+  allocateProducerIds: WITH_ERROR_FIELD,
+  alterAccess: WITH_ERROR_FIELD,
+  alterPush: WITH_ERROR_FIELD,
+  registerNode: WITH_ERROR_FIELD,
+  heartbeat: { ...WITH_ERROR_FIELD, encodeRequest: ({ logs = [], ...request }) => ({ ...request, logs: same(logs) }) },
   alterPartitions: {
-    encodeRequest: same,
-    decodeRequest: same,
+    ...PASS_THROUGH,
     encodeResponse: ({ partitions }) => ({ error: undefined, partitions: partitions.map(encodeEntry) }),
     decodeResponse: (response) => ({ partitions: throwIfError(response).partitions.map(decodeEntry) }),
   },
   distrustReplicas: {
-    encodeRequest: same,
-    decodeRequest: same,
+    ...PASS_THROUGH,
     encodeResponse: ({ replicas }) => ({ error: undefined, replicas: replicas.map(encodeEntry) }),
     decodeResponse: (response) => ({ replicas: throwIfError(response).replicas.map(decodeEntry) }),
   },
-  allocateProducerIds: {
-    encodeRequest: same,
-    decodeRequest: same,
-    encodeResponse: (response) => ({ error: undefined, ...response }),
-    decodeResponse: throwIfError,
-  },
-  alterAccess: {
-    encodeRequest: ({ records, removedUsers }) => ({ records: [...records], removedUsers: [...removedUsers] }),
-    decodeRequest: ({ records, removedUsers }) => ({ records, removedUsers }),
-    encodeResponse: () => ({ error: undefined }),
-    decodeResponse: throwIfError,
-  },
-  alterPush: {
-    encodeRequest: (request) => request,
-    decodeRequest: (request) => request,
-    encodeResponse: () => ({ error: undefined }),
-    decodeResponse: throwIfError,
-  },
-  alterRoute: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: () => ({}) },
   commitArchives: {
-    encodeRequest: ({ nodeId, commits }) => ({ nodeId, commits: [...commits] }),
-    decodeRequest: same,
+    ...PASS_THROUGH,
     encodeResponse: ({ results }) => ({ results: results.map(encodeEntry) }),
     decodeResponse: ({ results }) => ({ results: results.map(decodeEntry) }),
   },
-  restoreMetadata: {
-    encodeRequest: (request) => request,
-    decodeRequest: (request) => request,
-    encodeResponse: same,
-    decodeResponse: () => ({}),
-  },
-  raiseFeatureLevel: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: () => ({}) },
-  readMetadataVersion: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: same },
 
   createTopics: {
     encodeRequest: ({ topics, ...request }) => ({
@@ -194,12 +182,10 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
     decodeResponse: ({ partitions }) => ({ partitions: partitions.map(decodeEntry) }),
   },
   reassign: {
-    encodeRequest: same,
-    decodeRequest: same,
+    ...PASS_THROUGH,
     encodeResponse: ({ partitions }) => ({ partitions: partitions.map(encodeEntry) }),
     decodeResponse: ({ partitions }) => ({ partitions: partitions.map(decodeEntry) }),
   },
-  listReassignments: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: same },
   alterNodes: {
     encodeRequest: ({ nodes, ...request }) => ({
       ...request,
@@ -216,7 +202,6 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
     decodeResponse: ({ nodes }) => ({ nodes: nodes.map(decodeEntry) }),
   },
 
-  describeQuorum: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: same },
   alterQuorum: {
     encodeRequest: ({ action, ...request }) => ({
       ...request,
@@ -229,10 +214,14 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
 }
 
 /** Removes `readonly` recursively. The generated protobuf types require mutable arrays, although encoding never modifies them. */
-type Mutable<Value> = { -readonly [Key in keyof Value]: Mutable<Value[Key]> }
+type Mutable<Value> = Value extends Uint8Array ? Value : { -readonly [Key in keyof Value]: Mutable<Value[Key]> }
 
 function same<Value>(value: Value): Mutable<Value> {
   return value as Mutable<Value>
+}
+
+function withoutError<Response extends object>(response: Response): Omit<Response, 'error'> & { error: undefined } {
+  return { ...response, error: undefined }
 }
 
 function throwIfError<Response extends { readonly error: ErrorDetail | undefined }>({

@@ -41,7 +41,7 @@ import { NetworkReplicaChannel } from '../partitions/replication/replica-channel
 import { NodeReplication } from '../partitions/replication/node-replication.ts'
 import { RetentionLoop } from '../partitions/retention-loop.ts'
 import { ScrubLoop } from '../partitions/scrub-loop.ts'
-import { GrpcRemoteNode } from '../transport/grpc/remote-node.ts'
+import { remoteNode } from '../transport/grpc/remote-node.ts'
 import type { ConsoleFiles, Listening, NodeNetwork, ServedNode } from '../transport/node-network.ts'
 import { tcpNetwork } from '../transport/tcp-network.ts'
 import type { NodeTls } from '../transport/tls/node-tls.ts'
@@ -376,7 +376,7 @@ class Node implements RunningNode {
       damage: () => this.#replication?.damage,
       createPartitions: (waiting, archive) => this.#createPartitions(dataDir, cluster, waiting, archive),
       openStore: this.#options.openStore,
-      connect: (hop) => new GrpcRemoteNode(hop, cluster.registeredAddress(hop.nodeId), () => cluster.loadChannels()),
+      connect: (hop) => remoteNode(hop, cluster.registeredAddress(hop.nodeId), () => cluster.loadChannels()),
       createGroups: async (partitions) => {
         await this.#startLagHistory()
         const { createCoordinator } = await import('../groups/coordinator.ts')

@@ -1,6 +1,7 @@
 /** The `Controller` service, which other nodes call on a controller. */
 import { fetchMetadata } from '../../../controller/metadata-feed.ts'
 import { toWireHandler } from '../../../controller/request-codec.ts'
+import type { ControllerCall } from '../../../controller/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ControllerServer } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import type { ClusterMember, ControllerNode } from '../../membership/controller-node.ts'
@@ -13,37 +14,25 @@ export function createControllerService({ controllerNode, probeNode }: ClusterMe
       throw new TidemarkError('UNAVAILABLE', 'the node is not a controller, or its controller has not started yet', { retryAfterMs: 100 })
     return found
   }
+  const handle = <Call extends ControllerCall>(call: Call, version?: () => number) =>
+    unary(
+      toWireHandler(call, () => existing().controller),
+      version,
+    )
+  const version = (): number => existing().controller.image.version
   return {
-    registerNode: unary(toWireHandler('registerNode', async (request) => existing().controller.registerNode(request))),
-    heartbeat: unary(toWireHandler('heartbeat', async (request) => existing().controller.heartbeat(request))),
-    alterPartitions: unary(toWireHandler('alterPartitions', async (request) => existing().controller.alterPartitions(request))),
-    distrustReplicas: unary(toWireHandler('distrustReplicas', async (request) => existing().controller.distrustReplicas(request))),
-    allocateProducerIds: unary(toWireHandler('allocateProducerIds', async (request) => existing().controller.allocateProducerIds(request))),
-    alterAccess: unary(
-      toWireHandler('alterAccess', async (request) => existing().controller.alterAccess(request)),
-      () => existing().controller.image.version,
-    ),
-    alterRoute: unary(
-      toWireHandler('alterRoute', async (request) => existing().controller.alterRoute(request)),
-      () => existing().controller.image.version,
-    ),
-    commitArchives: unary(
-      toWireHandler('commitArchives', async (request) => existing().controller.commitArchives(request)),
-      () => existing().controller.image.version,
-    ),
-    restoreMetadata: unary(
-      toWireHandler('restoreMetadata', async (request) => existing().controller.restoreMetadata(request)),
-      () => existing().controller.image.version,
-    ),
-    alterPush: unary(
-      toWireHandler('alterPush', async (request) => existing().controller.alterPush(request)),
-      () => existing().controller.image.version,
-    ),
-    raiseFeatureLevel: unary(
-      toWireHandler('raiseFeatureLevel', async (request) => existing().controller.raiseFeatureLevel(request)),
-      () => existing().controller.image.version,
-    ),
-    readMetadataVersion: unary(toWireHandler('readMetadataVersion', async (request) => existing().controller.readMetadataVersion(request))),
+    registerNode: handle('registerNode'),
+    heartbeat: handle('heartbeat'),
+    alterPartitions: handle('alterPartitions'),
+    distrustReplicas: handle('distrustReplicas'),
+    allocateProducerIds: handle('allocateProducerIds'),
+    readMetadataVersion: handle('readMetadataVersion'),
+    alterAccess: handle('alterAccess', version),
+    alterPush: handle('alterPush', version),
+    alterRoute: handle('alterRoute', version),
+    commitArchives: handle('commitArchives', version),
+    restoreMetadata: handle('restoreMetadata', version),
+    raiseFeatureLevel: handle('raiseFeatureLevel', version),
     probeNode: unary(probeNode),
     fetchMetadata: unary(async (request, call) => {
       const { log, controller } = existing()

@@ -1,349 +1,189 @@
-/** The gRPC client with which the router (`broker/records/router.ts`) forwards calls to another node. */
-import type { MethodDefinition } from '@grpc/grpc-js'
+/**
+ * The gRPC client with which the router (`broker/records/router.ts`) forwards calls to another node. A feature's messages and codecs are
+ * loaded on its first call.
+ */
+import type { MethodDefinition, ServiceDefinition } from '@grpc/grpc-js'
 import type { PeerAddress, PeerChannels } from '../../../controller/peer-channels.ts'
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { SealPartitionsRequest, SealPartitionsResponse } from '../../archive/operations/delete-topics.ts'
-import type { ReportRequest } from '../../archive/operations/describe.ts'
-import type { PointRequest, PointResponse } from '../../archive/points/steps.ts'
-import type { NodeProgress } from '../../archive/progress.ts'
-import { LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
-import type {
-  CancelDelayedRecordsRequest,
-  CancelDelayedRecordsResponse,
-  CountDelayedRecordsRequest,
-  CountDelayedRecordsResponse,
-  ListDelayedRecordsRequest,
-  ListDelayedRecordsResponse,
-} from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { logService } from '../../../protocol/log-codec.ts'
 import type { RemoteBroker } from '../../broker.ts'
-import type { CommittedOffsets, FetchOffsetsRequest } from '../../groups/operations/groups.ts'
-import type { PeekResult, QueueListing, RetentionReport, TrackedJob } from '../../queues/coordinator.ts'
-import type { AppendRequest, Inspection, InspectRequest } from '../../queues/dead-letters/originals.ts'
-import type { Page, PageRequest } from '../../queues/dead-letters/page.ts'
-import type { JobResponse } from '../../queues/job-request.ts'
-import type { PeekRequest } from '../../queues/operations/at-leader.ts'
-import type { PeekedJob } from '../../queues/operations/describe-queues.ts'
-import type { CancelJobRequest, DescribeJobsRequest } from '../../queues/operations/job-status.ts'
-import type { JobStatus } from '../../queues/results/job-status.ts'
-import type { PartitionWorkRequest as JobsRequest } from '../../queues/operations/queues.ts'
-import type { SharedId, SharedRequest, SharedResponse } from '../../queues/policies/shared-state.ts'
-import type { QueueId } from '../../queues/queue-state.ts'
-import type { PurgedRange } from '../../queues/remote-queues.ts'
-import type { RoundRequest, RoundResponse } from '../../queues/round.ts'
-import type { FetchRequest, FetchResult } from '../../records/operations/fetch.ts'
-import type { ListOffsetsPartition, ListOffsetsResult } from '../../records/operations/logs.ts'
-import type { ProduceRequest } from '../../records/operations/produce.ts'
-import type { Hop } from '../../records/remote-node.ts'
-import type {
-  ClearRoutePositionsResponse,
-  CommitRoutePositionsRequest,
-  ReportRoutesRequest,
-  ReportRoutesResponse,
-} from '../../routes/services.ts'
-import type { ScheduleChange, ScheduleDescription } from '../../schedules/recurring.ts'
-import type { DelayRequest } from '../../schedules/schedules.ts'
-import type { Registration } from '../../transactions/decisions.ts'
-import type { PartitionTransaction, TransactionDescription } from '../../transactions/descriptions.ts'
-import type { Inquiry, Marker, ProducerEpoch, Resolution } from '../../transactions/markers.ts'
-import type {
-  AbortRequest,
-  AbortResult,
-  ListOpenTransactionsRequest,
-  ListTransactionsRequest,
-  RemoteTransactionAdmin,
-} from '../../transactions/operations/admin.ts'
-import type { Page as TransactionPage } from '../../transactions/operations/cluster-listing.ts'
-import type { Participant } from '../../transactions/participants.ts'
-import type {
-  EndedTransaction,
-  EndTransactionRequest,
-  InitializedProducer,
-  InitTransactionsRequest,
-  RemoteTransactions,
-} from '../../transactions/remote-transactions.ts'
-import type { WebhookDescription } from '../../webhooks/operations/webhooks.ts'
+import type { TrackedJob } from '../../queues/coordinator.ts'
+import type { Inspection, RemoteOriginals } from '../../queues/dead-letters/originals.ts'
+import type { RemotePeek } from '../../queues/operations/at-leader.ts'
+import type { RemoteDeadLetters } from '../../queues/operations/dead-letters.ts'
+import type { RemoteJobStatus } from '../../queues/operations/job-status.ts'
+import type { RemoteJobs } from '../../queues/operations/jobs.ts'
+import type { RemoteQueues } from '../../queues/remote-queues.ts'
+import type { Hop, RemoteNode } from '../../records/remote-node.ts'
+import type { RemoteSchedules } from '../../schedules/schedules.ts'
+import type { RemoteTransactionAdmin } from '../../transactions/operations/admin.ts'
+import type { RemoteTransactions } from '../../transactions/remote-transactions.ts'
 import { decodeListOffsetsResults, encodeFetchRequest, encodeListOffsetsRequest, encodeProduceRequest } from './log-codec.ts'
+import { type NodeCall, SERVICES } from './service-table.ts'
 
-export class GrpcRemoteNode implements RemoteBroker {
-  readonly #hop: Hop
-  readonly #address: PeerAddress | undefined
-  readonly #channels: () => Promise<PeerChannels>
+type Send = <Request, Response>(method: MethodDefinition<Request, Response>, request: Request) => Promise<Response>
 
-  constructor(hop: Hop, address: PeerAddress | undefined, channels: () => Promise<PeerChannels>) {
-    this.#hop = hop
-    this.#address = address
-    this.#channels = channels
+export function remoteNode(hop: Hop, address: PeerAddress | undefined, channels: () => Promise<PeerChannels>): RemoteBroker {
+  const { nodeId, ...options } = hop
+  const send: Send = async (method, request) => {
+    if (address === undefined) throw new TidemarkError('UNAVAILABLE', `node ${nodeId} has no known address`, { outcome: 'failed' })
+    return (await (await channels()).call(address, method, request, { ...options, isForwarded: true })).response
   }
-
-  async listOffsets(partitions: readonly ListOffsetsPartition[]): Promise<ListOffsetsResult[]> {
-    return decodeListOffsetsResults(await this.#call(LogService.listOffsets, encodeListOffsetsRequest(partitions)))
+  const call: NodeCall = async (service, name, request) => {
+    const definition: ServiceDefinition = await SERVICES[service].load()
+    return send(definition[name] as ServiceDefinition[string], request)
   }
-
-  async fetchOffsets(request: FetchOffsetsRequest): Promise<CommittedOffsets> {
-    // These imports load no new code: the caller has loaded both modules already.
-    const [{ GroupsService }, { decodeCommittedOffsets, encodeFetchOffsetsRequest }] = await Promise.all([
-      import('../../../protocol/gen/tidemark/v1/groups.ts'),
-      import('./groups-codec.ts'),
-    ])
-    return decodeCommittedOffsets(await this.#call(GroupsService.fetchOffsets, encodeFetchOffsetsRequest(request)))
+  return {
+    commitRoutePositions: async (request) => void (await call('RouteCoordinator', 'commitRoutePositions', request)),
+    clearRoutePositions: (name) => call('RouteCoordinator', 'clearRoutePositions', { name }),
+    reportRoutes: (request) => call('RouteCoordinator', 'reportRoutes', request),
+    advancePoint: (request) => call('ArchiveReports', 'advancePoint', request),
+    sealPartitions: (request) => call('ArchiveReports', 'sealPartitions', request),
+    async reportArchive(request) {
+      const { decodeReport } = await import('./archive-codec.ts')
+      return decodeReport(await call('ArchiveReports', 'reportArchive', request))
+    },
+    async listSubscriptions(name) {
+      const { decodeWebhooks } = await import('./webhook-codec.ts')
+      return decodeWebhooks(await call('Push', 'listSubscriptions', { name }))
+    },
+    async fetchOffsets(request) {
+      const { decodeCommittedOffsets, encodeFetchOffsetsRequest } = await import('./groups-codec.ts')
+      return decodeCommittedOffsets(await call('Groups', 'fetchOffsets', encodeFetchOffsetsRequest(request)))
+    },
+    ...recordCalls(send, nodeId),
+    ...scheduleCalls(call),
+    ...queueCalls(call),
+    ...jobCalls(call, nodeId),
+    ...deadLetterCalls(call),
+    ...transactionCalls(call),
   }
+}
 
-  async decideJobs(topic: string, place: QueueId, request: RoundRequest): Promise<RoundResponse> {
-    const [{ QueueCoordinatorService }, { decodeDecided, encodeDecideRequest }] = await Promise.all([
-      import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts'),
-      import('./queue-coordinator-codec.ts'),
-    ])
-    const message = encodeDecideRequest(topic, place, request)
-    return decodeDecided(await this.#call(QueueCoordinatorService.decide, message))
+/** These calls use the zero-copy codecs of `logService` instead of the generated ones. */
+function recordCalls(send: Send, nodeId: number): RemoteNode {
+  return {
+    listOffsets: async (partitions) => decodeListOffsetsResults(await send(logService.listOffsets, encodeListOffsetsRequest(partitions))),
+    async fetch(request) {
+      const { partitions } = await send(logService.fetch, encodeFetchRequest(request))
+      return partitions.map((result) => ({ ...result, error: fromErrorDetail(result.error) }))
+    },
+    async produce(request) {
+      const { partitions } = await send(logService.produce, encodeProduceRequest(request))
+      const [result] = partitions
+      if (result === undefined) throw new TidemarkError('INTERNAL', `node ${nodeId} returned no result`)
+      const { error, notWritten, baseOffset } = result
+      if (error !== undefined) throw fromErrorDetail(error, notWritten ? 'failed' : 'indeterminate')
+      return baseOffset
+    },
   }
+}
 
-  async delayRecords(request: DelayRequest): Promise<number[]> {
-    const [{ SchedulesService }, { encodeDelayRequest }] = await Promise.all([
-      import('../../../protocol/gen/tidemark/v1/schedules.ts'),
-      import('./schedules-codec.ts'),
-    ])
-    return (await this.#call(SchedulesService.delayRecords, encodeDelayRequest(request))).dueMs
+function scheduleCalls(call: NodeCall): RemoteSchedules {
+  return {
+    countDelayedRecords: (request) => call('Schedules', 'countDelayedRecords', request),
+    listDelayedRecords: (request) => call('Schedules', 'listDelayedRecords', request),
+    cancelDelayedRecords: (request) => call('Schedules', 'cancelDelayedRecords', request),
+    async delayRecords(request) {
+      const { encodeDelayRequest } = await import('./schedules-codec.ts')
+      return (await call('Schedules', 'delayRecords', encodeDelayRequest(request))).dueMs
+    },
+    async changeSchedule(change) {
+      const { decodeChanged, encodeCreation, encodeScheduleChange } = await import('./schedules-codec.ts')
+      return decodeChanged(
+        change.kind === 'create'
+          ? await call('Schedules', 'createSchedule', encodeCreation(change))
+          : await call('Schedules', 'changeSchedule', encodeScheduleChange(change)),
+      )
+    },
+    async listSchedules() {
+      const { decodeSchedules } = await import('./schedules-codec.ts')
+      return decodeSchedules(await call('Schedules', 'listSchedules', {}))
+    },
   }
+}
 
-  async countDelayedRecords(request: CountDelayedRecordsRequest): Promise<CountDelayedRecordsResponse> {
-    const { SchedulesService } = await import('../../../protocol/gen/tidemark/v1/schedules.ts')
-    return this.#call(SchedulesService.countDelayedRecords, request)
+function queueCalls(call: NodeCall): RemoteQueues {
+  return {
+    async decideJobs(topic, queueId, request) {
+      const { decodeDecided, encodeDecideRequest } = await import('./queue-coordinator-codec.ts')
+      return decodeDecided(await call('QueueCoordinator', 'decide', encodeDecideRequest(topic, queueId, request)))
+    },
+    async listQueues(group = '', topicId = '') {
+      const { decodeListing } = await import('./queue-coordinator-codec.ts')
+      return decodeListing(await call('QueueCoordinator', 'list', { group, topicId }))
+    },
+    resetQueue: async (topic, queueId, offset) => void (await call('QueueCoordinator', 'reset', { ...queueId, topic, offset })),
+    reportRetention: async (queueId, report) => void (await call('QueueCoordinator', 'reportRetention', { ...queueId, ...report })),
+    async refreshQueue(topic, queueId, keepsPosition) {
+      return (await call('QueueCoordinator', 'refresh', { ...queueId, topic, keepsPosition })).waitingCount
+    },
+    changeSharedQueue({ group, topic, topicId }, request) {
+      const [initialFilter, filter] = [request.initialFilter, request.filter].map((given) => given && { conditions: [...given] })
+      return call('QueueCoordinator', 'changeShared', { group, topic, topicId, initialFilter, filter, starts: request.starts })
+    },
+    async peekQueue(queueId, maxJobs) {
+      const { jobs, nextOffset, initialPartitionCount } = await call('QueueCoordinator', 'peek', { ...queueId, maxJobs })
+      return { jobs: jobs as readonly TrackedJob[], nextOffset, initialPartitionCount }
+    },
+    async purgeQueue(topic, queueId, { from, upTo }) {
+      return (await call('QueueCoordinator', 'purge', { ...queueId, topic, upTo, logStartOffset: from })).purged
+    },
   }
+}
 
-  async listDelayedRecords(request: ListDelayedRecordsRequest): Promise<ListDelayedRecordsResponse> {
-    const { SchedulesService } = await import('../../../protocol/gen/tidemark/v1/schedules.ts')
-    return this.#call(SchedulesService.listDelayedRecords, request)
+function jobCalls(call: NodeCall, nodeId: number): RemoteJobs & RemotePeek & RemoteJobStatus {
+  return {
+    async work(request) {
+      const { decodeWorkResponse, encodeWorkRequest } = await import('./queue-codec.ts')
+      return decodeWorkResponse(request, await call('Queues', 'work', encodeWorkRequest(request)))
+    },
+    async peekJobs(request) {
+      const { decodePeekedJobs } = await import('./queue-codec.ts')
+      return decodePeekedJobs(await call('Queues', 'peekJobs', request))
+    },
+    async describeJobs(request) {
+      const { decodeJobStatus } = await import('./jobs-codec.ts')
+      return (await call('Jobs', 'describeJobs', { ...request, offsets: [...request.offsets] })).jobs.map(decodeJobStatus)
+    },
+    async cancelJob(request) {
+      const { decodeJobStatus } = await import('./jobs-codec.ts')
+      const { job } = await call('Jobs', 'cancelJob', request)
+      if (job === undefined) throw new TidemarkError('INTERNAL', `node ${nodeId} returned no result`)
+      return decodeJobStatus(job)
+    },
   }
+}
 
-  async cancelDelayedRecords(request: CancelDelayedRecordsRequest): Promise<CancelDelayedRecordsResponse> {
-    const { SchedulesService } = await import('../../../protocol/gen/tidemark/v1/schedules.ts')
-    return this.#call(SchedulesService.cancelDelayedRecords, request)
+function deadLetterCalls(call: NodeCall): RemoteDeadLetters & RemoteOriginals {
+  return {
+    async deadLetterPage(request) {
+      const { decodePage, encodePageRequest } = await import('./dead-letters-codec.ts')
+      return decodePage(await call('DeadLetters', `${request.action}DeadLetters`, encodePageRequest(request)))
+    },
+    async inspectOriginals(request) {
+      return (await call('Redrive', 'inspectOriginals', { ...request, claims: [...request.claims] })) as Inspection
+    },
+    async appendRedriven(request) {
+      const { error, notWritten } = await call('Redrive', 'appendRedriven', { ...request, originOffsets: [...request.originOffsets] })
+      if (error !== undefined) throw fromErrorDetail(error, notWritten ? 'failed' : 'indeterminate')
+    },
   }
+}
 
-  async changeSchedule(change: ScheduleChange): Promise<ScheduleDescription | undefined> {
-    const [{ SchedulesService }, { decodeChanged, encodeCreation, encodeScheduleChange }] = await Promise.all([
-      import('../../../protocol/gen/tidemark/v1/schedules.ts'),
-      import('./schedules-codec.ts'),
-    ])
-    return decodeChanged(
-      change.kind === 'create'
-        ? await this.#call(SchedulesService.createSchedule, encodeCreation(change))
-        : await this.#call(SchedulesService.changeSchedule, encodeScheduleChange(change)),
-    )
-  }
-
-  async listSubscriptions(name: string): Promise<readonly WebhookDescription[]> {
-    const [{ PushService }, { decodeWebhooks }] = await Promise.all([
-      import('../../../protocol/gen/tidemark/v1/push.ts'),
-      import('./webhook-codec.ts'),
-    ])
-    return decodeWebhooks(await this.#call(PushService.listSubscriptions, { name }))
-  }
-
-  async commitRoutePositions(request: CommitRoutePositionsRequest): Promise<void> {
-    const { RouteCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/route_coordinator.ts')
-    await this.#call(RouteCoordinatorService.commitRoutePositions, request)
-  }
-
-  async clearRoutePositions(name: string): Promise<ClearRoutePositionsResponse> {
-    const { RouteCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/route_coordinator.ts')
-    return this.#call(RouteCoordinatorService.clearRoutePositions, { name })
-  }
-
-  async reportRoutes(request: ReportRoutesRequest): Promise<ReportRoutesResponse> {
-    const { RouteCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/route_coordinator.ts')
-    return this.#call(RouteCoordinatorService.reportRoutes, request)
-  }
-
-  async reportArchive(request: ReportRequest): Promise<NodeProgress> {
-    const [{ ArchiveReportsService }, { decodeReport }] = await Promise.all([
-      import('../../../protocol/gen/tidemark/v1/archive_reports.ts'),
-      import('./archive-codec.ts'),
-    ])
-    return decodeReport(await this.#call(ArchiveReportsService.reportArchive, request))
-  }
-
-  async advancePoint(request: PointRequest): Promise<PointResponse> {
-    const { ArchiveReportsService } = await import('../../../protocol/gen/tidemark/v1/archive_reports.ts')
-    return this.#call(ArchiveReportsService.advancePoint, request)
-  }
-
-  async sealPartitions(request: SealPartitionsRequest): Promise<SealPartitionsResponse> {
-    const { ArchiveReportsService } = await import('../../../protocol/gen/tidemark/v1/archive_reports.ts')
-    return this.#call(ArchiveReportsService.sealPartitions, request)
-  }
-
-  async listSchedules(): Promise<readonly ScheduleDescription[]> {
-    const [{ SchedulesService }, { decodeSchedules }] = await Promise.all([
-      import('../../../protocol/gen/tidemark/v1/schedules.ts'),
-      import('./schedules-codec.ts'),
-    ])
-    return decodeSchedules(await this.#call(SchedulesService.listSchedules, {}))
-  }
-
-  async listQueues(group = '', topicId = ''): Promise<QueueListing> {
-    const [{ QueueCoordinatorService }, { decodeListing }] = await Promise.all([
-      import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts'),
-      import('./queue-coordinator-codec.ts'),
-    ])
-    return decodeListing(await this.#call(QueueCoordinatorService.list, { group, topicId }))
-  }
-
-  async resetQueue(topic: string, place: QueueId, offset: number | undefined): Promise<void> {
-    const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
-    await this.#call(QueueCoordinatorService.reset, { ...place, topic, offset })
-  }
-
-  async refreshQueue(topic: string, place: QueueId, keepsPosition?: boolean): Promise<number> {
-    const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
-    return (await this.#call(QueueCoordinatorService.refresh, { ...place, topic, keepsPosition })).waitingCount
-  }
-
-  async changeSharedQueue({ group, topic, topicId }: SharedId, request: SharedRequest): Promise<SharedResponse> {
-    const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
-    const [initialFilter, filter] = [request.initialFilter, request.filter].map((given) => given && { conditions: [...given] })
-    return this.#call(QueueCoordinatorService.changeShared, { group, topic, topicId, initialFilter, filter, starts: request.starts })
-  }
-
-  async reportRetention(place: QueueId, report: RetentionReport): Promise<void> {
-    const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
-    await this.#call(QueueCoordinatorService.reportRetention, { ...place, ...report })
-  }
-
-  async peekQueue(place: QueueId, maxJobs: number): Promise<PeekResult> {
-    const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
-    const { jobs, nextOffset, initialPartitionCount } = await this.#call(QueueCoordinatorService.peek, { ...place, maxJobs })
-    return { jobs: jobs as readonly TrackedJob[], nextOffset, initialPartitionCount }
-  }
-
-  async purgeQueue(topic: string, place: QueueId, { from, upTo }: PurgedRange): Promise<number> {
-    const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
-    const request = { ...place, topic, upTo, logStartOffset: from }
-    return (await this.#call(QueueCoordinatorService.purge, request)).purged
-  }
-
-  async work(request: JobsRequest): Promise<JobResponse> {
-    const [{ QueuesService }, { decodeWorkResponse, encodeWorkRequest }] = await Promise.all([
-      import('../../../protocol/gen/tidemark/v1/queues.ts'),
-      import('./queue-codec.ts'),
-    ])
-    return decodeWorkResponse(request, await this.#call(QueuesService.work, encodeWorkRequest(request)))
-  }
-
-  async peekJobs(request: PeekRequest): Promise<readonly PeekedJob[]> {
-    const [{ QueuesService }, { decodePeekedJobs }] = await Promise.all([
-      import('../../../protocol/gen/tidemark/v1/queues.ts'),
-      import('./queue-codec.ts'),
-    ])
-    return decodePeekedJobs(await this.#call(QueuesService.peekJobs, request))
-  }
-
-  async describeJobs(request: DescribeJobsRequest): Promise<readonly JobStatus[]> {
-    const [{ JobsService }, { decodeJobStatus }] = await Promise.all([
-      import('../../../protocol/gen/tidemark/v1/jobs.ts'),
-      import('./jobs-codec.ts'),
-    ])
-    return (await this.#call(JobsService.describeJobs, { ...request, offsets: [...request.offsets] })).jobs.map(decodeJobStatus)
-  }
-
-  async cancelJob(request: CancelJobRequest): Promise<JobStatus> {
-    const [{ JobsService }, { decodeJobStatus }] = await Promise.all([
-      import('../../../protocol/gen/tidemark/v1/jobs.ts'),
-      import('./jobs-codec.ts'),
-    ])
-    const { job } = await this.#call(JobsService.cancelJob, request)
-    if (job === undefined) throw new TidemarkError('INTERNAL', `node ${this.#hop.nodeId} returned no result`)
-    return decodeJobStatus(job)
-  }
-
-  async deadLetterPage(request: PageRequest): Promise<Page> {
-    const [{ DeadLettersService }, { decodePage, encodePageRequest }] = await Promise.all([
-      import('../../../protocol/gen/tidemark/v1/dead_letters.ts'),
-      import('./dead-letters-codec.ts'),
-    ])
-    const { listDeadLetters, redriveDeadLetters, dropDeadLetters } = DeadLettersService
-    const message = encodePageRequest(request)
-    if (request.action === 'list') return decodePage(await this.#call(listDeadLetters, message))
-    return decodePage(await this.#call(request.action === 'redrive' ? redriveDeadLetters : dropDeadLetters, message))
-  }
-
-  async inspectOriginals(request: InspectRequest): Promise<Inspection> {
-    const { RedriveService } = await import('../../../protocol/gen/tidemark/v1/redrive.ts')
-    return (await this.#call(RedriveService.inspectOriginals, { ...request, claims: [...request.claims] })) as Inspection
-  }
-
-  async appendRedriven(request: AppendRequest): Promise<void> {
-    const { RedriveService } = await import('../../../protocol/gen/tidemark/v1/redrive.ts')
-    const { error, notWritten } = await this.#call(RedriveService.appendRedriven, { ...request, originOffsets: [...request.originOffsets] })
-    if (error !== undefined) throw fromErrorDetail(error, notWritten ? 'failed' : 'indeterminate')
-  }
-
-  async fetch(request: FetchRequest): Promise<readonly FetchResult[]> {
-    const { partitions } = await this.#call(logService.fetch, encodeFetchRequest(request))
-    return partitions.map((result) => ({ ...result, error: fromErrorDetail(result.error) }))
-  }
-
-  async produce(request: ProduceRequest): Promise<number> {
-    const { partitions } = await this.#call(logService.produce, encodeProduceRequest(request))
-    const [result] = partitions
-    if (result === undefined) throw new TidemarkError('INTERNAL', `node ${this.#hop.nodeId} returned no result`)
-    const { error, notWritten, baseOffset } = result
-    if (error !== undefined) throw fromErrorDetail(error, notWritten ? 'failed' : 'indeterminate')
-    return baseOffset
-  }
-
-  async initTransactions(request: InitTransactionsRequest): Promise<InitializedProducer> {
-    return (await this.#transactions()).initTransactions(request)
-  }
-
-  async heartbeatTransaction(client: ProducerEpoch): Promise<void> {
-    return (await this.#transactions()).heartbeatTransaction(client)
-  }
-
-  async endTransaction(request: EndTransactionRequest): Promise<EndedTransaction> {
-    return (await this.#transactions()).endTransaction(request)
-  }
-
-  async registerParticipants(request: Registration): Promise<number> {
-    return (await this.#transactions()).registerParticipants(request)
-  }
-
-  async resolveTransactions(inquiries: readonly Inquiry[]): Promise<Resolution[]> {
-    return (await this.#transactions()).resolveTransactions(inquiries)
-  }
-
-  async writeMarkers(marker: Marker, participants: readonly Participant[]): Promise<(TidemarkError | undefined)[]> {
-    return (await this.#transactions()).writeMarkers(marker, participants)
-  }
-
-  async listTransactions(request: ListTransactionsRequest): Promise<TransactionPage<TransactionDescription>> {
-    return (await this.#transactionAdmin()).listTransactions(request)
-  }
-
-  async listOpenTransactions(request: ListOpenTransactionsRequest): Promise<TransactionPage<PartitionTransaction>> {
-    return (await this.#transactionAdmin()).listOpenTransactions(request)
-  }
-
-  async abortTransaction(request: AbortRequest): Promise<AbortResult> {
-    return (await this.#transactionAdmin()).abortTransaction(request)
-  }
-
-  async #transactionAdmin(): Promise<RemoteTransactionAdmin> {
-    const { remoteTransactionAdmin } = await import('./transaction-admin-codec.ts')
-    return remoteTransactionAdmin((method, request) => this.#call(method, request))
-  }
-
-  async #transactions(): Promise<RemoteTransactions> {
-    const { remoteTransactions } = await import('./remote-transactions.ts')
-    return remoteTransactions((method, request) => this.#call(method, request))
-  }
-
-  async #call<Request, Response>(method: MethodDefinition<Request, Response>, request: Request): Promise<Response> {
-    const { nodeId, ...options } = this.#hop
-    if (this.#address === undefined) throw new TidemarkError('UNAVAILABLE', `node ${nodeId} has no known address`, { outcome: 'failed' })
-    const { response } = await (await this.#channels()).call(this.#address, method, request, { ...options, isForwarded: true })
-    return response
+function transactionCalls(call: NodeCall): RemoteTransactions & RemoteTransactionAdmin {
+  const transactions = async (): Promise<RemoteTransactions> => (await import('./remote-transactions.ts')).remoteTransactions(call)
+  const admin = async (): Promise<RemoteTransactionAdmin> => (await import('./transaction-admin-codec.ts')).remoteTransactionAdmin(call)
+  return {
+    initTransactions: async (request) => (await transactions()).initTransactions(request),
+    heartbeatTransaction: async (client) => (await transactions()).heartbeatTransaction(client),
+    endTransaction: async (request) => (await transactions()).endTransaction(request),
+    registerParticipants: async (request) => (await transactions()).registerParticipants(request),
+    resolveTransactions: async (inquiries) => (await transactions()).resolveTransactions(inquiries),
+    writeMarkers: async (marker, participants) => (await transactions()).writeMarkers(marker, participants),
+    listTransactions: async (request) => (await admin()).listTransactions(request),
+    listOpenTransactions: async (request) => (await admin()).listOpenTransactions(request),
+    abortTransaction: async (request) => (await admin()).abortTransaction(request),
   }
 }

@@ -2,13 +2,12 @@
 import { fromErrorDetail, toErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type * as wire from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
-import { TransactionAdminService } from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import type { TransactionDescription } from '../../transactions/descriptions.ts'
 import type { RemoteTransactionAdmin } from '../../transactions/operations/admin.ts'
 import type { Page, TopicPartitions } from '../../transactions/operations/cluster-listing.ts'
 import { fromParticipantSets, toParticipantSets } from '../../transactions/participants.ts'
 import { same } from './calls.ts'
-import type { NodeCall } from './remote-transactions.ts'
+import type { NodeCall } from './service-table.ts'
 
 interface PageMessage<Row> {
   readonly transactions: Row[]
@@ -17,7 +16,6 @@ interface PageMessage<Row> {
 }
 
 export function remoteTransactionAdmin(call: NodeCall): RemoteTransactionAdmin {
-  const { listTransactions, listOpenTransactions, abortTransaction } = TransactionAdminService
   return {
     async listTransactions({ transactionalIds, producerIds, states, coordinatorPartitions, ...page }) {
       const filters = {
@@ -26,13 +24,14 @@ export function remoteTransactionAdmin(call: NodeCall): RemoteTransactionAdmin {
         states: [...states],
         coordinatorPartitions: [...coordinatorPartitions],
       }
-      return decodePage(await call(listTransactions, { ...page, ...filters }), decodeDescription)
+      return decodePage(await call('TransactionAdmin', 'listTransactions', { ...page, ...filters }), decodeDescription)
     },
     async listOpenTransactions({ topics, producerIds, ...page }) {
-      return decodePage(await call(listOpenTransactions, { ...page, topics: encodeTopics(topics), producerIds: [...producerIds] }), same)
+      const request = { ...page, topics: encodeTopics(topics), producerIds: [...producerIds] }
+      return decodePage(await call('TransactionAdmin', 'listOpenTransactions', request), same)
     },
     async abortTransaction({ transactionalId = '', producerId, epoch }) {
-      const { aborted, transaction } = await call(abortTransaction, { transactionalId, producerId, epoch })
+      const { aborted, transaction } = await call('TransactionAdmin', 'abortTransaction', { transactionalId, producerId, epoch })
       if (transaction === undefined) throw new TidemarkError('INTERNAL', 'the coordinator did not describe the transaction')
       return { aborted, transaction: decodeDescription(transaction) }
     },
