@@ -1,6 +1,6 @@
 /** The permissions of the user on whose behalf a node runs a schedule, a webhook or a route. */
 import { deletedOwnerOf, type Owned } from '../../controller/metadata/owners.ts'
-import { type Access, ANONYMOUS, FULL_ACCESS, hostOf } from './access.ts'
+import { type Access, ANONYMOUS, FULL_ACCESS, hostOf, type Permission } from './access.ts'
 import type { Guard } from './guard.ts'
 import type { RequestContext } from './request-context.ts'
 
@@ -28,4 +28,18 @@ export function accessOfOwner(guard: Guard | undefined, owned: Owned): Access {
 export function isOwnerDeleted(guard: Guard | undefined, owned: Owned): boolean {
   const owner = deletedOwnerOf(owned)
   return owner !== undefined && guard?.control.isEnforced === true && !guard.control.isAdmin(owner)
+}
+
+/** Why the owner of a route, a webhook or a schedule blocks it. */
+export interface OwnerBlock {
+  /** The owner's principal. */
+  readonly owner: string
+  /** The permission that the owner lacks. Undefined if the owner was deleted. */
+  readonly missing: Permission | undefined
+}
+
+/** Returns undefined if the owner may run a resource that needs `permissions`. A denial is not audited. */
+export function ownerBlockOf(access: Access, isDeleted: boolean, permissions: readonly Permission[]): OwnerBlock | undefined {
+  const missing = isDeleted ? undefined : permissions.find((permission) => !access.allows(...permission))
+  return isDeleted || missing !== undefined ? { owner: access.principal, missing } : undefined
 }

@@ -8,7 +8,7 @@ import { allNodesSupport, checkAllNodesSupport } from '../../controller/metadata
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Access } from '../access/access.ts'
 import { credentialDigest } from '../access/forwarded-caller.ts'
-import { ownerAccess } from '../access/owner-access.ts'
+import { ownerAccess, ownerBlockOf } from '../access/owner-access.ts'
 import type { AccessServices } from '../access/services.ts'
 import { indirectRefusal } from '../access/topic-visibility.ts'
 import type { Schedule, ScheduleChange, ScheduleDescription, ScheduleOwner } from './recurring.ts'
@@ -62,9 +62,11 @@ export function authorizeRun(node: Node, schedule: Schedule): boolean {
 
 /** The reason why the schedule's runs are skipped, or undefined if its owner is authorized to write them. */
 export function blockedReason(node: Node, { owner, topic }: Schedule): string | undefined {
-  if (owner === undefined) return undefined
-  if (isRevoked(node, owner)) return `its owner ${owner.principal} was deleted, or the password or token it was set up with was revoked`
-  return accessOf(node, owner).allows('write', 'topic', topic) ? undefined : `its owner ${owner.principal} may not write to topic ${topic}`
+  const block = owner && ownerBlockOf(accessOf(node, owner), isRevoked(node, owner), [['write', 'topic', topic]])
+  if (block === undefined) return undefined
+  return block.missing === undefined
+    ? `its owner ${block.owner} was deleted, or the password or token it was set up with was revoked`
+    : `its owner ${block.owner} may not write to topic ${topic}`
 }
 
 export function describeSchedule(node: Node, schedule: Schedule): ScheduleDescription {

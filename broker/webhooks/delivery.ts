@@ -7,7 +7,7 @@
 import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Access } from '../access/access.ts'
-import { accessOfOwner, isOwnerDeleted } from '../access/owner-access.ts'
+import { accessOfOwner, isOwnerDeleted, ownerBlockOf } from '../access/owner-access.ts'
 import { groupConfigOf, setPaused } from '../groups/group-config.ts'
 import { ReadLease } from '../limits/read-memory.ts'
 import type { PartitionServices } from '../partitions/services.ts'
@@ -443,8 +443,8 @@ function sizeOf({ key, value, headers }: ReceivedJob['record']): number {
 
 /** Returns the error that blocks a webhook whose owner was deleted. */
 function ownerDeletedError({ guard }: DeliveryDeps, webhook: StoredSubscription): TidemarkError | undefined {
-  if (!isOwnerDeleted(guard, webhook)) return undefined
-  const owner = accessOfOwner(guard, webhook).principal
+  const block = ownerBlockOf(accessOfOwner(guard, webhook), isOwnerDeleted(guard, webhook), [])
+  if (block === undefined) return undefined
   const remedy = `\`tidemark webhook update ${webhook.name}\` makes the caller the owner`
-  return new TidemarkError('UNAUTHENTICATED', `its owner ${owner} was deleted; ${remedy}`)
+  return new TidemarkError('UNAUTHENTICATED', `its owner ${block.owner} was deleted; ${remedy}`)
 }

@@ -1,11 +1,11 @@
 /** Route definitions in the cluster metadata. Pure. */
-import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { type MetadataRecord, StoredRoute } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { findPath, type Hop, routesByTarget } from '../../protocol/route-paths.ts'
 import type { AlterRouteRequest } from '../requests.ts'
 import type { Decision } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
+import { checkResourceName, isApplied, refusal, sortedByName } from './named-resources.ts'
 
 export type { StoredRoute } from '../../protocol/gen/tidemark/v1/metadata.ts'
 
@@ -13,22 +13,21 @@ export type { StoredRoute } from '../../protocol/gen/tidemark/v1/metadata.ts'
 export const ROUTES_MAX = 1000
 
 /** Creates, updates or deletes a route. Throws `INVALID_UPDATE_VERSION` if its current state is not `before`. */
-export function alterRoute(image: MetadataImage, { name, before, after }: AlterRouteRequest): Decision<Record<string, never>> {
-  const current = image.routes.get(name)
-  // The change has already been applied, so this is a retry.
-  if (isSame(current, after)) return { records: [], response: {} }
-  if (!isSame(current, before)) throw refusal('INVALID_UPDATE_VERSION', `route ${name} was changed by a concurrent request`)
-  if (current === undefined && after !== undefined) checkNewRoute(image, after)
+export function alterRoute(image: MetadataImage, request: AlterRouteRequest): Decision<Record<string, never>> {
+  const { name, before, after } = request
+  if (isApplied('route', StoredRoute, image.routes, request)) return { records: [], response: {} }
+  if (before === undefined && after !== undefined) checkNewRoute(image, after)
   return { records: [...raiseFeatureLevel(image, levelOf('routes')).records, routeRecord(name, after)], response: {} }
 }
 
 /** Throws if the route cannot be added. A `ROUTE_LOOP` error describes each hop of the cycle with `describe`. */
 export function checkNewRoute(
-  { routes, pushes }: MetadataImage,
+  image: MetadataImage,
   { name, source, target }: Pick<StoredRoute, 'name' | 'source' | 'target'>,
   describe: (hop: Hop) => string = describeHop,
 ): void {
-  if (pushes.has(name)) throw refusal('INVALID_REQUEST', `cannot create route ${name}: a webhook has this name`)
+  const { routes } = image
+  checkResourceName(image, 'route', name)
   if (routes.size >= ROUTES_MAX) throw refusal('LIMIT_EXCEEDED', `the cluster has reached its limit of ${ROUTES_MAX} routes`)
   const path = findPath(routesByTarget(routes.values()), target, source)
   if (path === undefined) return
@@ -40,20 +39,11 @@ export function describeHop({ from, to, route }: Hop): string {
   return `${route === undefined ? 'dead letters' : `route ${route}`} (${from} -> ${to})`
 }
 
-function isSame(one: StoredRoute | undefined, other: StoredRoute | undefined): boolean {
-  if (one === undefined || other === undefined) return one === other
-  return Buffer.compare(StoredRoute.encode(one).finish(), StoredRoute.encode(other).finish()) === 0
-}
-
 export function routeRecord(name: string, route: StoredRoute | undefined): MetadataRecord {
   return { record: { $case: 'route', value: { name, route } } }
 }
 
 /** Returns all routes as snapshot records, sorted by name. */
 export function routeRecords(routes: MetadataImage['routes']): MetadataRecord[] {
-  return [...routes].sort(([a], [b]) => (a < b ? -1 : 1)).map(([name, route]) => routeRecord(name, route))
-}
-
-function refusal(code: ErrorCode, message: string): TidemarkError {
-  return new TidemarkError(code, message, { outcome: 'failed' })
+  return sortedByName(routes).map(([name, route]) => routeRecord(name, route))
 }

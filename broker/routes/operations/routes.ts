@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import { nameInUse } from '../../../controller/metadata/named-resources.ts'
 import { checkNewRoute, describeHop, type StoredRoute } from '../../../controller/metadata/routes.ts'
 import type { Hop } from '../../../protocol/route-paths.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -116,12 +117,11 @@ function partial({ view }: RouteOperationDeps): Pick<StoredRoute, 'isPartial'> {
 
 /** Throws if a queue or a consumer group has the name. Removes what an earlier route with the name has left behind. */
 async function claimName(broker: RouteOperationDeps, name: string): Promise<void> {
-  const inUse = (what: string): TidemarkError => invalidRequest(`cannot create route ${name}: ${what} has this name`)
   if (broker.view.image.topics.has(QUEUE_STATE_TOPIC)) {
     const [{ listQueues }] = await Promise.all([import('../../queues/list-queues.ts'), broker.lazyQueues.load()])
-    if ((await listQueues(broker, { group: name }, broker.router.failoverMs)).length > 0) throw inUse('a queue')
+    if ((await listQueues(broker, { group: name }, broker.router.failoverMs)).length > 0) throw nameInUse('route', name, 'queue')
   }
-  if ((await clearPositions(broker, name)).isConsumerGroup) throw inUse('a consumer group')
+  if ((await clearPositions(broker, name)).isConsumerGroup) throw nameInUse('route', name, 'consumer group')
   const { image } = broker.view
   if (groupConfigOf(image, name).paused && !image.routes.has(name)) await setPaused(broker, name, false)
 }

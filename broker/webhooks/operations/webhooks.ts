@@ -1,5 +1,6 @@
 /** Webhook administration: create, update, list, pause, resume, test and delete. `../delivery.ts` sends the records. */
 import { hash, timingSafeEqual } from 'node:crypto'
+import { checkResourceName } from '../../../controller/metadata/named-resources.ts'
 import type { StoredSubscription } from '../../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
@@ -131,7 +132,7 @@ export async function createWebhook(
         outcome: 'failed',
       })
     }
-    if (broker.view.image.routes.has(name)) throw invalidRequest(`cannot create webhook ${name}: a route has this name`)
+    checkResourceName(broker.view.image, 'webhook', name)
     // Start the webhook's queue at the end of the log. If the group already has a queue on this topic, that queue keeps its position.
     if (!fromStart) await beginAtEnd(context, broker, { topic, group: name, worker: WORKER })
     const created = {
@@ -160,7 +161,7 @@ export async function validateWebhook(
   checkSettings(broker, withDefaults(subscription))
   const given = secret === '' ? undefined : parseSecret(secret)
   const existing = await findWebhook(broker, name)
-  if (broker.view.image.routes.has(name)) throw invalidRequest(`cannot create webhook ${name}: a route has this name`)
+  checkResourceName(broker.view.image, 'webhook', name)
   if (existing === undefined) return { changedHeaders: [], secretChanged: false }
   checkIndirect(context.access, 'read', existing.topic, topicAlias(name))
   const isSameHeader = (header: string): boolean =>
