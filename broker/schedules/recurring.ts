@@ -137,7 +137,20 @@ function firstRun({ cron, zone }: ScheduleDefinition, nowMs: number, nextRun: Ne
   throw new TidemarkError('INVALID_SCHEDULE', message, { outcome: 'failed' })
 }
 
-/** Updates a schedule in place. If its timing is unchanged, so is its next run, even if that is already due. */
+/** Whether two definitions write the same record to the same place. */
+export function isSameOutput(one: ScheduleDefinition, other: ScheduleDefinition): boolean {
+  return (['topic', 'partition', 'key', 'value', 'headers'] as const).every((field) => isDeepStrictEqual(one[field], other[field]))
+}
+
+/** Whether the schedule has an owner who is neither anonymous nor the caller. */
+export function belongsToAnother({ owner }: Schedule, caller: Pick<ScheduleOwner, 'principal'> | undefined): boolean {
+  return !(owner === undefined || owner.principal === ANONYMOUS || owner.principal === caller?.principal)
+}
+
+/**
+ * Updates a schedule in place. If its timing is unchanged, so is its next run, even if that is already due. Another user's schedule keeps
+ * its owner unless its output changes, because nobody may choose what is written with the permissions of someone else.
+ */
 function replaced(
   current: Schedule,
   definition: ScheduleDefinition,
@@ -148,7 +161,8 @@ function replaced(
   const isSameTiming = current.cron === definition.cron && current.zone === definition.zone
   if (!isSameTiming) checkUnambiguous(definition)
   const nextMs = isSameTiming ? current.nextMs : firstRun(definition, nowMs, nextRun)
-  const schedule = { ...current, ...definition, nextMs: current.isPaused ? undefined : nextMs, owner: caller ?? current.owner }
+  const owner = belongsToAnother(current, caller) && isSameOutput(current, definition) ? current.owner : (caller ?? current.owner)
+  const schedule = { ...current, ...definition, nextMs: current.isPaused ? undefined : nextMs, owner }
   return isDeepStrictEqual(schedule, current) ? undefined : { schedule }
 }
 
@@ -164,11 +178,10 @@ function created(
   if (current === undefined) checkUnambiguous(definition)
   const nextMs = firstRun(definition, nowMs, nextRun)
   if (current === undefined) return { schedule: { ...definition, isPaused: false, nextMs, lastMs: undefined, changeId: 0, owner: caller } }
-  const { isPaused: _paused, nextMs: _next, lastMs: _last, changeId: _change, owner, ...currentDefinition } = current
+  const { isPaused: _paused, nextMs: _next, lastMs: _last, changeId: _change, owner: _owner, ...currentDefinition } = current
   // Creating an identical schedule again makes the caller its owner, unless it belongs to another user. An application that creates its
   // schedules at startup thereby switches them to its current credential.
-  const mayAdopt = owner === undefined || owner.principal === ANONYMOUS || owner.principal === caller?.principal
-  if (isDeepStrictEqual(currentDefinition, definition)) return mayAdopt ? adopted(current, caller) : undefined
+  if (isDeepStrictEqual(currentDefinition, definition)) return belongsToAnother(current, caller) ? undefined : adopted(current, caller)
   throw new TidemarkError('SCHEDULE_ALREADY_EXISTS', `schedule ${definition.name} already exists with different settings`, {
     outcome: 'failed',
   })

@@ -11,7 +11,15 @@ import { credentialDigest } from '../access/forwarded-caller.ts'
 import { ownerAccess, ownerBlockOf } from '../access/owner-access.ts'
 import type { AccessServices } from '../access/services.ts'
 import { indirectRefusal } from '../access/topic-visibility.ts'
-import type { Schedule, ScheduleChange, ScheduleDescription, ScheduleOwner } from './recurring.ts'
+import { invalidRequest } from '../limits/request-checks.ts'
+import {
+  belongsToAnother,
+  isSameOutput,
+  type Schedule,
+  type ScheduleChange,
+  type ScheduleDescription,
+  type ScheduleOwner,
+} from './recurring.ts'
 
 type Node = Pick<AccessServices, 'guard' | 'view'>
 
@@ -50,6 +58,17 @@ export function authorizeChange(access: Access, change: ScheduleChange, current:
   // schedules exist.
   if (current === undefined && !access.allowsSome('write', 'topic'))
     throw new TidemarkError('TOPIC_AUTHORIZATION_FAILED', `${access.principal} may not write ${alias}`, { outcome: 'failed' })
+}
+
+/** Throws if the change would restart a schedule that another owner blocks, by making the caller its owner. That requires `adopt`. */
+export function checkTakeover(node: Node, access: Access, change: ScheduleChange, current: Schedule | undefined): void {
+  if (change.kind !== 'create' || change.replace !== true || current === undefined) return
+  if (!belongsToAnother(current, access) || isSameOutput(current, change.definition)) return
+  const reason = blockedReason(node, current)
+  if (reason !== undefined)
+    throw invalidRequest(
+      `cannot change the topic or the record of schedule ${change.name}: ${reason}; run \`tidemark schedule adopt ${change.name}\` first`,
+    )
 }
 
 /**

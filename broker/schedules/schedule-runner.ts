@@ -22,7 +22,7 @@ import {
   type ScheduleDescription,
   type ScheduleStep,
 } from './recurring.ts'
-import { authorizeChange, authorizeRun, blockedReason, describeSchedule, ownerFor } from './schedule-access.ts'
+import { authorizeChange, authorizeRun, blockedReason, checkTakeover, describeSchedule, ownerFor } from './schedule-access.ts'
 import { encodeSchedule } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 import { SCHEDULES_MAX } from './shard-limits.ts'
@@ -96,6 +96,7 @@ export class ScheduleRunner {
     this.#host.checkActive()
     const current = this.#schedules.get(change.name)
     authorizeChange(access, change, current)
+    checkTakeover(this.#broker, access, change, current)
     const step = afterChange(current, change, this.#host.nowMs(), nextRun, ownerFor(this.#broker, change, access))
     if (step === undefined) return current && describeSchedule(this.#broker, current)
     if (current === undefined && this.#schedules.size >= SCHEDULES_MAX)

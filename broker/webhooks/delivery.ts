@@ -7,7 +7,7 @@
 import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Access } from '../access/access.ts'
-import { accessOfOwner, isOwnerDeleted, ownerBlockOf } from '../access/owner-access.ts'
+import { accessOfOwner, isOwnerDeleted } from '../access/owner-access.ts'
 import { groupConfigOf, setPaused } from '../groups/group-config.ts'
 import { ReadLease } from '../limits/read-memory.ts'
 import type { PartitionServices } from '../partitions/services.ts'
@@ -23,6 +23,7 @@ import { Filter } from '../../protocol/filter.ts'
 import type { WebhookAttempt, WebhookHistory } from './history.ts'
 import { LeaseKeeper, leaseDurationMs } from './lease-keeper.ts'
 import { messageOf } from './message.ts'
+import { ownerProblem } from './permissions.ts'
 import { Settler } from './settler.ts'
 
 export type DeliveryDeps = Pick<PartitionServices, 'connectionBudget' | 'controller' | 'guard'> & JobsDeps
@@ -443,8 +444,5 @@ function sizeOf({ key, value, headers }: ReceivedJob['record']): number {
 
 /** Returns the error that blocks a webhook whose owner was deleted. */
 function ownerDeletedError({ guard }: DeliveryDeps, webhook: StoredSubscription): TidemarkError | undefined {
-  const block = ownerBlockOf(accessOfOwner(guard, webhook), isOwnerDeleted(guard, webhook), [])
-  if (block === undefined) return undefined
-  const remedy = `\`tidemark webhook update ${webhook.name}\` makes the caller the owner`
-  return new TidemarkError('UNAUTHENTICATED', `its owner ${block.owner} was deleted; ${remedy}`)
+  return isOwnerDeleted(guard, webhook) ? new TidemarkError('UNAUTHENTICATED', ownerProblem(guard, webhook)) : undefined
 }

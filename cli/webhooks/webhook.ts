@@ -27,6 +27,7 @@ interface CreateFlags extends SettingFlags {
 
 interface UpdateFlags extends SettingFlags {
   readonly to?: string
+  readonly takeOwnership?: boolean
 }
 
 export function addWebhook(program: Command): void {
@@ -60,6 +61,7 @@ function addSubcommands(parent: Command): void {
   withSettings(parent.command('update <name>'))
     .description('change the given settings; an empty header value removes the header')
     .option('--to <url>', 'the URL that receives the records')
+    .option('--take-ownership', 'run the webhook with your permissions from now on; changing the URL or a header also does this')
     .action((name: string, flags: UpdateFlags, command: Command) => update(name, flags, command.optsWithGlobals()))
   parent
     .command('rotate-secret <name>')
@@ -177,13 +179,15 @@ function describe(name: string, options: GlobalOptions): Promise<void> {
   })
 }
 
-async function update(name: string, { to, ...flags }: UpdateFlags, options: GlobalOptions): Promise<void> {
-  const settings = { ...(to !== undefined && { url: to }), ...settingsOf(flags) }
+async function update(name: string, { to, takeOwnership, ...flags }: UpdateFlags, options: GlobalOptions): Promise<void> {
+  const settings = { ...(to !== undefined && { url: to }), ...(takeOwnership === true && { takeOwnership }), ...settingsOf(flags) }
   if (Object.keys(settings).length === 0)
     throw new TidemarkError('USAGE', `no settings to change for webhook ${name}: pass an option such as --to https://example.com/hooks`)
   await withClient(options, async ({ admin }) => {
+    const before = await admin.push.describe(name)
     await admin.push.update(name, settings)
-    const { paused } = await admin.push.describe(name)
+    const { paused, owner } = await admin.push.describe(name)
+    if (owner !== before.owner) note(`the owner of ${name} is now ${owner} instead of ${before.owner}`)
     note(paused ? `${name} updated, but it is paused; to resume it, run: tidemark webhook resume ${name}` : `${name} updated`)
   })
 }

@@ -29,6 +29,7 @@ it.each(COMMAND_NAMES)('`tidemark %s` creates, describes, updates, pauses and de
     /passed over +1[^]*headers +x-team[^]*sent +partition +offset[^]* 200 /,
   )
   expect(await cli([command, 'update', 'billing', '-H', 'x-team=', '--attempts', '3'])).toMatchObject({ code: 0 })
+  expect(await cli([command, 'update', 'billing', '--take-ownership'])).toMatchObject({ code: 0 })
   expect(await json(command, 'list')).toEqual([expect.objectContaining({ name: 'billing', headers: [], attempts: 3, paused: false })])
   expect(await cli([command, 'test', 'billing'])).toMatchObject({ code: 0, stderr: expect.stringContaining('responded with status 200') })
   expect(receiver.received.at(-1)?.body).toBe('{"type":"tidemark.test","subscription":"billing"}')

@@ -1,13 +1,17 @@
 /** Webhook administration: create, update, list, pause, resume, test and delete. `../delivery.ts` sends the records. */
 import { hash, timingSafeEqual } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
 import { checkResourceName } from '../../../controller/metadata/named-resources.ts'
+import type { Owned } from '../../../controller/metadata/owners.ts'
 import type { StoredSubscription } from '../../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { WEBHOOK_DEFAULTS } from '../../../protocol/webhook-defaults.ts'
+import { authorize } from '../../access/access.ts'
 import { ownerOf } from '../../access/owner-access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { AccessServices } from '../../access/services.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { groupConfigOf, setPaused } from '../../groups/group-config.ts'
@@ -22,6 +26,7 @@ import { Destinations } from '../destinations.ts'
 import { Filter } from '../../../protocol/filter.ts'
 import type { WebhookAttempt } from '../history.ts'
 import { isHeaderName } from '../message.ts'
+import { ownerProblem, webhookPermissions } from '../permissions.ts'
 import { FORMER_SECRET_MS, formatSecret, parseSecret } from '../signature.ts'
 import type { Webhooks } from '../webhooks.ts'
 
@@ -29,6 +34,7 @@ export type WebhookOperationDeps = { readonly lazyWebhooks: LazyCoordinator<Webh
   NodeServices,
   'controller'
 > &
+  Pick<AccessServices, 'guard'> &
   JobsDeps
 
 /** The webhook operations of another node. */
@@ -89,6 +95,7 @@ export interface UpdateWebhookRequest {
   readonly backoffMs?: number | undefined
   /** A new signing secret. If empty, the secret is unchanged. */
   readonly newSecret: string
+  readonly takeOwnership?: boolean | undefined
 }
 
 export interface CreatedWebhook {
@@ -115,7 +122,7 @@ export async function createWebhook(
   broker.checkServing()
   const { subscription: requested, secret, fromStart } = request
   const { name, topic } = requested
-  checkPermissions(context, requested)
+  authorize(context.access, webhookPermissions(requested))
   validateGroupId(name)
   if (isInternalTopic(topic)) throw invalidRequest(`cannot create a webhook for the internal topic ${topic}`)
   await broker.catchUp.ensureTopics([topic])
@@ -156,7 +163,7 @@ export async function validateWebhook(
 ): Promise<{ readonly changedHeaders: string[]; readonly secretChanged: boolean }> {
   broker.checkServing()
   const { name, headers } = subscription
-  checkPermissions(context, subscription)
+  authorize(context.access, webhookPermissions(subscription))
   validateGroupId(name)
   checkSettings(broker, withDefaults(subscription))
   const given = secret === '' ? undefined : parseSecret(secret)
@@ -199,9 +206,29 @@ export async function updateWebhook(
   const after = await change(context, broker, request.name, (before) => {
     const changed = updated(broker, before, request)
     checkSettings(broker, changed)
-    return { ...changed, ...ownerOf(context) }
+    return { ...changed, ...(request.takeOwnership === true ? ownerOf(context) : ownerAfterUpdate(context, broker, before, changed)) }
   })
   return redact(after)
+}
+
+/**
+ * An update keeps the owner, unless it changes the destination: nobody may redirect records with the permissions of someone else. Headers
+ * are part of the destination, because they can select an account at the same URL. Records that are withheld because of the owner are
+ * released only on request.
+ */
+function ownerAfterUpdate(
+  context: RequestContext,
+  { guard }: WebhookOperationDeps,
+  before: StoredSubscription,
+  after: StoredSubscription,
+): Owned {
+  const { name, url, headers, owner, ownerHost } = before
+  if (new URL(after.url).href === URL.parse(url)?.href && isDeepStrictEqual(after.headers, { ...headers })) return { owner, ownerHost }
+  if (owner !== context.access.principal && ownerProblem(guard, before) !== undefined)
+    throw invalidRequest(
+      `cannot change the URL or the headers of webhook ${name}, whose owner was deleted or lacks a permission: pass --take-ownership (takeOwnership) to \`tidemark webhook update\`, which also sends the withheld records`,
+    )
+  return ownerOf(context)
 }
 
 export async function deleteWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<void> {
@@ -343,12 +370,6 @@ function updated(broker: WebhookOperationDeps, before: StoredSubscription, reque
 async function findWebhook(broker: WebhookOperationDeps, name: string): Promise<StoredSubscription | undefined> {
   await broker.catchUp.sync()
   return broker.view.image.pushes.get(name)
-}
-
-/** Requires `read` permission on the group and the topic, because a webhook exports the topic's records. */
-function checkPermissions({ access }: RequestContext, { name, topic }: { readonly name: string; readonly topic: string }): void {
-  access.check('read', 'group', name)
-  access.check('read', 'topic', topic)
 }
 
 /** Validates the settings now, because during delivery there is no caller to report an error to. */

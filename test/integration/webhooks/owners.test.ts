@@ -49,7 +49,7 @@ it('a webhook survives the revocation of a token, and stops when its owner is de
   expect((await admin.push.describe('hook')).owner).toBe('Deleted:User:ann')
   expect(receiver.bodies).toEqual(['without a token', 'created again'])
 
-  await cluster.tm.admin.push.update('hook', {})
+  await cluster.tm.admin.push.update('hook', { takeOwnership: true })
   await receiver.count(3)
   expect(await admin.push.describe('hook')).toMatchObject({ owner: 'User:app', trouble: undefined })
 })
@@ -71,4 +71,24 @@ it('records that were leased before a revocation are not sent after it, and thos
   await admin.rules.add([{ ...READ[0], user: 'ann' }])
   await receiver.count(values.length)
   expect(receiver.bodies.toSorted()).toEqual(values)
+})
+
+it('rotating the secret keeps the owner, and a new header makes the caller the owner unless records are withheld', async () => {
+  const { admin, cluster, receiver, send } = await setUp()
+  const owner = async (): Promise<string> => (await admin.push.describe('hook')).owner
+  await admin.push.rotateSecret('hook')
+  expect(await owner()).toBe('User:ann')
+  await cluster.tm.admin.push.update('hook', { headers: { 'x-account': 'app' } })
+  expect(await owner()).toBe('User:app')
+
+  await admin.rules.remove([{ user: 'app', resource: { topic: '*' } }])
+  await cluster.untilInSync()
+  await send('withheld')
+  await admin.push.rotateSecret('hook')
+  const headers = { 'x-account': 'admin' }
+  await expect(admin.push.update('hook', { headers })).rejects.toThrow('pass --take-ownership')
+  expect(await owner()).toBe('User:app')
+  await admin.push.update('hook', { headers, takeOwnership: true })
+  await receiver.count(1)
+  expect(receiver.received).toMatchObject([{ body: 'withheld', headers }])
 })

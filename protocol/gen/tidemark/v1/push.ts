@@ -101,6 +101,11 @@ export interface UpdateSubscriptionRequest {
     | undefined;
   /** The new signing secret. For 24 hours, requests are also signed with the previous one. If empty, the secret is unchanged. */
   newSecret: string;
+  /**
+   * Makes the caller the owner. A change of the URL or the headers does so too, but fails without this field while another owner is deleted
+   * or lacks a permission. Other changes keep the owner.
+   */
+  takeOwnership?: boolean | undefined;
 }
 
 export interface UpdateSubscriptionRequest_HeadersEntry {
@@ -134,7 +139,7 @@ export interface PushDescription {
   subscription:
     | PushSubscription
     | undefined;
-  /** The principal that created or last updated the webhook. Delivery requires its `read` permission on the topic and the group. */
+  /** The principal whose permissions the webhook uses. Delivery requires its `read` permission on the topic and the group. */
   owner: string;
   paused: boolean;
   /** The reason why delivery has stopped on all nodes. Empty if it has not. */
@@ -754,6 +759,7 @@ function createBaseUpdateSubscriptionRequest(): UpdateSubscriptionRequest {
     timeoutMs: undefined,
     backoffMs: undefined,
     newSecret: "",
+    takeOwnership: undefined,
   };
 }
 
@@ -785,6 +791,9 @@ export const UpdateSubscriptionRequest: MessageFns<UpdateSubscriptionRequest> = 
     }
     if (message.newSecret !== "") {
       writer.uint32(66).string(message.newSecret);
+    }
+    if (message.takeOwnership !== undefined) {
+      writer.uint32(80).bool(message.takeOwnership);
     }
     return writer;
   },
@@ -877,6 +886,14 @@ export const UpdateSubscriptionRequest: MessageFns<UpdateSubscriptionRequest> = 
             message.newSecret = reader.string();
             continue;
           }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.takeOwnership = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -913,6 +930,7 @@ export const UpdateSubscriptionRequest: MessageFns<UpdateSubscriptionRequest> = 
     message.timeoutMs = object.timeoutMs ?? undefined;
     message.backoffMs = object.backoffMs ?? undefined;
     message.newSecret = object.newSecret ?? "";
+    message.takeOwnership = object.takeOwnership ?? undefined;
     return message;
   },
 };

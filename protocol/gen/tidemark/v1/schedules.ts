@@ -228,7 +228,7 @@ export interface CreateScheduleRequest {
     | undefined;
   /**
    * If a different schedule has the name, update it in place. It keeps its last run and its paused state. Requires `write` on its current
-   * topic too.
+   * topic too. A change of the topic or the record makes the caller the owner, and fails while another owner blocks the schedule.
    */
   replace: boolean;
 }
