@@ -15,6 +15,7 @@ import { memoryOfJobs } from '../queues/operations/job-search.ts'
 import type { JobsDeps } from '../queues/operations/jobs.ts'
 import { type ReceivedJob, receiveJobs, settleJobs, type Worker } from '../queues/operations/jobs.ts'
 import type { Settlement, SettlementOutcome } from '../queues/round.ts'
+import { webhookWorkerId } from '../queues/webhook-queues.ts'
 import { nodeContext } from '../records/node-context.ts'
 import { retryAfterMs, retryDelayMs } from './backoff.ts'
 import { CircuitBreaker, type RequestKind } from './circuit-breaker.ts'
@@ -141,7 +142,7 @@ export class Delivery {
     this.#history = history
     this.#memory = new ReadLease(broker.readMemory)
     this.#filter = new Filter(filter)
-    this.#worker = { topic, group: name, worker: `push-${broker.config.nodeId}-${broker.runtime.random.bytes(6).toString('hex')}` }
+    this.#worker = { topic, group: name, worker: webhookWorkerId(broker.config.nodeId, broker.runtime.random) }
     this.#access = accessOfOwner(broker.guard, webhook)
     this.#ownerDeleted = ownerDeletedError(broker, webhook)
     if (this.#ownerDeleted !== undefined)

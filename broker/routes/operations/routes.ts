@@ -2,12 +2,11 @@
 import { isDeepStrictEqual } from 'node:util'
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
-import { nameInUse } from '../../../controller/metadata/named-resources.ts'
 import { checkNewRoute, describeHop, type StoredRoute } from '../../../controller/metadata/routes.ts'
 import type { Hop } from '../../../protocol/route-paths.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/filter.ts'
-import { isInternalTopic, QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId, validateTopicName } from '../../../protocol/names.ts'
 import { type Access, authorize } from '../../access/access.ts'
 import { ownerOf } from '../../access/owner-access.ts'
@@ -16,14 +15,14 @@ import { checkIndirect } from '../../access/topic-visibility.ts'
 import { groupConfigOf, setPaused } from '../../groups/group-config.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { retryOnConflict } from '../../membership/retry-on-conflict.ts'
-import type { ListQueuesDeps } from '../../queues/list-queues.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
 import { TopicWriter } from '../../records/topic-writer.ts'
+import { checkGroupUnused, type GroupNameDeps } from '../group-names.ts'
 import { mayDescribe, routePermissions } from '../permissions.ts'
 import { clearPositions } from '../position-store.ts'
 import { awaitApplied, type ReportDeps } from './reports.ts'
 
-export type RouteOperationDeps = ReportDeps & ListQueuesDeps & { readonly lazyQueues: { load(): Promise<unknown> } }
+export type RouteOperationDeps = ReportDeps & GroupNameDeps
 
 export interface CreateRouteRequest extends Pick<StoredRoute, 'name' | 'source' | 'target' | 'filter'> {
   /** If true, the existing records of the source are copied too. */
@@ -117,11 +116,8 @@ function partial({ view }: RouteOperationDeps): Pick<StoredRoute, 'isPartial'> {
 
 /** Throws if a queue or a consumer group has the name. Removes what an earlier route with the name has left behind. */
 async function claimName(broker: RouteOperationDeps, name: string): Promise<void> {
-  if (broker.view.image.topics.has(QUEUE_STATE_TOPIC)) {
-    const [{ listQueues }] = await Promise.all([import('../../queues/list-queues.ts'), broker.lazyQueues.load()])
-    if ((await listQueues(broker, { group: name }, broker.router.failoverMs)).length > 0) throw nameInUse('route', name, 'queue')
-  }
-  if ((await clearPositions(broker, name)).isConsumerGroup) throw nameInUse('route', name, 'consumer group')
+  await broker.groups.topic.ensure()
+  await checkGroupUnused(broker, 'route', name)
   const { image } = broker.view
   if (groupConfigOf(image, name).paused && !image.routes.has(name)) await setPaused(broker, name, false)
 }

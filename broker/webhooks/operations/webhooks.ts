@@ -1,7 +1,6 @@
 /** Webhook administration: create, update, list, pause, resume, test and delete. `../delivery.ts` sends the records. */
 import { hash, timingSafeEqual } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
-import { checkResourceName } from '../../../controller/metadata/named-resources.ts'
 import type { Owned } from '../../../controller/metadata/owners.ts'
 import type { StoredSubscription } from '../../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -20,7 +19,9 @@ import { retryOnConflict } from '../../membership/retry-on-conflict.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { JobsDeps } from '../../queues/operations/jobs.ts'
 import { beginAtEnd, retryNow } from '../../queues/operations/jobs.ts'
+import { WEBHOOK_ADMIN_WORKER } from '../../queues/webhook-queues.ts'
 import type { Router } from '../../records/router.ts'
+import { checkGroupUnused, type GroupNameDeps } from '../../routes/group-names.ts'
 import type { WebhookProgress } from '../delivery.ts'
 import { Destinations } from '../destinations.ts'
 import { Filter } from '../../../protocol/filter.ts'
@@ -35,6 +36,7 @@ export type WebhookOperationDeps = { readonly lazyWebhooks: LazyCoordinator<Webh
   'controller'
 > &
   Pick<AccessServices, 'guard'> &
+  GroupNameDeps &
   JobsDeps
 
 /** The webhook operations of another node. */
@@ -54,9 +56,6 @@ const TIMEOUT_MAX_MS = 600_000
 const BACKOFF_MIN_MS = 10
 const BACKOFF_MAX_MS = 3_600_000
 const SECRET_BYTES = 32
-
-/** The worker id for the queue requests that are sent when a webhook is created or resumed. This worker never processes jobs. */
-const WORKER = 'push-begins'
 
 const PROGRESS_TIMEOUT_MS = 5000
 
@@ -139,9 +138,9 @@ export async function createWebhook(
         outcome: 'failed',
       })
     }
-    checkResourceName(broker.view.image, 'webhook', name)
+    await checkGroupUnused(broker, 'webhook', name)
     // Start the webhook's queue at the end of the log. If the group already has a queue on this topic, that queue keeps its position.
-    if (!fromStart) await beginAtEnd(context, broker, { topic, group: name, worker: WORKER })
+    if (!fromStart) await beginAtEnd(context, broker, { topic, group: name, worker: WEBHOOK_ADMIN_WORKER })
     const created = {
       ...settings,
       secret: given ?? broker.runtime.random.bytes(SECRET_BYTES),
@@ -168,8 +167,10 @@ export async function validateWebhook(
   checkSettings(broker, withDefaults(subscription))
   const given = secret === '' ? undefined : parseSecret(secret)
   const existing = await findWebhook(broker, name)
-  checkResourceName(broker.view.image, 'webhook', name)
-  if (existing === undefined) return { changedHeaders: [], secretChanged: false }
+  if (existing === undefined) {
+    await checkGroupUnused(broker, 'webhook', name)
+    return { changedHeaders: [], secretChanged: false }
+  }
   checkIndirect(context.access, 'read', existing.topic, topicAlias(name))
   const isSameHeader = (header: string): boolean =>
     Object.hasOwn(existing.headers, header) && isSameSecret(existing.headers[header] ?? '', headers[header] ?? '')
@@ -249,7 +250,7 @@ export async function resumeWebhook(context: RequestContext, broker: WebhookOper
   broker.checkServing()
   const { topic } = await authorizedWebhook(context, broker, name)
   await setPaused(broker, name, false)
-  await retryNow(context, broker, { topic, group: name, worker: WORKER })
+  await retryNow(context, broker, { topic, group: name, worker: WEBHOOK_ADMIN_WORKER })
   await change(context, broker, name, (before) => ({ ...before, resumedMs: broker.runtime.clock.now() }))
 }
 

@@ -215,6 +215,10 @@ export interface QueueSummary {
   isProvisional?:
     | boolean
     | undefined;
+  /** See QueueProgressValue. */
+  hasWorkers?:
+    | boolean
+    | undefined;
   /** True if some keys have a backlog (see QueueKeyBacklog). */
   hasBacklogs?: boolean | undefined;
 }
@@ -1787,6 +1791,7 @@ function createBaseQueueSummary(): QueueSummary {
     initialPartitionCount: undefined,
     fromEnd: undefined,
     isProvisional: undefined,
+    hasWorkers: undefined,
     hasBacklogs: undefined,
   };
 }
@@ -1834,6 +1839,9 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     }
     if (message.isProvisional !== undefined) {
       writer.uint32(120).bool(message.isProvisional);
+    }
+    if (message.hasWorkers !== undefined) {
+      writer.uint32(128).bool(message.hasWorkers);
     }
     if (message.hasBacklogs !== undefined) {
       writer.uint32(112).bool(message.hasBacklogs);
@@ -1966,6 +1974,14 @@ export const QueueSummary: MessageFns<QueueSummary> = {
             message.isProvisional = reader.bool();
             continue;
           }
+          case 16: {
+            if (tag !== 128) {
+              break;
+            }
+
+            message.hasWorkers = reader.bool();
+            continue;
+          }
           case 14: {
             if (tag !== 112) {
               break;
@@ -2007,6 +2023,7 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     message.initialPartitionCount = object.initialPartitionCount ?? undefined;
     message.fromEnd = object.fromEnd ?? undefined;
     message.isProvisional = object.isProvisional ?? undefined;
+    message.hasWorkers = object.hasWorkers ?? undefined;
     message.hasBacklogs = object.hasBacklogs ?? undefined;
     return message;
   },

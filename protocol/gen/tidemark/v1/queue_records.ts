@@ -121,6 +121,10 @@ export interface QueueProgressValue {
   isProvisional?:
     | boolean
     | undefined;
+  /** True once a worker other than a webhook has requested jobs. */
+  hasWorkers?:
+    | boolean
+    | undefined;
   /** Absent if the queue uses neither `latest` ordering nor a limit per key. */
   keying:
     | QueueKeying
@@ -503,6 +507,7 @@ function createBaseQueueProgressValue(): QueueProgressValue {
     intent: undefined,
     fromEnd: undefined,
     isProvisional: undefined,
+    hasWorkers: undefined,
     keying: undefined,
     recheck: undefined,
     shared: undefined,
@@ -543,6 +548,9 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     }
     if (message.isProvisional !== undefined) {
       writer.uint32(112).bool(message.isProvisional);
+    }
+    if (message.hasWorkers !== undefined) {
+      writer.uint32(120).bool(message.hasWorkers);
     }
     if (message.keying !== undefined) {
       QueueKeying.encode(message.keying, writer.uint32(90).fork()).join();
@@ -657,6 +665,14 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
             message.isProvisional = reader.bool();
             continue;
           }
+          case 15: {
+            if (tag !== 120) {
+              break;
+            }
+
+            message.hasWorkers = reader.bool();
+            continue;
+          }
           case 11: {
             if (tag !== 90) {
               break;
@@ -713,6 +729,7 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     message.intent = object.intent ?? undefined;
     message.fromEnd = object.fromEnd ?? undefined;
     message.isProvisional = object.isProvisional ?? undefined;
+    message.hasWorkers = object.hasWorkers ?? undefined;
     message.keying = (object.keying !== undefined && object.keying !== null)
       ? QueueKeying.fromPartial(object.keying)
       : undefined;

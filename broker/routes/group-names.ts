@@ -1,0 +1,30 @@
+/** Checks that nothing else uses the group of a new route or webhook. */
+import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
+import { checkResourceName, nameInUse, type ResourceKind } from '../../controller/metadata/named-resources.ts'
+import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import type { QueueSummary } from '../queues/coordinator.ts'
+import type { ListQueuesDeps } from '../queues/list-queues.ts'
+import type { RouteServices } from './services.ts'
+
+export type GroupNameDeps = RouteServices & ListQueuesDeps & Readonly<Record<'lazyGroups' | 'lazyQueues', { load(): Promise<unknown> }>>
+
+/** The queues that prevent a creation. A webhook continues a queue without workers, such as that of a deleted webhook. */
+const IS_IN_USE: Readonly<Record<ResourceKind, (queue: QueueSummary) => boolean>> = {
+  route: () => true,
+  webhook: ({ hasWorkers }) => hasWorkers === true,
+}
+
+/** Throws if a queue, a consumer group or a resource of the other kind has the name. Removes the positions of a deleted route. */
+export async function checkGroupUnused(broker: GroupNameDeps, kind: ResourceKind, name: string): Promise<void> {
+  const { image } = broker.view
+  checkResourceName(image, kind, name)
+  if (image.topics.has(QUEUE_STATE_TOPIC)) {
+    const [{ listQueues }] = await Promise.all([import('../queues/list-queues.ts'), broker.lazyQueues.load()])
+    if ((await listQueues(broker, { group: name }, broker.router.failoverMs)).some(IS_IN_USE[kind])) throw nameInUse(kind, name, 'queue')
+  }
+  // A coordinator that is too old for routes cannot be asked.
+  if (image.topics.has(CONSUMER_OFFSETS_TOPIC) && allNodesSupport(image, 'routes')) {
+    const [{ clearPositions }] = await Promise.all([import('./position-store.ts'), broker.lazyGroups.load()])
+    if ((await clearPositions(broker, name)).isConsumerGroup) throw nameInUse(kind, name, 'consumer group')
+  }
+}
