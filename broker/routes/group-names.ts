@@ -16,15 +16,19 @@ const IS_IN_USE: Readonly<Record<ResourceKind, (queue: QueueSummary) => boolean>
 
 /** Throws if a queue, a consumer group or a resource of the other kind has the name. Removes the positions of a deleted route. */
 export async function checkGroupUnused(broker: GroupNameDeps, kind: ResourceKind, name: string): Promise<void> {
+  await precheckGroup(broker, kind, name)
+  const { image } = broker.view
+  // A coordinator that is too old for routes cannot be asked.
+  if (!image.topics.has(CONSUMER_OFFSETS_TOPIC) || !allNodesSupport(image, 'routes')) return
+  const [{ clearPositions }] = await Promise.all([import('./position-store.ts'), broker.lazyGroups.load()])
+  if ((await clearPositions(broker, name)).isConsumerGroup) throw nameInUse(kind, name, 'consumer group')
+}
+
+/** The part of `checkGroupUnused` that changes nothing, for a dry run. It does not find consumer groups. */
+export async function precheckGroup(broker: GroupNameDeps, kind: ResourceKind, name: string): Promise<void> {
   const { image } = broker.view
   checkResourceName(image, kind, name)
-  if (image.topics.has(QUEUE_STATE_TOPIC)) {
-    const [{ listQueues }] = await Promise.all([import('../queues/list-queues.ts'), broker.lazyQueues.load()])
-    if ((await listQueues(broker, { group: name }, broker.router.failoverMs)).some(IS_IN_USE[kind])) throw nameInUse(kind, name, 'queue')
-  }
-  // A coordinator that is too old for routes cannot be asked.
-  if (image.topics.has(CONSUMER_OFFSETS_TOPIC) && allNodesSupport(image, 'routes')) {
-    const [{ clearPositions }] = await Promise.all([import('./position-store.ts'), broker.lazyGroups.load()])
-    if ((await clearPositions(broker, name)).isConsumerGroup) throw nameInUse(kind, name, 'consumer group')
-  }
+  if (!image.topics.has(QUEUE_STATE_TOPIC)) return
+  const [{ listQueues }] = await Promise.all([import('../queues/list-queues.ts'), broker.lazyQueues.load()])
+  if ((await listQueues(broker, { group: name }, broker.router.failoverMs)).some(IS_IN_USE[kind])) throw nameInUse(kind, name, 'queue')
 }

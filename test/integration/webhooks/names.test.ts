@@ -8,7 +8,7 @@ import { ALLOW_RECEIVERS, Receiver } from './push-support.ts'
 
 /** Acknowledges one job, and returns its value. */
 async function workOnce({ tm }: Deployment, topic: string, group: string): Promise<string | undefined> {
-  for await (const job of tm.queue(topic, { group, start: 'earliest' }).receive({ max: 1 })) {
+  for await (const job of tm.queue(topic, { group, start: 'earliest', ordering: 'key' }).receive({ max: 1 })) {
     await job.ack()
     return String(job.value)
   }
@@ -78,7 +78,7 @@ it('a Kafka share consumer is refused the queue of a webhook and the group of a 
   const cluster = await OPEN_NODE.deploy({ settings: ALLOW_RECEIVERS })
   const { admin } = cluster.tm
   const { url } = await Receiver.start()
-  await cluster.createTopic('orders', { partitions: 1 })
+  for (const name of ['orders', 'copies']) await cluster.createTopic(name, { partitions: 1 })
   await admin.push.create('hook', { topic: 'orders', url })
   await admin.routes.create('route', { from: 'orders', to: 'copies' })
   const topics = [
