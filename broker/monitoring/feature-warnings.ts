@@ -3,6 +3,7 @@ import type { Access } from '../access/access.ts'
 import type { Archive } from '../archive/archive.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { Routes } from '../routes/routes.ts'
+import type { Webhooks } from '../webhooks/webhooks.ts'
 import { type CountLimitsDeps, limitWarnings } from './count-limits.ts'
 import { type HealthReason, queueWarnings } from './operations/health.ts'
 import { partitionerWarnings } from './partitioner-warnings.ts'
@@ -11,12 +12,13 @@ import { settingWarnings } from './setting-warnings.ts'
 type FeatureWarningsDeps = CountLimitsDeps &
   Pick<PartitionServices, 'runtime'> & {
     readonly lazyRoutes: { readonly present: Routes | undefined }
+    readonly lazyWebhooks: { readonly present: Webhooks | undefined }
     readonly lazyArchive: { readonly present: Archive | undefined }
   }
 
-/** The warnings about queues, limits, transactions, routes and the archive. They name only resources that the caller may describe. */
+/** The warnings name only resources that the caller may describe. */
 export async function featureWarnings(access: Access, broker: FeatureWarningsDeps): Promise<HealthReason[]> {
-  const { lazyTransactions, lazyRoutes, lazyArchive, config, runtime } = broker
+  const { lazyTransactions, lazyRoutes, lazyWebhooks, lazySchedules, lazyArchive, config, runtime } = broker
   const warnings = [...queueWarnings(access, broker), ...limitWarnings(broker)]
   warnings.push(...partitionerWarnings(access, broker), ...settingWarnings(access, broker))
   if (lazyTransactions.present !== undefined) {
@@ -26,6 +28,14 @@ export async function featureWarnings(access: Access, broker: FeatureWarningsDep
   if (lazyRoutes.present !== undefined) {
     const { routeWarnings } = await import('./route-warnings.ts')
     warnings.push(...routeWarnings(access, lazyRoutes.present.statuses, runtime.clock))
+  }
+  if (lazyWebhooks.present !== undefined) {
+    const { webhookWarnings } = await import('./webhook-warnings.ts')
+    warnings.push(...webhookWarnings(access, lazyWebhooks.present.statuses))
+  }
+  if (lazySchedules.present !== undefined) {
+    const { scheduleWarnings } = await import('./schedule-warnings.ts')
+    warnings.push(...scheduleWarnings(access, lazySchedules.present))
   }
   if (lazyArchive.present !== undefined) {
     const { archiveWarnings, divergedWarnings, pointWarnings } = await import('./archive-warnings.ts')

@@ -7,8 +7,9 @@ import { isRestorable } from '../../controller/metadata/removed-topics.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { partitionOf, pickAvailablePartition } from '../records/new-records.ts'
 import { Alarm } from './alarm.ts'
+import type { Position } from './due-index.ts'
 import type { PartitionMoverDeps } from './partition-mover.ts'
-import { type DueRecord, type MoverHost, PartitionMover } from './partition-mover.ts'
+import { type DeliveryFailure, type DueRecord, type MoverHost, PartitionMover } from './partition-mover.ts'
 import type { PendingRecords } from './pending-records.ts'
 import type { Move } from './schedule-records.ts'
 
@@ -33,6 +34,12 @@ interface Retry {
   readonly offsets: number[]
 }
 
+/** A topic to which a due record cannot be written. */
+export interface DelayStatus {
+  readonly topic: string
+  readonly error: string
+}
+
 type Host = MoverHost & { nowMs(): number }
 
 export class Dispatcher {
@@ -43,6 +50,8 @@ export class Dispatcher {
   readonly #alarm: Alarm
   readonly #movers = new Map<string, PartitionMover>()
   #rejected: Retry | undefined
+  /** The record that each topic has rejected last, by topic id. It stands for the others, which are retried together with it. */
+  readonly #lastRejected = new Map<string, DeliveryFailure & Position>()
   /**
    * Records that are held back because their topic could not be looked up, or may be undeleted. Until the retry, later records of these
    * topics are held too, even if the topic has become known, so that they are not delivered out of order.
@@ -98,6 +107,16 @@ export class Dispatcher {
     return this.#isDispatching || this.#movers.values().some(({ isIdle }) => !isIdle)
   }
 
+  /** Omits deleted topics, whose records are dropped, or held for an undeletion. */
+  get blockedTopics(): DelayStatus[] {
+    this.#forgetSettled()
+    const failures = [...this.#lastRejected.values(), ...this.#movers.values().flatMap(({ failure }) => (failure ? [failure] : []))]
+    return failures.flatMap(({ topicId, message }) => {
+      const topic = this.#broker.view.image.topicNamesById.get(topicId)
+      return topic === undefined ? [] : [{ topic, error: message }]
+    })
+  }
+
   clockAdvanced(): void {
     this.#alarm.cancel()
     this.wake()
@@ -118,6 +137,7 @@ export class Dispatcher {
     if (this.#rejected !== undefined && this.#rejected.atMs <= nowMs) {
       this.#retrying = this.#retrying.concat(this.#rejected.offsets)
       this.#rejected = undefined
+      this.#forgetSettled()
     }
     return this.#retrying.length > 0 ? this.#retrying.splice(0, DISPATCH_MAX) : this.#pending.takeDue(nowMs, DISPATCH_MAX)
   }
@@ -163,7 +183,13 @@ export class Dispatcher {
     return isRestorable(this.#broker.view.image, topicId, this.#broker.time.atLeast())
   }
 
-  #retryRejected(offset: number): void {
+  /** Forgets the rejected records that have since been delivered or cancelled. */
+  #forgetSettled(): void {
+    for (const [topicId, record] of this.#lastRejected) if (!this.#pending.has(record)) this.#lastRejected.delete(topicId)
+  }
+
+  #retryRejected({ topicId, offset, dueMs }: DueRecord, { message }: TidemarkError): void {
+    this.#lastRejected.set(topicId, { topicId, offset, dueMs, message: `the topic rejects a record: ${message}` })
     this.#rejected ??= { atMs: this.#host.nowMs() + REJECTED_RETRY_MS, offsets: [] }
     this.#rejected.offsets.push(offset)
     this.wake()
@@ -174,7 +200,7 @@ export class Dispatcher {
     let mover = this.#movers.get(name)
     if (mover === undefined) {
       if (this.#movers.size >= IDLE_MOVERS_MAX) for (const [other, { isIdle }] of this.#movers) if (isIdle) this.#movers.delete(other)
-      mover = new PartitionMover(this.#broker, this.#host, { topicId, partition }, (offset) => this.#retryRejected(offset))
+      mover = new PartitionMover(this.#broker, this.#host, { topicId, partition }, this.#retryRejected.bind(this))
       this.#movers.set(name, mover)
     }
     return mover

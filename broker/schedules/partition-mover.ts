@@ -15,6 +15,7 @@ import { isRestorable } from '../../controller/metadata/removed-topics.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { BATCH_HEADER_BYTES, sequenceAfter } from '../../protocol/batch-header.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import { LastingError } from '../limits/lasting-error.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { AppendDeps } from '../records/append.ts'
 import { writeAsNode } from '../records/append.ts'
@@ -76,17 +77,25 @@ export interface MoverHost {
   pause(ms: number): Promise<void>
 }
 
+export interface DeliveryFailure {
+  readonly topicId: string
+  readonly message: string
+}
+
 interface OpenMove {
   readonly offset: number
   readonly move: Move
 }
+
+type OnRejected = (record: DueRecord, error: TidemarkError) => void
 
 export class PartitionMover {
   readonly #broker: PartitionMoverDeps
   readonly #host: MoverHost
   readonly #topicId: string
   readonly #partition: number
-  readonly #onRejected: (offset: number) => void
+  readonly #onRejected: OnRejected
+  readonly #error: LastingError
   /** Batches whose delivery has begun but not ended, including those of a previous leader. */
   readonly #openMoves: OpenMove[] = []
   #offsets: number[] = []
@@ -98,15 +107,16 @@ export class PartitionMover {
    */
   #recordsMax = RECORDS_MAX
 
-  /** `onRejected` is called with the offset of a record that the topic rejects. The caller is then responsible for retrying that record. */
+  /** `onRejected` is called with a record that the topic rejects. The caller is then responsible for retrying that record. */
   constructor(
     broker: PartitionMoverDeps,
     host: MoverHost,
     { topicId, partition }: Pick<Move, 'topicId' | 'partition'>,
-    onRejected: (offset: number) => void,
+    onRejected: OnRejected,
   ) {
     this.#onRejected = onRejected
     this.#broker = broker
+    this.#error = new LastingError(broker.runtime.clock, broker.router.failoverMs)
     this.#host = host
     this.#topicId = topicId
     this.#partition = partition
@@ -114,6 +124,12 @@ export class PartitionMover {
 
   get isIdle(): boolean {
     return !this.#isRunning
+  }
+
+  /** The error that keeps the partition from being written, unless it may be part of a failover. */
+  get failure(): DeliveryFailure | undefined {
+    const error = this.#error.blocking
+    return error && { topicId: this.#topicId, message: error.message }
   }
 
   resume(offset: number, move: Move): void {
@@ -143,7 +159,9 @@ export class PartitionMover {
           this.#openMoves.shift()
         }
         attempt = -1
+        this.#error.clear()
       } catch (error) {
+        this.#error.failed(TidemarkError.from(error))
         this.#logFailure(error)
         await this.#host.pause(Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** attempt))
       }
@@ -209,7 +227,7 @@ export class PartitionMover {
       this.#offsets = [...records.map(({ offset }) => offset), ...this.#offsets]
       return
     }
-    this.#onRejected(first.offset)
+    this.#onRejected(first, error)
     const { code, message } = error
     this.#broker.runtime.log.warn('schedule.refused', { topicId: this.#topicId, partition: this.#partition, code, error: message })
   }

@@ -64,7 +64,7 @@ export function authorizeChange(access: Access, change: ScheduleChange, current:
 export function checkTakeover(node: Node, access: Access, change: ScheduleChange, current: Schedule | undefined): void {
   if (change.kind !== 'create' || change.replace !== true || current === undefined) return
   if (!belongsToAnother(current, access) || isSameOutput(current, change.definition)) return
-  const reason = blockedReason(node, current)
+  const reason = ownerProblem(node, current)
   if (reason !== undefined)
     throw invalidRequest(
       `cannot change the topic or the record of schedule ${change.name}: ${reason}; run \`tidemark schedule adopt ${change.name}\` first`,
@@ -79,8 +79,14 @@ export function authorizeRun(node: Node, schedule: Schedule): boolean {
   return owner === undefined || (!isRevoked(node, owner) && accessOf(node, owner).refusal('write', 'topic', topic) === undefined)
 }
 
-/** The reason why the schedule's runs are skipped, or undefined if its owner is authorized to write them. */
-export function blockedReason(node: Node, { owner, topic }: Schedule): string | undefined {
+/** The reason why the schedule's runs are skipped, or undefined if they are not. */
+export function blockedReason(node: Node, schedule: Schedule): string | undefined {
+  const { topic } = schedule
+  return ownerProblem(node, schedule) ?? (node.view.image.topics.has(topic) ? undefined : `topic ${topic} does not exist`)
+}
+
+/** Returns why the owner may not write the schedule's runs, or undefined if the owner may. */
+export function ownerProblem(node: Node, { owner, topic }: Schedule): string | undefined {
   const block = owner && ownerBlockOf(accessOf(node, owner), isRevoked(node, owner), [['write', 'topic', topic]])
   if (block === undefined) return undefined
   return block.missing === undefined

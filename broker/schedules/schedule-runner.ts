@@ -9,6 +9,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Access } from '../access/access.ts'
 import type { AccessServices } from '../access/services.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
+import { LastingError } from '../limits/lasting-error.ts'
 import { Alarm } from './alarm.ts'
 import { ambiguityOf } from './cron-ambiguity.ts'
 import {
@@ -22,12 +23,17 @@ import {
   type ScheduleDescription,
   type ScheduleStep,
 } from './recurring.ts'
-import { authorizeChange, authorizeRun, blockedReason, checkTakeover, describeSchedule, ownerFor } from './schedule-access.ts'
+import { authorizeChange, authorizeRun, blockedReason, checkTakeover, describeSchedule, ownerFor, ownerProblem } from './schedule-access.ts'
 import { encodeSchedule } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 import { SCHEDULES_MAX } from './shard-limits.ts'
 
-export type ScheduleRunnerDeps = Pick<AccessServices, 'guard' | 'runtime' | 'view'>
+export type ScheduleRunnerDeps = Pick<AccessServices, 'guard' | 'runtime' | 'view'> & { readonly router: { readonly failoverMs: number } }
+
+export interface ScheduleStatus extends Pick<Schedule, 'name' | 'topic'> {
+  /** The error that blocks the schedule's runs. Undefined while it is paused or has no future runs. */
+  readonly error: string | undefined
+}
 
 /** Backoff before runs that could not be stored are retried. */
 const RETRY_MS = 200
@@ -51,6 +57,8 @@ export class ScheduleRunner {
   readonly #broker: ScheduleRunnerDeps
   readonly #host: RunnerHost
   readonly #alarm: Alarm
+  /** The error that keeps due runs from being stored. */
+  readonly #runError: LastingError
   #schedules = new Map<string, Schedule>()
   /** The names of the schedules for which `schedule.blocked` has been logged, because their owner may not write. */
   readonly #blocked = new Set<string>()
@@ -60,6 +68,7 @@ export class ScheduleRunner {
   constructor(broker: ScheduleRunnerDeps, host: RunnerHost) {
     this.#broker = broker
     this.#host = host
+    this.#runError = new LastingError(broker.runtime.clock, broker.router.failoverMs)
     this.#alarm = new Alarm(
       broker.runtime.timers,
       () => host.nowMs(),
@@ -88,6 +97,16 @@ export class ScheduleRunner {
   list(): Iterable<ScheduleDescription> {
     this.#host.checkActive()
     return this.#schedules.values().map((schedule) => describeSchedule(this.#broker, schedule))
+  }
+
+  get statuses(): ScheduleStatus[] {
+    const nowMs = this.#host.nowMs()
+    const runError = this.#runError.blocking && `its run cannot be stored: ${this.#runError.blocking.message}`
+    return Array.from(this.#schedules.values(), (schedule) => {
+      const { name, topic, nextMs } = schedule
+      if (nextMs === undefined) return { name, topic, error: undefined }
+      return { name, topic, error: blockedReason(this.#broker, schedule) ?? (nextMs <= nowMs ? runError : undefined) }
+    })
   }
 
   /** Authorizes and applies a change. Resolves once it is committed, with the updated schedule, or with undefined if it was deleted. */
@@ -155,8 +174,11 @@ export class ScheduleRunner {
       const nowMs = this.#host.nowMs()
       const due = [...this.#schedules.values()].filter(({ nextMs }) => nextMs !== undefined && nextMs <= nowMs)
       await Promise.all(due.map((schedule) => this.#run(schedule, nowMs, nextRun)))
-    } catch (error) {
-      const { code, message } = TidemarkError.from(error)
+      this.#runError.clear()
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      const { code, message } = error
+      this.#runError.failed(error)
       if (!this.#host.isClosed) this.#broker.runtime.log.warn('schedule.held-up', { code, error: message })
     }
     this.#isRunning = false
@@ -197,7 +219,7 @@ export class ScheduleRunner {
   #logStatus(schedule: Schedule): void {
     const { log } = this.#broker.runtime
     const { name, topic, owner } = schedule
-    const reason = blockedReason(this.#broker, schedule)
+    const reason = ownerProblem(this.#broker, schedule)
     if (reason === undefined) {
       if (this.#blocked.delete(name)) log.info('schedule.unblocked', { schedule: name, topic, owner: owner?.principal })
     } else if (!this.#blocked.has(name)) {

@@ -13,7 +13,7 @@ import type { NodeServices } from '../membership/services.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { type FoundRecords, RecordReader } from '../queues/record-reader.ts'
 import { WINDOW_BYTES } from '../records/decode-records.ts'
-import { Dispatcher } from './dispatcher.ts'
+import { type DelayStatus, Dispatcher } from './dispatcher.ts'
 import type { IndexEntry, Position } from './due-index.ts'
 import type { DueRecord, FirstRecords, MoverHost, PartitionMoverDeps } from './partition-mover.ts'
 import type { PendingRecords } from './pending-records.ts'
@@ -88,6 +88,10 @@ export class ScheduleShard implements MoverHost, RunnerHost {
   get earliestDueMs(): number {
     const { restorableTopics } = this.#broker.view.image
     return this.#active?.pending.earliestDueMs((topicId) => restorableTopics.has(topicId)) ?? Number.POSITIVE_INFINITY
+  }
+
+  get blockedTopics(): DelayStatus[] {
+    return this.#active?.dispatcher.blockedTopics ?? []
   }
 
   /** When the next delayed record or schedule is due. Infinity if there is none. */

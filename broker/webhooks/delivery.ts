@@ -9,6 +9,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Access } from '../access/access.ts'
 import { accessOfOwner, isOwnerDeleted } from '../access/owner-access.ts'
 import { groupConfigOf, setPaused } from '../groups/group-config.ts'
+import { LastingError } from '../limits/lasting-error.ts'
 import { ReadLease } from '../limits/read-memory.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { memoryOfJobs } from '../queues/operations/job-search.ts'
@@ -125,7 +126,7 @@ export class Delivery {
   /** The read memory charged for the leased records. */
   readonly #memory: ReadLease
   #inFlight = 0
-  #leaseError = ''
+  readonly #leaseError: LastingError
   /** The minimum number of records to lease next. It grows while the filter rejects all records, to skip them faster. */
   #filterBatch = 1
   /** The earliest monotonic time for the next scan of the backlog for a circuit breaker probe. */
@@ -140,6 +141,7 @@ export class Delivery {
     this.#broker = broker
     this.#endpoint = endpoint
     this.#history = history
+    this.#leaseError = new LastingError(broker.runtime.clock, broker.router.failoverMs)
     this.#memory = new ReadLease(broker.readMemory)
     this.#filter = new Filter(filter)
     this.#worker = { topic, group: name, worker: webhookWorkerId(broker.config.nodeId, broker.runtime.random) }
@@ -167,10 +169,20 @@ export class Delivery {
       passedOver: this.#history.filteredOut,
       givenUp: this.#history.deadLettered,
       underWay: this.#inFlight,
-      trouble: this.#leaseError,
+      trouble: this.#leaseError.last?.message ?? '',
       heldUntilMs: backoffMs > 0 ? clock.now() + backoffMs : 0,
       attempts: this.#history.attempts,
     }
+  }
+
+  /** The error that keeps this node from leasing records, unless it may be part of a failover. */
+  get error(): string | undefined {
+    return this.#leaseError.blocking?.message
+  }
+
+  /** Whether the node is waiting to probe a failing endpoint, or the endpoint has asked for a delay. */
+  get isBackingOff(): boolean {
+    return this.#breaker.backoffMs(this.#broker.runtime.clock.monotonic()) > 0
   }
 
   /** Shortens the circuit breaker's backoff, for the test clock. */
@@ -273,15 +285,17 @@ export class Delivery {
     try {
       if (this.#ownerDeleted !== undefined) throw this.#ownerDeleted
       const context = nodeContext(this.#broker, PURPOSE, { access: this.#access, signal: this.#closed.signal })
-      const jobs = await receiveJobs(context, this.#broker, this.#worker, request, waitMs)
-      this.#leaseError = ''
+      // Do not long-poll after an error, which would otherwise be reported until the poll ends.
+      const jobs = await receiveJobs(context, this.#broker, this.#worker, request, this.#leaseError.last === undefined ? waitMs : 0)
+      this.#leaseError.clear()
       this.#leasedCount += jobs.length
       this.#memory.resize(this.#memory.bytes + memoryOfJobs(jobs))
       this.#leases.keep(jobs)
       return jobs
     } catch (error) {
-      const { code, message } = TidemarkError.from(error)
-      this.#leaseError = message
+      const failure = TidemarkError.from(error)
+      const { code, message } = failure
+      this.#leaseError.failed(failure)
       this.#broker.runtime.log.debug('push.not-taken', { subscription: name, code, error: message })
       await this.#sleep(LEASE_ERROR_BACKOFF_MS)
       return []
@@ -352,6 +366,7 @@ export class Delivery {
       const { status, problem, tookMs } = result
       this.#recordAttempt({ timeMs, partition, offset: record.offset, attempt, status, tookMs, problem })
       if (status === GONE) {
+        this.#history.isGone = true
         await this.#pauseGroup()
         this.#breaker.hold(clock.monotonic(), GONE_BACKOFF_MS)
       } else if (status !== 0 || !leaseLost.aborted) return this.#outcomeOf(job, kind, result)

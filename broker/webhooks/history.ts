@@ -25,6 +25,8 @@ export class WebhookHistory {
   deadLettered = 0
   /** The number of records that did not match the filter. */
   filteredOut = 0
+  /** True if the endpoint has responded with 410 Gone since the webhook was last resumed. */
+  isGone = false
 
   /** The most recent requests, newest first. */
   get attempts(): readonly WebhookAttempt[] {

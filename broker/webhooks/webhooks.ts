@@ -5,12 +5,14 @@
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { groupConfigOf } from '../groups/group-config.ts'
 import type { DeliveryDeps } from './delivery.ts'
 import { Delivery, type WebhookProgress } from './delivery.ts'
 import { Destinations } from './destinations.ts'
 import { Endpoint } from './endpoint.ts'
 import { type WebhookAttempt, WebhookHistory } from './history.ts'
 import { testMessage } from './message.ts'
+import { blockedReason } from './permissions.ts'
 
 /** How long a node that is shutting down waits for the last records to be settled. */
 const SETTLE_MAX_MS = 1000
@@ -20,6 +22,15 @@ export interface NamedProgress {
   readonly name: string
   readonly topic: string
   readonly progress: WebhookProgress
+}
+
+/** The state of a webhook as this node sees it. */
+export interface WebhookStatus {
+  readonly name: string
+  readonly topic: string
+  /** The error that blocks the webhook, or this node's part of it. Undefined while a user has paused it. */
+  readonly error: string | undefined
+  readonly isBackingOff: boolean
 }
 
 export class Webhooks {
@@ -34,13 +45,19 @@ export class Webhooks {
   readonly #histories = new Map<string, WebhookHistory>()
   /** Stopped deliveries that still have unsettled records. */
   readonly #draining = new Map<Delivery, Promise<void>>()
+  /** The errors of the webhooks that this node could not start. */
+  readonly #startErrors = new WeakMap<StoredSubscription, string>()
   readonly #unsubscribe: () => void
 
   constructor(broker: DeliveryDeps) {
     this.#broker = broker
     this.#destinations = new Destinations(broker.config.pushAllow)
     let lastWebhooks: MetadataImage['pushes'] | undefined
-    this.#unsubscribe = broker.view.subscribe((image, { changedPartitions, removedTopics }) => {
+    this.#unsubscribe = broker.view.subscribe((image, { changedPartitions, removedTopics, changedGroups }) => {
+      for (const group of changedGroups) {
+        const history = this.#histories.get(group)
+        if (history !== undefined && !groupConfigOf(image, group).paused) history.isGone = false
+      }
       if (image.pushes === lastWebhooks && changedPartitions.length === 0 && removedTopics.length === 0) return
       lastWebhooks = image.pushes
       this.#reconcile(image)
@@ -51,6 +68,20 @@ export class Webhooks {
   /** This node's statistics for each webhook that it is delivering. */
   get progress(): readonly NamedProgress[] {
     return [...this.#deliveries].map(([name, { webhook, progress }]) => ({ name, topic: webhook.topic, progress }))
+  }
+
+  get statuses(): WebhookStatus[] {
+    const { guard, view } = this.#broker
+    return [...view.image.pushes.values()].map((webhook) => {
+      const { name, topic } = webhook
+      if (groupConfigOf(view.image, name).paused) {
+        const gone = `it was paused because its endpoint responded with 410 Gone; resume it with \`tidemark webhook resume ${name}\``
+        return { name, topic, error: this.#histories.get(name)?.isGone === true ? gone : undefined, isBackingOff: false }
+      }
+      const delivery = this.#deliveries.get(name)
+      const error = blockedReason(guard, view.image, webhook) ?? this.#startErrors.get(webhook) ?? delivery?.error
+      return { name, topic, error, isBackingOff: delivery?.isBackingOff === true }
+    })
   }
 
   /** Shortens the backoffs of the circuit breakers, for the test clock. */
@@ -120,6 +151,7 @@ export class Webhooks {
       this.#deliveries.set(name, new Delivery(this.#broker, { webhook, partitions, endpoint, history }))
     } catch (error) {
       // Log the error and skip this webhook. A newer version may have accepted settings that this version does not support.
+      this.#startErrors.set(webhook, `node ${this.#broker.config.nodeId} cannot start it: ${TidemarkError.from(error).message}`)
       log.warn('push.not-started', { subscription: name, error: TidemarkError.from(error) })
     }
   }

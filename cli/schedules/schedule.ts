@@ -82,7 +82,9 @@ function list(options: GlobalOptions): Promise<void> {
     for (const { name, owner, blocked } of schedules) {
       const problem = blocked === undefined ? undefined : `is blocked: ${blocked}`
       if (owner !== undefined && problem === undefined) continue
-      note(`schedule ${name} ${problem ?? NO_OWNER}; \`tidemark schedule adopt ${name}\` makes you the owner`)
+      const isOwnerProblem = blocked === undefined || blocked.startsWith('its owner')
+      const remedy = isOwnerProblem ? `; \`tidemark schedule adopt ${name}\` makes you the owner` : ''
+      note(`schedule ${name} ${problem ?? NO_OWNER}${remedy}`)
     }
   })
 }

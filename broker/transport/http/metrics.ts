@@ -2,8 +2,8 @@
  * Renders `/metrics` in the Prometheus text format. The counters are plain fields of the components that update them. This file maps those
  * fields to metric names at scrape time, and loads prom-client on the first scrape.
  *
- * Client-supplied values are used as labels only for groups, queues, webhooks, routes, dead-letter topics and partitions with transactions,
- * whose cardinality `limits.group_metrics` bounds. For other per-partition numbers, use `tidemark offsets`.
+ * Client-supplied values are used as labels only for groups, queues, webhooks, routes, schedules, dead-letter topics and partitions with
+ * transactions, whose cardinality `limits.group_metrics` bounds. For other per-partition numbers, use `tidemark offsets`.
  */
 import { hostOf } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -326,6 +326,11 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
     broker.lazyQueues.present === undefined ? '' : await (await import('./queue-metrics.ts')).renderQueueMetrics(broker, isShown)
   const webhooks =
     broker.lazyWebhooks.present === undefined ? '' : (await import('./webhook-metrics.ts')).renderWebhookMetrics(broker, isShown)
+  const scheduler = broker.lazySchedules.present
+  const schedules =
+    scheduler === undefined
+      ? ''
+      : (await import('./schedule-metrics.ts')).renderScheduleMetrics(scheduler, isShown, broker.config.limits.groupMetricsMax)
   const statuses = broker.lazyRoutes.present?.statuses
   const routes = statuses === undefined ? '' : (await import('./route-metrics.ts')).renderRouteMetrics(statuses, isShown)
   const transactions =
@@ -343,7 +348,7 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
     renderDiskMetrics(context, broker),
     renderDeadLetterMetrics(broker, isShown),
   ])
-  const features = [groups, queues, deadLetters, webhooks, routes, transactions, archive]
+  const features = [groups, queues, deadLetters, webhooks, schedules, routes, transactions, archive]
   return [health, nodeMetrics, disk, latency, renderProtocolMetrics(broker), ...features, await processRegistry.metrics()].join('')
 }
 

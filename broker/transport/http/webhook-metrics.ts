@@ -2,6 +2,7 @@
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import type { NamedProgress } from '../../webhooks/webhooks.ts'
+import { blockedLines } from './blocked-metrics.ts'
 import { type Family, familyLines } from './metric-lines.ts'
 
 const FAMILIES: readonly Family<NamedProgress>[] = [
@@ -24,12 +25,16 @@ const FAMILIES: readonly Family<NamedProgress>[] = [
   },
 ]
 
+const BLOCKED = { name: 'tidemark_push_blocked', help: 'Whether an error blocks a webhook: 1 or 0' }
+
 export function renderWebhookMetrics({ lazyWebhooks, config }: Broker, isShown: TopicFilter): string {
+  const max = config.limits.groupMetricsMax
+  const labels = ({ name, topic }: Pick<NamedProgress, 'name' | 'topic'>) => ({ subscription: name, topic })
+  const blocked = blockedLines(BLOCKED, lazyWebhooks.present?.statuses ?? [], { isShown, max }, labels)
   const webhooks = (lazyWebhooks.present?.progress ?? [])
     .filter(({ topic }) => isShown(topic))
     // Failing webhooks come first, so that the limit does not hide them from alerts.
     .sort((a, b) => Number(b.progress.heldUntilMs > 0) - Number(a.progress.heldUntilMs > 0))
-    .slice(0, config.limits.groupMetricsMax)
-  if (webhooks.length === 0) return ''
-  return `${familyLines(FAMILIES, webhooks, ({ name, topic }) => ({ subscription: name, topic })).join('\n')}\n`
+    .slice(0, max)
+  return webhooks.length === 0 ? blocked : `${blocked}${familyLines(FAMILIES, webhooks, labels).join('\n')}\n`
 }

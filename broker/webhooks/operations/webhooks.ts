@@ -21,13 +21,13 @@ import type { JobsDeps } from '../../queues/operations/jobs.ts'
 import { beginAtEnd, retryNow } from '../../queues/operations/jobs.ts'
 import { WEBHOOK_ADMIN_WORKER } from '../../queues/webhook-queues.ts'
 import type { Router } from '../../records/router.ts'
-import { checkGroupUnused, type GroupNameDeps } from '../../routes/group-names.ts'
+import { checkGroupUnused, type GroupNameDeps, precheckGroup } from '../../routes/group-names.ts'
 import type { WebhookProgress } from '../delivery.ts'
 import { Destinations } from '../destinations.ts'
 import { Filter } from '../../../protocol/filter.ts'
 import type { WebhookAttempt } from '../history.ts'
 import { isHeaderName } from '../message.ts'
-import { ownerProblem, webhookPermissions } from '../permissions.ts'
+import { blockedReason, ownerProblem, webhookPermissions } from '../permissions.ts'
 import { FORMER_SECRET_MS, formatSecret, parseSecret } from '../signature.ts'
 import type { Webhooks } from '../webhooks.ts'
 
@@ -168,7 +168,7 @@ export async function validateWebhook(
   const given = secret === '' ? undefined : parseSecret(secret)
   const existing = await findWebhook(broker, name)
   if (existing === undefined) {
-    await checkGroupUnused(broker, 'webhook', name)
+    await precheckGroup(broker, 'webhook', name)
     return { changedHeaders: [], secretChanged: false }
   }
   checkIndirect(context.access, 'read', existing.topic, topicAlias(name))
@@ -289,7 +289,7 @@ export async function listWebhooks(
       subscription: redact(webhook),
       owner: webhook.owner,
       paused: groupConfigOf(image, webhook.name).paused,
-      trouble: image.topics.has(webhook.topic) ? '' : `topic ${webhook.topic} does not exist`,
+      trouble: blockedReason(broker.guard, image, webhook) ?? '',
       nodes: progress.get(webhook.name) ?? [],
     }))
 }

@@ -214,7 +214,10 @@ export interface Schedule {
    * supported owners. Such a schedule writes without a permission check until SCHEDULE_ACTION_ADOPT gives it an owner.
    */
   owner: string;
-  /** Why the schedule is skipping its runs: the owner's permission or credential was revoked. Empty if the schedule is not blocked. */
+  /**
+   * Why the schedule is skipping its runs: the owner's permission or credential was revoked, or the topic does not exist. Empty if the
+   * schedule is not blocked.
+   */
   blocked: string;
   /** `record` is omitted because the caller may not read the topic. */
   recordHidden: boolean;

@@ -1,0 +1,35 @@
+/** Builds the health warnings of routes, webhooks, schedules and delayed records. */
+import type { Access } from '../access/access.ts'
+import type { HealthReason } from './operations/health.ts'
+
+/** How the warnings about one kind of resource are worded, and who may see them. */
+export interface ResourceType<Status> {
+  readonly plural: string
+  /** The command that lists the resources. */
+  readonly command: string
+  /** The subject of a message, such as `route errors`. */
+  subjectOf(status: Status): string
+  mayDescribe(access: Access, status: Status): boolean
+}
+
+/** For each warning code, a function that returns what to say about a resource, such as `is blocked: …`, or undefined if it is fine. */
+export type Problems<Status> = Readonly<Record<string, (status: Status) => string | undefined>>
+
+/** At most one warning for each code, which names one of the affected resources that the caller may describe. */
+export function resourceWarnings<Status>(
+  access: Access,
+  type: ResourceType<Status>,
+  statuses: readonly Status[],
+  problems: Problems<Status>,
+): HealthReason[] {
+  return Object.entries(problems).flatMap(([code, problemOf]) => {
+    const [first, ...others] = statuses.filter((status) => problemOf(status) !== undefined && type.mayDescribe(access, status))
+    if (first === undefined) return []
+    const more = others.length === 0 ? '' : ` (${others.length + 1} ${type.plural} have this warning)`
+    return [{ code, message: `${type.subjectOf(first)} ${problemOf(first)}${more}; see \`${type.command}\`` }]
+  })
+}
+
+export function blockedProblem({ error }: { readonly error: string | undefined }): string | undefined {
+  return error === undefined ? undefined : `is blocked: ${error}`
+}

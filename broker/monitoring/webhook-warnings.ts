@@ -1,0 +1,21 @@
+/** The health warnings for webhooks that are blocked, or whose endpoint keeps failing. */
+import type { Access } from '../access/access.ts'
+import { webhookPermissions } from '../webhooks/permissions.ts'
+import type { WebhookStatus } from '../webhooks/webhooks.ts'
+import type { HealthReason } from './operations/health.ts'
+import { blockedProblem, type ResourceType, resourceWarnings } from './resource-warnings.ts'
+
+const WEBHOOKS: ResourceType<WebhookStatus> = {
+  plural: 'webhooks',
+  command: 'tidemark webhook list',
+  subjectOf: ({ name }) => `webhook ${name}`,
+  mayDescribe: (access, status) => webhookPermissions(status).every(([, type, name]) => access.allows('describe', type, name)),
+}
+
+export function webhookWarnings(access: Access, statuses: readonly WebhookStatus[]): HealthReason[] {
+  return resourceWarnings(access, WEBHOOKS, statuses, {
+    WEBHOOK_BLOCKED: blockedProblem,
+    WEBHOOK_FAILING: ({ isBackingOff }) =>
+      isBackingOff ? 'is backing off, because its endpoint keeps failing or has asked for a delay' : undefined,
+  })
+}
