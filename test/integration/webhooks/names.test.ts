@@ -8,7 +8,7 @@ import { ALLOW_RECEIVERS, Receiver } from './push-support.ts'
 
 /** Acknowledges one job, and returns its value. */
 async function workOnce({ tm }: Deployment, topic: string, group: string): Promise<string | undefined> {
-  for await (const job of tm.queue(topic, { group, start: 'earliest', ordering: 'key' }).receive({ max: 1 })) {
+  for await (const job of tm.queue(topic, { group, start: 'earliest' }).receive({ max: 1, ordering: 'key' })) {
     await job.ack()
     return String(job.value)
   }
