@@ -12,15 +12,21 @@ import {
   CODEC_MASK,
   CONTROL_BIT,
   DELETE_HORIZON_BIT,
+  isTransactional,
   readAttributes,
+  readBaseSequence,
   readBaseTimestamp,
   readMaxTimestamp,
+  readProducerId,
   readRecordCount,
   TRANSACTIONAL_BIT,
   updateChecksum,
   writeInt64,
 } from './batch-header.ts'
 import { codecNumber, compress } from './compression.ts'
+import { NO_SEQUENCE } from './ids.ts'
+
+const NO_TIMESTAMP = -1
 
 /** Returns the batch's delete horizon, the time after which compaction can remove its tombstones. Undefined if the batch has none. */
 export function readDeleteHorizon(batch: Buffer): number | undefined {
@@ -53,15 +59,29 @@ export function withRecords(batch: Buffer, { records, recordCount, maxTimestamp,
   return rewritten
 }
 
-/** Returns an empty copy of the batch, which preserves its offsets, producer sequence and leader epoch. It is not transactional. */
+/**
+ * Returns an empty copy of the batch, which preserves its offsets, producer sequence and leader epoch. It is not transactional.
+ *
+ * A transactional `batch` must be a marker or aborted (see `asPlainBatch`). Its copy has no base timestamp, for `isAbortedOrMarker`.
+ */
 export function withoutRecords(batch: Buffer): Buffer {
   const empty = Buffer.from(batch.subarray(0, BATCH_HEADER_BYTES))
   empty.writeInt32BE(BATCH_HEADER_BYTES - BATCH_LENGTH_OVERHEAD_BYTES, AT.batchLength)
   empty.writeInt16BE(readAttributes(batch) & ~(CODEC_MASK | DELETE_HORIZON_BIT | TRANSACTIONAL_BIT | CONTROL_BIT), AT.attributes)
   empty.writeInt32BE(0, AT.recordCount)
-  writeInt64(empty, readMaxTimestamp(batch), AT.baseTimestamp)
+  writeInt64(empty, isTransactional(readAttributes(batch)) ? NO_TIMESTAMP : readMaxTimestamp(batch), AT.baseTimestamp)
   updateChecksum(empty, 0)
   return empty
+}
+
+/**
+ * Whether this is the empty copy of an aborted batch or of a marker, and not of committed records that compaction has removed. False for an
+ * aborted batch that an older node has emptied, or whose records had no timestamps.
+ */
+export function isAbortedOrMarker(batch: Buffer): boolean {
+  if (readRecordCount(batch) > 0) return false
+  const isMarker = readProducerId(batch) >= 0 && readBaseSequence(batch) === NO_SEQUENCE
+  return isMarker || (readBaseTimestamp(batch) === NO_TIMESTAMP && readMaxTimestamp(batch) !== NO_TIMESTAMP)
 }
 
 /** Returns a copy of a committed batch without the transactional flag, so that readers do not need its marker. */

@@ -10,6 +10,7 @@ import { type ArchiveState, isTiered } from '../../controller/metadata/archives.
 import type { PartitionMetadata } from '../../controller/metadata/image.ts'
 import { minInsyncOf } from '../../controller/metadata/lookup.ts'
 import type { Appended, LogListener, PartitionLog } from '../../log/partition-log.ts'
+import { isTransactionalBatch } from '../../protocol/batch-header.ts'
 import type { StoredMarker } from '../../protocol/control-batch.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
@@ -66,6 +67,8 @@ export class Partition implements LogListener, ParkingPlace {
   #leader: LeaderState | undefined
   #starts: ReplicaStarts = new ReplicaStarts()
   #highWatermark: number
+  /** On the leader, only open and aborted transactions have records at or above this offset. */
+  #acknowledgedEnd = 0
   #isChanging = false
   #resignedEpoch = -1
   #sealedEpoch = -1
@@ -184,6 +187,15 @@ export class Partition implements LogListener, ParkingPlace {
     return Math.min(this.#highWatermark, Math.max(this.#log.logStartOffset, transactions.stableOffset(this.#highWatermark)))
   }
 
+  /**
+   * On the leader, an upper bound on how long an open transaction has hidden records that are committed or not transactional: its age.
+   * 0 if it hides none.
+   */
+  heldBackMs(nowMs: number): number {
+    if (this.stableOffset >= Math.min(this.#acknowledgedEnd, this.#highWatermark)) return 0
+    return Math.max(1, Math.ceil(nowMs - (this.#log.transactions?.oldestOpen?.startedMs ?? nowMs)))
+  }
+
   /** The offset below which every replica has reported all records as fsynced. 0 on a follower. */
   get replicatedBelow(): number {
     return this.#leader?.replicatedOffset(this.#log.flushedOffset) ?? 0
@@ -288,6 +300,7 @@ export class Partition implements LogListener, ParkingPlace {
     if (this.#sealedEpoch === this.leaderEpoch) throw errors.sealed(this.name)
     const appended = this.#log.append(batch, { leaderEpoch: this.leaderEpoch })
     if (!appended.duplicate) {
+      if (!isTransactionalBatch(batch)) this.#acknowledgedEnd = appended.lastOffset + 1
       this.#acks.appended(appended.lastOffset + 1, batch.length)
       if (this.#config.durability === 'none') this.advanced()
     }
@@ -297,6 +310,7 @@ export class Partition implements LogListener, ParkingPlace {
   /** Appends a transaction marker. If this throws a `TidemarkError`, nothing was appended. */
   appendMarker(marker: StoredMarker): void {
     const bytes = this.#log.appendMarker(marker, this.leaderEpoch)
+    if (marker.committed) this.#acknowledgedEnd = this.#log.logEndOffset
     this.#acks.appended(this.#log.logEndOffset, bytes)
     if (this.#config.durability === 'none') this.advanced()
   }
@@ -444,6 +458,7 @@ export class Partition implements LogListener, ParkingPlace {
     if (this.#leader?.leaderEpoch === metadata.leaderEpoch) this.#leader.update(metadata)
     else {
       this.#starts = new ReplicaStarts()
+      this.#acknowledgedEnd = this.#log.logEndOffset
       this.#leader = new LeaderState(this.#host.nodeId, metadata, this.#log.logEndOffset, this.#host)
       // Complete the fetches that were parked in an earlier epoch.
       this.replicaWatchers.notify()

@@ -10,7 +10,8 @@ import { summaryOf } from '../reason.ts'
 import type { Receipt } from '../types.ts'
 import { checkCompacted } from './compacted-topic.ts'
 import { GapCheck } from './gaps.ts'
-import { LogReader, probeTopic } from './log-reader.ts'
+import { LogReader } from './log-reader.ts'
+import { type Probe, probeTopic } from './probe.ts'
 
 const RELOAD_BACKOFF_MAX_MS = 10_000
 /** The time allowed for a load if `delete.retention.ms` is lower. It doubles with each abandoned load, so that one eventually finishes. */
@@ -57,6 +58,8 @@ export class Follower {
   #endBackoff: Deferred<void> | undefined
   /** The number of consecutive loads that became obsolete before they finished. */
   #abandonedCount = 0
+  /** If the topic has grown since the table opened: the ends of its former partitions at the last load. */
+  #formerEnds: Probe['ends'] = []
 
   constructor(parts: FollowerParts) {
     this.#parts = parts
@@ -97,14 +100,28 @@ export class Follower {
   }
 
   /** Resolves when the table has applied a record that this client has just written. */
-  async readBack({ partition, offset }: Receipt, signal: AbortSignal | undefined): Promise<void> {
+  readBack({ partition, offset }: Receipt, signal: AbortSignal | undefined): Promise<void> {
+    const problem = `the record was written to ${this.#parts.topic}-${partition} at offset ${offset}, but the table could not read it`
+    return this.#untilPassed(partition, Number(offset), problem, signal)
+  }
+
+  /** Resolves when the table has applied the records that an open transaction holds back in the partitions from before the topic grew. */
+  async readFormerPartitions(signal: AbortSignal | undefined): Promise<void> {
+    for (const [partition, { heldBack }] of this.#formerEnds.entries()) {
+      if (heldBack === undefined) continue
+      const problem = `the key may have an older record in ${this.#parts.topic}-${partition}, but the table could not read it`
+      await this.#untilPassed(partition, heldBack.endOffset - 1, problem, signal)
+    }
+  }
+
+  async #untilPassed(partition: number, offset: number, problem: string, signal: AbortSignal | undefined): Promise<void> {
     const { client, topic } = this.#parts
     // The produce request may have revealed that the topic has grown or was recreated.
     const info = client.lastKnownTopic(topic) ?? this.info
     this.#reader?.checkMetadata(info)
     if (this.#failure !== undefined) throw withOutcome(this.#failure, 'indeterminate')
     if (signal?.aborted) throw cancelled(signal, 'indeterminate')
-    if (this.#reader?.hasPassed(partition, Number(offset))) return
+    if (this.#reader?.hasPassed(partition, offset)) return
     const waiters = this.#waiters.get(partition) ?? new Set()
     const { promise, resolve, reject } = createDeferred<void>()
     const settle = (error?: TidemarkError): void => {
@@ -114,9 +131,8 @@ export class Follower {
       if (error === undefined) resolve()
       else reject(withOutcome(error, 'indeterminate'))
     }
-    const waiter = { topicId: info.topicId, offset: Number(offset), settle, onAbort: () => settle(cancelled(signal)) }
+    const waiter = { topicId: info.topicId, offset, settle, onAbort: () => settle(cancelled(signal)) }
     const timer = client.runtime.timers.after(client.requestTimeoutMs, () => {
-      const problem = `the record was written to ${topic}-${partition} at offset ${offset}, but the table could not read it`
       settle(new TidemarkError('REQUEST_TIMED_OUT', `${problem} within ${client.requestTimeoutMs} ms; an open transaction may precede it`))
     })
     if (signal !== undefined) observeAbort(signal, waiter)
@@ -154,10 +170,10 @@ export class Follower {
   async #newReader(): Promise<LogReader> {
     const { client, admin, topic, sink } = this.#parts
     const { signal } = this.#stop
-    const fetchRetentionMs = async (): Promise<number> => (await checkCompacted(admin, topic, signal)).deleteRetentionMs
-    const loadTimeMaxMs = Math.max(await fetchRetentionMs(), LOAD_TIME_MIN_MS * 2 ** this.#abandonedCount)
+    const { deleteRetentionMs } = await checkCompacted(admin, topic, signal)
+    const loadTimeMaxMs = Math.max(deleteRetentionMs, LOAD_TIME_MIN_MS * 2 ** this.#abandonedCount)
     const probe = await probeTopic(client, topic, signal)
-    const gaps = new GapCheck(client.runtime.clock, probe, loadTimeMaxMs, fetchRetentionMs)
+    const gaps = new GapCheck(client, probe, loadTimeMaxMs)
     sink.startLoad(probe.ends.length)
     const reader: LogReader = new LogReader(client, probe, {
       signal,
@@ -173,6 +189,10 @@ export class Follower {
 
   async #onLoaded(reader: LogReader): Promise<void> {
     const { client, topic, sink, report } = this.#parts
+    const isSameTopic = this.#reader?.info.topicId.equals(reader.info.topicId) === true
+    const formerCount = isSameTopic ? this.info.partitions.length : 0
+    const hasGrown = formerCount < reader.info.partitions.length
+    this.#formerEnds = reader.initialEnds.slice(0, hasGrown ? formerCount : this.#formerEnds.length)
     this.#reader = reader
     this.#failure = undefined
     this.#abandonedCount = 0

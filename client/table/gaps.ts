@@ -5,60 +5,50 @@
  * Times are wall-clock times, because the monotonic clock stops while the machine is suspended.
  */
 import { readBaseOffset, readLastOffset, readRecordCount } from '../../protocol/batch-header.ts'
-import type { Clock } from '../../runtime/runtime.ts'
+import { isAbortedOrMarker } from '../../protocol/batch-rewrite.ts'
+import { countOffsets } from '../../protocol/offset-gaps.ts'
+import type { ClusterClient } from '../cluster-client.ts'
 import type { FetchedBatch } from '../consumer/partition-fetch.ts'
-
-/** How long a fetched `delete.retention.ms` is used. */
-const RETENTION_AGE_MAX_MS = 1000
-
-interface LoadStart {
-  readonly wallClockMs: number
-  readonly starts: readonly number[]
-  readonly ends: readonly number[]
-}
-
-/** Whether an offset before or within this batch has no record. */
-export function hasGap({ buffer, from }: FetchedBatch): boolean {
-  return readRecordCount(buffer) <= readLastOffset(buffer) - Math.min(from, readBaseOffset(buffer))
-}
+import type { Probe } from './probe.ts'
 
 export class GapCheck {
-  readonly #clock: Clock
-  readonly #fetchRetentionMs: () => Promise<number>
+  readonly #client: ClusterClient
+  readonly #initial: Probe
   readonly #loadDeadlineMs: number
   /** The partitions that have not yet been read up to their high watermark. */
   readonly #loading: Set<number>
-  /** Every record that the table has not read was written after this time. */
-  #confirmedMs: number
-  #retention = { ms: 0, fetchedMs: Number.NEGATIVE_INFINITY }
 
-  constructor(clock: Clock, { wallClockMs, starts, ends }: LoadStart, loadTimeMaxMs: number, fetchRetentionMs: () => Promise<number>) {
-    this.#clock = clock
-    this.#fetchRetentionMs = fetchRetentionMs
+  constructor(client: ClusterClient, initial: Probe, loadTimeMaxMs: number) {
+    const { wallClockMs, starts, ends } = initial
+    this.#client = client
+    this.#initial = initial
     this.#loadDeadlineMs = wallClockMs + loadTimeMaxMs
-    this.#loading = new Set(starts.keys().filter((partition) => starts[partition] !== ends[partition]))
-    this.#confirmedMs = wallClockMs
+    this.#loading = new Set(starts.keys().filter((partition) => starts[partition] !== ends[partition]?.offset))
   }
 
   caughtUp(partition: number): void {
     this.#loading.delete(partition)
   }
 
-  /** Records that the table has read everything that was in the log at `wallClockMs`. */
-  confirm(wallClockMs: number): void {
-    this.#confirmedMs = wallClockMs
+  /** Whether compaction may have removed a tombstone, before or within this batch, whose key the table has read. */
+  mayHideTombstone(partition: number, batch: FetchedBatch): boolean {
+    if (!this.#isCompacted(partition, batch)) return false
+    // Compaction has overtaken the table. That is rare enough to justify a reload, whatever the settings are.
+    if (!this.#loading.has(partition)) return true
+    // Gaps are normal during a load. If the load has read a record, the retention period of its tombstone began after the load did. That
+    // holds only within one replica, because each compacts on its own schedule.
+    const { info } = this.#initial
+    const leader = this.#client.lastKnownTopic(info.name)?.partitions[partition]
+    return leader?.leaderEpoch !== info.partitions[partition]?.leaderEpoch || this.#client.runtime.clock.now() > this.#loadDeadlineMs
   }
 
-  /** Judges a batch for which `hasGap` is true. */
-  async mayHideTombstone(partition: number, { buffer, from }: FetchedBatch): Promise<boolean> {
-    const nowMs = this.#clock.now()
-    // Gaps are normal during a load. If the load has read a record, the retention period of its tombstone began after the load did.
-    if (this.#loading.has(partition)) return nowMs > this.#loadDeadlineMs
-    // Compaction has overtaken the table. That is rare enough to justify a reload, whatever the settings are.
-    if (readBaseOffset(buffer) > from || readRecordCount(buffer) > 0) return true
-    // An empty batch is usually a transaction marker or an aborted batch, but compaction leaves batches that look the same.
-    if (Math.abs(nowMs - this.#retention.fetchedMs) > RETENTION_AGE_MAX_MS)
-      this.#retention = { ms: await this.#fetchRetentionMs(), fetchedMs: nowMs }
-    return nowMs - this.#confirmedMs >= this.#retention.ms
+  /**
+   * Whether an offset before or within this batch may have had a committed record, and has none now. Only the restores from before the load
+   * explain a gap, because a later one may have lost records that the table has read.
+   */
+  #isCompacted(partition: number, { buffer, from }: FetchedBatch): boolean {
+    const [baseOffset, endOffset] = [readBaseOffset(buffer), readLastOffset(buffer) + 1]
+    const offsetCount = countOffsets(this.#initial.ends[partition]?.gaps, Math.min(from, baseOffset), endOffset)
+    return offsetCount > (isAbortedOrMarker(buffer) ? endOffset - baseOffset : readRecordCount(buffer))
   }
 }

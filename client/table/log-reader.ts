@@ -16,9 +16,9 @@ import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { Fetcher } from '../consumer/fetcher.ts'
 import { PartitionFetch } from '../consumer/partition-fetch.ts'
-import { EARLIEST, LATEST, listOffsets } from '../consumer/positions.ts'
 import { readingSettings } from '../consumer/settings.ts'
-import { type GapCheck, hasGap } from './gaps.ts'
+import type { GapCheck } from './gaps.ts'
+import { completeAsOf, type Probe, probeTopic } from './probe.ts'
 
 /** The interval between probes, which fetch the topic's metadata and offsets. */
 export const PROBE_INTERVAL_MS = 5000
@@ -32,17 +32,6 @@ const STALL_TIMEOUT_MS = 120_000
 /** Fetch errors which mean that the positions do not apply to the current log. */
 const POSITION_ERRORS: ReadonlySet<ErrorCode> = new Set(['OFFSET_OUT_OF_RANGE', 'LOG_TRUNCATED', 'UNKNOWN_TOPIC_ID', 'UNKNOWN_PARTITION'])
 
-/** The state of a topic, as requested at the monotonic time `atMs`. The offsets are indexed by partition. */
-export interface Probe {
-  readonly atMs: number
-  /** The same moment on the wall clock. */
-  readonly wallClockMs: number
-  readonly info: TopicInfo
-  readonly starts: readonly number[]
-  /** The last stable offsets. */
-  readonly ends: readonly number[]
-}
-
 export interface LogReaderOptions {
   readonly signal: AbortSignal
   readonly gaps: GapCheck
@@ -51,16 +40,6 @@ export interface LogReaderOptions {
   advanced(partition: number): void
   /** Called when the topic's offsets could not be fetched within the request timeout. Reading continues. */
   retrying(error: TidemarkError): void
-}
-
-export async function probeTopic(client: ClusterClient, topic: string, signal: AbortSignal): Promise<Probe> {
-  const [atMs, wallClockMs] = [client.runtime.clock.monotonic(), client.runtime.clock.now()]
-  const info = await untilAborted(client.refresh(topic), signal)
-  const partitions = info.partitions.map((_, partition) => ({ topic, partition }))
-  const offsets = async (target: typeof LATEST): Promise<number[]> =>
-    (await listOffsets(client, partitions, target, signal)).map((offset) => offset ?? 0)
-  const [starts, ends] = await Promise.all([offsets(EARLIEST), offsets(LATEST)])
-  return { atMs, wallClockMs, info, starts, ends }
 }
 
 export class LogReader {
@@ -82,6 +61,8 @@ export class LogReader {
   #nextProbe: { readonly timer: Timer; readonly delayMs: number } | undefined
   /** The monotonic time at which the last reached probe was requested. */
   #confirmedMs = Number.NEGATIVE_INFINITY
+  /** Every record that was acknowledged before this monotonic time has been read. An open transaction keeps it below `#confirmedMs`. */
+  #completeMs = Number.NEGATIVE_INFINITY
   #fetchErrorMs = Number.NEGATIVE_INFINITY
   #progressMs: number
 
@@ -123,10 +104,14 @@ export class LogReader {
     return this.#initial.info
   }
 
-  /** Whether the reader has reached the end offsets of a recent probe, and no fetch has failed since that probe. */
+  /** The end of each partition when reading started. */
+  get initialEnds(): Probe['ends'] {
+    return this.#initial.ends
+  }
+
+  /** Whether the reader has read all records except recent ones, and no fetch has failed since the probe that confirmed it. */
   get isCurrent(): boolean {
-    const isRecent = this.#client.runtime.clock.monotonic() - this.#confirmedMs <= CONFIRMATION_MS
-    return isRecent && this.#confirmedMs >= this.#fetchErrorMs && !this.#isEnding
+    return this.#isConfirmed && this.#isRecent(this.#completeMs) && !this.#isEnding
   }
 
   /** Whether the record at `offset` has been applied, or was skipped because it is no longer in the log. */
@@ -162,6 +147,14 @@ export class LogReader {
     return this.#isObsolete || this.#failure !== undefined || this.#stop.signal.aborted
   }
 
+  get #isConfirmed(): boolean {
+    return this.#isRecent(this.#confirmedMs) && this.#confirmedMs >= this.#fetchErrorMs
+  }
+
+  #isRecent(timeMs: number): boolean {
+    return this.#client.runtime.clock.monotonic() - timeMs <= CONFIRMATION_MS
+  }
+
   async #readUntil(isDone: () => boolean): Promise<void> {
     for (;;) {
       if (this.#stop.signal.aborted) throw cancelled(this.#stop.signal)
@@ -192,7 +185,7 @@ export class LogReader {
       return
     }
     const { gaps } = this.#options
-    if (hasGap(batch) && (await gaps.mayHideTombstone(partition.partition, batch))) {
+    if (gaps.mayHideTombstone(partition.partition, batch)) {
       this.#becomeObsolete()
       return
     }
@@ -200,6 +193,10 @@ export class LogReader {
     partition.advancePast(readLastOffset(batch.buffer))
     if (partition.position >= partition.highWatermark) gaps.caughtUp(partition.partition)
     this.#progressMs = this.#client.runtime.clock.monotonic()
+    // A transaction that has held the table back for long has ended. Do not wait for the next probe to become current.
+    const { atMs, ends } = this.#latestProbe
+    const { offset = 0, heldBack } = ends[partition.partition] ?? {}
+    if (heldBack !== undefined && partition.position > offset && atMs - heldBack.sinceMs > PROBE_INTERVAL_MS) this.#probeSoon()
     this.#options.advanced(partition.partition)
   }
 
@@ -233,12 +230,12 @@ export class LogReader {
 
   #confirmIfReached(): void {
     const probe = this.#pendingProbe
-    if (probe === undefined || this.#partitions.some(({ partition, position }) => position < (probe.ends[partition] as number))) return
+    if (probe === undefined || this.#partitions.some(({ partition, position }) => position < (probe.ends[partition]?.offset ?? 0))) return
     this.#confirmedMs = probe.atMs
-    this.#options.gaps.confirm(probe.wallClockMs)
+    this.#completeMs = Math.max(this.#completeMs, completeAsOf(probe))
     this.#pendingProbe = probe === this.#latestProbe ? undefined : this.#latestProbe
     if (this.#pendingProbe !== undefined) this.#confirmIfReached()
-    else if (!this.isCurrent) this.#probeSoon()
+    else if (!this.#isConfirmed) this.#probeSoon()
   }
 
   #scheduleProbe(delayMs: number): void {
@@ -254,7 +251,7 @@ export class LogReader {
     this.#nextProbe = undefined
     let isAnswered = false
     try {
-      this.#onProbe(await probeTopic(this.#client, this.info.name, this.#stop.signal))
+      this.#onProbe(await probeTopic(this.#client, this.info.name, this.#stop.signal, this.#latestProbe))
       isAnswered = true
     } catch (caught) {
       const error = TidemarkError.from(caught)

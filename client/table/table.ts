@@ -88,7 +88,8 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
 
   /**
    * True if the table is receiving updates and is at most 15 s behind the topic. False while a partition is unreachable, during a reload,
-   * after an error that interrupts reading, and after `close`. The table then still returns its last known contents.
+   * after an error that interrupts reading, while an open transaction holds it back for longer, and after `close`. The table then still
+   * returns its last known contents.
    */
   get isCurrent(): boolean {
     return this.#follower.isCurrent

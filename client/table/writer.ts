@@ -41,6 +41,7 @@ export class TableWriter {
   /** Writes a tombstone to the key's partition, and to every other partition that has a version of the key. */
   delete(id: string, options: TableWriteOptions): Promise<void> {
     return this.#enqueue(id, options, async () => {
+      await this.#parts.follower.readFormerPartitions(options.signal)
       const home = this.#partitionOf(id)
       const partitions = this.#parts.versionsOf(id).map(({ partition }) => partition)
       if (!partitions.includes(home)) partitions.push(home)

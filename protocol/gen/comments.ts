@@ -169,6 +169,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.PartitionOffset.high_watermark": "The partition's high watermark. Set only if the partition has had transactions.",
  "tidemark.v1.PartitionOffset.record_count": "For `at_offset` in a partition that has had transactions: the number of readable records from that offset on. It is exact for at least the first 256 KiB. Beyond them, markers and aborted records are counted too.",
  "tidemark.v1.PartitionOffset.gaps": "Set for the latest offset of a partition in which a restore has skipped offsets.",
+ "tidemark.v1.PartitionOffset.held_back_ms": "For the latest offset of a partition that has had transactions: an upper bound on how long an open transaction has held back acknowledged records of other producers, in milliseconds. 0 if it holds back none. Older nodes omit it.",
  "tidemark.v1.OffsetGaps": "The offsets that restores have skipped in a partition. They have no records, so subtract them when counting records.",
  "tidemark.v1.OffsetGaps.ranges": "In ascending order, and never adjacent. They can be below the log start offset.",
  "tidemark.v1.OffsetGap": "A range of skipped offsets.",

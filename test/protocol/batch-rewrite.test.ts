@@ -1,9 +1,19 @@
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { AT, isChecksumValid, patchBatch, readBatchHeader, stampAppendTime, validateProducedBatch } from '../../protocol/batch-header.ts'
+import {
+  AT,
+  isChecksumValid,
+  patchBatch,
+  readBatchHeader,
+  stampAppendTime,
+  TRANSACTIONAL_BIT,
+  validateProducedBatch,
+  writeInt64,
+} from '../../protocol/batch-header.ts'
 import { readRecords } from '../../protocol/batch-reader.ts'
-import { readDeleteHorizon, withoutRecords, withRecords } from '../../protocol/batch-rewrite.ts'
+import { asPlainBatch, isAbortedOrMarker, readDeleteHorizon, withoutRecords, withRecords } from '../../protocol/batch-rewrite.ts'
+import { buildMarker } from '../../protocol/control-batch.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { RecordCursor } from '../../protocol/record-cursor.ts'
 
@@ -140,6 +150,16 @@ describe('a batch rewritten with fewer records', () => {
     expect(isChecksumValid(empty)).toBe(true)
     expect(await readRecords(empty)).toEqual([])
     expect(isChecksumValid(batch)).toBe(true)
+  })
+
+  it('distinguishes an emptied aborted batch or marker from emptied committed records', () => {
+    const transactional = fourRecords()
+    transactional.writeInt16BE(TRANSACTIONAL_BIT, AT.attributes)
+    const marker = buildMarker({ producerId: 7, epoch: 0, number: 1, committed: true }, T)
+    const untimed = fourRecords()
+    writeInt64(untimed, -1, AT.maxTimestamp)
+    const emptied = [transactional, marker, asPlainBatch(transactional), untimed].map(withoutRecords)
+    expect(emptied.map(isAbortedOrMarker)).toEqual([true, true, false, false])
   })
 
   it('keeps the log append time flag', () => {

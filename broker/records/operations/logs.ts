@@ -15,7 +15,7 @@ import type { PartitionServices } from '../../partitions/services.ts'
 import type { OffsetLookups } from '../offset-lookups.ts'
 import type { LogView, TransactionalLookups } from '../transactional-lookups.ts'
 
-export type LogsDeps = Pick<PartitionServices, 'audit' | 'catchUp' | 'checkServing' | 'config' | 'partitions' | 'runtime'> & {
+export type LogsDeps = Pick<PartitionServices, 'audit' | 'catchUp' | 'checkServing' | 'config' | 'partitions' | 'runtime' | 'time'> & {
   readonly offsetLookups: OffsetLookups
 }
 
@@ -78,6 +78,8 @@ export interface ListOffsetsResult {
   readonly recordCount?: number | undefined
   /** For `latest`: the offsets that restores have skipped. */
   readonly gaps?: Partition['gaps']
+  /** For `latest` in a partition that has had transactions. See `Partition.heldBackMs`. */
+  readonly heldBackMs?: number | undefined
 }
 
 export interface DeleteRecordsPartition {
@@ -146,16 +148,22 @@ export async function findOffsets(broker: LogsDeps, partitions: readonly ListOff
   )
 }
 
-type Found = Pick<ListOffsetsResult, 'found' | 'highWatermark' | 'recordCount' | 'gaps'>
+type Found = Pick<ListOffsetsResult, 'found' | 'highWatermark' | 'recordCount' | 'gaps' | 'heldBackMs'>
 
-async function findOffset({ offsetLookups }: LogsDeps, partition: Partition, target: OffsetTarget, isUncommitted: boolean): Promise<Found> {
+async function findOffset(
+  { offsetLookups, time }: LogsDeps,
+  partition: Partition,
+  target: OffsetTarget,
+  isUncommitted: boolean,
+): Promise<Found> {
   const { records: log, highWatermark, gaps } = partition
   if (target.kind === 'earliest') return atOffset(log.logStartOffset)
   partition.checkWatermarkKnown()
   if (target.kind === 'unknown') throw new TidemarkError('INVALID_REQUEST', `unknown offset position ${target.name}`)
   if (log.transactions !== undefined) {
     const view = { partition, isUncommitted, endOffset: isUncommitted ? highWatermark : partition.stableOffset }
-    if (target.kind === 'latest') return { highWatermark, gaps, ...atOffset(view.endOffset) }
+    if (target.kind === 'latest')
+      return { highWatermark, gaps, heldBackMs: partition.heldBackMs(time.atMost()), ...atOffset(view.endOffset) }
     return { highWatermark, ...(await findAmongTransactions(await offsetLookups.transactional.load(), view, target)) }
   }
   switch (target.kind) {

@@ -2,8 +2,10 @@
 import { beforeAll, expect, it } from 'vitest'
 import { CONFIRMATION_MS } from '../../../client/table/log-reader.ts'
 import { codeOf } from '../../client/support.ts'
+import { NEVER_MS } from '../../support/timeouts.ts'
+import { Bucket } from '../archive/archive-support.ts'
 import { Deployment } from '../topologies.ts'
-import { compactedTopic, contentsOf, ControlledClient, eventsOf, produce, type Strings } from './table-support.ts'
+import { compactedTopic, contentsOf, ControlledClient, eventsOf, openTransaction, produce, type Strings } from './table-support.ts'
 
 const EAGER = { 'segment.ms': '1s', 'min.cleanable.dirty.ratio': '0', 'delete.retention.ms': '0ms', 'file.delete.delay.ms': '0ms' }
 
@@ -14,13 +16,20 @@ beforeAll(async () => {
 })
 
 /** Advances the node's clock until compaction has removed every record of `key`, including its tombstone. */
-async function untilCompactedAway({ name }: Strings, key: string): Promise<void> {
+async function untilCompactedAway({ name }: Strings, key: string, { entry, tm } = cluster): Promise<void> {
   const hasKey = async (): Promise<boolean> => {
-    cluster.entry.aheadMs += 2000
-    const messages = await Array.fromAsync(cluster.tm.consumer(name, { start: 'earliest', end: 'now' }))
+    entry.aheadMs += 2000
+    const messages = await Array.fromAsync(tm.consumer(name, { start: 'earliest', end: 'now' }))
     return messages.some((message) => String(message.key) === key)
   }
   await expect.poll(hasKey).toBe(false)
+}
+
+/** A client whose clock advances by 2 s with each fetch response. */
+function slowClient(deployment: Deployment): ControlledClient {
+  const client = new ControlledClient(deployment)
+  client.onFetched = () => void (client.aheadMs += 2000)
+  return client
 }
 
 it('is not current while the cluster is unreachable, and catches up afterwards', async () => {
@@ -110,6 +119,85 @@ it('restarts a load that was interrupted for longer than delete.retention.ms', a
   client.reconnect()
   const table = await opening
   expect([table.size, table.has('deleted')]).toEqual([2, false])
+})
+
+it('restarts a load that continues in another leader epoch, because that log may have been compacted earlier', async () => {
+  const own = await Deployment.open({ settings: { retentionCheckMs: 20, compactionCheckMs: NEVER_MS } })
+  const Flags = await compactedTopic(own, 'replaced', 1, { ...EAGER, 'delete.retention.ms': '1d' })
+  await produce(own.tm, Flags, { deleted: '1' })
+  for (let n = 0; n < 2; n++) await produce(own.tm, Flags, { [`k${n}`]: 'x'.repeat(200_000) })
+  await produce(own.tm, Flags, { deleted: null })
+  const client = new ControlledClient(own)
+  const interrupted = Promise.withResolvers<void>()
+  client.onFetched = () => {
+    client.onFetched = () => {}
+    client.disconnect()
+    interrupted.resolve()
+  }
+  const opening = client.tm.table(Flags)
+  await interrupted.promise
+  await own.tm.admin.alterConfigs(Flags, { set: { 'delete.retention.ms': '0ms' } })
+  await own.restart(() => Object.assign(own.entry.settings, { compactionCheckMs: 20 }))
+  await untilCompactedAway(Flags, 'deleted', own)
+  client.reconnect()
+  expect([...(await opening).keys()].sort()).toEqual(['k0', 'k1'])
+})
+
+it('reloads for a tombstone that compaction removed from a committed transaction, which leaves an empty batch and a marker', async () => {
+  const Flags = await compactedTopic(cluster, 'emptied-transaction', 2, EAGER)
+  await cluster.tm.producer().send(Flags, { key: 'deleted', value: '1', partition: 0 })
+  const client = new ControlledClient(cluster)
+  const table = await client.tm.table(Flags)
+  client.disconnect()
+  await cluster.tm.transaction(async (tx) => {
+    for (const partition of [0, 1]) await tx.send(Flags, { key: 'deleted', value: null, partition })
+  })
+  await untilCompactedAway(Flags, 'deleted')
+  client.reconnect()
+  await expect.poll(() => [table.isCurrent, table.size]).toEqual([true, 0])
+})
+
+it('reloads for an empty batch if the topic inherits a short delete.retention.ms', async ({ onTestFinished }) => {
+  const { 'delete.retention.ms': retention, ...configs } = EAGER
+  await cluster.tm.admin.alterClusterConfigs({ set: { 'delete.retention.ms': retention } })
+  onTestFinished(() => cluster.tm.admin.alterClusterConfigs({ reset: ['delete.retention.ms'] }))
+  const Flags = await compactedTopic(cluster, 'inherited', 1, configs)
+  await produce(cluster.tm, Flags, { deleted: '1' })
+  const client = new ControlledClient(cluster)
+  const table = await client.tm.table(Flags)
+  client.disconnect()
+  await produce(cluster.tm, Flags, { deleted: null })
+  await untilCompactedAway(Flags, 'deleted')
+  client.reconnect()
+  await expect.poll(() => [table.isCurrent, table.size]).toEqual([true, 0])
+})
+
+it('does not reload for markers and aborted batches, however short delete.retention.ms is', async () => {
+  const Flags = await compactedTopic(cluster, 'markers', 1, { 'delete.retention.ms': '0ms' })
+  const client = new ControlledClient(cluster)
+  const live = await client.tm.table(Flags)
+  await (await openTransaction(cluster.tm, Flags, 'committed')).commit()
+  await (await openTransaction(cluster.tm, Flags, 'aborted')).abort()
+  await live.set('last', '1')
+  const slow = slowClient(cluster)
+  for (const table of [live, await slow.tm.table(Flags)]) expect(contentsOf(table)).toEqual({ committed: 'tx', last: '1' })
+  expect([client.fetchStreamCount, slow.fetchStreamCount]).toEqual([1, 1])
+})
+
+it('does not restart a slow load for the offsets that a restore has skipped', async () => {
+  const options = new Bucket().options()
+  const lost = await Deployment.open(options)
+  const Flags = await compactedTopic(lost, 'restored', 1, { 'delete.retention.ms': '0ms' })
+  await produce(lost.tm, Flags, { old: '1' })
+  const { takenAt } = await lost.tm.admin.archive.createPoint()
+  const { clusterId } = await lost.tm.admin.describeCluster()
+  await lost.tm.close()
+  await lost.entry.discard()
+  const restored = await Deployment.open(options)
+  await restored.tm.admin.archive.restoreCluster({ cluster: clusterId, until: takenAt })
+  await produce(restored.tm, Flags, { new: '1' })
+  const slow = slowClient(restored)
+  expect([contentsOf(await slow.tm.table(Flags)), slow.fetchStreamCount]).toEqual([{ old: '1', new: '1' }, 1])
 })
 
 it.each(['behind', 'beyond'])('drops the keys of records that were deleted %s its position', async (where) => {

@@ -1,4 +1,6 @@
 /** Helpers for table tests: compacted topics, event recording, and a client whose network the test controls. */
+import kafkajs from 'kafkajs'
+import { expect, onTestFinished } from 'vitest'
 import { withAuthentication } from '../../../client/auth/authenticated-transport.ts'
 import { ClusterClient } from '../../../client/cluster-client.ts'
 import { Tidemark } from '../../../client/connect.ts'
@@ -10,6 +12,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { nodeClock, nodeRandom, nodeTimers } from '../../../runtime/node.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import { clients } from '../cluster-support.ts'
+import { authority } from '../tls-support.ts'
 import type { Deployment } from '../topologies.ts'
 
 export const COMPACT = { 'cleanup.policy': 'compact' }
@@ -32,6 +35,49 @@ export function produce(tm: Tidemark, to: Strings, values: Readonly<Record<strin
   )
 }
 
+/** Starts a transaction, and resolves once its record is in partition 0. */
+export async function openTransaction(
+  tm: Tidemark,
+  to: Strings,
+  key: string,
+): Promise<{ commit(): Promise<void>; abort(): Promise<void> }> {
+  const end = async (): Promise<bigint> => (await tm.admin.offsets(to))[0]?.highWatermark ?? 0n
+  const before = await end()
+  const decision = Promise.withResolvers<void>()
+  const ended = tm.transaction(
+    async (tx) => void (await Promise.all([tx.send(to, { key, value: 'tx', partition: 0 }), decision.promise])),
+    {
+      bufferBytes: 1,
+    },
+  )
+  await expect.poll(end).toBeGreaterThan(before)
+  return {
+    async commit() {
+      decision.resolve()
+      await ended
+    },
+    async abort() {
+      decision.reject(new Error('aborted'))
+      await expect(ended).rejects.toThrow('aborted')
+    },
+  }
+}
+
+/** A connected kafkajs producer with the partitioner of the Java client. */
+export async function kafkaProducer({ nodes, user }: Deployment, options: kafkajs.ProducerConfig = {}): Promise<kafkajs.Producer> {
+  const kafka = new kafkajs.Kafka({
+    brokers: nodes.map(({ address }) => address),
+    logLevel: kafkajs.logLevel.NOTHING,
+    connectionTimeout: 30_000,
+    ...(user && { ssl: { ca: [authority.cert] }, sasl: { mechanism: 'plain', username: 'token', password: user.token } }),
+  })
+  const retry = { retries: 60, initialRetryTime: 20, maxRetryTime: 500 }
+  const producer = kafka.producer({ createPartitioner: kafkajs.Partitioners.DefaultPartitioner, retry, ...options })
+  onTestFinished(() => producer.disconnect())
+  await producer.connect()
+  return producer
+}
+
 export function contentsOf<V>(table: Iterable<[string, V]>): Record<string, V> {
   return Object.fromEntries(table)
 }
@@ -49,6 +95,8 @@ export class ControlledClient {
   readonly tm: Tidemark
   /** The number of fetch streams opened so far. Each load of a table opens one to each leader. */
   fetchStreamCount = 0
+  /** The number of ListOffsets requests so far. */
+  lookupCount = 0
   aheadMs = 0
   readBackTimeoutMs = REQUEST_TIMEOUT_MS
   /** While true, fetch responses are dropped without an error. */
@@ -80,6 +128,11 @@ export class ControlledClient {
     for (const breakStream of this.#breakStreams) breakStream()
   }
 
+  /** Resolves when a probe that started after this call has ended. A probe sends two requests to each of at most three leaders. */
+  async untilProbed(): Promise<void> {
+    await expect.poll(() => this.lookupCount).toBeGreaterThan(this.lookupCount + 12)
+  }
+
   reconnect(): void {
     this.#isDisconnected = false
   }
@@ -87,7 +140,10 @@ export class ControlledClient {
   #control(connection: Connection): Connection {
     const unreachable = new TidemarkError('UNAVAILABLE', 'the test has disconnected the client')
     return {
-      call: (name, request, options) => (this.#isDisconnected ? Promise.reject(unreachable) : connection.call(name, request, options)),
+      call: (name, request, options) => {
+        if (name === 'listOffsets') this.lookupCount++
+        return this.#isDisconnected ? Promise.reject(unreachable) : connection.call(name, request, options)
+      },
       openProduce: (events, authorization) => connection.openProduce(events, authorization),
       openWork: (events, authorization) => connection.openWork(events, authorization),
       openFetch: (events, authorization) => {

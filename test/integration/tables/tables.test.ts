@@ -1,30 +1,9 @@
 /** Tables on one node and on a secured cluster. */
 import { beforeAll, describe, expect, it } from 'vitest'
-import { json, type Tidemark, topic } from '../../../client/index.ts'
+import { json, topic } from '../../../client/index.ts'
 import { failureOf } from '../../client/support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
-import { compactedTopic, contentsOf, ControlledClient, eventsOf, produce, type Strings } from './table-support.ts'
-
-/** Starts a transaction, and resolves once its record is in the log. */
-async function openTransaction(tm: Tidemark, to: Strings, key: string): Promise<{ commit(): Promise<void>; abort(): Promise<void> }> {
-  const end = async (): Promise<bigint> => (await tm.admin.offsets(to))[0]?.highWatermark ?? 0n
-  const before = await end()
-  const decision = Promise.withResolvers<void>()
-  const ended = tm.transaction(async (tx) => void (await Promise.all([tx.send(to, { key, value: 'tx' }), decision.promise])), {
-    bufferBytes: 1,
-  })
-  await expect.poll(end).toBeGreaterThan(before)
-  return {
-    async commit() {
-      decision.resolve()
-      await ended
-    },
-    async abort() {
-      decision.reject(new Error('aborted'))
-      await expect(ended).rejects.toThrow('aborted')
-    },
-  }
-}
+import { compactedTopic, contentsOf, ControlledClient, eventsOf, openTransaction, produce } from './table-support.ts'
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   let cluster: Deployment

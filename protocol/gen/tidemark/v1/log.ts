@@ -281,7 +281,14 @@ export interface PartitionOffset {
     | number
     | undefined;
   /** Set for the latest offset of a partition in which a restore has skipped offsets. */
-  gaps?: OffsetGaps | undefined;
+  gaps?:
+    | OffsetGaps
+    | undefined;
+  /**
+   * For the latest offset of a partition that has had transactions: an upper bound on how long an open transaction has held back
+   * acknowledged records of other producers, in milliseconds. 0 if it holds back none. Older nodes omit it.
+   */
+  heldBackMs?: number | undefined;
 }
 
 /** The offsets that restores have skipped in a partition. They have no records, so subtract them when counting records. */
@@ -1886,6 +1893,7 @@ function createBasePartitionOffset(): PartitionOffset {
     highWatermark: undefined,
     recordCount: undefined,
     gaps: undefined,
+    heldBackMs: undefined,
   };
 }
 
@@ -1920,6 +1928,9 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
     }
     if (message.gaps !== undefined) {
       OffsetGaps.encode(message.gaps, writer.uint32(82).fork()).join();
+    }
+    if (message.heldBackMs !== undefined) {
+      writer.uint32(88).uint64(message.heldBackMs);
     }
     return writer;
   },
@@ -2017,6 +2028,14 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
             message.gaps = OffsetGaps.decode(reader, reader.uint32());
             continue;
           }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.heldBackMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2048,6 +2067,7 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
     message.gaps = (object.gaps !== undefined && object.gaps !== null)
       ? OffsetGaps.fromPartial(object.gaps)
       : undefined;
+    message.heldBackMs = object.heldBackMs ?? undefined;
     return message;
   },
 };

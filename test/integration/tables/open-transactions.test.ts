@@ -1,0 +1,99 @@
+/** Tables whose topic has an open transaction, which holds back the later records of its partition. */
+import type { Transaction } from 'kafkajs'
+import { describe, expect, it } from 'vitest'
+import { CONFIRMATION_MS } from '../../../client/table/log-reader.ts'
+import { partitionForKey } from '../../../protocol/partitioner.ts'
+import { failureOf } from '../../client/support.ts'
+import { type Deployment, TOPOLOGIES } from '../topologies.ts'
+import { compactedTopic, ControlledClient, kafkaProducer, produce, type Strings } from './table-support.ts'
+
+const SETTINGS = { transactions: { timeoutMaxMs: 900_000, statePartitions: 1 } }
+
+/** Opens a transaction in partition 0. It is a Kafka transaction, because that stays open without heartbeats. */
+async function openTransaction(cluster: Deployment, { name }: Strings, key: string): Promise<Transaction> {
+  if (cluster.user !== undefined)
+    await cluster.admin.admin.rules.add([{ user: cluster.user.name, operation: 'write', transactionalId: key }])
+  await cluster.untilInSync()
+  const transaction = await (await kafkaProducer(cluster, { transactionalId: key, transactionTimeout: 900_000 })).transaction()
+  await transaction.send({ topic: name, messages: [{ key, value: 'tx', partition: 0 }] })
+  return transaction
+}
+
+/** Advances the clocks of the nodes and of a client that has a table, and waits for the table's next probe. */
+async function advance({ nodes }: Deployment, client: ControlledClient, ms: number): Promise<void> {
+  for (const clock of [...nodes, client]) clock.aheadMs += ms
+  await client.untilProbed()
+}
+
+describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
+  it('running and new tables are not current once acknowledged records have been held back for 15 s', async () => {
+    const cluster = await deploy({ settings: SETTINGS, failover: true })
+    const Flags = await compactedTopic(cluster, 'flags')
+    await produce(cluster.tm, Flags, { payments: 'on' })
+    const client = new ControlledClient(cluster)
+    const running = await client.tm.table(Flags)
+    const areCurrent = async (): Promise<boolean[]> => {
+      await using opened = await cluster.tm.table(Flags)
+      return [running.isCurrent, opened.isCurrent]
+    }
+    const open = await openTransaction(cluster, Flags, 'banner')
+    await produce(cluster.tm, Flags, { payments: 'off' })
+    await client.untilProbed()
+    await advance(cluster, client, CONFIRMATION_MS + 1)
+    expect(running.isCurrent).toBe(false)
+    // The cluster time follows the clocks of the nodes with a delay.
+    await expect.poll(areCurrent).toEqual([false, false])
+    if (isSecured) {
+      await (await cluster.leaderOf('flags')).stop()
+      await client.untilProbed()
+      expect(await areCurrent()).toEqual([false, false])
+    }
+    await open.abort()
+    await expect.poll(areCurrent).toEqual([true, true])
+    expect(running.get('payments')).toBe('off')
+  })
+
+  it('a table stays current behind overlapping short transactions, and behind a long one that holds back nothing else', async () => {
+    const cluster = await deploy({ settings: SETTINGS })
+    const Flags = await compactedTopic(cluster, 'flags')
+    const client = new ControlledClient(cluster)
+    const running = await client.tm.table(Flags)
+    const expectCurrent = async (): Promise<void> => {
+      await using opened = await cluster.tm.table(Flags)
+      expect([running.isCurrent, opened.isCurrent]).toEqual([true, true])
+    }
+    let open = await openTransaction(cluster, Flags, 'long')
+    await advance(cluster, client, CONFIRMATION_MS + 1)
+    await expectCurrent()
+    for (let round = 0; round < 4; round++) {
+      const next = await openTransaction(cluster, Flags, `short-${round}`)
+      await produce(cluster.tm, Flags, { plain: `${round}` })
+      await open.commit()
+      open = next
+      await advance(cluster, client, 4000)
+    }
+    await expectCurrent()
+    await open.commit()
+  })
+
+  it('after the topic has grown, a delete waits for the records that are held back in the former partition', async () => {
+    const cluster = await deploy({ settings: SETTINGS })
+    const Flags = await compactedTopic(cluster, 'flags')
+    const key = [...'abcdefgh'].find((one) => partitionForKey('murmur3', Buffer.from(one), 2) === 1) as string
+    const client = new ControlledClient(cluster)
+    const table = await client.tm.table(Flags)
+    const open = await openTransaction(cluster, Flags, 'open')
+    await produce(cluster.tm, Flags, { [key]: 'old' })
+    await cluster.admin.admin.growTopic(Flags, 2)
+    await cluster.untilInSync()
+    await client.untilProbed()
+    client.readBackTimeoutMs = 200
+    expect(await failureOf(table.delete(key))).toMatchObject({ code: 'REQUEST_TIMED_OUT', message: expect.stringContaining('transaction') })
+    client.readBackTimeoutMs = 30_000
+    const deleting = table.delete(key)
+    await open.commit()
+    await deleting
+    await using fresh = await cluster.tm.table(Flags)
+    expect([table.has(key), fresh.has(key)]).toEqual([false, false])
+  })
+})
