@@ -15,6 +15,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import { ByteBudget } from '../limits/backpressure.ts'
+import { KeyPlacement } from './key-placement.ts'
 import { type ArchiveLink, Partition, type PartitionHost } from './partition.ts'
 import { notHere, type RemotePartition, replicaCorrupt } from './partition-errors.ts'
 import { mayBeOpenedNow, NEVER_REPORTED, openOrQuarantine } from './replication/damaged-replicas.ts'
@@ -66,6 +67,7 @@ type Slot =
 type LogChange = () => Promise<{ readonly log: PartitionLog; readonly failure: TidemarkError | undefined }>
 
 export class PartitionRegistry {
+  readonly keyPlacement: KeyPlacement
   readonly #dataDir: DataDir
   readonly #runtime: Runtime
   readonly #host: RegistryHost
@@ -88,6 +90,7 @@ export class PartitionRegistry {
     readonly host: RegistryHost
     readonly archive?: ArchiveLink
   }) {
+    this.keyPlacement = new KeyPlacement(parts.runtime.clock)
     this.#archive = parts.archive
     this.#dataDir = parts.dataDir
     this.#runtime = parts.runtime

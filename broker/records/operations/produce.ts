@@ -9,6 +9,7 @@ import { checkTimestampUnit } from '../../../log/append-checks.ts'
 import { hasNodeProducerId, isTransactionalBatch } from '../../../protocol/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { AUDIT_TOPIC, isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { isCompacted } from '../../../protocol/topic-config.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Partition } from '../../partitions/partition.ts'
@@ -157,6 +158,13 @@ function appendOne(
     firstBatches?.check(entry, partition, broker.view.image)
     release = admit(context, broker, partition, bytes, hasWaited)
     const appended = partition.append(entry.batch)
+    if (isCompacted(partition.config))
+      broker.partitions.keyPlacement.sample(
+        broker.view.image.topics.get(entry.topic),
+        partition,
+        entry.batch,
+        request.needsRegistration === true,
+      )
     broker.counters.producedBytes += bytes
     broker.quotas.count('producer_byte_rate', context, bytes)
     broker.counters.producedBatchCount++
