@@ -2,10 +2,12 @@
 import type { Command } from 'commander'
 import type { Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { isJson } from '../../protocol/json-check.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { collect, headersOf, sizeOf } from '../terminal/arguments.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
 import { note } from '../terminal/output.ts'
+import { waitForTransactions } from './held-back.ts'
 import { keyOf, type KeyFlags, readValue, type ValueFlags } from './table-input.ts'
 import { printEntries, printEntry } from './table-output.ts'
 
@@ -57,6 +59,7 @@ function get(topic: string, text: string, flags: KeyFlags & { readonly raw?: boo
   const key = keyOf(text, flags)
   if (flags.raw && options.output !== 'table') throw new TidemarkError('USAGE', `--raw and --output ${options.output} cannot be combined`)
   return withClient(options, async (tm) => {
+    await waitForTransactions(tm, topic)
     const value = (await tm.table(topic, { keys: [key] })).get(key)
     if (value !== undefined) return printEntry(key, value, options.output, flags.raw === true)
     note(`error: table ${topic} has no key ${JSON.stringify(text)}`)
@@ -70,17 +73,27 @@ async function set(topic: string, key: Buffer, text: string | undefined, flags: 
   const value = await readValue(text, flags)
   await withClient(options, async (tm) => {
     await ensureCompacted(tm, topic)
-    await (await tm.table(topic, { keys: [key] })).set(key, value, { headers })
+    const table = await tm.table(topic, { keys: [key] })
+    const previous = table.get(key)
+    await table.set(key, value, { headers })
+    if (previous !== undefined && isJson(previous) && !isJson(value))
+      note(
+        'warning: the previous value was JSON, but the new one is not, so tables with a JSON codec omit this key; check the shell quoting, or use --file',
+      )
   })
 }
 
 function remove(topic: string, key: Buffer, options: GlobalOptions): Promise<void> {
-  return withClient(options, async (tm) => (await tm.table(topic, { keys: [key] })).delete(key))
+  return withClient(options, async (tm) => {
+    await waitForTransactions(tm, topic)
+    await (await tm.table(topic, { keys: [key] })).delete(key)
+  })
 }
 
 function list(topic: string, { filter, maxBytes }: ListFlags, options: GlobalOptions): Promise<void> {
   const tableOptions = { filter, maxBytes: sizeOf(maxBytes, '--max-bytes') }
   return withClient(options, async (tm) => {
+    await waitForTransactions(tm, topic)
     const table = await tm.table(topic, tableOptions).catch((error: unknown) => {
       if (!TidemarkError.is(error) || error.code !== 'TABLE_TOO_LARGE') throw error
       throw new TidemarkError(error.code, error.message.replace('maxBytes', '--max-bytes'), { cause: error })

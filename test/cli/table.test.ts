@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
 import { parse } from 'yaml'
+import type { Transaction } from '../../client/index.ts'
 import { useNode } from './node.ts'
 import { startCli } from './support.ts'
 
@@ -27,6 +28,30 @@ it('supersedes a record with a later timestamp in the partition that the key had
   await tm.producer().send('grown', records)
   await cli(['table', 'set', 'grown', 'a', 'new'])
   expect((await cli(['table', 'get', 'grown', 'a'])).stdout).toBe('new\n')
+})
+
+it('warns when it replaces JSON with something else', async () => {
+  await (await node().connect()).admin.createTopic('quoted', COMPACT)
+  const set = (value: string) => cli(['table', 'set', 'quoted', 'a', value])
+  expect(await set('{"on": true}')).toMatchObject({ code: 0, stderr: '' })
+  expect(await set('{on: false}')).toMatchObject({ code: 0, stderr: expect.stringMatching(/^warning: the previous value was JSON/) })
+  expect(await set('text')).toMatchObject({ code: 0, stderr: '' })
+})
+
+it('warns when an open transaction holds back records', async () => {
+  const tm = await node().connect()
+  await tm.admin.createTopic('held', { ...COMPACT, partitions: 1 })
+  await tm.producer().send('held', { key: 'a', value: 'old' })
+  const read = () => Promise.all([cli(['table', 'get', 'held', 'a']), cli(['table', 'list', 'held'])])
+  const whileOpen = async (tx: Transaction) => {
+    void tx.send('held', { key: 'b', value: 'open' })
+    await expect.poll(() => tm.admin.offsets('held')).toMatchObject([{ highWatermark: 2n }])
+    await tm.producer().send('held', { key: 'a', value: 'new' })
+    return read()
+  }
+  const stderr = expect.stringContaining('an open transaction holds back the records of held-0 from offset 1')
+  expect(await tm.transaction(whileOpen, { bufferBytes: 1 })).toMatchObject([{ code: 0, stdout: 'old\n', stderr }, { stderr }])
+  expect(await read()).toMatchObject([{ stdout: 'new\n', stderr: '' }, { stderr: '' }])
 })
 
 it('preserves binary keys and values', async () => {
