@@ -26,8 +26,8 @@ async function warningsOf(cluster: Deployment, user = cluster.user): Promise<str
   return bodies.flatMap(({ warnings = [] }) => warnings.filter(({ code }) => code === 'PARTITIONER_MISMATCH').map(({ message }) => message))
 }
 
-async function mixedTopics(cluster: Deployment): Promise<unknown[]> {
-  return [...new Set((await warningsOf(cluster)).map((message) => /compacted topic (\S+)/.exec(message)?.[1]))].sort()
+async function mixedTopics(cluster: Deployment): Promise<string[]> {
+  return [...new Set((await warningsOf(cluster)).map((message) => /compacted topic (\S+)/.exec(message)?.[1] ?? message))].sort()
 }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
