@@ -1,9 +1,8 @@
 /** Dead letters: the names and settings of dead-letter topics, and the headers of their records. */
-import { createHash } from 'node:crypto'
 import type { HeaderEntry } from './batch-builder.ts'
 import type { RecordView } from './batch-reader.ts'
+import { companionSources, companionTopics } from './companion-topics.ts'
 import { TidemarkError } from './errors.ts'
-import { TOPIC_NAME_MAX_LENGTH } from './names.ts'
 import { DEFAULT_TOPIC_CONFIG, parseTopicConfig } from './topic-config.ts'
 
 /** The headers of a dead letter. All values are text. */
@@ -34,55 +33,22 @@ export const KEPT_HEADERS: readonly string[] = [DEAD_HEADERS.count, DEAD_HEADERS
 export const SKIP_REASONS = ['exhausted', 'superseded', 'unverifiable', 'no-key', 'too-large', 'no-partition', 'leased'] as const
 export type SkipReason = (typeof SKIP_REASONS)[number]
 
-const SUFFIX = '.dead'
-
 /** The maximum partition count of a dead-letter topic. Dead letters should be rare, so few partitions are needed. */
 const PARTITIONS_MAX = 12
 
-/** Returns `<topic>.<group>.dead`, or `fallbackDeadLetterTopic` if that is not a valid topic name. */
+/** Returns `<topic>.<group>.dead`, or a name with a hash if that is not a valid topic name. */
 export function deadLetterTopic(topic: string, group: string): string {
-  return companionTopics(topic, group, SUFFIX)[0]
-}
-
-/**
- * Returns the dead-letter topic name `<topic>.<group>-<hash>.dead`, truncated if necessary and with invalid characters replaced by `-`. It
- * is used if `<topic>.<group>.dead` is not a valid name, or differs from an existing topic only in dots and underscores.
- */
-export function fallbackDeadLetterTopic(topic: string, group: string): string {
-  return fallbackName(topic, group, SUFFIX)
-}
-
-function fallbackName(topic: string, group: string, suffix: string): string {
-  const wanted = `${topic}.${group}`
-  const clean = wanted.replaceAll(/[^a-zA-Z0-9._-]/g, '-')
-  const hash = createHash('sha256').update(wanted).digest('hex').slice(0, 8)
-  return `${clean.slice(0, TOPIC_NAME_MAX_LENGTH - suffix.length - hash.length - 1)}-${hash}${suffix}`
+  return companionTopics(topic, group, 'dead')[0]
 }
 
 /** The candidate dead-letter topics of a queue. New dead letters go to the first one that exists. */
 export function deadLetterTopics(topic: string, group: string): string[] {
-  return companionTopics(topic, group, SUFFIX)
+  return companionTopics(topic, group, 'dead')
 }
 
-/** The candidate names of a topic that accompanies a queue: `<topic>.<group><suffix>` if that is valid, and a fallback with a hash. */
-export function companionTopics(topic: string, group: string, suffix: string): [string, ...string[]] {
-  const [name, fallback] = [`${topic}.${group}${suffix}`, fallbackName(topic, group, suffix)]
-  return /^[a-zA-Z0-9._-]+$/.test(name) && name.length <= TOPIC_NAME_MAX_LENGTH ? [name, fallback] : [fallback]
-}
-
-/**
- * The possible source topics of the dead-letter topic `name`. Topic names and group ids may both contain dots, so `a.b.c.dead` can belong
- * to topic `a` (group `b.c`) or topic `a.b` (group `c`). Empty if `name` is not a dead-letter topic name.
- */
+/** The possible source topics of the dead-letter topic `name`. Empty if `name` is not a dead-letter topic name. */
 export function deadLetterSources(name: string): string[] {
-  if (!name.endsWith(SUFFIX) || name.length > TOPIC_NAME_MAX_LENGTH) return []
-  const stem = name.slice(0, -SUFFIX.length)
-  return [...stem.matchAll(/(?<=.)\.(?=.)/g)].map(({ index }) => stem.slice(0, index))
-}
-
-/** If `name` may be a truncated dead-letter topic name, returns the remaining prefix. Any topic with that prefix can be the source. */
-export function truncatedDeadLetterSource(name: string): string | undefined {
-  return name.length === TOPIC_NAME_MAX_LENGTH ? /^(.+)-[0-9a-f]{8}\.dead$/.exec(name)?.[1] : undefined
+  return companionSources(name, ['dead'])
 }
 
 export interface SourceTopic {

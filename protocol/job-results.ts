@@ -1,5 +1,5 @@
 /** Job results: their size limits, and the name and record format of a queue's results topic. */
-import { companionTopics } from './dead-letters.ts'
+import { companionTopics } from './companion-topics.ts'
 import { TidemarkError } from './errors.ts'
 
 export const RESULT_BYTES_MAX = 1024 * 1024
@@ -26,7 +26,7 @@ export const RESULT_HEADERS = {
 
 /** The candidate names of a queue's results topic, normally `<topic>.<group>.results`. The first one that exists is used. */
 export function resultsTopics(topic: string, group: string): string[] {
-  return companionTopics(topic, group, '.results')
+  return companionTopics(topic, group, 'results')
 }
 
 /** Throws `RESULT_TOO_LARGE` if a result has more than `RESULT_BYTES_MAX` bytes. */

@@ -6,6 +6,7 @@
  */
 import { type AccessChange, accessKey, isSameEntry } from '../../controller/metadata/access.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
+import { type CompanionKind, companionTopics } from '../../protocol/companion-topics.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AuthSettings } from '../config/node-config.ts'
@@ -121,6 +122,21 @@ export class AccessControl {
     return this.isAdmin(principal) || this.#index.allowsSome({ principal, host, operation, type })
   }
 
+  /** Implements `Access.checkCompanion`, but returns the error. */
+  companionRefusal(principal: string, host: string, kind: CompanionKind, topic: string, group: string): TidemarkError | undefined {
+    if (!this.#index.hasDenyRules || this.isAdmin(principal)) return undefined
+    const names = companionTopics(topic, group, kind)
+    const name = names.find((candidate) => this.#parts.image().topics.has(candidate)) ?? names[0]
+    const request = { principal, host, operation: 'write', type: 'topic', name } as const
+    const rule = this.#index.companionDeny(request, topic)
+    const refusal = rule && this.refuse(request, { isAllowed: false, rule })
+    if (refusal === undefined) return undefined
+    const role = `the ${kind === 'dead' ? 'dead-letter' : 'results'} topic of group ${group}`
+    return new TidemarkError(refusal.code, `${refusal.message}, and it is ${role}; use another group name, or remove the ACL`, {
+      outcome: 'failed',
+    })
+  }
+
   isAdmin(principal: string): boolean {
     return this.settings.admins.some((admin) => principal === `User:${admin}`)
   }
@@ -203,6 +219,11 @@ class CallerAccess implements Access {
   allowsSome(operation: AclOperation, type: ResourceType): boolean {
     if (!this.#control.isEnforced) return true
     return this.#loginError() === undefined && this.#control.allowsSome(this.principal, this.#host, operation, type)
+  }
+
+  checkCompanion(kind: CompanionKind, { topic, group }: { readonly topic: string; readonly group: string }): void {
+    const refusal = this.#control.companionRefusal(this.principal, this.#host, kind, topic, group)
+    if (refusal !== undefined) throw refusal
   }
 
   #loginError(): TidemarkError | undefined {

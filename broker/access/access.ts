@@ -3,6 +3,7 @@
  * ACLs.
  */
 import type { AccessEntry } from '../../controller/metadata/access.ts'
+import type { CompanionKind } from '../../protocol/companion-topics.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
 
 /** The result of a successful authentication. */
@@ -57,6 +58,11 @@ export interface Access {
   allows(operation: AclOperation, type: ResourceType, name: string): boolean
   /** True if an ACL allows the operation on at least one resource of the type. */
   allowsSome(operation: AclOperation, type: ResourceType): boolean
+  /**
+   * Throws if the caller may not make the cluster write to a companion topic of the queue. This needs no allow rule, but a rule that denies
+   * `write` on the companion topic applies: the caller chooses the group, and could otherwise reach any topic with a matching name.
+   */
+  checkCompanion(kind: CompanionKind, queue: { readonly topic: string; readonly group: string }): void
 }
 
 /** Grants all permissions. Every client has this access when authentication is disabled. */
@@ -66,6 +72,7 @@ export const FULL_ACCESS: Access = {
   check: () => {},
   allows: () => true,
   allowsSome: () => true,
+  checkCompanion: () => {},
 }
 
 /** Grants all permissions to a node that acts on its own behalf. Unlike `FULL_ACCESS`, it is also exempt from quotas. */

@@ -6,10 +6,11 @@
  *
  * - An allow rule for `User:*` applies to authenticated users only. A deny rule for `User:*` also applies to `User:ANONYMOUS`.
  * - Reading an internal topic requires an allow rule with its exact name, because it contains data of other topics.
- * - A deny rule on a topic also applies to its dead-letter topics. This is decided by name alone, so it outlives the topic.
+ * - A deny rule on a topic also applies to its companion topics (dead letters and job results). This is decided by name alone, so it
+ *   outlives the topic.
  */
 import type { AccessChange } from '../../controller/metadata/access.ts'
-import { deadLetterSources, truncatedDeadLetterSource } from '../../protocol/dead-letters.ts'
+import { companionSources, truncatedCompanionSource } from '../../protocol/companion-topics.ts'
 import type { Acl } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import { type AclOperation, ANONYMOUS, type ResourceType } from './access.ts'
@@ -48,6 +49,7 @@ export interface Verdict {
 
 export class AclIndex {
   readonly #rules = new Map<string, Rules>()
+  #denyCount = 0
 
   apply({ before, after }: AccessChange): void {
     if (before?.$case === 'acl') this.#remove(before.value)
@@ -64,11 +66,21 @@ export class AclIndex {
       if (exclusion === undefined) allowing ??= rule
       else explanation ??= exclusion
     }
-    const inherited = request.type === 'topic' ? this.#sourceDeny(request) : undefined
+    const inherited = request.type === 'topic' ? this.#sourceDeny(request, (rule) => rule.denied && covers(rule, request)) : undefined
     if (inherited !== undefined)
-      return { isAllowed: false, rule: inherited, explanation: 'a deny rule on a topic also applies to its dead-letter topics' }
+      return { isAllowed: false, rule: inherited, explanation: 'a deny rule on a topic also applies to its dead-letter and results topics' }
     if (allowing !== undefined) return { isAllowed: true, rule: allowing }
     return { isAllowed: false, rule: undefined, ...(explanation !== undefined && { explanation }) }
+  }
+
+  /**
+   * Finds a deny rule for a companion topic of `source`. Ignores the rules that name `source`, a prefix of it or all topics: they are about
+   * the source topic, and a worker that may not write to its queue's topic still has dead letters and results.
+   */
+  companionDeny(request: AuthorizationRequest, source: string): Acl | undefined {
+    const denies = (rule: Acl): boolean =>
+      rule.denied && covers(rule, request) && rule.resourceName !== ANY && !source.startsWith(rule.resourceName)
+    return this.#matching(request).find(denies) ?? this.#sourceDeny(request, denies)
   }
 
   /** True if a rule allows the operation on at least one resource of the type. */
@@ -81,26 +93,28 @@ export class AclIndex {
     return this.#allOf(principal).some((rule) => matches(rule) && (principal !== ANONYMOUS || rule.principal === ANONYMOUS))
   }
 
+  get hasDenyRules(): boolean {
+    return this.#denyCount > 0
+  }
+
   /** Whether an allow rule names `User:ANONYMOUS`. */
   get allowsAnonymous(): boolean {
     return allIn(this.#rules.get(ANONYMOUS)).some(({ denied }) => !denied)
   }
 
   /**
-   * Finds a deny rule that a dead-letter topic inherits from its source topic. The possible source topics are derived from the requested
+   * Finds a deny rule that a companion topic inherits from its source topic. The possible source topics are derived from the requested
    * topic's name.
    */
-  #sourceDeny(request: AuthorizationRequest): Acl | undefined {
-    const { principal, name } = request
-    const denies = (rule: Acl): boolean => rule.denied && covers(rule, request)
-    // Only exact rules are checked here. A prefix rule that matches the source topic also matches the dead-letter topic directly, unless
-    // the source name was truncated to form the dead-letter topic's name. That case is handled below.
-    for (const source of deadLetterSources(name))
+  #sourceDeny({ principal, name }: AuthorizationRequest, denies: (rule: Acl) => boolean): Acl | undefined {
+    // Only exact rules are checked here. A prefix rule that matches the source topic also matches the companion topic directly, unless the
+    // source name was truncated to form the companion topic's name. That case is handled below.
+    for (const source of companionSources(name))
       for (const { exact } of this.#rulesOf(principal)) {
         const rule = exact.get(keyOf('topic', source))?.find(denies)
         if (rule !== undefined) return rule
       }
-    const sourcePrefix = truncatedDeadLetterSource(name)
+    const sourcePrefix = truncatedCompanionSource(name)
     if (sourcePrefix === undefined) return undefined
     return this.#allOf(principal).find(
       (rule) => rule.resourceType === 'topic' && rule.resourceName.startsWith(sourcePrefix) && denies(rule),
@@ -130,6 +144,7 @@ export class AclIndex {
     const named = rule.prefixed ? rules.prefixed : rules.exact
     const key = keyOf(rule.resourceType, rule.resourceName)
     named.set(key, [...(named.get(key) ?? []), rule])
+    if (rule.denied) this.#denyCount++
   }
 
   #remove(rule: Acl): void {
@@ -138,6 +153,7 @@ export class AclIndex {
     const named = rule.prefixed ? rules.prefixed : rules.exact
     const key = keyOf(rule.resourceType, rule.resourceName)
     const remaining = (named.get(key) ?? []).filter((other) => !isSameRule(other, rule))
+    if (rule.denied) this.#denyCount -= (named.get(key)?.length ?? 0) - remaining.length
     if (remaining.length > 0) named.set(key, remaining)
     else named.delete(key)
     if (rules.exact.size + rules.prefixed.size === 0) this.#rules.delete(rule.principal)

@@ -112,6 +112,7 @@ export async function cancelJob(context: RequestContext, broker: JobStatusDeps, 
   broker.checkServing()
   authorize(context.access, permissions)
   const query = await queryOf(broker, request, [request.offset] as const)
+  context.access.checkCompanion('results', request)
   await enableFeature(broker, 'job-results', context.signal)
   return router.toLeader(context, await queues.coordinatorOf(query.queueId), {
     kind: 'idempotent',

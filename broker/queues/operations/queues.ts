@@ -11,7 +11,7 @@ import { isJson } from '../../../protocol/json-check.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { PER_KEY_MAX, START_INTERVAL_MAX_MS, START_INTERVAL_MIN_MS, type WorkerPolicy } from '../../../protocol/queue-policy.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
-import { authorize, type Permission } from '../../access/access.ts'
+import { type Access, authorize, type Permission } from '../../access/access.ts'
 import { checkNotRouteGroup } from '../../groups/route-groups.ts'
 import { checkLength, checkRange, invalidRequest } from '../../limits/request-checks.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
@@ -89,7 +89,7 @@ export function work(
 ): PendingWork {
   broker.checkServing()
   const { quotas, purgatory, runtime } = broker
-  const check = (): void => authorize(caller.access, workPermissions(request))
+  const check = (): void => authorizeWork(caller.access, request)
   check()
   const jobRequest = toJobRequest(broker, request)
   const startedMs = runtime.clock.monotonic()
@@ -148,6 +148,14 @@ export function work(
       pending?.cancel()
     },
   }
+}
+
+function authorizeWork(access: Access, request: PartitionWorkRequest): void {
+  authorize(access, workPermissions(request))
+  // Any leased job can become a dead letter without a further request, when its lease expires.
+  if (request.maxJobs > 0 || request.settlements.some(({ outcome }) => outcome.kind === 'reject' || outcome.kind === 'retry'))
+    access.checkCompanion('dead', request)
+  if (usesResults(request)) access.checkCompanion('results', request)
 }
 
 function usesResults({ reportsResults, settlements }: PartitionWorkRequest): boolean {

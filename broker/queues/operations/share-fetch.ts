@@ -184,6 +184,7 @@ class ShareFetch implements PendingShareFetch {
   #authorize(at: number): void {
     const { topic, topicId } = this.#request.partitions[at] as SharePartition
     checkIndirect(this.#context.access, 'read', topic, `the topic with id ${topicId}`)
+    this.#context.access.checkCompanion('dead', { topic, group: this.#request.group })
   }
 
   #submit(queue: PartitionQueue, at: number, limits: PartitionLimits, onDone: () => void): { cancel(): void } {

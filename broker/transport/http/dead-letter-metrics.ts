@@ -2,7 +2,8 @@
  * The metrics of the dead-letter partitions that this node leads. They are read from the logs, so they cover queues, webhooks and consumer
  * groups alike, and keep their values across restarts and failovers.
  */
-import { deadLetterSources, truncatedDeadLetterSource } from '../../../protocol/dead-letters.ts'
+import { truncatedCompanionSource } from '../../../protocol/companion-topics.ts'
+import { deadLetterSources } from '../../../protocol/dead-letters.ts'
 import { countOffsets, type Gaps } from '../../../protocol/offset-gaps.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
@@ -45,7 +46,7 @@ export async function renderDeadLetterMetrics(broker: Broker, isShown: TopicFilt
   // The name of a dead-letter topic contains the name of its source.
   const sourcesOf = (topic: string): string[] => deadLetterSources(topic).filter((source) => topics.has(source))
   const partitions = [...broker.partitions.open()].filter(
-    ({ isLeader, topic }) => isLeader && (sourcesOf(topic).length > 0 || truncatedDeadLetterSource(topic) !== undefined),
+    ({ isLeader, topic }) => isLeader && (sourcesOf(topic).length > 0 || truncatedCompanionSource(topic, ['dead']) !== undefined),
   )
   if (partitions.length === 0) return ''
   await waitAtMost(broker.runtime.timers, READ_TIMEOUT_MS, Promise.all(partitions.map(refresh)))

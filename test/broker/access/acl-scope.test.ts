@@ -1,9 +1,9 @@
-/** Where ACLs differ from Kafka's: anonymous clients, internal topics and dead-letter topics. */
+/** Where ACLs differ from Kafka's: anonymous clients, internal topics and companion topics. */
 import { describe, expect, it } from 'vitest'
 import { ANONYMOUS } from '../../../broker/access/access.ts'
 import { AclIndex, type AuthorizationRequest } from '../../../broker/access/acl-index.ts'
 import type { Acl } from '../../../controller/metadata/access.ts'
-import { deadLetterTopic } from '../../../protocol/dead-letters.ts'
+import { COMPANION_KINDS, companionTopics } from '../../../protocol/companion-topics.ts'
 import { INTERNAL_TOPICS } from '../../../protocol/internal-topics.ts'
 import { fc } from '../../support/properties.ts'
 
@@ -50,16 +50,17 @@ it.each([...INTERNAL_TOPICS.keys()])('reading %s requires its exact name, and de
 })
 
 describe('a deny rule on a topic', () => {
-  it('covers the dead-letter topic of any group, also with dots, replaced characters or a truncated name', () => {
+  it.each(COMPANION_KINDS)('covers the .%s topic of any group, also with dots, replaced characters or a truncated name', (kind) => {
     const text = (...units: string[]) =>
       fc
         .tuple(fc.constantFrom(0, 225, 232), fc.string({ unit: fc.constantFrom(...units), minLength: 1, maxLength: 17 }))
         .map(([length, end]) => `${'x'.repeat(length)}${end}`)
     fc.assert(
       fc.property(text('a', '.', '-'), text('b', '.', 'ü', ' '), fc.boolean(), (topic, group, prefixed) => {
-        const name = deadLetterTopic(topic, group)
-        const index = indexOf({}, { resourceName: name }, { resourceName: topic, prefixed, denied: true })
-        expect(index.decide({ ...QUESTION, name })).toMatchObject({ isAllowed: false, rule: { resourceName: topic } })
+        for (const name of companionTopics(topic, group, kind)) {
+          const index = indexOf({}, { resourceName: name }, { resourceName: topic, prefixed, denied: true })
+          expect(index.decide({ ...QUESTION, name })).toMatchObject({ isAllowed: false, rule: { resourceName: topic } })
+        }
       }),
     )
   })
@@ -75,4 +76,18 @@ describe('a deny rule on a topic', () => {
       true,
     ])
   })
+})
+
+it.each([
+  ['pay.eu.bank.uk.results', false, true],
+  ['pay.eu.', true, true],
+  ['pay.eu.bank', false, true],
+  ['pay.eu', false, false],
+  ['pay', false, false],
+  ['pay.', true, false],
+  ['*', false, false],
+])('a deny rule on %s (prefixed: %s) keeps group bank.uk of pay.eu from storing results: %s', (resourceName, prefixed, isDenied) => {
+  const index = indexOf({ operation: 'write', denied: true }, { operation: 'write', denied: true, resourceName, prefixed })
+  const rule = index.companionDeny({ ...QUESTION, operation: 'write', name: 'pay.eu.bank.uk.results' }, 'pay.eu')
+  expect(rule?.resourceName).toBe(isDenied ? resourceName : undefined)
 })

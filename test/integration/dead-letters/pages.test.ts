@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
 import { Originals } from '../../../broker/queues/dead-letters/originals.ts'
 import type { CreateTopicOptions, DeadLetterAdmin, QueueName, SkippedDeadLetter, Tidemark } from '../../../client/index.ts'
-import { fallbackDeadLetterTopic } from '../../../protocol/dead-letters.ts'
+import { fallbackCompanionTopic } from '../../../protocol/companion-topics.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { call } from '../http/http-support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
@@ -215,7 +215,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     }
     for (const queue of queues) await rejectAll(tm, queue)
     await tm.producer().send('sales.eu.billing.dead', [{ value: 'no letter' }, forgedLetter({ topic: 'payroll', group: 'billing' })])
-    expect(await valuesOf(tm, fallbackDeadLetterTopic('sales', 'eu_billing'))).toEqual(['sales'])
+    expect(await valuesOf(tm, fallbackCompanionTopic('sales', 'eu_billing', 'dead'))).toEqual(['sales'])
     for (const queue of queues) {
       expect((await lettersOf(tm, queue)).map(({ value }) => String(value))).toEqual([queue.topic])
       expect(await letters.drop(queue)).toMatchObject({ count: 1 })
