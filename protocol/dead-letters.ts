@@ -106,6 +106,11 @@ export async function createDeadLetterTopic(names: readonly string[], create: (n
   throw collision
 }
 
+/** Whether a batch was not written because a setting of the topic, such as a size limit, forbids one of its records. */
+export function isRecordRefusal({ code }: TidemarkError): boolean {
+  return code === 'RECORD_TOO_LARGE' || code === 'INVALID_RECORD' || code === 'INVALID_TIMESTAMP'
+}
+
 type Headers = RecordView['headers']
 
 /** The earlier redrives of a record. */

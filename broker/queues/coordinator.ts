@@ -22,7 +22,7 @@ import { Shards } from '../coordinator/shards.ts'
 import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { Marker } from '../transactions/markers.ts'
-import { type DeadLetterWriter, LETTERS_MAX } from './dead-letters.ts'
+import { DeadLetterMover, type DeadLetterMoverParts } from './dead-letter-mover.ts'
 import { applyTimeouts, decideRound, refusedSettlements } from './decide-round.ts'
 import { type DeadJobResult, deleteState, expireJobs, finishDead, purge, restart } from './finish-jobs.ts'
 import { rescanOffset } from './intake.ts'
@@ -32,7 +32,6 @@ import { queueKey } from './queue-records.ts'
 import {
   BLOCK_OFFSETS,
   isUnfinished,
-  type Job,
   type QueueCounts,
   type QueueId,
   type QueueProgress,
@@ -52,9 +51,6 @@ const RETRY_MS = 1000
  * their lease timer only when the response arrives.
  */
 export const LEASE_GRACE_MS = 500
-
-/** Maximum number of queues whose failed jobs are copied to dead-letter topics concurrently. Each copy holds its records in memory. */
-const CONCURRENT_COPIES_MAX = 8
 
 export type QueueShard = Shard<LiveQueue, QueueRecord>
 
@@ -115,7 +111,8 @@ export interface PeekResult {
 
 export interface CoordinatorParts
   extends Pick<QueueTransactionsParts, 'inquire' | 'wakeLeader'>,
-    Pick<ArchiverParts, 'resultsTopic' | 'retentionCheckMs'> {
+    Pick<ArchiverParts, 'resultsTopic' | 'retentionCheckMs'>,
+    Pick<DeadLetterMoverParts, 'deadLetters'> {
   readonly nodeId: number
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
   readonly time: SharedTime
@@ -124,7 +121,6 @@ export interface CoordinatorParts
   readonly partitions: PartitionRegistry
   readonly topic: InternalTopic
   readonly settings: QueueSettings
-  readonly deadLetters: Pick<DeadLetterWriter, 'copy'>
   readonly isUpToDate: () => boolean
   readonly graceMs: () => number
 }
@@ -135,8 +131,8 @@ export class QueueCoordinator {
   readonly #shards: Shards<LiveQueue, QueueRecord>
   readonly #transactions: QueueTransactions
   readonly #archiver: Archiver
+  readonly #deadLetters: DeadLetterMover
   readonly #unsubscribe: () => void
-  #copyingCount = 0
   /** The difference between each shard's clock and the monotonic clock. */
   readonly #clockOffsetMs = new WeakMap<QueueShard, number>()
   /** The number of each shard's queues whose topic may be undeleted, and when the first of them expires. */
@@ -148,6 +144,7 @@ export class QueueCoordinator {
     this.topic = parts.topic
     this.#transactions = new QueueTransactions({ ...parts, nowMs: (shard) => this.#nowMs(shard) })
     this.#archiver = new Archiver({ ...parts, shards: () => this.shards() })
+    this.#deadLetters = new DeadLetterMover(parts)
     this.#shards = new Shards({
       ...parts,
       kind: QUEUES,
@@ -196,7 +193,7 @@ export class QueueCoordinator {
     const calls = request.calls.map(withLeaseGrace)
     const resultBytes = calls.reduce((sum, call) => sum + resultBytesOf(call), 0)
     if (resultBytes > 0) this.#archiver.admit(shard, resultBytes)
-    const { state, results } = await this.#change(shard, key, (queue, nowMs) => {
+    const { live, results } = await this.#change(shard, key, (queue, nowMs) => {
       if (queue.isGone) this.#checkQueueLimit(topic, queueId)
       if (request.hasMixedOrdering === true) queue.mixedOrderingUntilMs = nowMs + MIXED_ORDERING_WINDOW_MS
       // A new partition leader does not know yet that the workers disagree, so it could request to supersede jobs.
@@ -206,14 +203,14 @@ export class QueueCoordinator {
       const result = decideRound(queue.state, { ...request, calls, policy }, { ...limits, leasesMax, partitionCount, nowMs })
       const respond = () => {
         queue.watch.report(calls, result.results)
-        return { state: queue.state, results: result.results }
+        return { live: queue, results: result.results }
       }
       return { records: result.records, respond }
     })
     const nowMs = this.#nowMs(shard)
-    if (state.pendingAcks !== undefined) this.#transactions.expediteBlockers(state, calls, results)
+    if (live.state.pendingAcks !== undefined) this.#transactions.expediteBlockers(live.state, calls, results)
     return {
-      ...queueStatus(state, nowMs, settings),
+      ...queueStatus(live, nowMs, settings),
       answers: results.map((result) => ({
         ...refusedSettlements(result),
         leased: result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast }) => ({
@@ -441,7 +438,7 @@ export class QueueCoordinator {
     for (const [key, queue] of shard.entities) {
       if (monotonicMs < queue.retryAtMs || view.image.restorableTopics.has(queue.state.queueId.topicId)) continue
       if (queue.state.pendingAcks !== undefined) this.#transactions.inquireOverdue(shard, key, queue.state)
-      if (queue.state.dead.size > 0) void this.#copyDeadLetters(shard, key, queue)
+      if (queue.state.dead.size > 0) this.#deadLetters.tick(queue, (jobs) => this.#finishDead(shard, key, jobs))
       if ((queue.state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) continue
       shard
         .change(key, ({ state }) => ({ records: applyTimeouts(state, nowMs), respond: () => undefined, isProgress: true }))
@@ -449,29 +446,8 @@ export class QueueCoordinator {
     }
   }
 
-  async #copyDeadLetters(shard: QueueShard, key: string, queue: LiveQueue): Promise<void> {
-    if (queue.isCopyingDeadLetters || this.#copyingCount >= CONCURRENT_COPIES_MAX) return
-    queue.isCopyingDeadLetters = true
-    this.#copyingCount++
-    const { state } = queue
-    const offsets = [...state.dead].sort((a, b) => a - b).slice(0, LETTERS_MAX)
-    const jobs = offsets.map((offset) => ({ offset, ...(state.job(offset) as Job) }))
-    try {
-      const copied = await this.#parts.deadLetters.copy({ queueId: state.queueId, leaderEpoch: state.progress?.leaderEpoch, jobs })
-      const config = topicById(this.#parts.view.image, state.queueId.topicId)?.config
-      const missing = config !== undefined && isCompacted(config) ? 'compacted' : 'expired'
-      const finished = jobs.map((job): DeadJobResult => ({ ...job, fate: copied.has(job.offset) ? 'deadLettered' : missing }))
-      await this.#change(shard, key, (current, nowMs) => ({
-        records: finishDead(current.state, finished, nowMs),
-        respond: () => undefined,
-      }))
-      if (copied.size > 0) this.#parts.runtime.log.warn('queue.dead-letters', { ...this.#logFieldsOf(state.queueId), count: copied.size })
-    } catch (error) {
-      this.#onWriteFailed(queue, error)
-    } finally {
-      queue.isCopyingDeadLetters = false
-      this.#copyingCount--
-    }
+  #finishDead(shard: QueueShard, key: string, jobs: readonly DeadJobResult[]): Promise<void> {
+    return this.#change(shard, key, ({ state }, nowMs) => ({ records: finishDead(state, jobs, nowMs), respond: () => undefined }))
   }
 
   #removeOrphanedQueues(shard: QueueShard): void {
@@ -530,15 +506,19 @@ function withLeaseGrace(call: WorkerCall): WorkerCall {
  */
 const DEAD_POLL_MS = 200
 
-/** How often the partition leader polls while acknowledgements are pending, in case the notification of their outcome is lost. */
+/**
+ * How often the partition leader polls while acknowledgements are pending, in case the notification of their outcome is lost, and while
+ * refused dead letters wait for a retry.
+ */
 const PENDING_POLL_MS = 1000
 
-function queueStatus(state: QueueState, nowMs: number, { leases, unfinished }: QueueSettings): QueueStatus {
+function queueStatus({ state, deadLetterFailures }: LiveQueue, nowMs: number, { leases, unfinished }: QueueSettings): QueueStatus {
   const isBehind = isArchiveBehind(state)
   const leasesMax = isBehind ? 0 : leases
   const { counts, nextTimeMs, progress } = state
   const waitMs = nextTimeMs === undefined ? undefined : Math.max(0, nextTimeMs - nowMs)
-  const pollMs = counts.dead > 0 || isBehind ? DEAD_POLL_MS : state.pendingAcks && PENDING_POLL_MS
+  const isPending = counts.dead > 0 || state.pendingAcks !== undefined
+  const pollMs = counts.dead > deadLetterFailures.refusedCount || isBehind ? DEAD_POLL_MS : isPending ? PENDING_POLL_MS : undefined
   return {
     nextOffset: progress?.nextOffset ?? 0,
     leaderEpoch: progress?.leaderEpoch,

@@ -11,6 +11,7 @@ import { patchProducer, readLastOffset, readLeaderEpoch } from '../../protocol/b
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { compressToFit } from '../../protocol/batch-rewrite.ts'
 import { deadHeaders, deadLetterTopicOptions, deadLetterTopics, verifiedHistory } from '../../protocol/dead-letters.ts'
+import type { TidemarkError } from '../../protocol/errors.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { AppendDeps } from '../records/append.ts'
 import { withNodeStamp, writeAsNode } from '../records/append.ts'
@@ -18,6 +19,7 @@ import { recordPortions } from '../records/read-batches.ts'
 import { batchAt } from './batch-at.ts'
 import { companionTopic } from './companion-topic.ts'
 import type { Job, QueueId } from './queue-state.ts'
+import { refusalOf } from './write-failures.ts'
 
 export type DeadLettersDeps = Pick<NodeServices, 'catchUp' | 'controller' | 'readMemory' | 'time'> & AppendDeps
 
@@ -43,6 +45,9 @@ export interface DeadJobs {
   readonly jobs: readonly DeadJob[]
 }
 
+/** By job offset: `copied`, or the error with which the dead-letter topic has refused the job. */
+export type CopyResults = Map<number, 'copied' | TidemarkError>
+
 export class DeadLetterWriter {
   readonly #broker: DeadLettersDeps
 
@@ -51,40 +56,50 @@ export class DeadLetterWriter {
   }
 
   /**
-   * Copies the jobs' records to the dead-letter topic. Resolves with the copied offsets once the copies are durable. A job is skipped if
-   * its record is no longer in the log.
+   * Copies the jobs' records to the dead-letter topic. Adds each job to `results` once its copy is durable or was refused, so that the
+   * caller knows the progress if this rejects. A job is skipped if its record is no longer in the log.
    */
-  async copy(dead: DeadJobs): Promise<ReadonlySet<number>> {
+  async copy(dead: DeadJobs, results: CopyResults): Promise<void> {
+    const suspects = await this.#copyInBatches(dead, BATCH_BYTES, results)
+    // A batch is refused as a whole. Writing its letters one by one shows which of them are the cause.
+    if (suspects.size > 0) await this.#copyInBatches({ ...dead, jobs: dead.jobs.filter(({ offset }) => suspects.has(offset)) }, 0, results)
+  }
+
+  /** Returns the offsets of the jobs that were refused in a batch with other jobs. */
+  async #copyInBatches(dead: DeadJobs, batchBytes: number, results: CopyResults): Promise<ReadonlySet<number>> {
     const { group, topicId, partition } = dead.queueId
     const { view, time } = this.#broker
     const source = topicById(view.image, topicId)
+    const suspects = new Set<number>()
     // The topic was deleted together with its records.
-    if (source === undefined) return new Set()
+    if (source === undefined) return suspects
     const origin = { topic: source.name, topicId, partition, group }
     const jobs = new Map(dead.jobs.map((job) => [job.offset, job]))
-    const copied = new Set<number>()
     let topic: TopicMetadata | undefined
-    let builder = new BatchBuilder()
+    let batch = { builder: new BatchBuilder(), offsets: [] as number[] }
+    const flush = async (destination: TopicMetadata): Promise<void> => {
+      const { builder, offsets } = batch
+      if (offsets.length === 0) return
+      batch = { builder: new BatchBuilder(), offsets: [] }
+      const result = await this.#write(destination, partition, builder).then(() => 'copied' as const, refusalOf)
+      for (const offset of offsets)
+        if (result === 'copied' || offsets.length === 1) results.set(offset, result)
+        else suspects.add(offset)
+    }
     for await (const record of this.#read(source, dead)) {
       topic ??= await companionTopic(this.#broker, deadLetterTopics(source.name, group), deadLetterTopicOptions(source))
       const { offset, key, value, timestampMs } = record
       const { attempts, reason } = jobs.get(offset) as DeadJob
       const headers = deadHeaders(record.headers, { ...origin, offset, attempts, reason, timestampMs }, verifiedHistory(record))
-      const bytesMax = Math.min(BATCH_BYTES, topic.config.maxMessageBytes)
-      if (builder.recordCount > 0 && builder.sizeBytes + BatchBuilder.sizeBoundBytes(key, value, headers) > bytesMax) {
-        await this.#write(topic, partition, builder)
-        builder = new BatchBuilder()
-      }
-      builder.append(key, value, time.atMost(), headers)
-      copied.add(offset)
+      const bytesMax = Math.min(batchBytes, topic.config.maxMessageBytes)
+      if (batch.builder.sizeBytes + BatchBuilder.sizeBoundBytes(key, value, headers) > bytesMax) await flush(topic)
+      batch.builder.append(key, value, time.atMost(), headers)
+      batch.offsets.push(offset)
       // Write a large dead letter now, while its original record still counts against the read memory budget.
-      if (builder.sizeBytes > bytesMax) {
-        await this.#write(topic, partition, builder)
-        builder = new BatchBuilder()
-      }
+      if (batch.builder.sizeBytes > bytesMax) await flush(topic)
     }
-    if (topic !== undefined && builder.recordCount > 0) await this.#write(topic, partition, builder)
-    return copied
+    if (topic !== undefined) await flush(topic)
+    return suspects
   }
 
   async #write({ name, topicId, config, partitions }: TopicMetadata, sourcePartition: number, builder: BatchBuilder): Promise<void> {

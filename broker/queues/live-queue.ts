@@ -3,6 +3,7 @@ import type { Entity, EntityKind } from '../coordinator/shard.ts'
 import { decodeRecord, encodeRecord, parseQueueKey, queueKey } from './queue-records.ts'
 import { type QueueRecord, QueueState } from './queue-state.ts'
 import { JobWatch } from './results/job-watch.ts'
+import { WriteFailures } from './write-failures.ts'
 
 export class LiveQueue implements Entity<QueueRecord> {
   readonly state: QueueState
@@ -11,7 +12,6 @@ export class LiveQueue implements Entity<QueueRecord> {
   changedOffset = 0
   /** After a failed write, the earliest time (monotonic) to retry. */
   retryAtMs = 0
-  isCopyingDeadLetters = false
   /**
    * The partition leader's latest report that retention will soon delete the records below `offset`. It is valid until `untilMs`, on the
    * shard's clock.
@@ -19,8 +19,8 @@ export class LiveQueue implements Entity<QueueRecord> {
   retentionRisk = { offset: 0, untilMs: 0 }
   /** Until this time, the queue shows a warning that its workers disagree on ordering by key. */
   mixedOrderingUntilMs = 0
-  /** Why the last attempt to move outcomes to the results topic has failed. Undefined if it has succeeded. */
-  archiveError: string | undefined
+  readonly deadLetterFailures = new WriteFailures()
+  readonly resultFailures = new WriteFailures()
 
   constructor(key: string) {
     this.state = new QueueState(parseQueueKey(key))

@@ -35,7 +35,7 @@ export function mixedOrderingMessage({ group, partition }: QueueLabel): string {
 }
 
 export function warningsOf(
-  { state, retentionRisk, mixedOrderingUntilMs, archiveError }: LiveQueue,
+  { state, retentionRisk, mixedOrderingUntilMs, deadLetterFailures, resultFailures }: LiveQueue,
   topic: string,
   { unfinished, leases }: Pick<QueueSettings, 'unfinished' | 'leases'>,
   nowMs: number,
@@ -60,8 +60,12 @@ export function warningsOf(
     warnings.push({ code: 'QUEUE_LIMIT_REACHED', message })
   }
   if (nowMs < mixedOrderingUntilMs) warnings.push({ code: 'QUEUE_ORDERING_MISMATCH', message: mixedOrderingMessage(label) })
-  if (archiveError !== undefined) {
-    const message = `the results of ${queue} cannot be written to its results topic, and the queue stops when too many are waiting: ${archiveError}`
+  if (state.dead.size > 0 && deadLetterFailures.problem !== undefined) {
+    const message = `failed jobs of ${queue} cannot be written to its dead-letter topic, so they stay in the queue and are retried automatically: ${deadLetterFailures.problem}`
+    warnings.push({ code: 'QUEUE_DEAD_LETTERS_BLOCKED', message })
+  }
+  if (state.results.unarchivedBytes > 0 && resultFailures.problem !== undefined) {
+    const message = `the results of ${queue} cannot be written to its results topic, and the queue stops when too many are waiting: ${resultFailures.problem}`
     warnings.push({ code: 'QUEUE_RESULTS_BLOCKED', message })
   }
   return warnings

@@ -9,25 +9,35 @@ import {
   deadHeaders,
   deadLetterTopicOptions,
   deadLetterTopics,
+  isRecordRefusal,
   type SourceTopic,
 } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { backoffMs, sleep } from '../../protocol/retry.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import { claimedWorkOf } from '../offset-stores/claim.ts'
 import { Producer } from '../producer/producer.ts'
-import { reasonWithCauses } from '../reason.ts'
+import { reasonWithCauses, summaryOf } from '../reason.ts'
 import { createTopic } from '../admin/topic-changes.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 import type { Message, OutgoingRecord } from '../types.ts'
 import type { GroupSession } from './session.ts'
 import type { GroupHandler } from './types.ts'
 
-type Session = Pick<GroupSession<unknown, unknown>, 'warnings' | 'isInterrupted'>
+type Session = Pick<GroupSession<unknown, unknown>, 'warnings' | 'isInterrupted' | 'assigned'>
+
+/** The maximum backoff after the dead-letter topic has refused a letter. */
+const RETRY_MAX_MS = 10_000
 
 interface Destination {
   readonly name: string
   readonly partitionCount: number
+}
+
+interface AddressedLetter {
+  readonly topic: string
+  readonly record: OutgoingRecord<Buffer, Buffer>
 }
 
 export class DeadLetters {
@@ -52,22 +62,55 @@ export class DeadLetters {
         await handler(message, context)
       } catch (error) {
         if (this.#session.isInterrupted(error, context.signal)) throw error
-        const write = (): Promise<void> => this.write(error, message)
+        const write = (): Promise<void> => this.write(error, message, context.signal)
         const claimed = claimedWorkOf(message)
         await (claimed === undefined ? write() : claimed.claim.deadLetter(claimed, error, write))
       }
     }
   }
 
-  /** Copies the message to its dead-letter topic. Resolves when the copy is durable. */
-  async write(error: unknown, message: Message<unknown, unknown>): Promise<void> {
-    const { topic, record } = await this.copyOf(error, message)
-    // A dead letter must have the headers of its original, so tracing must not add any.
-    await this.#client.tracing.suppressed(() => this.#producer.send(topic, record))
+  /**
+   * Copies the message to its dead-letter topic. Resolves when the copy is durable. If the topic refuses the copy or was deleted, retries
+   * until `signal` aborts. Stopping instead would repeat the letters of later records after every restart.
+   */
+  async write(error: unknown, message: Message<unknown, unknown>, signal = this.#signalOf(message)): Promise<void> {
+    const { runtime, tracing, warnings } = this.#client
+    const letter = this.#letterOf(error, message)
+    for (let attempt = 1; ; attempt++) {
+      const { topic, record } = await this.#addressed(letter, message)
+      try {
+        // A dead letter must have the headers of its original, so tracing must not add any.
+        return void (await tracing.suppressed(() => this.#producer.send(topic, record)))
+      } catch (caught) {
+        const refusal = TidemarkError.from(caught)
+        const isDeleted = refusal.code === 'UNKNOWN_TOPIC' || refusal.code === 'UNKNOWN_TOPIC_ID'
+        if (signal === undefined || !(isDeleted || isRecordRefusal(refusal))) throw caught
+        if (isDeleted) this.#destinations.delete(message.topic)
+        const problem = `${topic} refuses the dead letter of ${message.topic}-${message.partition} at offset ${message.offset}`
+        // The first attempt may have failed because of another letter in its batch.
+        if (attempt > 1)
+          warnings.warn(
+            'TIDEMARK_RETRYING',
+            `group ${this.#group}`,
+            `${problem}; retrying until its settings allow it: ${summaryOf(refusal)}`,
+          )
+      }
+      await sleep(backoffMs(attempt, runtime.random, 0, RETRY_MAX_MS), runtime.timers, signal)
+      // The producer checks the size of a record against the cached settings. A failure here shows again in the next attempt.
+      await this.#client.refresh(topic).catch(() => {})
+    }
   }
 
   /** Returns the message's dead-letter topic, which is created if necessary, and a copy with headers that describe the failure. */
-  async copyOf(error: unknown, message: Message<unknown, unknown>): Promise<{ topic: string; record: OutgoingRecord<Buffer, Buffer> }> {
+  copyOf(error: unknown, message: Message<unknown, unknown>): Promise<AddressedLetter> {
+    return this.#addressed(this.#letterOf(error, message), message)
+  }
+
+  close(): Promise<void> {
+    return this.#producer.close()
+  }
+
+  #letterOf(error: unknown, message: Message<unknown, unknown>): OutgoingRecord<Buffer, Buffer> {
     const { topic, partition, offset, timestamp, rawKey, raw } = message
     this.#session.warnings.deadLettered(message, error)
     const death = {
@@ -83,12 +126,17 @@ export class DeadLetters {
     // The dead-letter history in these headers is unverified. Nodes ignore history written by a client, and read it from the original
     // record instead.
     const headers = deadHeaders(originalHeaders, death, claimedHistory(originalHeaders))
-    const { name, partitionCount } = await this.#destinationOf(topic)
-    return { topic: name, record: { key: rawKey, value: raw, headers, partition: partition % partitionCount } }
+    return { key: rawKey, value: raw, headers }
   }
 
-  close(): Promise<void> {
-    return this.#producer.close()
+  async #addressed(letter: OutgoingRecord<Buffer, Buffer>, { topic, partition }: Message<unknown, unknown>): Promise<AddressedLetter> {
+    const { name, partitionCount } = await this.#destinationOf(topic)
+    return { topic: name, record: { ...letter, partition: partition % partitionCount } }
+  }
+
+  /** The signal that aborts when the member loses the message's partition. Undefined if it has already lost it. */
+  #signalOf({ topic, partition }: Message<unknown, unknown>): AbortSignal | undefined {
+    return [...this.#session.assigned].find((one) => one.topic === topic && one.partition === partition)?.signal
   }
 
   #destinationOf(topic: string): Promise<Destination> {

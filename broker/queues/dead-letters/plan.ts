@@ -4,9 +4,10 @@
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { BatchBuilder } from '../../../protocol/batch-builder.ts'
+import { BATCH_HEADER_BYTES } from '../../../protocol/batch-header.ts'
 import { compressToFit } from '../../../protocol/batch-rewrite.ts'
 import { NO_HISTORY, type RedriveHistory, redrivenHeaders, type SkipReason } from '../../../protocol/dead-letters.ts'
-import { isCompacted } from '../../../protocol/topic-config.ts'
+import { isCompacted, type TopicConfig } from '../../../protocol/topic-config.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import type { Router } from '../../records/router.ts'
@@ -87,7 +88,7 @@ export async function planRedrive(parts: PlanParts, source: TopicMetadata, reque
   const placed = request.letters.filter(({ origin }) => source.partitions[origin.partition] !== undefined)
   const { originals, highWatermarks } = await inspect(parts, source, placed, { needsOriginal, checkKeys })
   const { time, runtime } = parts.broker
-  const packer = new Packer(source.config.maxMessageBytes, time.atLeast() ?? runtime.clock.now())
+  const packer = new Packer(source.config, time.atLeast() ?? runtime.clock.now())
   const decide = async (letter: Letter): Promise<SkipReason | 'accepted' | 'cut'> => {
     const { record, origin } = letter
     if (request.isLeased(letter)) return 'leased'
@@ -127,11 +128,13 @@ interface OpenBatch {
 /** Packs letters into batches for their original partitions, in order. */
 class Packer {
   readonly #maxMessageBytes: number
+  readonly #maxDecompressedBytes: number
   readonly #nowMs: number
   readonly #batches: OpenBatch[] = []
 
-  constructor(maxMessageBytes: number, nowMs: number) {
+  constructor({ maxMessageBytes, maxDecompressedBytes }: TopicConfig, nowMs: number) {
     this.#maxMessageBytes = maxMessageBytes
+    this.#maxDecompressedBytes = maxDecompressedBytes
     this.#nowMs = nowMs
   }
 
@@ -150,6 +153,7 @@ class Packer {
     const builder = new BatchBuilder()
     builder.append(key, value, this.#nowMs, headers)
     const isOversized = builder.sizeBytes > this.#maxMessageBytes
+    if (isOversized && builder.sizeBytes - BATCH_HEADER_BYTES > this.#maxDecompressedBytes) return 'too-large'
     const compressed = isOversized ? await compressToFit(builder.buildSync(), this.#maxMessageBytes) : undefined
     if (isOversized && compressed === undefined) return 'too-large'
     this.#batches.push({ partition, searchFrom, letters: [letter], builder, compressed })

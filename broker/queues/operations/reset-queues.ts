@@ -234,6 +234,8 @@ function partitionCountOf({ view }: ResetQueuesDeps, topic: string): number {
  * first avoids failing after some have already been changed.
  */
 function checkIdle(name: QueueName, queues: readonly QueueSummary[]): void {
+  const blocked = queues.flatMap(({ warnings }) => warnings).find(({ code }) => code === 'QUEUE_DEAD_LETTERS_BLOCKED')
+  if (blocked !== undefined) throw inUse(name, `is not idle: ${blocked.message}`)
   const count = queues.reduce((sum, { leased, dead }) => sum + leased + dead, 0)
   if (count > 0) throw inUse(name, `has ${count} jobs in progress; stop its workers or pause the group, and let the jobs finish`)
 }

@@ -13,12 +13,15 @@ const DROPPED_PAGES_MAX = 2000
 
 export interface ArchiveStep {
   readonly slots: ReadonlyMap<number, readonly JobOutcome[]>
-  /** The outcomes in `slots` that are still valid, sorted by offset. */
+  /** The outcomes in `slots` that are still valid and not deferred, sorted by offset. */
   readonly outcomes: readonly JobOutcome[]
 }
 
-/** Selects the oldest outcomes. It stops before one that depends on an open transaction, because that may still abort. */
-export function nextStep(state: QueueState): ArchiveStep {
+/**
+ * Selects the oldest outcomes, except the deferred ones. It stops before one that depends on an open transaction, because that may still
+ * abort.
+ */
+export function nextStep(state: QueueState, isDeferred: (offset: number) => boolean = () => false): ArchiveStep {
   const { results } = state
   const slots = new Map<number, readonly JobOutcome[]>()
   const outcomes: JobOutcome[] = []
@@ -26,10 +29,13 @@ export function nextStep(state: QueueState): ArchiveStep {
   let bytes = 0
   for (const [slot, stored] of results.slots) {
     if (bytes >= STEP_BYTES || slots.size >= STEP_SLOTS || pages.size >= STEP_PAGES) break
-    const valid = stored.filter((outcome) => results.unarchived(outcome.offset) === outcome && outcome.state !== 'withdrawn')
+    const valid = stored.filter((outcome) => isValid(state, outcome))
     if (valid.some(({ offset }) => state.job(offset)?.transaction !== undefined)) break
+    const due = valid.filter(({ offset }) => !isDeferred(offset))
+    // A slot with a replaced outcome is never skipped. Once the replacement has left its slot, a replay of the log would restore it.
+    if (due.length === 0 && valid.length === stored.length) continue
     slots.set(slot, stored)
-    for (const outcome of valid) {
+    for (const outcome of due) {
       outcomes.push(outcome)
       pages.add(pageOf(outcome.offset))
       bytes += sizeOfOutcome(outcome)
@@ -38,22 +44,38 @@ export function nextStep(state: QueueState): ArchiveStep {
   return { slots, outcomes: outcomes.sort((a, b) => a.offset - b.offset) }
 }
 
+function isValid({ results }: QueueState, outcome: JobOutcome): boolean {
+  return results.unarchived(outcome.offset) === outcome && outcome.state !== 'withdrawn'
+}
+
 /**
- * Replaces the outcomes of a step with their `positions` in the results topic. Returns at most `STEP_PAGES` pages at a time, and frees the
- * slots with the last ones, so call it until it returns no records.
+ * Replaces the outcomes of a step with their `positions` in the results topic. An outcome without a position stays in its slot. Returns at
+ * most `STEP_PAGES` pages at a time, and frees the slots with the last ones, so call it until it returns no records.
  */
-export function indexStep(state: QueueState, { slots, outcomes }: ArchiveStep, positions: readonly number[]): QueueRecord[] {
+export function indexStep(state: QueueState, step: ArchiveStep, positions: readonly (number | undefined)[]): QueueRecord[] {
   const { results } = state
-  // The slots are gone if they have been freed, or if the queue was deleted meanwhile.
-  if ([...slots].some(([slot, stored]) => results.slots.get(slot) !== stored)) return []
-  const entries = outcomes
-    .map(({ offset }, at) => [offset, positions[at] as number] as const)
+  // A slot is gone if it has been freed or rewritten, or if the queue was deleted meanwhile.
+  const slots = [...step.slots].filter(([slot, stored]) => results.slots.get(slot) === stored)
+  const present = new Set(slots.flatMap(([, stored]) => stored))
+  const written = new Map<JobOutcome, number>()
+  for (const [at, outcome] of step.outcomes.entries()) {
+    const position = positions[at]
+    if (position !== undefined && present.has(outcome)) written.set(outcome, position)
+  }
+  const entries = [...written]
+    .map(([{ offset }, position]) => [offset, position] as const)
     .filter(([offset, position]) => results.positionOf(offset) !== position)
   const byPage = [...Map.groupBy(entries, ([offset]) => pageOf(offset))]
   const records = byPage
     .slice(0, STEP_PAGES)
     .map(([page, added]): ResultRecord => ({ kind: 'result-page', page, value: withEntries(results.pages.get(page), added) }))
-  if (byPage.length <= STEP_PAGES) for (const slot of slots.keys()) records.push({ kind: 'outcomes', slot, value: null })
+  for (const [slot, stored] of byPage.length <= STEP_PAGES ? slots : []) {
+    const kept = stored.filter((outcome) => !written.has(outcome) && isValid(state, outcome))
+    if (kept.length === stored.length) continue
+    records.push({ kind: 'outcomes', slot, value: kept.length === 0 ? null : kept })
+    // Two rewritten slots may not fit into one batch.
+    if (kept.length > 0) break
+  }
   return withQueueId(state, records)
 }
 

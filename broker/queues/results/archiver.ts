@@ -12,7 +12,7 @@ import type { Shard } from '../../coordinator/shard.ts'
 import type { LiveQueue } from '../live-queue.ts'
 import type { QueueRecord, QueueState } from '../queue-state.ts'
 import { dropExpiredPages, indexStep, nextStep, relocate } from './archive-decisions.ts'
-import type { ResultsTopic } from './results-topic.ts'
+import type { ResultsTopic, WriteResults } from './results-topic.ts'
 
 type QueueShard = Shard<LiveQueue, QueueRecord>
 
@@ -83,7 +83,7 @@ export class Archiver {
       const schedule = this.#schedules.get(queue) ?? { isRunning: false, archiveAtMs: 0, expireAtMs: 0 }
       this.#schedules.set(queue, schedule)
       if (schedule.isRunning || this.#runningCount >= CONCURRENT_MAX) continue
-      const isLarge = unarchivedBytes >= COLLECT_BYTES && queue.archiveError === undefined
+      const isLarge = unarchivedBytes >= COLLECT_BYTES && queue.resultFailures.isEmpty
       if (pages.size > 0 && nowMs >= schedule.expireAtMs) void this.#run(schedule, () => this.#expire(shard, key, queue, schedule))
       else if (unarchivedBytes > 0 && (isLarge || nowMs >= schedule.archiveAtMs))
         void this.#run(schedule, () => this.#archive(shard, key, queue, schedule))
@@ -102,23 +102,26 @@ export class Archiver {
   /** Never rejects. */
   async #archive(shard: QueueShard, key: string, queue: LiveQueue, schedule: Schedule): Promise<void> {
     const { clock, log } = this.#parts.runtime
+    const { state, resultFailures: failures } = queue
+    const wasBlocked = failures.problem !== undefined
     try {
       let hasMore = true
-      while (hasMore) hasMore = (await this.#archiveStep(shard, key, queue)) && queue.state.results.unarchivedBytes >= COLLECT_BYTES
-      queue.archiveError = undefined
+      while (hasMore) hasMore = (await this.#archiveStep(shard, key, queue)) && state.results.unarchivedBytes >= COLLECT_BYTES
+      failures.succeeded()
       schedule.archiveAtMs = clock.monotonic() + COLLECT_MS
     } catch (caught) {
-      const { message, retriable } = TidemarkError.from(caught)
-      const isNews = !retriable && message !== queue.archiveError
-      log[isNews ? 'warn' : 'debug']('queue.results-unwritten', { ...queue.state.queueId, error: message })
-      queue.archiveError = message
+      const error = TidemarkError.from(caught)
+      log.debug('queue.results-unwritten', { ...state.queueId, error: error.message })
+      failures.failed(error, clock.monotonic())
       schedule.archiveAtMs = clock.monotonic() + RETRY_MS
     }
+    failures.retain((offset) => state.results.unarchived(offset) !== undefined)
+    if (!wasBlocked && failures.problem !== undefined) log.warn('queue.results-unwritten', { ...state.queueId, error: failures.problem })
   }
 
   /** Returns false if nothing could be archived. */
-  async #archiveStep(shard: QueueShard, key: string, { state }: LiveQueue): Promise<boolean> {
-    const { view, resultsTopic } = this.#parts
+  async #archiveStep(shard: QueueShard, key: string, { state, resultFailures: failures }: LiveQueue): Promise<boolean> {
+    const { view, resultsTopic, runtime } = this.#parts
     const source = topicById(view.image, state.queueId.topicId)
     // The queue of a deleted topic is about to be removed.
     if (source === undefined) return false
@@ -126,14 +129,22 @@ export class Archiver {
       const target = await resultsTopic.locate(source, state.queueId)
       await changeUntilDone(shard, key, (current) => relocate(current, target))
     }
+    const nowMs = runtime.clock.monotonic()
     // Read through `change`, which waits until the selected outcomes are committed.
     const { step, location } = await shard.change(key, ({ state: current }) => ({
       records: [],
-      respond: () => ({ step: nextStep(current), location: current.results.location }),
+      respond: () => ({ step: nextStep(current, (offset) => failures.isInBackoff(offset, nowMs)), location: current.results.location }),
     }))
     if (location === undefined || step.slots.size === 0) return false
-    const positions = await resultsTopic.write(location, state.queueId, step.outcomes)
-    await changeUntilDone(shard, key, (current) => indexStep(current, step, positions))
+    const results: WriteResults = new Map()
+    try {
+      await resultsTopic.write(location, state.queueId, step.outcomes, results)
+    } finally {
+      // Index the written outcomes even after an error, so that the retry does not write them again.
+      for (const [offset, result] of results) if (typeof result !== 'number') failures.refused(offset, result, runtime.clock.monotonic())
+      const positions = step.outcomes.map(({ offset }) => results.get(offset)).map((one) => (typeof one === 'number' ? one : undefined))
+      await changeUntilDone(shard, key, (current) => indexStep(current, step, positions))
+    }
     return true
   }
 

@@ -5,6 +5,7 @@ import { BatchBuilder, type HeaderEntry } from '../../../protocol/batch-builder.
 import { readLastOffset } from '../../../protocol/batch-header.ts'
 import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { deadLetterTopicOptions } from '../../../protocol/dead-letters.ts'
+import type { TidemarkError } from '../../../protocol/errors.ts'
 import { RESULT_HEADERS, resultsTopics } from '../../../protocol/job-results.ts'
 import { writeAsNode } from '../../records/append.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
@@ -13,6 +14,7 @@ import { batchAt } from '../batch-at.ts'
 import { type CompanionTopicDeps, companionTopic } from '../companion-topic.ts'
 import type { DeadLettersDeps } from '../dead-letters.ts'
 import type { QueueId } from '../queue-state.ts'
+import { refusalOf } from '../write-failures.ts'
 import type { JobOutcome, ResultsLocation } from './result-state.ts'
 
 export type ResultsTopicDeps = CompanionTopicDeps & DeadLettersDeps & LogPositionsDeps
@@ -35,6 +37,14 @@ const CONFIGS = {
 
 const STORED_STATES = ['completed', 'failed', 'cancelled', 'superseded'] as const
 
+/** By job offset: the position of the outcome in the results topic, or the error with which the topic has refused it. */
+export type WriteResults = Map<number, number | TidemarkError>
+
+interface OutcomeBatch {
+  readonly builder: BatchBuilder
+  readonly members: JobOutcome[]
+}
+
 export class ResultsTopic {
   readonly #broker: ResultsTopicDeps
 
@@ -50,20 +60,27 @@ export class ResultsTopic {
     return { topicId, partition: partition % partitions.length }
   }
 
-  /** Appends outcomes, and resolves with their positions once they are durable. */
-  async write(location: ResultsLocation, queueId: QueueId, outcomes: readonly JobOutcome[]): Promise<number[]> {
+  /**
+   * Appends outcomes. Adds each job to `results` once its outcome is durable or was refused, so that the caller knows the progress if this
+   * rejects.
+   */
+  async write(location: ResultsLocation, queueId: QueueId, outcomes: readonly JobOutcome[], results: WriteResults): Promise<void> {
     const { topicId, partition } = location
-    const topic = this.#broker.view.image.topicNamesById.get(topicId) ?? ''
-    const builders = this.#batchesOf(queueId, outcomes)
-    const positions: number[] = []
-    for (let at = 0; at < builders.length; at += CONCURRENT_WRITES) {
-      const writes = builders.slice(at, at + CONCURRENT_WRITES).map(async (builder) => {
-        const count = builder.recordCount
-        return { count, base: await writeAsNode(this.#broker, 'job results', { topic, topicId, partition, batch: builder.buildSync() }) }
-      })
-      for (const { base, count } of await Promise.all(writes)) for (let step = 0; step < count; step++) positions.push(base + step)
+    const metadata = topicById(this.#broker.view.image, topicId)
+    const topic = metadata?.name ?? ''
+    const suspects: JobOutcome[] = []
+    const append = async ({ builder, members }: OutcomeBatch): Promise<void> => {
+      const base = await writeAsNode(this.#broker, 'job results', { topic, topicId, partition, batch: builder.buildSync() }).catch(
+        refusalOf,
+      )
+      for (const [at, outcome] of members.entries())
+        if (typeof base === 'number') results.set(outcome.offset, base + at)
+        else if (members.length === 1) results.set(outcome.offset, base)
+        else suspects.push(outcome)
     }
-    return positions
+    await inGroups(this.#batchesOf(queueId, outcomes, Math.min(BATCH_BYTES, metadata?.config.maxMessageBytes ?? BATCH_BYTES)), append)
+    // A batch is refused as a whole. Writing its outcomes one by one shows which of them are the cause.
+    await inGroups(this.#batchesOf(queueId, suspects, 0), append)
   }
 
   /** Yields each job's offset and outcome, in the order of their positions. The outcome is undefined if its record has been deleted. */
@@ -100,16 +117,27 @@ export class ResultsTopic {
     return view.image.topicNamesById.get(topicId)
   }
 
-  #batchesOf(queueId: QueueId, outcomes: readonly JobOutcome[]): BatchBuilder[] {
+  #batchesOf(queueId: QueueId, outcomes: readonly JobOutcome[], bytesMax: number): OutcomeBatch[] {
     const nowMs = this.#broker.time.atMost()
-    const builders: BatchBuilder[] = []
+    const batches: OutcomeBatch[] = []
     for (const outcome of outcomes) {
       const [key, headers] = [Buffer.from(keyOf(queueId, outcome.offset)), headersOf(outcome)]
       const bytes = BatchBuilder.sizeBoundBytes(key, outcome.result, headers)
-      if ((builders.at(-1)?.sizeBytes ?? BATCH_BYTES) + bytes > BATCH_BYTES) builders.push(new BatchBuilder())
-      builders.at(-1)?.append(key, outcome.result, nowMs, headers)
+      if ((batches.at(-1)?.builder.sizeBytes ?? bytesMax) + bytes > bytesMax) batches.push({ builder: new BatchBuilder(), members: [] })
+      const { builder, members } = batches.at(-1) as OutcomeBatch
+      builder.append(key, outcome.result, nowMs, headers)
+      members.push(outcome)
     }
-    return builders
+    return batches
+  }
+}
+
+/** Appends `CONCURRENT_WRITES` batches at a time. Rejects only after the appends in flight have ended. */
+async function inGroups(batches: readonly OutcomeBatch[], append: (batch: OutcomeBatch) => Promise<void>): Promise<void> {
+  for (let at = 0; at < batches.length; at += CONCURRENT_WRITES) {
+    const appends = batches.slice(at, at + CONCURRENT_WRITES).map(append)
+    await Promise.allSettled(appends)
+    await Promise.all(appends)
   }
 }
 

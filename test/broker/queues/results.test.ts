@@ -202,3 +202,19 @@ it('a reset keeps the results of jobs that do not run again, and a deletion leav
   queue.write(deleteState(queue.state))
   expect([...queue.log.values()].filter(({ value }) => value !== null)).toEqual([])
 })
+
+describe('an outcome that the results topic refuses', () => {
+  it('stays in the state while the others of its slot are archived, and is skipped until it is due', () => {
+    const tasks = new Tasks(6)
+    tasks.run(3)
+    tasks.run(3)
+    const step = nextStep(tasks.state)
+    const positions = step.outcomes.map(({ offset, result }) => (offset % 3 === 1 ? undefined : tasks.archive.push(String(result)) - 1))
+    for (let records = indexStep(tasks.state, step, positions); records.length > 0; records = indexStep(tasks.state, step, positions))
+      tasks.write(records)
+    expect(nextStep(tasks.state, (offset) => offset === 1).outcomes.map(({ offset }) => offset)).toEqual([4])
+    tasks.archiveAll()
+    expect(tasks.archive).toEqual([0, 2, 3, 5, 1, 4].map((offset) => `result ${offset}`))
+    expect([0, 1, 2, 3, 4, 5].map((offset) => tasks.show(offset))).toEqual(tasks.archive.toSorted())
+  })
+})

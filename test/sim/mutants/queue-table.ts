@@ -58,10 +58,10 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q08',
     what: 'a dead job counts as finished before its copy is durable',
-    file: 'broker/queues/coordinator.ts',
-    find: 'await this.#parts.deadLetters.copy({ queueId: state.queueId, leaderEpoch: state.progress?.leaderEpoch, jobs })',
+    file: 'broker/queues/dead-letter-mover.ts',
+    find: '    const error = await copying.then(\n',
     replace:
-      '(this.#parts.deadLetters.copy({ queueId: state.queueId, leaderEpoch: undefined, jobs }).catch(() => undefined), new Set(offsets))',
+      "    copying.catch(() => {})\n    for (const offset of offsets) results.set(offset, 'copied')\n    const error = await Promise.resolve().then(\n",
   },
   {
     id: 'Q09',
