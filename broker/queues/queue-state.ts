@@ -104,6 +104,8 @@ export interface SharedState {
   readonly nextStartMs: number
   /** The time between job starts in that slot. */
   readonly intervalMs: number
+  /** How far `nextStartMs` was in the future when it was stored. Undefined in the state of earlier versions. */
+  readonly reservedMs?: number | undefined
 }
 
 /** The jobs that are acknowledged in one transaction whose outcome has not arrived. */

@@ -111,6 +111,7 @@ export class Queues {
       shared: sharedQueue(
         { router, view, catchUp, controller, queues: this },
         { group, topic: partition.topic, topicId: partition.topicId },
+        partition.partition,
       ),
       mixedOrdering: mixedOrderingMessage({ group, partition: partition.name }),
       log: runtime.log,

@@ -131,7 +131,7 @@ export class LeaderPolicies {
 
   /** The number of jobs that the rate limit allows to lease now. Reserves a slot only if the queue has a job for it. */
   async allowedStarts(status: QueueStatus | undefined): Promise<number> {
-    if (!this.slot.isReserved && status?.hasMore === true)
+    if (!this.slot.isReserved && this.slot.beginsAtMs === undefined && status?.hasMore === true)
       await this.slot.reserve(status.readyCount, async (starts) => (await this.#shared.call({ starts })).waitMs)
     return this.slot.allowedCount
   }

@@ -16,14 +16,17 @@ export class RateSlot {
   #fromMs = 0
   #untilMs = 0
   #count = 0
+  /** Until this time, the partition waits for its turn to reserve a slot (see `rate-turns.ts`). */
+  #turnAtMs = 0
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
-  /** When the reserved slot begins (monotonic). Undefined unless that is in the future. */
+  /** When the reserved slot begins, or else when a slot may be requested again (monotonic). Undefined unless that is in the future. */
   get beginsAtMs(): number | undefined {
-    return this.#count > 0 && this.#clock.monotonic() < this.#fromMs ? this.#fromMs : undefined
+    const atMs = this.#count > 0 ? this.#fromMs : this.#turnAtMs
+    return this.#clock.monotonic() < atMs ? atMs : undefined
   }
 
   /** Whether a slot with unused starts has begun or will begin. */
@@ -38,16 +41,23 @@ export class RateSlot {
 
   /** Sets the rate. A slot that was reserved at another rate is dropped. */
   setInterval(intervalMs: number): void {
-    if (intervalMs !== this.#intervalMs) this.#count = 0
+    if (intervalMs === this.#intervalMs) return
+    this.#count = 0
+    this.#turnAtMs = 0
     this.#intervalMs = intervalMs
   }
 
-  /** Reserves a slot for at most `wantedCount` starts. `call` resolves with the time until the slot begins. */
+  /** Reserves a slot for at most `wantedCount` starts. `call` resolves with `SharedResponse.waitMs`. */
   async reserve(wantedCount: number, call: (starts: { count: number; intervalMs: number }) => Promise<number>): Promise<void> {
     const intervalMs = this.#intervalMs
     const count = Math.max(1, Math.min(wantedCount, Math.floor(SLOT_MS / intervalMs)))
     const waitMs = await call({ count, intervalMs })
     if (intervalMs !== this.#intervalMs) return
+    if (waitMs < 0) {
+      this.#count = 0
+      this.#turnAtMs = this.#clock.monotonic() - waitMs
+      return
+    }
     this.#fromMs = this.#clock.monotonic() + waitMs
     this.#untilMs = this.#fromMs + Math.max(SLOT_MS, count * intervalMs)
     this.#count = count
@@ -57,6 +67,7 @@ export class RateSlot {
   skip(ms: number): void {
     this.#fromMs -= ms
     this.#untilMs -= ms
+    this.#turnAtMs -= ms
   }
 
   /** Counts leased jobs. Returns false if it is too late to deliver them. */

@@ -6,8 +6,9 @@ import type { NodeServices } from '../../membership/services.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import type { QueueCoordinator } from '../coordinator.ts'
 import { type ListQueuesDeps, listQueues } from '../list-queues.ts'
-import type { QueueId } from '../queue-state.ts'
+import type { QueueId, QueueState } from '../queue-state.ts'
 import type { SharedQueue } from './leader-policies.ts'
+import { RateTurns } from './rate-turns.ts'
 import { decideShared, SHARED_PARTITION, type SharedId, type SharedRequest, type SharedResponse } from './shared-state.ts'
 
 const TIMEOUT_MS = 5000
@@ -15,10 +16,14 @@ const TIMEOUT_MS = 5000
 export type SharedCallDeps = ListQueuesDeps &
   Pick<NodeServices, 'view'> & { readonly queues: { coordinatorOf(queueId: QueueId): Promise<TopicPartition> } }
 
+const TURNS = new WeakMap<QueueState, RateTurns>()
+
 /** Runs on the coordinator of the shared state. */
 export function changeShared(coordinator: QueueCoordinator, { group, topic, topicId }: SharedId, request: SharedRequest) {
   return coordinator.change(topic, { group, topicId, partition: SHARED_PARTITION }, (state, nowMs) => {
-    const { records, response } = decideShared(state, request, nowMs)
+    const turns = TURNS.get(state) ?? new RateTurns()
+    TURNS.set(state, turns)
+    const { records, response } = decideShared(state, request, nowMs, turns)
     return { records, respond: () => response }
   })
 }
@@ -39,12 +44,12 @@ export function hasPolicies({ view }: Pick<NodeServices, 'view'>): boolean {
   return view.image.featureLevel >= levelOf('queue-policies')
 }
 
-export function sharedQueue(broker: SharedCallDeps & Pick<NodeServices, 'controller'>, id: SharedId): SharedQueue {
+export function sharedQueue(broker: SharedCallDeps & Pick<NodeServices, 'controller'>, id: SharedId, partition: number): SharedQueue {
   return {
     name: id,
     isEnabled: () => hasPolicies(broker),
     enable: () => enableFeature(broker, 'queue-policies'),
     isNew: async () => (await listQueues(broker, id, broker.router.failoverMs)).every(({ isProvisional }) => isProvisional === true),
-    call: (request) => callShared(broker, id, request),
+    call: ({ starts, ...request }) => callShared(broker, id, { ...request, starts: starts && { ...starts, partition } }),
   }
 }

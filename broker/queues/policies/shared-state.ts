@@ -5,6 +5,7 @@
  * `SHARED_PARTITION`, and the partition leaders call the coordinator of that.
  */
 import { NO_TOTALS, type QueueRecord, type QueueState, type SharedState } from '../queue-state.ts'
+import type { RateTurns, TurnRequest } from './rate-turns.ts'
 
 export const SHARED_PARTITION = -1
 
@@ -20,13 +21,13 @@ export interface SharedRequest {
   readonly initialFilter?: readonly string[] | undefined
   /** Replaces the filter. An empty list removes it. */
   readonly filter?: readonly string[] | undefined
-  /** Reserves the next time slot for `count` job starts, `intervalMs` apart. */
-  readonly starts?: { readonly count: number; readonly intervalMs: number } | undefined
+  /** Reserves the next time slot for `count` job starts, `intervalMs` apart, if it is the partition's turn. */
+  readonly starts?: TurnRequest | undefined
 }
 
 export interface SharedResponse {
   readonly filter: readonly string[]
-  /** Time until the reserved slot begins. */
+  /** Time until the reserved slot begins. If negative, no slot was reserved, and the caller should repeat the request after `-waitMs`. */
   readonly waitMs: number
 }
 
@@ -36,6 +37,7 @@ export function decideShared(
   state: QueueState,
   { initialFilter, filter, starts }: SharedRequest,
   nowMs: number,
+  turns: RateTurns,
 ): { readonly records: readonly QueueRecord[]; readonly response: SharedResponse } {
   const before = state.progress?.shared ?? EMPTY
   let shared = before
@@ -44,9 +46,17 @@ export function decideShared(
   if (newFilter !== undefined) shared = { ...shared, filter: newFilter }
   if (starts !== undefined) {
     const { count, intervalMs } = starts
-    // After the rate was raised, the slots that were reserved at the old rate shrink accordingly.
-    waitMs = Math.max(0, before.nextStartMs - nowMs) * (intervalMs < before.intervalMs ? intervalMs / before.intervalMs : 1)
-    shared = { ...shared, nextStartMs: nowMs + waitMs + count * intervalMs, intervalMs }
+    const remainingMs = Math.max(0, before.nextStartMs - nowMs)
+    // More time than was reserved remains if this coordinator's clock is behind that of its predecessor. After the rate was raised, the
+    // slots that were reserved at the old rate shrink accordingly.
+    const freeInMs =
+      Math.min(remainingMs, before.reservedMs ?? remainingMs) * (intervalMs < before.intervalMs ? intervalMs / before.intervalMs : 1)
+    const returnInMs = turns.request(starts, freeInMs, nowMs)
+    waitMs = returnInMs === 0 ? freeInMs : -returnInMs
+    const reservedMs = Math.ceil(freeInMs + (returnInMs === 0 ? count * intervalMs : 0))
+    if (returnInMs === 0) shared = { ...shared, nextStartMs: nowMs + freeInMs + count * intervalMs, intervalMs, reservedMs }
+    else if (freeInMs < remainingMs)
+      shared = { ...shared, nextStartMs: nowMs + freeInMs, intervalMs: Math.min(intervalMs, before.intervalMs), reservedMs }
   }
   const isEmpty = shared.filter.length === 0 && shared.intervalMs === 0
   const value = isEmpty ? null : { startOffset: 0, nextOffset: 0, totals: NO_TOTALS, backlogs: [], shared }

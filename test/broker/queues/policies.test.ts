@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { applyTimeouts } from '../../../broker/queues/decide-round.ts'
 import { expireJobs, finishJobs } from '../../../broker/queues/finish-jobs.ts'
 import { endAcks } from '../../../broker/queues/pending-acks.ts'
+import { RateTurns } from '../../../broker/queues/policies/rate-turns.ts'
 import { decideShared, type SharedRequest } from '../../../broker/queues/policies/shared-state.ts'
 import type { RoundRequest, Settlement, SettlementOutcome } from '../../../broker/queues/round.ts'
 import { fc } from '../../support/properties.ts'
@@ -211,8 +212,8 @@ describe('limits.perKey', () => {
 })
 
 describe('the shared state', () => {
-  function call(played: Played, request: SharedRequest) {
-    const { records, response } = decideShared(played.state, request, played.nowMs)
+  function call(played: Played, request: SharedRequest, turns = new RateTurns()) {
+    const { records, response } = decideShared(played.state, request, played.nowMs, turns)
     played.write(records)
     return response
   }
@@ -234,6 +235,48 @@ describe('the shared state', () => {
     expect([reserve(1000), reserve(1000), reserve(1000), reserve(10)]).toEqual([0, 1000, 2000, 30])
     played.nowMs += 60_000
     expect([reserve(10), reserve(10)]).toEqual([0, 10])
+  })
+
+  /** A function that requests a slot for a partition, and returns `waitMs`. */
+  function requester(played: Played): (partition: number | undefined, intervalMs?: number) => number {
+    const turns = new RateTurns()
+    return (partition, intervalMs = 10_000) => call(played, { starts: { count: 1, intervalMs, partition } }, turns).waitMs
+  }
+
+  it('reserves only a slot that begins soon, for the partition that has waited longest', () => {
+    const played = new Played(0)
+    const request = requester(played)
+    expect([request(0), request(1), request(2), request(0)]).toEqual([0, -9600, -12_000, -12_000])
+    played.nowMs += 9600
+    expect([request(2), request(1)]).toEqual([-2400, 400])
+  })
+
+  it('passes over partitions that do not return', () => {
+    const played = new Played(0)
+    const request = requester(played)
+    for (let partition = 0; partition < 100; partition++) request(partition)
+    const startedMs = played.nowMs
+    for (let waitMs = request(99); waitMs < 0; waitMs = request(99)) played.nowMs -= waitMs
+    expect(played.nowMs - startedMs).toBeLessThanOrEqual(16_000)
+  })
+
+  it.each([
+    ['the rate was raised', 2000, 0, 2000],
+    ['the clock has moved back by an hour', 10_000, -3_600_000, 10_000],
+  ])('waits for one interval after %s', (_, intervalMs, jumpMs, expectedMs) => {
+    const played = new Played(0)
+    const request = requester(played)
+    played.nowMs += 3_600_000
+    request(0)
+    played.nowMs += jumpMs
+    expect(request(0, intervalMs)).toBe(400 - expectedMs)
+    played.nowMs += expectedMs - 400
+    expect(request(0, intervalMs)).toBe(400)
+  })
+
+  it('makes no partition wait for its turn while leaders of an earlier version reserve slots', () => {
+    const request = requester(new Played(0))
+    expect([request(undefined), request(undefined), request(0), request(undefined)]).toEqual([0, 10_000, 20_000, 30_000])
   })
 })
 

@@ -229,6 +229,70 @@ describe('a rate limit', () => {
       expect(mostWithin(starts, 10_000)).toBeGreaterThanOrEqual(9)
     }))
 
+  describe('on many partitions', () => {
+    const PARTITIONS = 16
+
+    async function fill(s: Scenario): Promise<void> {
+      await s.cluster.run(s.admin.createTopic('wide', { partitions: PARTITIONS, replicas: 3 }))
+      const records = Array.from({ length: 20 * PARTITIONS }, (_, at) => ({ value: '', partition: at % PARTITIONS }))
+      await s.cluster.run(s.cluster.openClient('p').tm.producer().send('wide', records))
+    }
+
+    function startWorker(s: Scenario, rate: string, workMs = 0) {
+      const { tm, process } = s.cluster.openClient(`w${rate}`)
+      const [starts, partitions, abort] = [[] as number[], [] as number[], new AbortController()]
+      const handler = ({ partition }: Job<Buffer, Buffer>): Promise<void> => {
+        starts.push(s.cluster.time.nowMs)
+        partitions.push(partition)
+        return new Promise((resolve) => void process.timers.after(workMs, resolve))
+      }
+      const working = tm.queue('wide', { group: 'crew' }).work(handler, { limits: { rate }, signal: abort.signal })
+      const stop = (): Promise<void> => {
+        abort.abort()
+        return s.cluster.run(working)
+      }
+      return { starts, partitions, stop }
+    }
+
+    async function timeUntilStart(s: Scenario, starts: readonly number[]): Promise<number> {
+      const [count, fromMs] = [starts.length, s.cluster.time.nowMs]
+      await until(s, () => starts.length > count)
+      return s.cluster.time.nowMs - fromMs
+    }
+
+    it('continues within a few intervals after a restart, a failover and a lowered rate, and holds meanwhile', () =>
+      play({}, async (s) => {
+        await fill(s)
+        const first = startWorker(s, '30/m')
+        await until(s, () => first.starts.length >= 3)
+        for (const node of s.cluster.nodes) node.kill()
+        for (const node of s.cluster.nodes) node.start()
+        await until(s, () => s.cluster.isWhole)
+        expect(await timeUntilStart(s, first.starts)).toBeLessThan(8000)
+        s.node(1).kill()
+        for (let count = 0; count < 3; count++) expect(await timeUntilStart(s, first.starts)).toBeLessThan(8000)
+        await first.stop()
+        const second = startWorker(s, '20/m')
+        for (let count = 0; count < 5; count++) expect(await timeUntilStart(s, second.starts)).toBeLessThan(8000)
+        expect(mostWithin([...first.starts, ...second.starts], 6000)).toBeLessThanOrEqual(4)
+        expect(mostWithin(second.starts, 8500)).toBeLessThanOrEqual(4)
+      }))
+
+    it.each([
+      ['10/s', 0, 100],
+      ['1/s', 2000, 2000],
+    ])('serves the partitions in turn at %s with jobs of %s ms, one every %s ms', (rate, workMs, everyMs) =>
+      play({}, async (s) => {
+        await fill(s)
+        const { starts, partitions } = startWorker(s, rate, workMs)
+        await until(s, () => starts.length >= 4)
+        await until(s, () => starts.length >= 4 + PARTITIONS)
+        expect(new Set(partitions).size).toBe(PARTITIONS)
+        expect((starts.at(-1)! - starts[3]!) / (starts.length - 4)).toBeLessThan(everyMs * 1.1)
+      }),
+    )
+  })
+
   it('is reached by workers that are often busy', () =>
     play({}, async (s) => {
       const starts = await startsOf(s, '1/s', 5, 1, () => 3500)

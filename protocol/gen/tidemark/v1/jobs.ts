@@ -96,6 +96,8 @@ export interface JobStatus {
   reason: string;
   /** When the job finished, in milliseconds since 1970. 0 if it has not finished or the time is unknown. */
   finishedMs: number;
+  /** Set if the group has no queue with workers on the topic, so that its name may be mistyped. */
+  warning?: string | undefined;
 }
 
 function createBaseDescribeJobsRequest(): DescribeJobsRequest {
@@ -429,7 +431,16 @@ export const CancelJobResponse: MessageFns<CancelJobResponse> = {
 };
 
 function createBaseJobStatus(): JobStatus {
-  return { offset: 0, state: 0, attempts: 0, progress: "", result: undefined, reason: "", finishedMs: 0 };
+  return {
+    offset: 0,
+    state: 0,
+    attempts: 0,
+    progress: "",
+    result: undefined,
+    reason: "",
+    finishedMs: 0,
+    warning: undefined,
+  };
 }
 
 export const JobStatus: MessageFns<JobStatus> = {
@@ -454,6 +465,9 @@ export const JobStatus: MessageFns<JobStatus> = {
     }
     if (message.finishedMs !== 0) {
       writer.uint32(56).uint64(message.finishedMs);
+    }
+    if (message.warning !== undefined) {
+      writer.uint32(66).string(message.warning);
     }
     return writer;
   },
@@ -527,6 +541,14 @@ export const JobStatus: MessageFns<JobStatus> = {
             message.finishedMs = longToNumber(reader.uint64());
             continue;
           }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.warning = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -551,6 +573,7 @@ export const JobStatus: MessageFns<JobStatus> = {
     message.result = object.result ?? undefined;
     message.reason = object.reason ?? "";
     message.finishedMs = object.finishedMs ?? 0;
+    message.warning = object.warning ?? undefined;
     return message;
   },
 };

@@ -340,12 +340,14 @@ export interface ChangeSharedQueueRequest {
 export interface JobStarts {
   count: number;
   intervalMs: number;
+  /** The requesting partition, which may have to wait for its turn. If absent, as from an earlier version, a slot is always reserved. */
+  partition?: number | undefined;
 }
 
 /** The shared state after the change. */
 export interface ChangeSharedQueueResponse {
   filter: string[];
-  /** Time until the reserved slot begins. */
+  /** Time until the reserved slot begins. If negative, no slot was reserved, and the caller should repeat the request after `-wait_ms`. */
   waitMs: number;
 }
 
@@ -3076,7 +3078,7 @@ export const ChangeSharedQueueRequest: MessageFns<ChangeSharedQueueRequest> = {
 };
 
 function createBaseJobStarts(): JobStarts {
-  return { count: 0, intervalMs: 0 };
+  return { count: 0, intervalMs: 0, partition: undefined };
 }
 
 export const JobStarts: MessageFns<JobStarts> = {
@@ -3086,6 +3088,9 @@ export const JobStarts: MessageFns<JobStarts> = {
     }
     if (message.intervalMs !== 0) {
       writer.uint32(17).double(message.intervalMs);
+    }
+    if (message.partition !== undefined) {
+      writer.uint32(24).int32(message.partition);
     }
     return writer;
   },
@@ -3119,6 +3124,14 @@ export const JobStarts: MessageFns<JobStarts> = {
             message.intervalMs = reader.double();
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3138,6 +3151,7 @@ export const JobStarts: MessageFns<JobStarts> = {
     const message = createBaseJobStarts();
     message.count = object.count ?? 0;
     message.intervalMs = object.intervalMs ?? 0;
+    message.partition = object.partition ?? undefined;
     return message;
   },
 };

@@ -160,6 +160,8 @@ export interface QueueSharedState {
   nextStartMs: number;
   /** The time between job starts in that slot. */
   intervalMs: number;
+  /** How far `next_start_ms` was in the future when it was stored. It limits the wait if the clock of a later coordinator is behind. */
+  reservedMs?: number | undefined;
 }
 
 /** Job outcomes since the creation or the last reset of the queue. */
@@ -878,7 +880,7 @@ export const QueueRecheck: MessageFns<QueueRecheck> = {
 };
 
 function createBaseQueueSharedState(): QueueSharedState {
-  return { filter: [], nextStartMs: 0, intervalMs: 0 };
+  return { filter: [], nextStartMs: 0, intervalMs: 0, reservedMs: undefined };
 }
 
 export const QueueSharedState: MessageFns<QueueSharedState> = {
@@ -891,6 +893,9 @@ export const QueueSharedState: MessageFns<QueueSharedState> = {
     }
     if (message.intervalMs !== 0) {
       writer.uint32(25).double(message.intervalMs);
+    }
+    if (message.reservedMs !== undefined) {
+      writer.uint32(32).uint64(message.reservedMs);
     }
     return writer;
   },
@@ -932,6 +937,14 @@ export const QueueSharedState: MessageFns<QueueSharedState> = {
             message.intervalMs = reader.double();
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.reservedMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -952,6 +965,7 @@ export const QueueSharedState: MessageFns<QueueSharedState> = {
     message.filter = object.filter?.map((e) => e) || [];
     message.nextStartMs = object.nextStartMs ?? 0;
     message.intervalMs = object.intervalMs ?? 0;
+    message.reservedMs = object.reservedMs ?? undefined;
     return message;
   },
 };

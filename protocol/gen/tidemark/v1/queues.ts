@@ -293,7 +293,10 @@ export interface QueueDescription {
 
 /** A condition of a queue that needs an operator's attention. */
 export interface QueueWarning {
-  /** QUEUE_RETENTION_RISK, QUEUE_JOBS_EXPIRED, QUEUE_LIMIT_REACHED, QUEUE_ORDERING_MISMATCH or QUEUE_RESULTS_BLOCKED. */
+  /**
+   * QUEUE_RETENTION_RISK, QUEUE_JOBS_EXPIRED, QUEUE_LIMIT_REACHED, QUEUE_ORDERING_MISMATCH, QUEUE_DEAD_LETTERS_BLOCKED,
+   * QUEUE_RESULTS_BLOCKED or QUEUE_WITHOUT_WORKERS.
+   */
   code: string;
   /** A human-readable message that names the group and the partition, and describes the remedy. */
   message: string;
