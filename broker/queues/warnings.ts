@@ -60,6 +60,10 @@ export function warningsOf(
     warnings.push({ code: 'QUEUE_LIMIT_REACHED', message })
   }
   if (nowMs < mixedOrderingUntilMs) warnings.push({ code: 'QUEUE_ORDERING_MISMATCH', message: mixedOrderingMessage(label) })
+  if (progress.isProvisional === true) {
+    const message = `the queue of ${queue} was created by a cancellation, and no worker has requested a job from it; if the group name is mistyped, cancel the job in the right group, and run \`tidemark queue delete\` for this one`
+    warnings.push({ code: 'QUEUE_WITHOUT_WORKERS', message })
+  }
   if (state.dead.size > 0 && deadLetterFailures.problem !== undefined) {
     const message = `failed jobs of ${queue} cannot be written to its dead-letter topic, so they stay in the queue and are retried automatically: ${deadLetterFailures.problem}`
     warnings.push({ code: 'QUEUE_DEAD_LETTERS_BLOCKED', message })

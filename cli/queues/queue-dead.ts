@@ -8,6 +8,7 @@ import { asUsage, plural, wholeNumber } from '../terminal/arguments.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
 import { note, type OutputFormat, printRows, type Row } from '../terminal/output.ts'
 import { confirm } from '../terminal/prompt.ts'
+import { noteIfNoDeadLetterTopic } from './missing-queue.ts'
 
 interface DeadFlags {
   readonly group: string
@@ -81,6 +82,7 @@ function list(topic: string, flags: DeadFlags, options: GlobalOptions): Promise<
     await printRows(rows, options.output)
     if (letters.length === 0 && options.output === 'table')
       note(`no unresolved dead letters of group ${flags.group} on topic ${topic} match`)
+    if (letters.length === 0) await noteIfNoDeadLetterTopic(admin, { topic, group: flags.group })
     if (letters.length === selection.max) note(`showing the first ${plural(letters.length, 'letter')}; there may be more: raise --num`)
   })
 }
@@ -98,12 +100,13 @@ async function change(action: Change, topic: string, flags: DeadFlags, options: 
   await withClient(options, async ({ admin }) => {
     const report = new Report(flags.dryRun ? `would be ${PAST_TENSE[action]} (--dry-run)` : PAST_TENSE[action])
     const callbacks = { onProgress: report.progress.bind(report), onSkip: report.skipped.bind(report), signal: interruptSignal() }
-    try {
-      report.finish(await admin.queues.deadLetters[action]({ topic, group: flags.group }, { ...selection, ...callbacks }))
-    } catch (error) {
+    const name = { topic, group: flags.group }
+    const result = await admin.queues.deadLetters[action](name, { ...selection, ...callbacks }).catch((error: unknown) => {
       report.interrupt()
       throw error
-    }
+    })
+    report.finish(result)
+    if (result.count === 0) await noteIfNoDeadLetterTopic(admin, name)
   })
 }
 

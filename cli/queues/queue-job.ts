@@ -36,8 +36,13 @@ export function addQueueJob(queue: Command): void {
   add('cancel', 'cancel a job, and stop its worker if it is running', cancel)
 }
 
+function warn(message: string): void {
+  note(`warning: ${message}`)
+}
+
 const status: JobAction = async (queue, job, { output }) => {
-  const { state, attempts, progress, result: bytes, reason, finishedAt } = await queue.status(job)
+  const { state, attempts, progress, result: bytes, reason, finishedAt, warning } = await queue.status(job)
+  if (warning !== undefined) warn(warning)
   const finished = output === 'table' ? { finished: finishedAt && isoOf(finishedAt) } : { finishedAt }
   const content = bytes === undefined || isUtf8(bytes) ? { result: bytes?.toString() } : { resultBase64: bytes.toString('base64') }
   await printOne({ state, attempts, progress, ...finished, reason: reason || undefined, ...content }, output)
@@ -45,6 +50,7 @@ const status: JobAction = async (queue, job, { output }) => {
 
 const result: JobAction = async (queue, job, { wait }) => {
   const bytes: Buffer | undefined = await queue.result(job, {
+    onWarning: warn,
     ...(wait !== undefined && { timeout: durationOf(wait, '--wait') }),
     ...(process.stderr.isTTY && { onProgress: (progress) => note(`progress: ${JSON.stringify(progress)}`) }),
   })
@@ -52,7 +58,12 @@ const result: JobAction = async (queue, job, { wait }) => {
 }
 
 const cancel: JobAction = async (queue, job) => {
-  if (await queue.cancel(job)) return note('the job is cancelled')
+  let outcome = 'the job is cancelled'
+  const onWarning = (message: string): void => {
+    warn(message)
+    outcome += ` only for group ${queue.group}; if that name is mistyped, remove its new queue with \`tidemark queue delete\``
+  }
+  if (await queue.cancel(job, { onWarning })) return note(outcome)
   const { state } = await queue.status(job)
   note(`error: the job cannot be cancelled, because it has finished (state: ${state})`)
   process.exitCode = EXIT.refused

@@ -7,6 +7,7 @@ import { parseOffsetRange } from '../records/consume-offset.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, printRows } from '../terminal/output.ts'
 import { confirm } from '../terminal/prompt.ts'
+import { describeOrNote } from './missing-queue.ts'
 
 interface ResetFlags {
   readonly group: string
@@ -50,10 +51,8 @@ async function reset(topic: string, { group, to, partition, dryRun = false }: Re
   if (typeof target === 'object' && 'at' in target) note(`the target time is ${new Date(target.at).toISOString()}`)
   await withClient(options, async ({ admin }) => {
     const name = { topic, group }
-    const isNew = (await admin.queues.describe(name)).length === 0
     let positions = await admin.queues.reset(name, target, { ...partitions, dryRun: true })
-    // Warn that the queue is new, because the group or topic name may be mistyped.
-    if (isNew) note(`group ${group} has no queue on ${topic} yet; the reset creates one`)
+    await describeOrNote(admin, name, 'the reset creates one')
     if (!dryRun) {
       await confirm(`Reset ${plural(positions.length, 'partition')} of ${topic} for group ${group} to ${to}`, options)
       positions = await admin.queues.reset(name, target, partitions)
@@ -74,8 +73,7 @@ function parseTarget(text: string, nowMs: number): QueueResetTarget {
 async function setFilter(topic: string, { group, filter, none = false }: FilterFlags, options: GlobalOptions): Promise<void> {
   if (none === filter.length > 0) throw new TidemarkError('USAGE', 'use either --filter or --none')
   await withClient(options, async ({ admin }) => {
-    // Warn that the queue is new, because the group or topic name may be mistyped.
-    if ((await admin.queues.describe({ topic, group })).length === 0) note(`group ${group} has no queue on ${topic} yet`)
+    await describeOrNote(admin, { topic, group })
     await admin.queues.setFilter({ topic, group }, filter)
   })
   note(none ? 'filter removed' : 'filter set')

@@ -1,13 +1,13 @@
 /** `tidemark queue …`: inspects and manages queues, runs workers, and handles dead letters. */
 import type { Command } from 'commander'
 import type { QueueDescription } from '../../client/index.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
 import { plural, wholeNumber } from '../terminal/arguments.ts'
 import { parseConsumeFormat } from '../records/consume-format.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { roughly } from '../groups/group.ts'
 import { note, printRows, type Row, write } from '../terminal/output.ts'
 import { confirm } from '../terminal/prompt.ts'
+import { describeExisting, describeOrNote, noQueueMessage } from './missing-queue.ts'
 import { addQueueDead } from './queue-dead.ts'
 import { addQueueJob } from './queue-job.ts'
 import { addQueueReset } from './queue-reset.ts'
@@ -73,7 +73,7 @@ function list(options: GlobalOptions): Promise<void> {
 function stats(topic: string, group: string, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
     const partitions = await admin.queues.describe({ topic, group })
-    if (partitions.length === 0) note(noQueueMessage(topic, group))
+    if (partitions.length === 0) note(await noQueueMessage(admin, { topic, group }))
     await printRows(
       partitions.map((one) => ({
         partition: one.partition,
@@ -98,10 +98,6 @@ function noteWarnings(partitions: readonly QueueDescription[], { output }: Globa
     if (filter.length > 0) note(`group ${group} on ${topic} has the filter ${JSON.stringify(filter)}${caveat}`)
   }
   for (const { message } of partitions.flatMap(({ warnings }) => warnings)) note(`warning: ${message}`)
-}
-
-function noQueueMessage(topic: string, group: string): string {
-  return `group ${group} has no queue on topic ${topic}: it was deleted, or no worker has requested a job yet`
 }
 
 /**
@@ -140,7 +136,7 @@ function peek(topic: string, { group, num, partition }: PeekFlags, options: Glob
   const partitionNumber = wholeNumber(partition, '--partition')
   return withClient(options, async ({ admin }) => {
     const jobs = await admin.queues.peek({ topic, group }, partitionNumber, { max })
-    const others = (await admin.queues.describe({ topic, group })).filter((one) => one.partition !== partitionNumber && one.oldestMs > 0)
+    const others = (await describeOrNote(admin, { topic, group })).filter((one) => one.partition !== partitionNumber && one.oldestMs > 0)
     if (others.length > 0)
       note(`this is partition ${partitionNumber}; for unfinished jobs in ${plural(others.length, 'other partition')}, use --partition`)
     if (options.output === 'jsonl') {
@@ -164,9 +160,7 @@ function peek(topic: string, { group, num, partition }: PeekFlags, options: Glob
 
 function retry(topic: string, group: string, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
-    const partitions = await admin.queues.describe({ topic, group })
-    // Report a mistyped name instead of treating it as a new queue.
-    if (partitions.length === 0) throw new TidemarkError('GROUP_ID_NOT_FOUND', noQueueMessage(topic, group), { outcome: 'failed' })
+    const partitions = await describeExisting(admin, { topic, group })
     await admin.queues.retryNow({ topic, group })
     note(
       `${plural(
@@ -181,8 +175,7 @@ async function purge(topic: string, group: string, options: GlobalOptions): Prom
   await confirm(`Discard all waiting jobs of group ${group} on topic ${topic}`, options)
   await withClient(options, async ({ admin }) => {
     // Report a mistyped name instead of creating a queue for it.
-    if ((await admin.queues.describe({ topic, group })).length === 0)
-      throw new TidemarkError('GROUP_ID_NOT_FOUND', noQueueMessage(topic, group), { outcome: 'failed' })
+    await describeExisting(admin, { topic, group })
     note(`${plural(await admin.queues.purge({ topic, group }), 'job')} purged`)
   })
 }

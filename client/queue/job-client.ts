@@ -38,6 +38,8 @@ export interface JobStatus<Result = Buffer> {
   readonly reason: string
   /** When the job finished, in milliseconds since 1970. Undefined if it has not finished or has no outcome. */
   readonly finishedAt: number | undefined
+  /** Present if no worker of the group has requested a job from the topic, so that the group name may be mistyped. */
+  readonly warning?: string
 }
 
 /** The options of `result`. */
@@ -46,11 +48,16 @@ export interface ResultOptions {
   readonly timeout?: Duration
   /** Called when the job's progress has changed. If it throws, `result` rejects with that error. */
   readonly onProgress?: (progress: unknown) => void
+  /** Called if no worker of the group has requested a job from the topic. Default: a process warning. */
+  readonly onWarning?: (message: string) => void
   /** Stops waiting. It does not cancel the job. */
   readonly signal?: AbortSignal
 }
 
-const KNOWN_RESULT: KnownOptions<ResultOptions> = { timeout: true, onProgress: true, signal: true }
+type CancelOptions = Pick<ResultOptions, 'onWarning' | 'signal'>
+
+const KNOWN_RESULT: KnownOptions<ResultOptions> = { timeout: true, onProgress: true, onWarning: true, signal: true }
+const KNOWN_CANCEL: KnownOptions<CancelOptions> = { onWarning: true, signal: true }
 
 export class JobClient<Result> {
   readonly #client: ClusterClient
@@ -78,23 +85,31 @@ export class JobClient<Result> {
     const { partition, offset } = this.#check(job)
     const { timeout, onProgress, signal } = options
     const timeoutMs = timeout === undefined ? undefined : parseDuration(timeout, 'timeout')
-    const status = await jobPollsOf(this.#client, { ...this.#queue, partition }).finished(offset, { timeoutMs, onProgress, signal })
+    const waitOptions = { timeoutMs, onProgress, signal, onWarning: (message: string) => this.#warn(message, options) }
+    const status = await jobPollsOf(this.#client, { ...this.#queue, partition }).finished(offset, waitOptions)
     const decoded = await this.#decode(partition, status)
     const error = missingResultError({ ...this.#queue, partition, offset }, decoded)
     if (error !== undefined) throw error
     return decoded.result as Result
   }
 
-  async cancel(job: JobId, options: Pick<ResultOptions, 'signal'>): Promise<boolean> {
-    warnUnknown(this.#client.warnings, 'queue.cancel', options, SIGNAL_ONLY)
+  async cancel(job: JobId, options: CancelOptions): Promise<boolean> {
+    warnUnknown(this.#client.warnings, 'queue.cancel', options, KNOWN_CANCEL)
     const { signal } = options
     const response = await this.#client.call('cancelJob', { ...this.#queue, ...this.#check(job) }, { signal })
+    if (response.job?.warning !== undefined) this.#warn(response.job.warning, options)
     return response.job?.state === JobState.CANCELLED
+  }
+
+  #warn(message: string, { onWarning }: CancelOptions): void {
+    const { topic, group } = this.#queue
+    if (onWarning === undefined) this.#client.warnings.warn('TIDEMARK_UNKNOWN_GROUP', `queue ${topic} of group ${group}`, message)
+    else onWarning(message)
   }
 
   async #decode(
     partition: number,
-    { offset, state: number, attempts, progress, result, reason, finishedMs }: JobStatusMessage,
+    { offset, state: number, attempts, progress, result, reason, finishedMs, warning }: JobStatusMessage,
   ): Promise<JobStatus<Result>> {
     const state = JOB_STATE_NAMES[number] ?? 'finished'
     if (state === 'unknown') throw missingResultError({ ...this.#queue, partition, offset }, { state, reason }) as TidemarkError
@@ -106,6 +121,7 @@ export class JobClient<Result> {
       result: decoded as Result | undefined,
       reason,
       finishedAt: finishedMs || undefined,
+      ...(warning !== undefined && { warning }),
     })
   }
 

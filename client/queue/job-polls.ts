@@ -25,11 +25,15 @@ const RESPONSE_GRACE_MS = 15_000
 /** If this many polls have room for more jobs, they are replaced by fuller ones. */
 const PARTIAL_POLLS_MAX = 8
 
+/** If a wait lasts this long, or half of its timeout, the client checks whether the group has workers. */
+const GROUP_CHECK_MS = 3000
+
 type QueuePartition = QueueName & { readonly partition: number }
 
 export interface WaitOptions {
   readonly timeoutMs: number | undefined
   readonly onProgress: ((progress: unknown) => void) | undefined
+  readonly onWarning: (message: string) => void
   readonly signal: AbortSignal | undefined
 }
 
@@ -66,6 +70,8 @@ export class JobPolls {
   readonly #unpolled = new Set<Wait>()
   readonly #polls = new Set<Poll>()
   #isScheduled = false
+  /** The node's warning about the group. Concurrent waits share one request for it. */
+  #groupWarning: Promise<string | undefined> | undefined
 
   constructor(client: ClusterClient, queue: QueuePartition, onIdle: () => void) {
     this.#client = client
@@ -74,14 +80,22 @@ export class JobPolls {
   }
 
   /** Resolves with the job's status once that is final, or shows that the job does not exist. */
-  finished(offset: number, { timeoutMs, onProgress, signal }: WaitOptions): Promise<JobStatus> {
+  finished(offset: number, { timeoutMs, onProgress, onWarning, signal }: WaitOptions): Promise<JobStatus> {
     return new Promise((resolve, reject) => {
       const onAbort = (): void => wait.end({ error: cancelled(signal as AbortSignal) })
       const timer =
         timeoutMs === undefined
           ? undefined
           : this.#client.runtime.timers.after(timeoutMs, () => wait.end({ error: this.#timedOut(offset, timeoutMs) }))
+      let isEnded = false
+      const groupCheck = this.#client.runtime.timers.after(Math.min(GROUP_CHECK_MS, (timeoutMs ?? Number.POSITIVE_INFINITY) / 2), () => {
+        this.#checkGroup(offset)
+          .then((warning) => warning === undefined || isEnded || onWarning(warning))
+          .catch((error: unknown) => wait.end({ error: isError(error) ? error : TidemarkError.from(error) }))
+      })
       const end: Wait['end'] = (outcome) => {
+        isEnded = true
+        groupCheck.cancel()
         timer?.cancel()
         signal?.removeEventListener('abort', onAbort)
         this.#remove(wait)
@@ -94,6 +108,20 @@ export class JobPolls {
       if (signal?.aborted) onAbort()
       else signal?.addEventListener('abort', onAbort, { once: true })
     })
+  }
+
+  /** Never rejects. */
+  #checkGroup(offset: number): Promise<string | undefined> {
+    const request = { ...this.#queue, offsets: [offset], maxWaitMs: 0, finishedOnly: false }
+    this.#groupWarning ??= this.#client.call('describeJobs', request).then(
+      ({ jobs: [job] }) => {
+        // A worker may start at any time, so only the absence of a warning stays valid.
+        if (job?.warning !== undefined) this.#groupWarning = undefined
+        return job?.warning
+      },
+      () => undefined,
+    )
+    return this.#groupWarning
   }
 
   #timedOut(offset: number, timeoutMs: number): TidemarkError {

@@ -126,9 +126,9 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
 
   /**
    * Cancels a job: it is not delivered again, and the signal of a running handler aborts. Resolves with false if the job had already
-   * finished in another way.
+   * finished in another way. Warns if the group has no workers on the topic, because its name may be mistyped.
    */
-  cancel(job: JobId, options: { readonly signal?: AbortSignal } = {}): Promise<boolean> {
+  cancel(job: JobId, options: Pick<ResultOptions, 'onWarning' | 'signal'> = {}): Promise<boolean> {
     return this.#jobs.cancel(job, options)
   }
 

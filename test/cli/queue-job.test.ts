@@ -1,14 +1,17 @@
 import { expect, it } from 'vitest'
 import { useNode } from './node.ts'
 
-const { cli, json, node } = useNode()
+const { cli, json, createTopic, node } = useNode()
 
 it('queue work --results stores standard output, which status and result show; cancel stops a waiting job', async () => {
   const tm = await node().connect()
   await tm.admin.createTopic('words', { partitions: 1 })
   await tm.producer().send('words', [{ value: 'skipped' }, { value: 'héllo' }, { value: 'huge' }])
   const job = (offset: number) => ['words', '-g', 'g', '-p', '0', '--offset', `${offset}`]
-  expect(await cli(['queue', 'cancel', ...job(0)])).toMatchObject({ code: 0, stderr: 'the job is cancelled\n' })
+  expect(await cli(['queue', 'cancel', ...job(0)])).toMatchObject({
+    code: 0,
+    stderr: expect.stringMatching(/^warning: no worker of group g .*\nthe job is cancelled only for group g;/),
+  })
   const result = cli(['queue', 'result', ...job(1)])
   const program =
     "const text = require('node:fs').readFileSync(0, 'utf8'); process.stdout.write(text.toUpperCase().repeat(text === 'huge' ? 1e6 : 1))"
@@ -23,4 +26,27 @@ it('queue work --results stores standard output, which status and result show; c
   expect(status).toEqual({ state: 'completed', attempts: 1, finishedAt: expect.any(Number), result: 'HÉLLO' })
   expect(failed).toMatchObject({ code: 1, stderr: expect.stringMatching(/RESULT_TOO_LARGE.*JOB_FAILED/s) })
   expect(late).toMatchObject({ code: 4, stderr: expect.stringContaining('it has finished (state: completed)') })
+})
+
+it('each queue command points out a mistyped group, and suggests the existing one', async () => {
+  await createTopic('mails')
+  const tm = await node().connect()
+  await tm.producer().send('mails', { value: 'job' })
+  await tm.admin.queues.reset({ topic: 'mails', group: 'mailers' }, 'earliest')
+  const [typo, job] = [
+    ['mails', '-g', 'mailer'],
+    ['-p', '0', '--offset', '0'],
+  ]
+  for (const [command, flags, code] of [
+    ['status', job, 0],
+    ['peek', [], 0],
+    ['purge', ['--yes'], 3],
+    ['reset', ['--to', 'latest', '--dry-run'], 0],
+    ['dead redrive', [], 0],
+    ['cancel', job, 0],
+  ] as const) {
+    const stderr = expect.stringContaining('did you mean group "mailers"?')
+    expect(await cli(['queue', ...command.split(' '), ...typo, ...flags]), command).toMatchObject({ code, stderr })
+  }
+  expect(await cli(['queue', 'cancel', 'mails', '-g', 'mailers', ...job])).toMatchObject({ code: 0, stderr: 'the job is cancelled\n' })
 })

@@ -14,6 +14,7 @@ import type { Queues } from '../queues.ts'
 import type { JobQuery } from '../results/job-requests.ts'
 import { isFinal, type JobStatus } from '../results/job-status.ts'
 import { workPermissions } from './queues.ts'
+import { type UnknownGroupDeps, unknownGroupWarning } from './unknown-group.ts'
 
 export type JobStatusDeps = Pick<
   PartitionServices,
@@ -21,7 +22,7 @@ export type JobStatusDeps = Pick<
 > & {
   readonly queues: Queues
   readonly router: Router<RemoteJobStatus>
-}
+} & UnknownGroupDeps
 
 /** The job operations of a coordinator on another node. */
 export interface RemoteJobStatus {
@@ -90,7 +91,9 @@ export async function describeJobs(
     const jobs = await queues.jobs.describe(query, { untilMs, signal: context.signal, check })
     const bytes = jobs.reduce((sum, { result }) => sum + (result?.length ?? 0), 0)
     quotas.count('consumer_byte_rate', context, bytes)
-    return request.finishedOnly ? jobs.filter((job) => isFinal(job) || job.state === 'unknown') : jobs
+    if (request.finishedOnly) return jobs.filter((job) => isFinal(job) || job.state === 'unknown')
+    const warning = await unknownGroupWarning(context.access, broker, query)
+    return warning === undefined ? jobs : jobs.map((job) => ({ ...job, warning }))
   }
   return router.toLeader(context, await queues.coordinatorOf(query.queueId), {
     kind: 'read',
@@ -119,7 +122,10 @@ export async function cancelJob(context: RequestContext, broker: JobStatusDeps, 
     permissions,
     timeoutMs: CANCEL_TIMEOUT_MS,
     retryMs: router.failoverMs,
-    local: async () => ({ ...(await queues.cancelJob(query)), result: null }),
+    local: async () => {
+      const warning = await unknownGroupWarning(context.access, broker, query)
+      return { ...(await queues.cancelJob(query)), result: null, warning }
+    },
     remote: (node) => node.cancelJob(request),
   })
 }

@@ -80,6 +80,8 @@ export class Archiver {
       const { location, unarchivedBytes, pages } = queue.state.results
       if (location === undefined || this.#parts.view.image.restorableTopics.has(queue.state.queueId.topicId)) continue
       bytes += unarchivedBytes
+      // Do not create a results topic yet for a queue that has only cancellations, because its group name may be mistyped.
+      if (queue.state.progress?.isProvisional === true && pages.size === 0 && unarchivedBytes < COLLECT_BYTES) continue
       const schedule = this.#schedules.get(queue) ?? { isRunning: false, archiveAtMs: 0, expireAtMs: 0 }
       this.#schedules.set(queue, schedule)
       if (schedule.isRunning || this.#runningCount >= CONCURRENT_MAX) continue

@@ -16,6 +16,8 @@ export interface JobStatus {
   readonly result: Buffer | null
   readonly reason: string
   readonly finishedMs: number
+  /** See `operations/unknown-group.ts`. */
+  readonly warning?: string | undefined
 }
 
 /** What the state of a queue says about a job. For the last two, the caller must read a log to find out more. */

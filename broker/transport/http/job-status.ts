@@ -73,8 +73,11 @@ function jobOf(topic: string, fields: Partial<Record<(typeof JOB_FIELDS)[number]
 }
 
 /** Progress and result are embedded as source text, so that their numbers are not rounded. */
-function replyStatus(exchange: Exchange, httpStatus: number, { state, attempts, progress, result, reason, finishedMs }: JobStatus): void {
-  const members = [JSON.stringify({ state, attempts, reason: reason || undefined, finishedAt: finishedMs || undefined }).slice(1, -1)]
+function replyStatus(exchange: Exchange, httpStatus: number, job: JobStatus): void {
+  const { state, attempts, progress, result, reason, finishedMs, warning } = job
+  const members = [
+    JSON.stringify({ state, attempts, reason: reason || undefined, finishedAt: finishedMs || undefined, warning }).slice(1, -1),
+  ]
   if (progress !== '') members.push(`"progress":${compactJson(progress)}`)
   if (result !== null) members.push(resultMember(result))
   reply(exchange, httpStatus, 'application/json', `{${members.join(',')}}\n`)

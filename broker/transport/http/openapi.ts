@@ -58,6 +58,7 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       ...RESULT,
       reason: described(text, 'Why a finished job has no result.'),
       finishedAt: described(nonNegativeInteger, 'Milliseconds since 1970.'),
+      warning: described(text, 'Present if the group has no workers on the topic, so that its name may be mistyped.'),
     },
     ['state', 'attempts'],
   ),
