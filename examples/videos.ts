@@ -19,7 +19,8 @@ const encoders = tm.queue(Videos, { group: named('encoders'), results: json<{ fi
 const submit = (file: string) => tm.producer().send(Videos, { value: { file } })
 const [holiday, blurry, notes] = [await submit('holiday.mov'), await submit('blurry.mov'), await submit('notes.txt')]
 console.log('Submitted 3 videos')
-if (await encoders.cancel(blurry)) console.log('blurry.mov was cancelled before it started')
+// No worker has started yet, so `cancel` would warn that the group name may be mistyped.
+if (await encoders.cancel(blurry, { onWarning: () => {} })) console.log('blurry.mov was cancelled before it started')
 
 // The worker would normally be another process. What its handler returns is the job's result.
 const stop = new AbortController()
