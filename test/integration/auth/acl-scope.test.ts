@@ -28,7 +28,7 @@ it('tidemark acl check explains why a wildcard ACL does not apply', async () => 
     const { stdout, stderr } = await runCli(['acl', 'check', user, 'read', topic, '--output', 'table'], { env })
     return `${stdout}${stderr}`
   }
-  expect(await check('app', 'pay.eu.bank.dead')).toMatch(/app may not read topic pay\.eu: .*dead-letter topics/)
+  expect(await check('app', 'pay.eu.bank.dead')).toMatch(/app may not read topic pay\.eu: .*dead-letter and results topics/)
   expect(await check('app', '__scheduled')).toContain('requires a rule with its exact name')
   expect(await check('ANONYMOUS', 'news')).toContain('authenticated users only')
 })

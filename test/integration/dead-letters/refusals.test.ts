@@ -51,7 +51,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       const member = cluster().tm.consumer(topic, { group: 'g', start: 'earliest' })
       const running = member.run(() => Promise.reject(new Error('no')), { onFailure: 'dead-letter', ordering: 'key', concurrency: 3 })
       const warning = expect.stringMatching(new RegExp(`^TIDEMARK_RETRYING .*${topic}-0 at offset 1.*${cause}`))
-      await Promise.race([running, expect.poll(() => warnings).toContainEqual(warning)])
+      await expect.poll(() => warnings).toContainEqual(warning)
       await expect.poll(() => sortedValues(dead)).toEqual(['a', 'c'])
       await relax()
       await expect.poll(() => sortedValues(dead)).toEqual(['a', 'c', record.value].sort())
@@ -70,7 +70,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await cluster().admin.admin.deleteTopic(`${topic}.g.dead`)
     await cluster().untilInSync()
     await send('second')
-    await Promise.race([running, expect.poll(letters).toEqual(['second'])])
+    await expect.poll(letters).toEqual(['second'])
     await Promise.all([member.close(), running])
   })
 
