@@ -182,7 +182,7 @@ function encodeTarget(target: OffsetTarget): TargetMessage {
 
 export function encodeListOffsetsResults(results: readonly ListOffsetsResult[]): ListOffsetsResponse {
   return {
-    partitions: results.map(({ topic, partition, error, found, leaderEpoch, highWatermark, recordCount, gaps }) => ({
+    partitions: results.map(({ topic, partition, error, found, leaderEpoch, highWatermark, recordCount, gaps, heldBackMs }) => ({
       topic,
       partition,
       error: toErrorDetail(error),
@@ -193,6 +193,7 @@ export function encodeListOffsetsResults(results: readonly ListOffsetsResult[]):
       highWatermark,
       recordCount,
       gaps,
+      heldBackMs,
     })),
   }
 }
