@@ -7,6 +7,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
 import { sleep } from '../../protocol/retry.ts'
+import { Attempts } from '../admin/changes.ts'
 import { showNumber } from '../arguments.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
@@ -129,6 +130,8 @@ class Pager {
   readonly #queue: QueueName
   readonly #options: DeadLetterOptions
   readonly #skipped = Object.fromEntries(SKIP_REASONS.map((reason) => [reason, 0])) as Record<SkipReason, number>
+  /** Spans all pages, so that an error after the first page is `indeterminate`. */
+  readonly #attempts = new Attempts()
   #count = 0
   /** The earliest monotonic time at which the `rate` option allows the next page. */
   #nextMs = 0
@@ -210,7 +213,9 @@ class Pager {
       requestId,
     }
     try {
-      return await this.#client.call(this.#rpc, request, { signal, attemptTimeoutMs: ATTEMPT_TIMEOUT_MS })
+      const control = { signal, attemptTimeoutMs: ATTEMPT_TIMEOUT_MS, ...(!dryRun && { onAttempt: this.#attempts.onAttempt }) }
+      const send = (): Promise<Page> => this.#client.call(this.#rpc, request, control)
+      return await (this.#options.dryRun === true ? send() : this.#attempts.run(send))
     } catch (error) {
       if (!TidemarkError.is(error) || error.code !== 'UNSUPPORTED') throw error
       const message =

@@ -24,7 +24,7 @@ interface Change {
   readonly given?: (cluster: Deployment, name: string) => Promise<unknown>
   readonly run: (admin: Admin, name: string) => Promise<unknown>
   /** How the call ends if no time is left for a retry. Default: it rejects with the outcome `indeterminate`. */
-  readonly withoutRetry?: 'resolves' | 'has no outcome'
+  readonly withoutRetry?: 'resolves'
   /** The error of the retry, whose outcome must be `indeterminate`. Default: the retry succeeds. */
   readonly retryError?: ErrorCode
   /** The result of a successful retry, where it differs from that of an undisturbed call. */
@@ -139,12 +139,8 @@ const METHODS: Table<Admin> = {
   queues: {
     deadLetters: {
       list: 'reads',
-      redrive: {
-        rpc: 'redriveDeadLetters',
-        run: (admin, name) => admin.queues.deadLetters.redrive(queueOf(name)),
-        withoutRetry: 'has no outcome',
-      },
-      drop: { rpc: 'dropDeadLetters', run: (admin, name) => admin.queues.deadLetters.drop(queueOf(name)), withoutRetry: 'has no outcome' },
+      redrive: { rpc: 'redriveDeadLetters', run: (admin, name) => admin.queues.deadLetters.redrive(queueOf(name)) },
+      drop: { rpc: 'dropDeadLetters', run: (admin, name) => admin.queues.deadLetters.drop(queueOf(name)) },
     },
     describe: 'reads',
     peek: 'reads',
@@ -290,7 +286,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it.each(isSecured ? [] : CHANGES)('%s reports a lost response when no time is left for a retry', async (_, change) => {
     const result = await withLostResponse(change, false)
     if (change.withoutRetry === 'resolves') expect(result).not.toBeInstanceOf(Error)
-    else expect(result).toMatchObject({ code: 'UNAVAILABLE', outcome: change.withoutRetry === undefined ? 'indeterminate' : undefined })
+    else expect(result).toMatchObject({ code: 'UNAVAILABLE', outcome: 'indeterminate' })
   })
 
   it.each(CHANGES)('%s is retried after a lost response', async (_, change) => {
