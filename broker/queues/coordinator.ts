@@ -58,7 +58,7 @@ export type QueueShard = Shard<LiveQueue, QueueRecord>
 export interface QueueSummary
   extends QueueId,
     QueueCounts,
-    Pick<QueueProgress, 'startOffset' | 'nextOffset' | 'initialPartitionCount' | 'fromEnd' | 'isProvisional'> {
+    Pick<QueueProgress, 'startOffset' | 'nextOffset' | 'initialPartitionCount' | 'fromEnd' | 'isProvisional' | 'hasWorkers'> {
   readonly totals: QueueTotals
   readonly warnings: readonly QueueWarning[]
   readonly hasBacklogs?: boolean | undefined
@@ -260,6 +260,7 @@ export class QueueCoordinator {
             initialPartitionCount,
             fromEnd,
             isProvisional,
+            hasWorkers: progress.hasWorkers,
             totals,
             warnings,
             hasBacklogs,

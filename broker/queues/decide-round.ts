@@ -13,6 +13,7 @@ import { restoreSuperseded, supersedeReturned } from './policies/latest.ts'
 import type { QueueRecord, QueueState, Round, RoundAnswer } from './queue-state.ts'
 import type { LeaderInfo, RoundRequest, WorkerCall } from './round.ts'
 import { blockedError, endBackoffs, expireDueJobs, leaseLostError, settle } from './settle-jobs.ts'
+import { isWebhookWorker } from './webhook-queues.ts'
 
 export interface RoundContext extends IntakeLimits, LeaseContext {
   /** The number of partitions of the topic. */
@@ -46,6 +47,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   )
   const isLogContinuous = leader === undefined || acceptLeader(draft, leader, context.gaps)
   draft.keepsResults ||= request.calls.some(({ reportsResults }) => reportsResults)
+  if (!draft.hasWorkers && request.calls.some(({ worker, wanted }) => wanted.max > 0 && !isWebhookWorker(worker))) draft.hasWorkers = true
   expireDueJobs(state, draft, context.nowMs)
   const errors = request.calls.map(({ worker, settlements }) =>
     settlements.map((settlement) => settle(draft, worker, settlement, request.logStartOffset, context.nowMs)),

@@ -52,6 +52,7 @@ export class Draft {
   /** The stored result of the last round (batch of worker requests) that changed the state. */
   round: Round | undefined
   intent: Buffer | undefined
+  hasWorkers: boolean | undefined
   keying: Keying | undefined
   recheck: Recheck | undefined
   readonly totals: { -readonly [Name in keyof QueueTotals]: number }
@@ -74,6 +75,7 @@ export class Draft {
     this.keepsResults = state.results.location !== undefined
     this.round = progress?.round
     this.intent = progress?.intent
+    this.hasWorkers = progress?.hasWorkers
     this.keying = progress?.keying
     this.recheck = progress?.recheck
     this.totals = { ...(progress?.totals ?? NO_TOTALS) }
@@ -225,6 +227,7 @@ export class Draft {
       leaderEpoch: this.#leaderEpoch,
       round: this.round,
       intent: this.intent,
+      hasWorkers: this.hasWorkers,
       initialPartitionCount: this.#initialPartitionCount,
       fromEnd: this.#fromEnd,
       isProvisional: this.#isProvisional,
@@ -303,6 +306,7 @@ function isSameProgress(a: QueueProgress, b: QueueProgress): boolean {
     a.nextOffset === b.nextOffset &&
     a.leaderEpoch === b.leaderEpoch &&
     a.intent === b.intent &&
+    a.hasWorkers === b.hasWorkers &&
     a.keying === b.keying &&
     a.recheck === b.recheck &&
     (Object.keys(NO_TOTALS) as (keyof QueueTotals)[]).every((name) => a.totals[name] === b.totals[name]) &&

@@ -126,6 +126,7 @@ export function restart(state: QueueState, offset: number, partitionCount: numbe
     nextOffset: offset,
     initialPartitionCount,
     fromEnd: progress?.fromEnd,
+    hasWorkers: progress?.hasWorkers,
     totals: NO_TOTALS,
     backlogs: [],
   }

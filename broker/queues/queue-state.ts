@@ -207,6 +207,8 @@ export interface QueueProgress {
   readonly fromEnd?: boolean | undefined
   /** True if the queue was created only to store cancellations. Its first worker still chooses its start position and its filter. */
   readonly isProvisional?: boolean | undefined
+  /** True once a worker other than a webhook has requested jobs. See `webhook-queues.ts`. */
+  readonly hasWorkers?: boolean | undefined
   /**
    * Opaque data from the caller of `finishJobs`, such as a redrive journal. It describes a write that was started and must be completed
    * after a failover.

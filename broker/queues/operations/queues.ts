@@ -11,7 +11,7 @@ import { isJson } from '../../../protocol/json-check.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { PER_KEY_MAX, START_INTERVAL_MAX_MS, START_INTERVAL_MIN_MS, type WorkerPolicy } from '../../../protocol/queue-policy.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
-import { type Access, authorize, type Permission } from '../../access/access.ts'
+import { authorize, type Permission } from '../../access/access.ts'
 import { checkNotRouteGroup } from '../../groups/route-groups.ts'
 import { checkLength, checkRange, invalidRequest } from '../../limits/request-checks.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
@@ -22,6 +22,7 @@ import type { PartitionQueue } from '../partition-queue.ts'
 import { acknowledgesInTransaction } from '../pending-acks.ts'
 import type { Queues } from '../queues.ts'
 import { resultBytesOf, type Settlement, type SettlementOutcome } from '../round.ts'
+import { checkMayLease } from '../webhook-queues.ts'
 
 export type QueueOperationDeps = Pick<
   PartitionServices,
@@ -89,7 +90,7 @@ export function work(
 ): PendingWork {
   broker.checkServing()
   const { quotas, purgatory, runtime } = broker
-  const check = (): void => authorizeWork(caller.access, request)
+  const check = (): void => checkWorker(caller, broker, request)
   check()
   const jobRequest = toJobRequest(broker, request)
   const startedMs = runtime.clock.monotonic()
@@ -150,8 +151,9 @@ export function work(
   }
 }
 
-function authorizeWork(access: Access, request: PartitionWorkRequest): void {
+function checkWorker({ access }: Caller, { view }: QueueOperationDeps, request: PartitionWorkRequest): void {
   authorize(access, workPermissions(request))
+  if (request.maxJobs > 0) checkMayLease(view.image, request)
   // Any leased job can become a dead letter without a further request, when its lease expires.
   if (request.maxJobs > 0 || request.settlements.some(({ outcome }) => outcome.kind === 'reject' || outcome.kind === 'retry'))
     access.checkCompanion('dead', request)

@@ -7,6 +7,7 @@ import { validateGroupId } from '../../../protocol/names.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
 import { groupConfigOf } from '../../groups/group-config.ts'
+import { checkNotRouteGroup } from '../../groups/route-groups.ts'
 import { PARTITIONS_PER_REQUEST_MAX } from '../../groups/operations/groups.ts'
 import { checkCount, checkLength } from '../../limits/request-checks.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
@@ -15,6 +16,7 @@ import type { JobResponse } from '../job-request.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
 import type { Queues } from '../queues.ts'
 import type { DecidedLease, Settlement } from '../round.ts'
+import { checkMayLease } from '../webhook-queues.ts'
 
 export type ShareFetchDeps = Pick<
   PartitionServices,
@@ -182,9 +184,13 @@ class ShareFetch implements PendingShareFetch {
   }
 
   #authorize(at: number): void {
-    const { topic, topicId } = this.#request.partitions[at] as SharePartition
+    const { group, memberId: worker, partitions } = this.#request
+    const { topic, topicId, isWanted } = partitions[at] as SharePartition
+    const { image } = this.#broker.view
     checkIndirect(this.#context.access, 'read', topic, `the topic with id ${topicId}`)
-    this.#context.access.checkCompanion('dead', { topic, group: this.#request.group })
+    checkNotRouteGroup(image, group)
+    if (isWanted) checkMayLease(image, { group, topic, worker })
+    this.#context.access.checkCompanion('dead', { topic, group })
   }
 
   #submit(queue: PartitionQueue, at: number, limits: PartitionLimits, onDone: () => void): { cancel(): void } {
