@@ -40,8 +40,8 @@ export interface ScheduleDescription {
    */
   readonly owner: string | undefined
   /**
-   * The reason why the schedule is skipping its runs, which happens when the owner's permission or credential was revoked. Undefined if the
-   * schedule is not blocked.
+   * The reason why the schedule is skipping its runs, which happens when the owner's permission or credential was revoked, or the topic
+   * does not exist. Undefined if the schedule is not blocked.
    */
   readonly blocked: string | undefined
   /** True if the caller lacks permission to read the topic. `rawKey` and `raw` are then null. */

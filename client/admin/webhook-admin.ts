@@ -48,6 +48,11 @@ export interface CreatePushOptions extends PushSettings, AdminCall {
  */
 export interface UpdatePushOptions extends PushSettings, AdminCall {
   readonly url?: string
+  /**
+   * Makes the caller the owner. Changing `url` or `headers` does so too, but is refused without this option while another owner is deleted
+   * or lacks a permission.
+   */
+  readonly takeOwnership?: boolean
 }
 
 /** The settings and delivery status of a webhook. Times are milliseconds since 1970. */
@@ -62,7 +67,7 @@ export interface PushDescription {
   readonly attempts: number
   readonly timeoutMs: number
   readonly backoffMs: number
-  /** The principal that created or last updated the webhook, such as `User:app`. */
+  /** The principal whose permissions the webhook uses, such as `User:app`. */
   readonly owner: string
   readonly paused: boolean
   /** The number of successful requests since the nodes started. `failed` is the number of failed requests. */
@@ -103,7 +108,7 @@ const KNOWN_SETTINGS: KnownOptions<PushSettings & AdminCall> = {
   signal: true,
 }
 const KNOWN_CREATE: KnownOptions<CreatePushOptions> = { ...KNOWN_SETTINGS, topic: true, url: true, secret: true, start: true }
-const KNOWN_UPDATE: KnownOptions<UpdatePushOptions> = { ...KNOWN_SETTINGS, url: true }
+const KNOWN_UPDATE: KnownOptions<UpdatePushOptions> = { ...KNOWN_SETTINGS, url: true, takeOwnership: true }
 
 /**
  * Administration of webhooks: `tidemark.admin.push`. Methods that refer to an existing webhook throw `UNKNOWN_SUBSCRIPTION` if there is
@@ -142,9 +147,9 @@ export class PushAdmin {
   /** Changes the given settings of a webhook. */
   async update(name: string, options: UpdatePushOptions): Promise<void> {
     checkKnown(options, KNOWN_UPDATE, 'a webhook update')
-    const { url, filter, headers = {}, signal } = options
+    const { url, filter, headers = {}, takeOwnership, signal } = options
     const conditions = filter && { conditions: [...filter] }
-    const request = { name, url, filter: conditions, headers: { ...headers }, newSecret: '', ...numericSettingsOf(options) }
+    const request = { name, url, filter: conditions, headers: { ...headers }, newSecret: '', takeOwnership, ...numericSettingsOf(options) }
     await change(this.#client, 'updateSubscription', request, { signal })
   }
 
