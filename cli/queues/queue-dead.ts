@@ -60,16 +60,16 @@ export function addQueueDead(queue: Command): void {
 function withFilterOptions(command: Command): Command {
   return command
     .requiredOption('-g, --group <group>', 'the group or webhook that dead-lettered the records (required)')
-    .option('--reason <text>', 'only letters whose failure reason contains this text')
-    .option('--key <key>', 'only letters with this key')
+    .option('--reason <text>', 'only dead letters whose failure reason contains this text')
+    .option('--key <key>', 'only dead letters with this key')
     .option('--since <time>', 'only records dead-lettered since this time, such as -2h or 2026-01-31')
-    .option('-n, --num <count>', 'maximum number of letters')
+    .option('-n, --num <count>', 'maximum number of dead letters')
 }
 
 function withChangeOptions(command: Command): Command {
   return withFilterOptions(command)
-    .option('--rate <count>', 'maximum number of letters per second')
-    .option('--dry-run', 'count the letters and change nothing')
+    .option('--rate <count>', 'maximum number of dead letters per second')
+    .option('--dry-run', 'count the dead letters and change nothing')
 }
 
 function list(topic: string, flags: DeadFlags, options: GlobalOptions): Promise<void> {

@@ -233,7 +233,7 @@ function rowOf(webhook: PushDescription): Row {
 /** The STATE column: the most important condition of the webhook. */
 function stateOf({ paused, heldUntil, trouble, recent }: PushDescription): string {
   if (paused) return recent[0]?.status === 410 ? 'paused, because the endpoint responded with 410' : 'paused'
-  if (trouble !== undefined) return `sends nothing: ${trouble}`
-  if (heldUntil !== undefined) return `fails, backing off for ${roughly(Math.max(0, heldUntil - Date.now()))}: ${recent[0]?.problem ?? ''}`
-  return recent[0]?.problem === undefined ? 'sends' : `fails: ${recent[0].problem}`
+  if (trouble !== undefined) return `blocked: ${trouble}`
+  if (heldUntil !== undefined) return `failing, backing off for ${roughly(Math.max(0, heldUntil - Date.now()))}: ${recent[0]?.problem ?? ''}`
+  return recent[0]?.problem === undefined ? 'active' : `failing: ${recent[0].problem}`
 }

@@ -23,7 +23,7 @@ it.each(COMMAND_NAMES)('`tidemark %s` creates, describes, updates, pauses and de
   expect(receiver.received[0]).toMatchObject({ body: 'one', headers: { 'x-team': 'a' } })
   await vi.waitFor(async () => {
     const { stdout } = await cli([command, 'list'])
-    expect(stdout).toMatch(/billing +orders-\w+ +http:\/\/127\.0\.0\.1:\d+\/hooks +sends +1 +0/)
+    expect(stdout).toMatch(/billing +orders-\w+ +http:\/\/127\.0\.0\.1:\d+\/hooks +active +1 +0/)
   }, 20_000)
   expect((await cli([command, 'describe', 'billing'])).stdout).toMatch(
     /passed over +1[^]*headers +x-team[^]*sent +partition +offset[^]* 200 /,
