@@ -242,6 +242,51 @@ groups:
           summary: "A queue cannot write to its results topic."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocked-job-results"
 
+      - alert: TidemarkQueueDeadLettersBlocked
+        expr: max by (cluster) (tidemark_node_warning{code="QUEUE_DEAD_LETTERS_BLOCKED"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A queue or webhook cannot write to its dead-letter topic."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocked-dead-letters"
+
+      - alert: TidemarkQueueWithoutWorkers
+        expr: max by (cluster) (tidemark_node_warning{code="QUEUE_WITHOUT_WORKERS"}) == 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "A job was cancelled in a group that has no workers."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#queue-without-workers"
+
+      - alert: TidemarkWebhookBlocked
+        expr: max by (cluster, subscription) (tidemark_push_blocked) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Webhook {{ $labels.subscription }} is blocked by an error."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocked-webhook"
+
+      - alert: TidemarkScheduleBlocked
+        expr: max by (cluster, schedule) (tidemark_schedule_blocked) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Schedule {{ $labels.schedule }} is blocked by an error."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocked-schedule"
+
+      - alert: TidemarkSchedulesNotLoaded
+        expr: max by (cluster) (tidemark_node_warning{code="SCHEDULES_NOT_LOADED"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node cannot load its schedules and delayed records."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#schedules-not-loaded"
+
       # The gauge drops to 0 while the node probes the endpoint.
       - alert: TidemarkWebhookFailing
         expr: |
@@ -278,6 +323,15 @@ groups:
         annotations:
           summary: "A route cannot keep its compacted target equal to its source."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#table-that-differs-from-its-source"
+
+      - alert: TidemarkPartitionerMismatch
+        expr: max by (cluster) (tidemark_node_warning{code="PARTITIONER_MISMATCH"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The writers of a compacted topic use different partitioners."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#mixed-partitioners"
 
       - alert: TidemarkFilterUndecodable
         expr: max by (cluster) (tidemark_node_warning{code="FILTER_UNDECODABLE"}) == 1

@@ -579,6 +579,99 @@ tests:
               summary: A filter skipped records whose values are not JSON.
               runbook_url: docs/troubleshooting.md#filter-that-cannot-decode-values
 
+  - name: a webhook is blocked on one node
+    interval: 1m
+    input_series:
+      - series: 'tidemark_push_blocked{cluster="a", instance="n1", subscription="billing"}'
+        values: 1x9
+      - series: 'tidemark_push_blocked{cluster="a", instance="n2", subscription="billing"}'
+        values: 0x9
+    alert_rule_test:
+      - { alertname: TidemarkWebhookBlocked, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkWebhookBlocked
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, subscription: billing }
+            exp_annotations:
+              summary: Webhook billing is blocked by an error.
+              runbook_url: docs/troubleshooting.md#blocked-webhook
+
+  - name: one of two schedules is blocked
+    interval: 1m
+    input_series:
+      - series: 'tidemark_schedule_blocked{cluster="a", instance="n1", schedule="nightly"}'
+        values: 1x9
+      - series: 'tidemark_schedule_blocked{cluster="a", instance="n1", schedule="hourly"}'
+        values: 0x9
+    alert_rule_test:
+      - { alertname: TidemarkScheduleBlocked, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkScheduleBlocked
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, schedule: nightly }
+            exp_annotations:
+              summary: Schedule nightly is blocked by an error.
+              runbook_url: docs/troubleshooting.md#blocked-schedule
+
+  - name: a node cannot load its schedules
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="SCHEDULES_NOT_LOADED"}'
+        values: 1x9
+      - series: 'tidemark_node_warning{cluster="b", instance="n1", code="CERTIFICATE"}'
+        values: 1x9
+    alert_rule_test:
+      - { alertname: TidemarkSchedulesNotLoaded, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkSchedulesNotLoaded
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: A node cannot load its schedules and delayed records.
+              runbook_url: docs/troubleshooting.md#schedules-not-loaded
+
+  - name: a dead-letter topic refuses a letter, and a cancellation has created a queue
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="QUEUE_DEAD_LETTERS_BLOCKED"}'
+        values: _ 1x9
+      - series: 'tidemark_node_warning{cluster="b", instance="n1", code="QUEUE_WITHOUT_WORKERS"}'
+        values: _ 1x69
+    alert_rule_test:
+      - { alertname: TidemarkQueueDeadLettersBlocked, eval_time: 5m, exp_alerts: [] }
+      - alertname: TidemarkQueueDeadLettersBlocked
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: A queue or webhook cannot write to its dead-letter topic.
+              runbook_url: docs/troubleshooting.md#blocked-dead-letters
+      - { alertname: TidemarkQueueWithoutWorkers, eval_time: 60m, exp_alerts: [] }
+      - alertname: TidemarkQueueWithoutWorkers
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: b }
+            exp_annotations:
+              summary: A job was cancelled in a group that has no workers.
+              runbook_url: docs/troubleshooting.md#queue-without-workers
+
+  - name: a compacted topic has mixed partitioners
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="PARTITIONER_MISMATCH"}'
+        values: _ 1x9
+      - series: 'tidemark_node_warning{cluster="b", instance="n1", code="CERTIFICATE"}'
+        values: 1x9
+    alert_rule_test:
+      - { alertname: TidemarkPartitionerMismatch, eval_time: 5m, exp_alerts: [] }
+      - alertname: TidemarkPartitionerMismatch
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: The writers of a compacted topic use different partitioners.
+              runbook_url: docs/troubleshooting.md#mixed-partitioners
+
   - name: one limit reaches 70 %, and another stays below
     interval: 1m
     input_series:
