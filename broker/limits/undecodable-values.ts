@@ -1,4 +1,5 @@
 /** Counts the records that the filters of routes, queues and webhooks skip because their values are not JSON. */
+import type { Clock } from '../../runtime/runtime.ts'
 
 /** When more filters have a count, the one that was added first is forgotten. */
 const FILTERS_MAX = 1000
@@ -30,8 +31,13 @@ export class UndecodableValues {
     return this.all.filter(({ lastAtMs }) => nowMs - lastAtMs < RECENT_MS)
   }
 
-  add(owner: FilterOwner, nowMs: number): void {
+  /** Returns the `onUndecodable` callback for a filter. */
+  counterOf(owner: FilterOwner, clock: Pick<Clock, 'monotonic'>): () => void {
     const key = `${owner.kind} ${owner.topic} ${owner.group}`
+    return () => this.#add(key, owner, clock.monotonic())
+  }
+
+  #add(key: string, owner: FilterOwner, nowMs: number): void {
     const entry = this.#counts.get(key) ?? { ...owner, count: 0, lastAtMs: nowMs }
     entry.count++
     entry.lastAtMs = nowMs

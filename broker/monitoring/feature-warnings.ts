@@ -10,7 +10,7 @@ import { partitionerWarnings } from './partitioner-warnings.ts'
 import { settingWarnings } from './setting-warnings.ts'
 
 type FeatureWarningsDeps = CountLimitsDeps &
-  Pick<PartitionServices, 'runtime'> & {
+  Pick<PartitionServices, 'counters' | 'runtime'> & {
     readonly lazyRoutes: { readonly present: Routes | undefined }
     readonly lazyWebhooks: { readonly present: Webhooks | undefined }
     readonly lazyArchive: { readonly present: Archive | undefined }
@@ -37,6 +37,7 @@ export async function featureWarnings(access: Access, broker: FeatureWarningsDep
     const { scheduleWarnings } = await import('./schedule-warnings.ts')
     warnings.push(...scheduleWarnings(access, lazySchedules.present))
   }
+  if (broker.counters.undecodable.all.length > 0) warnings.push(...(await import('./filter-warnings.ts')).filterWarnings(access, broker))
   if (lazyArchive.present !== undefined) {
     const { archiveWarnings, divergedWarnings, pointWarnings } = await import('./archive-warnings.ts')
     warnings.push(...archiveWarnings(access, lazyArchive.present.report(), config.archive.everyMs, runtime.clock.now()))

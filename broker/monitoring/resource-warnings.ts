@@ -1,12 +1,12 @@
-/** Builds the health warnings of routes, webhooks, schedules and delayed records. */
+/** Builds the health warnings of named resources, such as routes, webhooks and schedules. */
 import type { Access } from '../access/access.ts'
 import type { HealthReason } from './operations/health.ts'
 
 /** How the warnings about one kind of resource are worded, and who may see them. */
 export interface ResourceType<Status> {
   readonly plural: string
-  /** The command that lists the resources. */
-  readonly command: string
+  /** The command that lists the resources, if there is one. */
+  readonly command?: string
   /** The subject of a message, such as `route errors`. */
   subjectOf(status: Status): string
   mayDescribe(access: Access, status: Status): boolean
@@ -26,7 +26,8 @@ export function resourceWarnings<Status>(
     const [first, ...others] = statuses.filter((status) => problemOf(status) !== undefined && type.mayDescribe(access, status))
     if (first === undefined) return []
     const more = others.length === 0 ? '' : ` (${others.length + 1} ${type.plural} have this warning)`
-    return [{ code, message: `${type.subjectOf(first)} ${problemOf(first)}${more}; see \`${type.command}\`` }]
+    const advice = type.command === undefined ? '' : `; see \`${type.command}\``
+    return [{ code, message: `${type.subjectOf(first)} ${problemOf(first)}${more}${advice}` }]
   })
 }
 

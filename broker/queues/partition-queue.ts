@@ -84,6 +84,8 @@ export interface PartitionQueueParts {
   /** Whether the queue is new and its partition was added after the group started. */
   readonly isAddedLater: () => Promise<boolean>
   readonly shared: SharedQueue
+  /** Called for each record whose value the queue's filter cannot decode. */
+  readonly onUndecodable?: () => void
   /** The warning for workers that disagree on ordering. */
   readonly mixedOrdering: string
   readonly log: Pick<Log, 'warn'>
@@ -113,7 +115,7 @@ export class PartitionQueue {
     this.#isPaused = parts.isPaused
     this.#view = new CoordinatorView(parts.partition, parts.clock)
     this.#reader = new JobReader(parts.partition, parts.readMemory, () => this.#mayWaitForMemory, parts.timers)
-    this.#policies = new LeaderPolicies(parts.shared, parts.clock)
+    this.#policies = new LeaderPolicies(parts.shared, parts.clock, parts.onUndecodable)
     this.#ordering = new OrderingMonitor(parts.clock)
     this.usedMs = parts.clock.monotonic()
   }

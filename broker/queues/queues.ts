@@ -113,6 +113,7 @@ export class Queues {
         { group, topic: partition.topic, topicId: partition.topicId },
         partition.partition,
       ),
+      onUndecodable: this.#broker.counters.undecodable.counterOf({ kind: 'queue', group, topic: partition.topic }, runtime.clock),
       mixedOrdering: mixedOrderingMessage({ group, partition: partition.name }),
       log: runtime.log,
     })

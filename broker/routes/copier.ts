@@ -69,7 +69,7 @@ export class Copier {
     this.#broker = broker
     this.#onCommitted = onCommitted
     const owner = { kind: 'route', group: route.name, topic: route.source } as const
-    this.#filter = new Filter(route.filter, () => broker.counters.undecodable.add(owner, broker.runtime.clock.monotonic()))
+    this.#filter = new Filter(route.filter, broker.counters.undecodable.counterOf(owner, broker.runtime.clock))
     this.#context = nodeContext(broker, PURPOSE, { access: accessOfOwner(broker.guard, route), signal: this.#stopped.signal })
     this.finished = this.#run()
   }

@@ -28,7 +28,7 @@ import { messageOf } from './message.ts'
 import { ownerProblem } from './permissions.ts'
 import { Settler } from './settler.ts'
 
-export type DeliveryDeps = Pick<PartitionServices, 'connectionBudget' | 'controller' | 'guard'> & JobsDeps
+export type DeliveryDeps = Pick<PartitionServices, 'connectionBudget' | 'controller' | 'counters' | 'guard'> & JobsDeps
 
 /** Duration of one long poll for records. */
 const LONG_POLL_MS = 30_000
@@ -143,7 +143,7 @@ export class Delivery {
     this.#history = history
     this.#leaseError = new LastingError(broker.runtime.clock, broker.router.failoverMs)
     this.#memory = new ReadLease(broker.readMemory)
-    this.#filter = new Filter(filter)
+    this.#filter = new Filter(filter, broker.counters.undecodable.counterOf({ kind: 'webhook', group: name, topic }, broker.runtime.clock))
     this.#worker = { topic, group: name, worker: webhookWorkerId(broker.config.nodeId, broker.runtime.random) }
     this.#access = accessOfOwner(broker.guard, webhook)
     this.#ownerDeleted = ownerDeletedError(broker, webhook)

@@ -51,7 +51,7 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
     this.#format = new TableFormat(refOf(like))
     const { topic } = this.#format
     this.#events = new TableEmitter((problem) => client.warnings.warn('TIDEMARK_TABLE_ERROR', `table ${topic}`, problem))
-    this.#view = new TableView(this.#format, this.#events, options, client.runtime.random)
+    this.#view = new TableView(this.#format, this.#events, options, client)
     this.#follower = new Follower({ client, admin, topic, sink: this.#view, report: (error) => this.#events.emitError(error) })
     const versionsOf = (id: string) => this.#view.contents.versionsOf(id)
     this.#writer = new TableWriter({ topic, clock: client.runtime.clock, follower: this.#follower, producer, versionsOf })

@@ -4,7 +4,8 @@ import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
 import { parseSize } from '../../protocol/units.ts'
-import type { Random } from '../../runtime/runtime.ts'
+import type { ClusterClient } from '../cluster-client.ts'
+import { recordFilter } from '../record-filter.ts'
 import { placeOf } from '../serialization.ts'
 import { ABSENT, Contents, Hidden, type Version } from './contents.ts'
 import type { TableEmitter } from './events.ts'
@@ -31,7 +32,12 @@ export class TableView<K, V, KeyWritten> {
   #target: Contents
   #partitionCount = 1
 
-  constructor(format: TableFormat<K, V, KeyWritten, never>, events: TableEmitter<K, V>, options: TableOptions<KeyWritten>, random: Random) {
+  constructor(
+    format: TableFormat<K, V, KeyWritten, never>,
+    events: TableEmitter<K, V>,
+    options: TableOptions<KeyWritten>,
+    { runtime: { random }, warnings }: Pick<ClusterClient, 'runtime' | 'warnings'>,
+  ) {
     const { keys } = options
     const { conditions } = Filter.from(options.filter)
     if (keys !== undefined && !Array.isArray(keys)) throw new TidemarkError('USAGE', `keys is ${typeof keys}, expected an array`)
@@ -41,7 +47,10 @@ export class TableView<K, V, KeyWritten> {
     this.#newContents = () => new Contents(format.topic, maxBytes, random.bytes(4).readInt32LE())
     this.#ids = keys && new Set(keys.map((key: KeyWritten) => format.idOf(key)))
     this.#keyFilter = new Filter(conditions.filter((condition) => condition.startsWith('key=')))
-    this.#contentFilter = new Filter(conditions.filter((condition) => !condition.startsWith('key=')))
+    this.#contentFilter = recordFilter(
+      conditions.filter((condition) => !condition.startsWith('key=')),
+      warnings,
+    )
     this.#contents = this.#target = this.#newContents()
   }
 

@@ -52,6 +52,7 @@ export class LeaderPolicies {
   /** True if the last round with `limits.perKey` leased fewer jobs than it could have. The scan must then look for other keys. */
   isShortOfJobs = false
   readonly #shared: SharedQueue
+  readonly #onUndecodable: (() => void) | undefined
   readonly #clock: Clock
   readonly #perKey = new StrictestLimit(Math.min)
   readonly #startIntervalMs = new StrictestLimit(Math.max)
@@ -60,7 +61,8 @@ export class LeaderPolicies {
   /** With `ordering: 'latest'`, the offset that the scan must reach before jobs are leased. */
   #scanTarget: number | undefined
 
-  constructor(shared: SharedQueue, clock: Clock) {
+  constructor(shared: SharedQueue, clock: Clock, onUndecodable?: () => void) {
+    this.#onUndecodable = onUndecodable
     this.#shared = shared
     this.#clock = clock
     this.slot = new RateSlot(clock)
@@ -107,7 +109,8 @@ export class LeaderPolicies {
     const proposed = calls.find(conflicts)?.request.policy?.filter
     if (proposed !== undefined || this.#filter === undefined) {
       const mayPropose = proposed !== undefined && this.filter === undefined && (await this.#shared.isNew())
-      this.#filter = new Filter((await this.#shared.call({ initialFilter: mayPropose ? proposed : undefined })).filter)
+      const { filter } = await this.#shared.call({ initialFilter: mayPropose ? proposed : undefined })
+      this.#filter = new Filter(filter, this.#onUndecodable)
     }
     for (const call of calls) if (conflicts(call)) call.complete(this.#conflictError(call.request.policy?.filter ?? []))
     return calls.filter(({ isDone }) => !isDone)

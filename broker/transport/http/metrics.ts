@@ -339,16 +339,18 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
       : (await import('./transaction-metrics.ts')).renderTransactionMetrics(broker, isShown)
   const archiver = broker.config.archive.url === '' ? undefined : broker.lazyArchive.present
   const archive = archiver === undefined ? '' : (await import('./archive-metrics.ts')).renderArchiveMetrics(broker, archiver, isShown)
-  const [{ renderDiskMetrics, renderHealthMetrics }, { renderDeadLetterMetrics }] = await Promise.all([
+  const [{ renderDiskMetrics, renderHealthMetrics }, { renderDeadLetterMetrics }, { renderFilterMetrics }] = await Promise.all([
     import('./health-metrics.ts'),
     import('./dead-letter-metrics.ts'),
+    import('./filter-metrics.ts'),
   ])
   const [health, disk, deadLetters] = await Promise.all([
     renderHealthMetrics(context, broker),
     renderDiskMetrics(context, broker),
     renderDeadLetterMetrics(broker, isShown),
   ])
-  const features = [groups, queues, deadLetters, webhooks, schedules, routes, transactions, archive]
+  const filters = renderFilterMetrics(broker.counters.undecodable.all, isShown)
+  const features = [groups, queues, deadLetters, webhooks, schedules, routes, filters, transactions, archive]
   return [health, nodeMetrics, disk, latency, renderProtocolMetrics(broker), ...features, await processRegistry.metrics()].join('')
 }
 
