@@ -35,6 +35,8 @@ export class Routes {
   readonly #stopping = new Set<Copier>()
   /** The totals of each route, by name. They outlive a copier, which an update, a pause or a leader change ends. */
   readonly #totals = new Map<string, Totals>()
+  /** The errors of the routes that this node could not start. */
+  readonly #startErrors = new WeakMap<StoredRoute, string>()
   readonly #unsubscribe: () => void
 
   constructor(broker: RouteServices) {
@@ -53,7 +55,8 @@ export class Routes {
     const { guard, view } = this.#broker
     return [...view.image.routes.values()].map((route) => {
       const { name } = route
-      const error = blockedReason(guard, view.image, route) ?? this.#copiers.get(name)?.errors.blocked[0]?.message
+      const error =
+        blockedReason(guard, view.image, route) ?? this.#startErrors.get(route) ?? this.#copiers.get(name)?.errors.blocked[0]?.message
       const [tableHazard] = [...tableHazards(view.image, route), ...this.#untrackedKeys(name)]
       const { paused } = groupConfigOf(view.image, name)
       return { ...(this.#totals.get(name) ?? NO_TOTALS), route, tableHazard, error: paused ? undefined : error }
@@ -113,6 +116,7 @@ export class Routes {
       this.#copiers.set(route.name, new Copier(this.#broker, route, (counts) => this.#count(route.name, counts)))
     } catch (error) {
       // A newer version may have accepted a filter that this version cannot parse.
+      this.#startErrors.set(route, `node ${this.#broker.config.nodeId} cannot start it: ${TidemarkError.from(error).message}`)
       this.#broker.runtime.log.error('route.not-started', { route: route.name, error: TidemarkError.from(error) })
     }
   }
