@@ -55,6 +55,8 @@ export interface ArchiveLink {
   defers(partition: Partition): boolean
 }
 
+const UNKNOWN_AGE_MS = 2 ** 31
+
 export class Partition implements LogListener, ParkingPlace {
   readonly budget: ByteBudget
   readonly parked: Set<FetchWatcher> = new Set()
@@ -69,6 +71,8 @@ export class Partition implements LogListener, ParkingPlace {
   #highWatermark: number
   /** On the leader, only open and aborted transactions have records at or above this offset. */
   #acknowledgedEnd = 0
+  /** The log end offset when this replica became the leader. */
+  #leadershipOffset = 0
   #isChanging = false
   #resignedEpoch = -1
   #sealedEpoch = -1
@@ -193,6 +197,8 @@ export class Partition implements LogListener, ParkingPlace {
    */
   heldBackMs(nowMs: number): number {
     if (this.stableOffset >= Math.min(this.#acknowledgedEnd, this.#highWatermark)) return 0
+    // This replica may have been down for any part of an earlier leader's transaction.
+    if (this.stableOffset < this.#leadershipOffset) return UNKNOWN_AGE_MS
     return Math.max(1, Math.ceil(nowMs - (this.#log.transactions?.oldestOpen?.startedMs ?? nowMs)))
   }
 
@@ -458,7 +464,7 @@ export class Partition implements LogListener, ParkingPlace {
     if (this.#leader?.leaderEpoch === metadata.leaderEpoch) this.#leader.update(metadata)
     else {
       this.#starts = new ReplicaStarts()
-      this.#acknowledgedEnd = this.#log.logEndOffset
+      this.#acknowledgedEnd = this.#leadershipOffset = this.#log.logEndOffset
       this.#leader = new LeaderState(this.#host.nodeId, metadata, this.#log.logEndOffset, this.#host)
       // Complete the fetches that were parked in an earlier epoch.
       this.replicaWatchers.notify()
