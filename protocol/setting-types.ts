@@ -1,6 +1,6 @@
 /** The value types that node, topic, group and cluster settings share, and their parser. */
 import { TidemarkError } from './errors.ts'
-import { formatDuration, formatSize, parseDuration, parseSize } from './units.ts'
+import { formatDuration, formatSize, parseSize, parseStoredDuration } from './units.ts'
 
 export type SettingType =
   | { readonly kind: 'duration'; readonly min: number; readonly max: number; readonly unlimited?: boolean }
@@ -19,7 +19,7 @@ export const UNLIMITED = 'unlimited'
 
 /**
  * Parses a setting value in tidemark's own syntax; `parseTopicSetting` also accepts Kafka's. For an invalid value, throws `INVALID_CONFIG`
- * with the key, the value and the allowed values.
+ * with the key, the value and the allowed values. The value may be a stored one; `ambiguityRefusal` has the further check for new ones.
  */
 export function parseSetting(key: string, { type }: { readonly type: SettingType }, text: string): string | number | boolean {
   switch (type.kind) {
@@ -40,7 +40,7 @@ export function parseSetting(key: string, { type }: { readonly type: SettingType
       return inRange(key, Number(text), type, String)
     case 'duration':
       if (type.unlimited && isUnlimited(text)) return Number.POSITIVE_INFINITY
-      return inRange(key, parseDuration(text, key), type, formatDuration)
+      return inRange(key, parseStoredDuration(text, key), type, formatDuration)
     case 'size':
       if (type.unlimited && isUnlimited(text)) return Number.POSITIVE_INFINITY
       return inRange(key, parseSize(text, key), type, formatSize)

@@ -12,7 +12,7 @@
  */
 import { isDate } from 'node:util/types'
 import { TidemarkError } from './errors.ts'
-import { parseDuration } from './units.ts'
+import { durationAmbiguity, parseDuration } from './units.ts'
 
 /**
  * A point in time: a Date, Unix time in milliseconds (a ten-digit number is read as seconds), an ISO 8601 string such as
@@ -75,6 +75,8 @@ function timeOfText(text: string, nowMs: number): number {
 function durationBefore(text: string): number {
   const duration = text.slice(1)
   if (Number(duration) > 0) throw invalidTime(text, `has no unit: write ${text}m, ${text}h or ${text}d`)
+  const ambiguity = durationAmbiguity(duration, `the duration in ${text}`)
+  if (ambiguity !== undefined) throw new TidemarkError('INVALID_TIMESTAMP', ambiguity)
   try {
     return parseDuration(duration, 'the time')
   } catch {

@@ -1,12 +1,13 @@
 /**
  * The table of topic settings. It drives validation, `topic create`, `config describe` and docs/configuration.md.
  *
- * Values are sent and stored as the strings that the user entered. `TopicConfig` holds the parsed and validated values.
+ * Values are sent and stored as the strings that the user entered, except as `storedSpelling` changes them. `TopicConfig` holds the parsed
+ * and validated values.
  */
 import { TidemarkError } from './errors.ts'
 import { parseJavaDouble, parseJavaLong, splitList } from './java-values.ts'
 import { checkKept, keptSetting } from './kept-settings.ts'
-import { formatDuration, formatSize, parseDuration, parseSize } from './units.ts'
+import { formatDuration, formatSize, parseSize, parseStoredDuration } from './units.ts'
 import { inRange, isUnlimited, parseSetting, type Range, type SettingType } from './setting-types.ts'
 import { nearestName } from './nearest-name.ts'
 
@@ -318,7 +319,7 @@ export function parseTopicSetting(key: string, rules: ValueRules, given: string)
     case 'size': {
       const long = parseJavaLong(text)
       if (type.unlimited && isUnlimited(String(long ?? text))) return Number.POSITIVE_INFINITY
-      const [parse, format] = type.kind === 'size' ? [parseSize, formatSize] : [parseDuration, formatDuration]
+      const [parse, format] = type.kind === 'size' ? [parseSize, formatSize] : [parseStoredDuration, formatDuration]
       const value = inRange(key, long === undefined ? parse(text, key) : Number(long), accepted ?? type, format)
       if (type.unlimited && (value < 0 || value > Number.MAX_SAFE_INTEGER)) return Number.POSITIVE_INFINITY
       return Math.min(Math.max(value, type.min), type.max)

@@ -7,7 +7,7 @@ import { inspect } from 'node:util'
 import type { Broker } from '../broker/broker.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { sleep } from '../protocol/retry.ts'
-import { type Duration, parseDuration } from '../protocol/units.ts'
+import { type Duration, durationAmbiguity, parseDuration } from '../protocol/units.ts'
 import { nodeClock, nodeTimers } from '../runtime/node.ts'
 import { NodeWaits } from './node-waits.ts'
 
@@ -112,5 +112,6 @@ function checkedDuration(value: Duration, name: string): number {
   } catch {
     // Reported below, like a value that is too large.
   }
-  throw new TidemarkError('USAGE', `${name} is ${inspect(value)}, expected milliseconds or a duration such as '15m', from 0 to ten years`)
+  const invalid = `${name} is ${inspect(value)}, expected milliseconds or a duration such as '15m', from 0 to ten years`
+  throw new TidemarkError('USAGE', durationAmbiguity(value, name) ?? invalid)
 }

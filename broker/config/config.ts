@@ -6,6 +6,7 @@
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nearestName } from '../../protocol/nearest-name.ts'
+import { durationAmbiguity } from '../../protocol/units.ts'
 import { checkKmsKey, checkStorageClass, parseArchiveEndpoint, parseArchiveRegion, parseArchiveUrl } from './archive-url.ts'
 import type { GroupSettings, Limits, NodeConfig, OidcSettings, QueueSettings, TlsSettings } from './node-config.ts'
 import { NODE_SETTINGS, type Section } from './node-settings.ts'
@@ -70,7 +71,8 @@ export function loadNodeConfig(sources: ConfigSources): LoadedConfig {
     return { key, value: text, defaultText, source, text: setting.text, type: setting.type.kind }
   })
   checkTls(values, entries)
-  const config = configOf(values)
+  const ambiguousDurations = entries.flatMap(({ key, value, type }) => (type === 'duration' ? (durationAmbiguity(value, key) ?? []) : []))
+  const config = configOf(values, ambiguousDurations)
   const open = config.listen.find(({ host }) => !isLoopback(host))
   const isSecured = config.tls?.isRequired === true && (config.tls.clientAuth === 'need' || config.auth.mode === 'required')
   if (open !== undefined && !config.insecure && !isSecured)
@@ -191,9 +193,9 @@ export function defaultNodeConfig(overrides: ConfigOverrides = {}): NodeConfig {
 }
 
 /** Builds the frozen `NodeConfig` from parsed values. `NODE_SETTINGS` names the target field of each setting. */
-function configOf(values: Record<string, unknown>): NodeConfig {
+function configOf(values: Record<string, unknown>, ambiguousDurations: readonly string[]): NodeConfig {
   const get = <T>(key: string): T => values[key] as T
-  const config: Record<string, unknown> = { tls: tlsOf(get) }
+  const config: Record<string, unknown> = { tls: tlsOf(get), ambiguousDurations }
   const sections: Record<Section, Record<string, unknown>> = {
     auth: { oidc: oidcOf(get) },
     groups: {},

@@ -1,8 +1,31 @@
-/** Health warnings. */
-import type { Access } from '../access/access.ts'
+/** The health warning for settings whose duration has the unit `M`, which is read as minutes but may have been meant as months. */
+import { settingAmbiguity } from '../../protocol/setting-spellings.ts'
+import { type Access, CLUSTER_NAME } from '../access/access.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { HealthReason } from './operations/health.ts'
 
-export function settingWarnings(_access: Access, _broker: Pick<PartitionServices, 'partitions' | 'view'>): HealthReason[] {
-  return []
+type SettingWarningsDeps = Pick<PartitionServices, 'config' | 'view'>
+
+const CODE = 'AMBIGUOUS_DURATION'
+const LISTED_MAX = 10
+
+/** The warnings name only resources that the caller may describe. */
+export function settingWarnings(access: Access, broker: SettingWarningsDeps): HealthReason[] {
+  const found = [...ambiguities(access, broker)]
+  const messages = found.slice(0, LISTED_MAX).map(([resource, ambiguity]) => `${resource}: ${ambiguity}. It is read as minutes`)
+  if (found.length > LISTED_MAX) messages.push(`${found.length - LISTED_MAX} more settings have this warning`)
+  return messages.map((message) => ({ code: CODE, message }))
+}
+
+function* ambiguities(access: Access, { config, view: { image } }: SettingWarningsDeps): Generator<readonly [string, string]> {
+  const within = (texts: Readonly<Record<string, string>>): string[] =>
+    Object.entries(texts).flatMap(([key, text]) => settingAmbiguity(key, text) ?? [])
+  if (access.allows('describe-configs', 'cluster', CLUSTER_NAME)) {
+    for (const ambiguity of config.ambiguousDurations) yield [`the configuration of node ${config.nodeId}`, ambiguity]
+    for (const ambiguity of within(image.clusterConfigs)) yield ['the cluster-wide defaults', ambiguity]
+  }
+  for (const { name, configs } of image.topics.values())
+    for (const ambiguity of within(configs)) if (access.allows('describe', 'topic', name)) yield [`topic ${name}`, ambiguity]
+  for (const [name, configs] of image.groupConfigs)
+    for (const ambiguity of within(configs)) if (access.allows('describe', 'group', name)) yield [`group ${name}`, ambiguity]
 }

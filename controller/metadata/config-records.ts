@@ -6,6 +6,7 @@
  */
 import type { MetadataRecord, TopicConfigRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { type KeptSetting, keptSetting } from '../../protocol/kept-settings.ts'
+import { storedSpelling } from '../../protocol/setting-spellings.ts'
 import { parseTopicSetting, topicSetting } from '../../protocol/topic-config.ts'
 import { checkAllNodesSupport, type Feature, levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
@@ -67,8 +68,9 @@ const OLD_KEPT_SYNTAX = {
 /** Topic settings that limit produced records, and that a leader below feature level 3 would not enforce. */
 const PRODUCE_LIMITS = ['max.decompressed.message.bytes', 'message.timestamp.before.max.ms', 'message.timestamp.difference.max.ms']
 
-/** Creates the record that sets a topic setting to a validated value, or resets the setting if `value` is undefined. */
-export function configRecord(topicId: string, key: string, value: string | undefined): MetadataRecord {
+/** Creates the record that sets a topic setting to a validated value, or resets the setting if `text` is undefined. */
+export function configRecord(topicId: string, key: string, text: string | undefined): MetadataRecord {
+  const value = text === undefined ? undefined : storedSpelling(key, text)
   const exact = { exactKey: key, exactValue: value }
   if (LEVEL_3_SETTINGS.has(key)) return topicRecord(topicId, { ...NO_CHANGE, ...exact })
   const old = value === undefined ? undefined : oldValue(key, value)

@@ -4,6 +4,7 @@ import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { parseGroupConfig } from '../../protocol/group-config.ts'
 import { keptSetting } from '../../protocol/kept-settings.ts'
 import { validateGroupId } from '../../protocol/names.ts'
+import { storedSpelling } from '../../protocol/setting-spellings.ts'
 import { checkTopicConfig, topicSetting } from '../../protocol/topic-config.ts'
 import type { AlterConfig, AlterConfigResult, AlterConfigsRequest, AlterConfigsResponse } from '../requests.ts'
 import { applyBatch } from './apply.ts'
@@ -128,7 +129,7 @@ function alterGroupConfig(image: MetadataImage, entry: AlterConfig): MetadataRec
   })
   return [
     ...entry.reset.filter((key) => Object.hasOwn(before ?? {}, key)).map((key) => record(key, undefined)),
-    ...Object.entries(entry.set).map(([key, value]) => record(key, value)),
+    ...Object.entries(entry.set).map(([key, value]) => record(key, storedSpelling(key, value))),
   ]
 }
 

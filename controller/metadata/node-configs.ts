@@ -2,6 +2,7 @@
 import { checkClusterConfig, checkClusterKey, clusterNumber, clusterSetting, keptClusterSetting } from '../../protocol/cluster-config.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { storedSpelling } from '../../protocol/setting-spellings.ts'
 import { isCompacted, isRetentionLimited, parseTopicConfig } from '../../protocol/topic-config.ts'
 import type { AlterConfig } from '../requests.ts'
 import { checkAllNodesSupport } from './feature-levels.ts'
@@ -68,7 +69,7 @@ export function alterNodeConfig(
   const before = storedConfigs(image, nodeId)
   return [
     ...reset.filter((key) => Object.hasOwn(before, key)).map((key) => record(nodeId, key, undefined)),
-    ...Object.entries(set).map(([key, value]) => record(nodeId, key, value)),
+    ...Object.entries(set).map(([key, value]) => record(nodeId, key, storedSpelling(key, value))),
   ]
 }
 

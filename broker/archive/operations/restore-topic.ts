@@ -7,6 +7,7 @@ import { pausedByRestore } from '../../../controller/metadata/restore.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { encodeUuid } from '../../../protocol/ids.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { ambiguityRefusal } from '../../../protocol/setting-spellings.ts'
 import { isCompacted, parseTopicConfig } from '../../../protocol/topic-config.ts'
 import { authorize } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -54,6 +55,8 @@ export async function restoreTopic(
   authorize(access, permissions)
   if (isInternalTopic(name))
     throw new TidemarkError('INVALID_REQUEST', `topic ${name} is internal: restore it under another name, or restore the whole cluster`)
+  const ambiguity = ambiguityRefusal(request.configs)
+  if (ambiguity !== undefined) throw ambiguity
   const restoreId = newTopicId(services, request)
   const created = broker.view.image.topics.get(name)
   if (created !== undefined && (created.restoreId ?? created.topicId) === restoreId) {

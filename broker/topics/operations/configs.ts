@@ -16,6 +16,7 @@ import { GROUP_SETTINGS } from '../../../protocol/group-config.ts'
 import { splitList } from '../../../protocol/java-values.ts'
 import { keptSetting, NO_EFFECT } from '../../../protocol/kept-settings.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
+import { ambiguityRefusal } from '../../../protocol/setting-spellings.ts'
 import { TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/topic-config.ts'
 import { type Access, type AclOperation, CLUSTER_NAME } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
@@ -72,7 +73,10 @@ export async function alterConfigs(
   broker.checkServing()
   const resources = await onlyAllowed(
     request.resources.map(withClusterKeys),
-    (requested) => refusalOf(context.access, 'alter-configs', requested.resource) ?? upgradeRefusal(broker.view.image, requested),
+    (requested) =>
+      refusalOf(context.access, 'alter-configs', requested.resource) ??
+      spellingRefusal(broker.view.image, requested) ??
+      upgradeRefusal(broker.view.image, requested),
     async (allowed) => (await broker.controller.send('alterConfigs', { ...request, resources: allowed }, context)).resources,
     ({ resource }, error): AlterConfigResult => ({ resource, error }),
   )
@@ -99,6 +103,11 @@ function upgradeRefusal(image: MetadataImage, { resource, set }: AlterConfig): T
   } catch (error) {
     return TidemarkError.from(error)
   }
+}
+
+function spellingRefusal(image: MetadataImage, { resource, set }: AlterConfig): TidemarkError | undefined {
+  if (resource?.scope === 'topic') return ambiguityRefusal(set, image.topics.get(resource.name)?.configs)
+  return ambiguityRefusal(set, resource?.scope === 'group' ? image.groupConfigs.get(resource.name) : image.clusterConfigs)
 }
 
 function refusalOf(access: Access, operation: AclOperation, resource: ConfigResource | undefined): TidemarkError | undefined {
@@ -129,7 +138,9 @@ export async function changeConfigs(
   return withCurrentImage(broker, resources, async (requested, image) => {
     const planned = requested.map((one) => {
       const error = refusalOf(context.access, 'alter-configs', one.resource)
-      return error === undefined ? planOf(image, one) : { resource: one.resource, error }
+      const plan = error === undefined ? planOf(image, one) : { resource: one.resource, error }
+      const ambiguity = 'error' in plan ? undefined : spellingRefusal(image, plan)
+      return ambiguity === undefined ? plan : { resource: one.resource, error: ambiguity }
     })
     const valid = planned.flatMap((one) => ('error' in one ? [] : [one]))
     const request = { resources: valid, validateOnly, asOfVersion: image.version }

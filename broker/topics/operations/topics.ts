@@ -15,6 +15,7 @@ import { splitAddress } from '../../../protocol/addresses.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { topicCollisionKey } from '../../../protocol/names.ts'
+import { ambiguityRefusal } from '../../../protocol/setting-spellings.ts'
 import { type Access, CLUSTER_NAME } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -132,7 +133,10 @@ export async function createTopics(
   broker.checkServing()
   const topics = await onlyAllowed(
     request.topics,
-    ({ name }) => creationRefusal(context.access, name),
+    ({ name, configs }) =>
+      creationRefusal(context.access, name) ??
+      // A forwarded request was checked where it entered, or copies stored settings, as for a restore or a dead-letter topic.
+      (context.isForwarded ? undefined : ambiguityRefusal(configs, broker.view.image.topics.get(name)?.configs)),
     async (allowed) => (await createAndOpen(broker, { ...request, topics: allowed }, context)).topics,
     ({ name }, error): CreateTopicResult => ({ name, error }),
   )
