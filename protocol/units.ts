@@ -11,7 +11,14 @@ export type Size = number | string
 export const UINT32_MAX: number = 2 ** 32 - 1
 
 const DURATION_UNITS: Readonly<Record<string, number>> = {
- ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000, w: 604_800_000, y: 365 * 86_400_000 }
+  ms: 1,
+  s: 1000,
+  m: 60_000,
+  h: 3_600_000,
+  d: 86_400_000,
+  w: 604_800_000,
+  y: 365 * 86_400_000,
+}
 
 const SIZE_UNITS: Readonly<Record<string, number>> = {
   B: 1,

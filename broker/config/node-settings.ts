@@ -9,8 +9,11 @@ const DAY_MS = 86_400_000
 /** The nested objects of `NodeConfig`. */
 export type Section = 'auth' | 'groups' | 'queues' | 'transactions' | 'archive' | 'limits'
 
-/** The path of a field in `NodeConfig`. `tls` and `auth.oidc` are excluded, because `config.ts` builds each from several settings. */
-type Field = Exclude<keyof NodeConfig | { [S in Section]: `${S}.${keyof NodeConfig[S] & string}` }[Section], Section | 'tls' | 'auth.oidc'>
+/** The path of a field in `NodeConfig`. The fields that `config.ts` builds from several settings are excluded. */
+type Field = Exclude<
+  keyof NodeConfig | { [S in Section]: `${S}.${keyof NodeConfig[S] & string}` }[Section],
+  Section | 'tls' | 'auth.oidc' | 'ambiguousDurations'
+>
 
 export interface NodeSetting {
   readonly field?: Field

@@ -38,7 +38,7 @@ describe('durations and sizes', () => {
     expect(parseSize(text, 'x')).toBe(bytes)
   })
 
-  it.each(['', '-1', 'soon', '5 parsecs', '1e9', '9999999999999999999d'])('%j is refused, naming the setting', (text) => {
+  it.each(['', '-1', 'soon', '5 parsecs', '1e-3', '1e999', '9999999999999999999d'])('%j is refused, naming the setting', (text) => {
     expect(() => parseDuration(text, 'linger')).toThrow(/linger/)
     expect(() => parseSize(text, 'segment.bytes')).toThrow(expect.objectContaining({ code: 'INVALID_CONFIG' }))
   })

@@ -75,7 +75,8 @@ export async function alterConfigs(
     request.resources.map(withClusterKeys),
     (requested) =>
       refusalOf(context.access, 'alter-configs', requested.resource) ??
-      spellingRefusal(broker.view.image, requested) ??
+      // A forwarded request was checked where it entered.
+      (context.isForwarded ? undefined : spellingRefusal(broker.view.image, requested)) ??
       upgradeRefusal(broker.view.image, requested),
     async (allowed) => (await broker.controller.send('alterConfigs', { ...request, resources: allowed }, context)).resources,
     ({ resource }, error): AlterConfigResult => ({ resource, error }),

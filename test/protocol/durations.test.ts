@@ -1,0 +1,64 @@
+/** The spellings of durations and sizes that are refused as ambiguous, and those that are respelled before they are stored. */
+import { expect, it } from 'vitest'
+import { loadNodeConfig } from '../../broker/config/config.ts'
+import { workSettings } from '../../client/queue/settings.ts'
+import { durationOf } from '../../cli/terminal/arguments.ts'
+import { alterConfigs } from '../../controller/metadata/configs.ts'
+import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
+import { createTopics } from '../../controller/metadata/topics.ts'
+import { parseTime } from '../../protocol/times.ts'
+import { parseDuration, parseSize } from '../../protocol/units.ts'
+import { clusterOf, commit, createContext, enter } from '../controller/fixtures.ts'
+
+const ALTERNATIVES = /ambiguous: write 6m for minutes or 180d for months/
+
+it.for(['delay', 'after', '--expires', '--delay', 'an option that is added later'])('refuses 6M for %s', (name) => {
+  expect(() => parseDuration('6M', name)).toThrow(ALTERNATIVES)
+  expect(() => durationOf(' 6 M', name)).toThrow(ALTERNATIVES)
+})
+
+it('refuses -6M as a relative time', () => {
+  expect(() => parseTime('-6M', 1e12)).toThrow(ALTERNATIVES)
+})
+
+it('reads M as minutes where months make no sense, and other units in any case', () => {
+  const names = ['requestTimeout', '--timeout', 'maxWait', 'maxBlock', 'linger', 'commit.interval', 'the lease', '--answer-within']
+  expect(names.map((name) => parseDuration('5M', name))).toEqual(names.map(() => 300_000))
+  const options = { lease: '5M', timeout: '5M', closeTimeout: '5M', retry: { backoff: '5M', backoffMax: '5M' } }
+  expect(workSettings(options)).toMatchObject({ leaseMs: 300_000, timeoutMs: 300_000, backoffMaxMs: 300_000 })
+  expect(['500MS', '30S', '1H', '7D', '0M'].map((text) => parseDuration(text, 'delay'))).toEqual([500, 30_000, 3_600_000, 604_800_000, 0])
+})
+
+it('accepts years, Kubernetes sizes and exponents', () => {
+  expect(['1y', '6.048e+08', '6.048E8'].map((text) => parseDuration(text, 'x'))).toEqual([365 * 86_400_000, 604_800_000, 604_800_000])
+  expect(['10Gi', '512Ki', '1.073741824e+09'].map((text) => parseSize(text, 'x'))).toEqual([10 * 2 ** 30, 2 ** 19, 2 ** 30])
+  expect(() => parseSize('10G', 'x')).toThrow('expected a size')
+})
+
+it.for([{ file: { archive: { kept: '6M' } } }, { environment: { TIDEMARK_ARCHIVE_KEPT: '6M' } }, { flags: { 'archive.kept': '6M' } }])(
+  'a node loads %j as minutes, with a warning',
+  (sources) => {
+    const ambiguousDurations = [expect.stringMatching(ALTERNATIVES)]
+    expect(loadNodeConfig(sources).config).toMatchObject({ archive: { keptMs: 360_000 }, ambiguousDurations })
+  },
+)
+
+it('the controller stores only spellings that earlier versions parse', () => {
+  const empty = enter(clusterOf(0), 1, { version: versionWithLevel('0.1.0') })
+  const configs = { 'retention.ms': '1y', 'retention.bytes': '10Gi', 'local.retention.ms': '6.048e+08', 'segment.ms': '24H' }
+  const created = createTopics(empty, { topics: [{ name: 't', configs }], validateOnly: false }, createContext())
+  const image = commit(empty, created)
+  const resources = [
+    { resource: { scope: 'topic', name: 't' }, set: { 'segment.bytes': '1Mi' }, reset: [] },
+    { resource: { scope: 'group', name: 'g' }, set: { 'share.record.lock.duration.ms': '6e4' }, reset: [] },
+    { resource: { scope: 'cluster', name: '' }, set: { 'retention.ms': '2y', 'leader.replication.throttled.rate': '5Mi' }, reset: [] },
+  ] as const
+  const altered = alterConfigs(image, { resources, validateOnly: false })
+  const { topics, groupConfigs, clusterConfigs } = commit(image, altered)
+  expect([topics.get('t')?.configs, groupConfigs.get('g'), clusterConfigs]).toEqual([
+    { 'retention.ms': '365d', 'retention.bytes': '10GiB', 'local.retention.ms': '7d', 'segment.ms': '24H', 'segment.bytes': '1MiB' },
+    { 'share.record.lock.duration.ms': '1m' },
+    { 'retention.ms': '730d', 'leader.replication.throttled.rate': '5MiB' },
+  ])
+  expect(JSON.stringify([created.records, altered.records])).not.toMatch(/"\d+(y|[MG]i|\.?\d*e\+?\d+)"/)
+})
