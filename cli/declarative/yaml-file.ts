@@ -1,8 +1,9 @@
 /** Parses a YAML file to plain values, and finds the line and column of any field. Numbers keep their exact text. */
-import { isAlias, isMap, isScalar, isSeq, LineCounter, type Node, parseAllDocuments, type Scalar, type YAMLError, type YAMLMap } from 'yaml'
+import { LineCounter } from 'yaml'
 import { formatProblem } from '../../client/admin/declarative/errors.ts'
 import type { ConfigurationProblem } from '../../client/admin/declarative/types.ts'
 import { parseLossless } from '../../client/lossless-json.ts'
+import { childrenOf, DEPTH_MAX, MERGE, type SyntaxProblem, type YamlNode, YamlTree } from './yaml-tree.ts'
 
 type Path = ConfigurationProblem['path']
 
@@ -14,7 +15,6 @@ export interface FileProblem {
 
 /** The maximum number of values that aliases may expand to. Nested aliases can otherwise expand a small file exponentially. */
 const ALIASED_VALUES_MAX = 1_000_000
-const DEPTH_MAX = 100
 
 /** Booleans in YAML 1.1, but strings in YAML 1.2. */
 const AMBIGUOUS_WORD = /^(yes|no|on|off)$/i
@@ -26,37 +26,54 @@ export class YamlFile {
   readonly value: unknown
   readonly #text: string
   readonly #lines = new LineCounter()
-  /** For each converted mapping and list, the offsets of its keys or items. */
-  readonly #offsets = new WeakMap<object, Map<string | number, number>>()
-  readonly #anchors = new Map<string, Node>()
+  readonly #root: YamlNode | undefined
+  /** The children of a mapping by key, including merged ones. Built only for the mappings that contain a problem. */
+  readonly #indexes = new Map<YamlNode, Map<string | number, YamlNode>>()
+  readonly #anchors = new Map<string, YamlNode>()
   /** The node that each alias refers to. An anchor name can be reused, so an alias is resolved where it first appears. */
-  readonly #targets = new Map<Node, Node | undefined>()
-  readonly #expanding = new Set<Node>()
+  readonly #targets = new Map<YamlNode, YamlNode | undefined>()
+  readonly #expanding = new Set<YamlNode>()
   #aliasedValues = 0
 
   constructor(text: string) {
     this.#text = text
-    // The library's check for duplicate keys takes quadratic time, so `#mapping` has its own.
-    const options = { lineCounter: this.#lines, prettyErrors: false, uniqueKeys: false, schema: 'core', resolveKnownTags: false }
-    const documents = parseAllDocuments(text, options)
-    const errors = documents.flatMap((one) => [...one.errors, ...one.warnings.filter(({ code }) => code === 'TAG_RESOLVE_FAILED')])
-    for (const error of errors) this.#syntaxError(error)
-    const [root, second] = documents.flatMap(({ contents }) => (contents === null || isEmpty(contents) ? [] : [contents]))
-    if (second !== undefined) this.#fail(offsetOf(second), 'the file has more than one YAML document: merge them, or apply each on its own')
-    if (root === undefined && errors.length === 0) this.#fail(0, 'the file is empty; expected sections such as topics')
+    const { roots, problems } = new YamlTree(text, this.#lines.addNewLine)
+    for (const problem of problems) this.#syntaxError(problem)
+    const [root, second] = roots
+    if (second !== undefined) this.#fail(second.offset, 'the file has more than one YAML document: merge them, or apply each on its own')
+    if (root === undefined && problems.length === 0) this.#fail(0, 'the file is empty; expected sections such as topics')
+    this.#root = root
     this.value = root === undefined || this.problems.length > 0 ? undefined : this.#convert(root, [])
   }
 
   /** Positions a problem at its field or, if the field is absent, at the closest enclosing one. */
   locate(problem: ConfigurationProblem): FileProblem {
-    let [value, offset] = [this.value, 0]
+    let [node, offset] = [this.#root, 0]
     for (const key of problem.path) {
-      const found = typeof value === 'object' && value !== null ? this.#offsets.get(value)?.get(key) : undefined
-      if (found === undefined) break
-      offset = found
-      value = (value as Record<string | number, unknown>)[key]
+      const parent = node && this.#resolved(node)
+      node = parent?.kind === 'list' && typeof key === 'number' ? childrenOf(parent)[key] : parent && this.#indexOf(parent).get(key)
+      if (node === undefined) break
+      offset = node.key === undefined ? node.offset : node.keyOffset
     }
     return this.#at(offset, formatProblem(problem))
+  }
+
+  #resolved(node: YamlNode): YamlNode {
+    return this.#targets.get(node) ?? node
+  }
+
+  #indexOf(node: YamlNode): ReadonlyMap<string | number, YamlNode> {
+    const known = this.#indexes.get(node)
+    if (known !== undefined) return known
+    const index = new Map<string | number, YamlNode>()
+    // Stored before it is filled, because a mapping can merge itself.
+    this.#indexes.set(node, index)
+    for (const child of childrenOf(node)) {
+      if (typeof child.key === 'string') index.set(child.key, child)
+      for (const source of child.key === MERGE ? mergedBy(child) : [])
+        for (const [key, merged] of this.#indexOf(this.#resolved(source))) if (!index.has(key)) index.set(key, merged)
+    }
+    return index
   }
 
   #at(offset: number, message: string): FileProblem {
@@ -70,35 +87,32 @@ export class YamlFile {
   }
 
   /** Reports only the first syntax error of a line, because the others follow from it. */
-  #syntaxError({ pos: [offset], message, code }: YAMLError): void {
+  #syntaxError({ offset, message, code }: SyntaxProblem): void {
+    if (code === undefined) return this.#fail(offset, message)
     const { line } = this.#lines.linePos(offset)
     if (this.problems.at(-1)?.line === line) return
     const text = this.#text.slice(this.#lines.lineStarts[line - 1], this.#lines.lineStarts[line])
     this.#fail(offset, `invalid YAML: ${message}${hintFor(text, code)}`)
   }
 
-  #convert(node: unknown, path: Path, offset = offsetOf(node)): unknown {
+  #convert(node: YamlNode, path: Path, offset = node.offset): unknown {
     if (path.length > DEPTH_MAX) return this.#fail(offset, `the file is nested more than ${DEPTH_MAX} levels deep`)
     if (this.#expanding.size > 0 && this.#aliasedValues++ >= ALIASED_VALUES_MAX) {
       if (this.#aliasedValues === ALIASED_VALUES_MAX + 1) this.#fail(offset, `aliases expand to more than ${ALIASED_VALUES_MAX} values`)
       return undefined
     }
-    if (isAlias(node)) return this.#alias(node, node.source, path, offset)
-    if (node === null || isEmpty(node)) return this.#empty(path, offset)
-    const { anchor } = node as Node
-    if (anchor !== undefined && this.#expanding.size === 0) this.#anchors.set(anchor, node as Node)
-    if (isMap(node)) return this.#mapping(node, path)
-    if (!isSeq(node)) return this.#scalar(node as Scalar, path, offset)
-    const items = node.items.map((item, at) => this.#convert(item, [...path, at]))
-    this.#offsets.set(items, new Map(node.items.map((item, at) => [at, offsetOf(item)])))
-    return items
+    if (node.kind === 'alias') return this.#alias(node, node.source, path, offset)
+    if (node.kind === 'empty') return this.#empty(path, offset)
+    if (node.anchor !== undefined && this.#expanding.size === 0) this.#anchors.set(node.anchor, node)
+    if (node.kind === 'map') return this.#mapping(node, path)
+    return node.kind === 'list' ? childrenOf(node).map((item, at) => this.#convert(item, [...path, at])) : this.#scalar(node, path, offset)
   }
 
-  #alias(node: Node, name: string, path: Path, offset: number): unknown {
+  #alias(node: YamlNode, name: string, path: Path, offset: number): unknown {
     if (!this.#targets.has(node)) this.#targets.set(node, this.#anchors.get(name))
     const target = this.#targets.get(node)
     if (target === undefined) return this.#fail(offset, `no anchor is named ${JSON.stringify(name)}; ${QUOTE_HINT}`, path)
-    if (this.#expanding.has(target)) return this.#fail(offsetOf(node), `the alias *${name} contains itself`)
+    if (this.#expanding.has(target)) return this.#fail(node.offset, `the alias *${name} contains itself`)
     this.#expanding.add(target)
     const value = this.#convert(target, path, offset)
     this.#expanding.delete(target)
@@ -112,11 +126,12 @@ export class YamlFile {
     return this.#fail(offset, 'the value is missing; to reset a setting, write null', path)
   }
 
-  #scalar({ value, source = '', type, tag }: Scalar, path: Path, offset: number): unknown {
+  #scalar({ kind, value, source }: YamlNode, path: Path, offset: number): unknown {
     const isRecord = path[0] === 'schedules' && (path[2] === 'value' || path[2] === 'key')
-    if (isRecord && type === 'PLAIN' && tag === undefined && AMBIGUOUS_WORD.test(source))
+    if (isRecord && kind === 'plain' && AMBIGUOUS_WORD.test(source))
       this.#fail(offset, `${source} is ambiguous: write true or false, or put it in quotes`, path)
     if (typeof value !== 'number') return value
+    if (Number.isSafeInteger(value) && String(value) === source) return value
     try {
       return parseLossless(source)
     } catch {
@@ -124,56 +139,42 @@ export class YamlFile {
     }
   }
 
-  #mapping(node: YAMLMap, path: Path): Record<string, unknown> {
+  #mapping(node: YamlNode, path: Path): Record<string, unknown> {
     const entries = new Map<string, unknown>()
-    const offsets = new Map<string | number, number>()
     const own = new Map<string, number>()
-    for (const { key, value } of node.items) {
-      const offset = offsetOf(key)
-      // A key is always its text, so that topics can be named 0123 or null.
-      const name = isScalar(key) && !isEmpty(key) ? (key.source ?? '') : this.#fail(offset, 'expected a name as the key', path)
-      if (name === undefined) continue
-      if (name === '<<' && isScalar(key) && key.type === 'PLAIN') {
-        this.#merge(value, path, entries, offsets)
-        continue
+    for (const child of childrenOf(node)) {
+      const { key, keyOffset: offset } = child
+      if (key === undefined) this.#fail(offset, 'expected a name as the key', path)
+      else if (key === MERGE) this.#merge(child, path, entries)
+      else {
+        const first = own.get(key)
+        if (first !== undefined) this.#fail(offset, `duplicate key; the first is in line ${this.#at(first, '').line}`, [...path, key])
+        own.set(key, first ?? offset)
+        entries.set(key, this.#convert(child, [...path, key], offset))
       }
-      const first = own.get(name)
-      if (first !== undefined) this.#fail(offset, `duplicate key; the first is in line ${this.#at(first, '').line}`, [...path, name])
-      own.set(name, first ?? offset)
-      offsets.set(name, offset)
-      entries.set(name, this.#convert(value, [...path, name], offset))
     }
     // Top-level keys that start with x- only hold anchors, as in Compose files.
-    const mapping = Object.fromEntries([...entries].filter(([name]) => path.length > 0 || !name.startsWith('x-')))
-    this.#offsets.set(mapping, offsets)
-    return mapping
+    return Object.fromEntries(path.length > 0 ? entries : [...entries].filter(([name]) => !name.startsWith('x-')))
   }
 
   /** Applies a merge key. A mapping's own keys take precedence over merged ones, and earlier merged mappings over later ones. */
-  #merge(node: unknown, path: Path, entries: Map<string, unknown>, offsets: Map<string | number, number>): void {
-    for (const source of isSeq(node) ? node.items : [node]) {
+  #merge(node: YamlNode, path: Path, entries: Map<string, unknown>): void {
+    for (const source of mergedBy(node)) {
       const merged = this.#convert(source, path)
-      const positions = typeof merged === 'object' && merged !== null && !Array.isArray(merged) ? this.#offsets.get(merged) : undefined
-      if (positions === undefined && merged !== undefined) this.#fail(offsetOf(source), 'a merge key (<<) expects a mapping', path)
-      for (const [name, offset] of positions ?? []) {
-        if (offsets.has(name)) continue
-        offsets.set(name, offset)
-        entries.set(String(name), (merged as Record<string, unknown>)[name])
-      }
+      if (merged === undefined) continue
+      if (this.#resolved(source).kind !== 'map') this.#fail(source.offset, 'a merge key (<<) expects a mapping', path)
+      else for (const [name, value] of Object.entries(merged as object)) if (!entries.has(name)) entries.set(name, value)
     }
   }
 }
 
-function hintFor(line: string, code: YAMLError['code']): string {
+function mergedBy(node: YamlNode): readonly YamlNode[] {
+  return node.kind === 'list' ? childrenOf(node) : [node]
+}
+
+function hintFor(line: string, code: SyntaxProblem['code']): string {
   if (line.includes('\u00a0')) return '; the line contains a no-break space: replace it with a space'
   if (/[:,[-] *[*@]/.test(line)) return `; ${QUOTE_HINT}`
+  if (line.includes('${')) return '; the line contains a ${...} placeholder, which is not expanded'
   return code === 'TAG_RESOLVE_FAILED' ? '; put text that starts with ! in quotes' : ''
-}
-
-function isEmpty(node: unknown): boolean {
-  return isScalar(node) && node.value === null && node.source === ''
-}
-
-function offsetOf(node: unknown): number {
-  return (node as Node | null)?.range?.[0] ?? 0
 }

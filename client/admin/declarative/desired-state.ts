@@ -2,6 +2,7 @@
 import type { Rule } from '../acl-admin.ts'
 import { readAcls } from './acls.ts'
 import { Field } from './field.ts'
+import { limitedSection } from './limits.ts'
 import { type DesiredQuota, readQuotas } from './quotas.ts'
 import { type DesiredRoute, readRoutes } from './routes.ts'
 import { type DesiredSchedule, readSchedules } from './schedule-specs.ts'
@@ -24,11 +25,11 @@ export async function readConfiguration(configuration: unknown): Promise<Desired
   root.hasFields(['topics', 'acls', 'quotas', 'schedules', 'webhooks', 'routes'], { rules: 'acls', push: 'webhooks' })
   return {
     root,
-    topics: readTopics(root.get('topics')),
-    acls: readAcls(root.get('acls')),
-    quotas: readQuotas(root.get('quotas')),
+    topics: readTopics(limitedSection(root, 'topics')),
+    acls: readAcls(limitedSection(root, 'acls')),
+    quotas: readQuotas(limitedSection(root, 'quotas')),
     schedules: await readSchedules(root.get('schedules')),
-    webhooks: readWebhooks(root.get('webhooks')),
-    routes: readRoutes(root.get('routes'), root.get('webhooks')),
+    webhooks: readWebhooks(limitedSection(root, 'webhooks')),
+    routes: readRoutes(limitedSection(root, 'routes'), root.get('webhooks')),
   }
 }
